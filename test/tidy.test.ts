@@ -13,6 +13,7 @@ import { type Mutant, mutate } from "./soak/mutants/mutation.ts";
 import { guardFindings, readGuardRows, testFindings, trapIds } from "./support/guard-table.ts";
 import {
   type Finding,
+  folderOrder,
   importMatrix,
   lineLength,
   namedFiles,
@@ -63,6 +64,30 @@ const RULES: { readonly [name: string]: Case } = {
         /node does not import better-sqlite3/,
       ],
       ["src/drawer/a.ts", "", /not in the import matrix/],
+      ["src/engine/drawer/a.ts", "", /not in the import matrix/],
+      [
+        "src/engine/reader/a.ts",
+        'import type { W } from "../writer/b.ts";',
+        /engine\/reader does not/,
+      ],
+      [
+        "src/engine/supervisor/a.ts",
+        'import { j } from "../worker/b.ts";',
+        /as types also.*worker/,
+      ],
+    ],
+  },
+  "a folder of the engine imports only earlier ones": {
+    rule: folderOrder,
+    folders: SRC,
+    broken: [
+      [
+        "src/engine/writer/files/a.ts",
+        'import type { S } from "../state-machine/b.ts";',
+        /the order is/,
+      ],
+      ["src/engine/writer/files/a.ts", 'import { w } from "../b.ts";', /the order is/],
+      ["src/engine/reader/drawer/a.ts", "", /has no place/],
     ],
   },
   "the Raft core is synchronous": {

@@ -3,7 +3,7 @@
 import { join } from "node:path";
 import type { TestCluster } from "balsa/testing";
 import Database from "better-sqlite3";
-import { readContent } from "../../src/engine/content/content-digest.ts";
+import { readContent } from "../../src/engine/shared/content/content-digest.ts";
 import type { Writers } from "./ledger.ts";
 
 export interface FileCheck {

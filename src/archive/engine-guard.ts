@@ -4,7 +4,7 @@
  * Each leader logs its engine along with its first SQL entry. A base copy's manifest records the leader's engine at that point.
  */
 
-import { unknownEntryError } from "../engine/import-export/roll-forward-errors.ts";
+import { unknownEntryError } from "../engine/shared/ipc/roll-forward-errors.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";

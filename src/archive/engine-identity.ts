@@ -1,7 +1,7 @@
 /** Identifies everything besides the database and the log that affects the result of a roll-forward. */
 
-import { ownHost } from "../engine/math-fingerprint.ts";
-import { ownEngineVersion } from "../engine/state-machine/cluster-settings.ts";
+import { ownHost } from "../engine/shared/sqlite/math-fingerprint.ts";
+import { ownEngineVersion } from "../engine/shared/tables/cluster-settings.ts";
 import type { Extension } from "../model/extension.ts";
 
 /**

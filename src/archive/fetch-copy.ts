@@ -1,10 +1,10 @@
 /** Downloads the wanted databases of a base copy, and checks the pages and stored values of each within its own budget. */
 
 import { mkdir, open, rm } from "node:fs/promises";
-import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
-import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
-import { removeDatabaseFiles } from "../engine/snapshot/pack.ts";
-import { catalogPath, databasePath, namedDirectory } from "../engine/state-machine/catalog.ts";
+import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
+import { catalogPath, databasePath, namedDirectory } from "../engine/shared/tables/catalog.ts";
+import { checkFile, findingText } from "../engine/supervisor/children/check-file.ts";
+import type { FileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import type { Extension } from "../model/extension.ts";
 import type { CheckedPart, CheckResult, PackPart } from "../ports/snapshot.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";

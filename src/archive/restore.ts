@@ -8,25 +8,25 @@
  */
 
 import { renameSync, rmSync } from "node:fs";
-import { withDatabaseFile } from "../engine/database-file.ts";
-import { EngineFault, isDamage } from "../engine/engine-fault.ts";
-import { checkFile, findingText } from "../engine/file-worker/check-file.ts";
-import type { FileWorker } from "../engine/file-worker/file-worker-client.ts";
-import { extractDatabase } from "../engine/import-export/export-database.ts";
 import {
   quarantineSkipped,
   RollForwardClient,
   type RollForwardOutage,
-} from "../engine/import-export/roll-forward-client.ts";
-import { RollForwardDiffers } from "../engine/import-export/roll-forward-errors.ts";
-import { markOrigin, removeDatabaseFiles } from "../engine/snapshot/pack.ts";
+} from "../engine/offline/roll-forward-client.ts";
+import { extractDatabase } from "../engine/shared/copies/export-database.ts";
+import { markOrigin, removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
+import { RollForwardDiffers } from "../engine/shared/ipc/roll-forward-errors.ts";
+import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
+import { EngineFault, isDamage } from "../engine/shared/sqlite/engine-fault.ts";
 import {
   Catalog,
   type CatalogRow,
   catalogPath,
   databasePath,
   namedDirectory,
-} from "../engine/state-machine/catalog.ts";
+} from "../engine/shared/tables/catalog.ts";
+import { checkFile, findingText } from "../engine/supervisor/children/check-file.ts";
+import type { FileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";

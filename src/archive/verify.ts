@@ -1,6 +1,6 @@
 /** Verifies an archive by reading every object and applying the log, and works out what can be restored despite any damage. */
 
-import type { RollForwardOutage } from "../engine/import-export/roll-forward-client.ts";
+import type { RollForwardOutage } from "../engine/offline/roll-forward-client.ts";
 import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";

@@ -6,7 +6,7 @@
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { build, type Metafile, type Plugin } from "esbuild";
-import { hooksBinary } from "../engine/hooks/hooks-binary.ts";
+import { hooksBinary } from "../engine/shared/sqlite/hooks-binary.ts";
 import { shareChunks, shareTypes } from "./client-files.ts";
 
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
@@ -27,14 +27,14 @@ const GROUPS = [
     "cli/program-main",
     "console/thread-main",
     "embedded/node-thread",
-    "engine/procedure/module-hooks",
+    "engine/writer/procedure/module-hooks",
     "engine/writer/checkpointer-main",
     "libsql/thread-main",
     "toolkit/gather/gather-main",
     "testing/network-thread",
     "testing/node-preload",
   ],
-  ["engine/ipc/watchdog-thread"],
+  ["engine/shared/ipc/watchdog-thread"],
 ];
 
 /** The dependencies that are needed at every start. All others are loaded from node_modules. */

@@ -3,7 +3,7 @@
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import { namedDirectory } from "../engine/state-machine/catalog.ts";
+import { namedDirectory } from "../engine/shared/tables/catalog.ts";
 import { syncPath } from "../std/files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { withInterrupt } from "./shutdown.ts";

@@ -4,7 +4,7 @@
  */
 
 import { Command, CommanderError } from "commander";
-import { bindingFailure, checkBindingVersion } from "../engine/native-binding.ts";
+import { bindingFailure, checkBindingVersion } from "../engine/shared/sqlite/native-binding.ts";
 import { isServiceVariable, variableWarnings } from "../model/environment-names.ts";
 import { packageVersion } from "../std/package-files.ts";
 import { hideSecrets } from "../std/secrets.ts";

@@ -3,17 +3,17 @@
 import { existsSync, readdirSync } from "node:fs";
 import { copyFile, mkdir, mkdtemp, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
-import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
-import { linkMain } from "../engine/data-dir/main-link.ts";
+import type { DatabaseSeed } from "../engine/offline/restored-seed.ts";
 import {
   checkSeed,
   copySeed,
   createCatalogSeed,
   finishSeed,
-} from "../engine/import-export/import-database.ts";
-import type { DatabaseSeed } from "../engine/import-export/restored-seed.ts";
-import { catalogOf } from "../engine/snapshot/pack.ts";
-import { catalogPath, databasePath, namedDirectory } from "../engine/state-machine/catalog.ts";
+} from "../engine/shared/copies/import-database.ts";
+import { DirectoryLock } from "../engine/shared/data-dir/directory-lock.ts";
+import { linkMain } from "../engine/shared/data-dir/main-link.ts";
+import { catalogOf } from "../engine/shared/data-dir/pack.ts";
+import { catalogPath, databasePath, namedDirectory } from "../engine/shared/tables/catalog.ts";
 import { seedLog } from "../log/seed-log.ts";
 import { MAIN_ID } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";

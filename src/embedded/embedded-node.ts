@@ -9,7 +9,7 @@ import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
 import type { CallOptions, Database } from "../client/index.ts";
-import { readExtensions } from "../engine/extension/extension-files.ts";
+import { readExtensions } from "../engine/shared/sqlite/extension-files.ts";
 import { throwWithCaller, traceCallers } from "../model/caller-stack.ts";
 import { BalsaError, toError } from "../model/errors.ts";
 import type { Extension } from "../model/extension.ts";

@@ -1,9 +1,12 @@
 /** Executes the statements of `node.local`. Its rows come straight from SQLite, without being encoded. */
 
 import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
-import { isSqliteError } from "../engine/engine-fault.ts";
-import type { ReadExecutor } from "../engine/query/read-executor.ts";
-import { bindArguments, type PreparedStatement } from "../engine/statement/prepared-statement.ts";
+import type { ReadExecutor } from "../engine/reader/read-executor.ts";
+import { isSqliteError } from "../engine/shared/sqlite/engine-fault.ts";
+import {
+  bindArguments,
+  type PreparedStatement,
+} from "../engine/shared/statement/prepared-statement.ts";
 import { BalsaError, SqlError, withSql } from "../model/errors.ts";
 import type { ColumnDefinition, RowShape, StatementResult } from "../model/result.ts";
 import type { SyncExecutor } from "../model/sync-statement.ts";

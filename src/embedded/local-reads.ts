@@ -4,8 +4,8 @@
  */
 
 import type { ReadCall } from "../client/connection/read-call.ts";
-import { openLimits } from "../engine/open-files.ts";
-import { DatabaseReaders, type DatabaseReadersOptions } from "../engine/query/database-readers.ts";
+import { DatabaseReaders, type DatabaseReadersOptions } from "../engine/reader/database-readers.ts";
+import { openLimits } from "../engine/shared/sqlite/open-files.ts";
 import { MAIN } from "../model/databases.ts";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { clearTimeout, nextTurn, performance, setInterval } from "../std/timers.ts";

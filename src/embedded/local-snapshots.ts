@@ -4,10 +4,10 @@
  */
 
 import { statSync } from "node:fs";
-import { isSqliteError } from "../engine/engine-fault.ts";
-import { DatabaseReaders } from "../engine/query/database-readers.ts";
-import type { ReadExecutor } from "../engine/query/read-executor.ts";
-import { catalogPath } from "../engine/state-machine/catalog.ts";
+import { DatabaseReaders } from "../engine/reader/database-readers.ts";
+import type { ReadExecutor } from "../engine/reader/read-executor.ts";
+import { isSqliteError } from "../engine/shared/sqlite/engine-fault.ts";
+import { catalogPath } from "../engine/shared/tables/catalog.ts";
 import { MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Extension } from "../model/extension.ts";

@@ -1,7 +1,7 @@
 /** SQLite's time zone on the application's thread, for `node.local` and for `localReads`. */
 
 import Database from "better-sqlite3";
-import { Hooks, REAL_TIME } from "../engine/hooks/hooks.ts";
+import { Hooks, REAL_TIME } from "../engine/shared/sqlite/hooks.ts";
 
 let clock: Hooks | undefined;
 

@@ -2,17 +2,17 @@
 
 import { join } from "node:path";
 import { unreachable } from "../std/invariant.ts";
-import { FileSeal } from "./data-dir/clean-shutdown-seal.ts";
-import { takeWriterLock } from "./data-dir/writer-lock.ts";
-import { runFileWorker } from "./file-worker/file-worker-main.ts";
-import { fileLimits } from "./hooks/file-limits.ts";
-import { awaitRole } from "./ipc/child-role.ts";
-import { NO_PROCEDURES } from "./ipc/procedure-code.ts";
-import { importRecorded, type LoadedProcedures } from "./procedure/procedure-module.ts";
-import { DatabaseReaders } from "./query/database-readers.ts";
+import { DatabaseReaders } from "./reader/database-readers.ts";
 import { runReader } from "./reader/reader-main.ts";
-import { StateMachine } from "./state-machine/state-machine.ts";
+import { FileSeal } from "./shared/data-dir/clean-shutdown-seal.ts";
+import { takeWriterLock } from "./shared/data-dir/writer-lock.ts";
+import { awaitRole } from "./shared/ipc/child-role.ts";
+import { NO_PROCEDURES } from "./shared/ipc/procedure-code.ts";
+import { fileLimits } from "./shared/sqlite/file-limits.ts";
+import { runFileWorker } from "./worker/file-worker-main.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
+import { importRecorded, type LoadedProcedures } from "./writer/procedure/procedure-module.ts";
+import { StateMachine } from "./writer/state-machine/state-machine.ts";
 import { runWriter } from "./writer/writer-main.ts";
 
 // The umask determines the permissions of new database files and SQLite's temporary files.

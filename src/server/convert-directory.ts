@@ -16,12 +16,12 @@ import {
   writeFileSync,
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
-import { DirectoryLock } from "../engine/data-dir/directory-lock.ts";
-import { linkMain } from "../engine/data-dir/main-link.ts";
-import { takeWriterLock } from "../engine/data-dir/writer-lock.ts";
-import { isDamage } from "../engine/engine-fault.ts";
-import { catalogOf } from "../engine/snapshot/pack.ts";
-import { type CatalogRow, catalogPath, databasePath } from "../engine/state-machine/catalog.ts";
+import { DirectoryLock } from "../engine/shared/data-dir/directory-lock.ts";
+import { linkMain } from "../engine/shared/data-dir/main-link.ts";
+import { catalogOf } from "../engine/shared/data-dir/pack.ts";
+import { takeWriterLock } from "../engine/shared/data-dir/writer-lock.ts";
+import { isDamage } from "../engine/shared/sqlite/engine-fault.ts";
+import { type CatalogRow, catalogPath, databasePath } from "../engine/shared/tables/catalog.ts";
 import { checkDirectoryVersion, hasPreviousVersion, raiseVersion } from "../log/identity-store.ts";
 import { BalsaError } from "../model/errors.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPathNow } from "../std/files.ts";

@@ -5,8 +5,12 @@ import { readFile } from "node:fs/promises";
 import { resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { pathToFileURL } from "node:url";
-import { hashOfFile, NO_PROCEDURES, type ProcedureCode } from "../engine/ipc/procedure-code.ts";
-import { checkProcedures } from "../engine/procedure/procedure-check.ts";
+import {
+  hashOfFile,
+  NO_PROCEDURES,
+  type ProcedureCode,
+} from "../engine/shared/ipc/procedure-code.ts";
+import { checkProcedures } from "../engine/supervisor/children/procedure-check.ts";
 import { type Problem, problem } from "../model/problems.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { NodeEvent } from "./logging/log-line.ts";

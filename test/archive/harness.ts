@@ -20,10 +20,10 @@ import {
 } from "../../src/archive/restore.ts";
 import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { checkCopy } from "../../src/engine/snapshot/check-pack.ts";
-import { readContents } from "../../src/engine/snapshot/pack.ts";
-import { describe, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
+import { describe, packDatabases } from "../../src/engine/shared/copies/copy-databases.ts";
+import { readContents } from "../../src/engine/shared/data-dir/pack.ts";
+import { checkCopy } from "../../src/engine/supervisor/snapshots/check-pack.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../src/ports/snapshot.ts";

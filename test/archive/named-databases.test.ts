@@ -3,14 +3,14 @@
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import { extractDatabase } from "../../src/engine/import-export/export-database.ts";
-import { RollForward } from "../../src/engine/import-export/roll-forward.ts";
-import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
-import { MetaTable } from "../../src/engine/state-machine/meta-table.ts";
-import { contentCodec } from "../../src/engine/state-machine/node-actions.ts";
+import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
+import { copyOne, packDatabases } from "../../src/engine/shared/copies/copy-databases.ts";
+import { extractDatabase } from "../../src/engine/shared/copies/export-database.ts";
+import { contentCodec } from "../../src/engine/shared/ipc/node-actions.ts";
+import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
+import { MetaTable } from "../../src/engine/shared/tables/meta-table.ts";
+import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
+import { RollForward } from "../../src/engine/worker/roll-forward.ts";
 import { FIRST_NAMED_ID, MAIN_ID } from "../../src/model/databases.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import {

@@ -16,21 +16,21 @@ import { ArchiveKey, ArchiveKeyError } from "../../src/archive/encryption/archiv
 import { EncryptingStore } from "../../src/archive/encryption/encrypting-store.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
-import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import { EngineFault } from "../../src/engine/engine-fault.ts";
-import { Abandoned } from "../../src/engine/file-worker/file-worker-client.ts";
-import { rollForwardBudget } from "../../src/engine/import-export/roll-forward-budget.ts";
+import { rollForwardBudget } from "../../src/engine/offline/roll-forward-budget.ts";
+import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
+import { copyOne, packDatabases } from "../../src/engine/shared/copies/copy-databases.ts";
+import { catalogOf } from "../../src/engine/shared/data-dir/pack.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
+import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
+import { EngineFault } from "../../src/engine/shared/sqlite/engine-fault.ts";
+import { databasePath } from "../../src/engine/shared/tables/catalog.ts";
+import { Abandoned } from "../../src/engine/supervisor/children/file-worker-client.ts";
+import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
 import {
   endRollForward,
   type RollForwardBatch,
-} from "../../src/engine/import-export/roll-forward-jobs.ts";
-import { catalogOf } from "../../src/engine/snapshot/pack.ts";
-import { copyOne, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
-import { databasePath } from "../../src/engine/state-machine/catalog.ts";
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
-import { ReplicatedDatabase } from "../../src/engine/state-machine/replicated-database.ts";
+} from "../../src/engine/worker/roll-forward-jobs.ts";
+import { ReplicatedDatabase } from "../../src/engine/writer/database/replicated-database.ts";
 import type { Verdict } from "../../src/ports/engine.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { encodeCatalogChange, moveChange, ticketOf } from "../../src/wire/catalog-codec.ts";

@@ -7,9 +7,9 @@
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { decodeJob, encodeJob, encodeOutcome } from "../../src/engine/ipc/pipe-messages.ts";
-import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
-import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { DatabaseReaders } from "../../src/engine/reader/database-readers.ts";
+import { decodeJob, encodeJob, encodeOutcome } from "../../src/engine/shared/ipc/pipe-messages.ts";
+import { StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import type { WriteAction } from "../../src/model/write-action.ts";
 import type { Entry } from "../../src/raft/entry.ts";

@@ -7,7 +7,7 @@
 import { mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { EngineSupervisor } from "../../src/engine/engine-supervisor.ts";
+import { EngineSupervisor } from "../../src/engine/supervisor/engine-supervisor.ts";
 import { job, SILENT, TOY } from "../engine/support/toy-processes.ts";
 
 const SECONDS = 2;

@@ -4,7 +4,7 @@ import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import { encodeScript } from "../../src/wire/statement-codec.ts";
 import { writeSeed } from "../support/random.ts";
 import { rounded } from "./measure.ts";

@@ -14,7 +14,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
 import { EXIT } from "../../src/cli/result.ts";
-import { DirectoryLock } from "../../src/engine/data-dir/directory-lock.ts";
+import { DirectoryLock } from "../../src/engine/shared/data-dir/directory-lock.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { encodeChange } from "../../src/raft/membership.ts";

@@ -6,8 +6,8 @@ import { afterEach, beforeEach, describe, expect, it, onTestFinished } from "vit
 import { type CallMessage, subscribe } from "../../src/client/index.ts";
 import { LocalDatabase } from "../../src/embedded/local-database.ts";
 import { LocalSnapshots } from "../../src/embedded/local-snapshots.ts";
-import { loadExtensions, readExtensions } from "../../src/engine/extension/extension-files.ts";
-import { Catalog, catalogPath, databasePath } from "../../src/engine/state-machine/catalog.ts";
+import { loadExtensions, readExtensions } from "../../src/engine/shared/sqlite/extension-files.ts";
+import { Catalog, catalogPath, databasePath } from "../../src/engine/shared/tables/catalog.ts";
 import { MAIN_ID } from "../../src/model/databases.ts";
 import type { BalsaError } from "../../src/model/errors.ts";
 import { compileExtension } from "../support/extension.ts";

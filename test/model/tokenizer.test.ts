@@ -3,7 +3,7 @@
 import Database from "better-sqlite3";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
-import { shapeOf } from "../../src/engine/statement/statement-shape.ts";
+import { shapeOf } from "../../src/engine/shared/statement/statement-shape.ts";
 import { splitStatements, tokenize } from "../../src/model/tokenizer.ts";
 import { cases } from "../support/cases.ts";
 

@@ -1,7 +1,7 @@
 /** Tests the content check on one node: taking a snapshot at a given log index and acting on the digests. */
 
 import { beforeEach, describe, expect, it } from "vitest";
-import { contentCodec } from "../../src/engine/state-machine/node-actions.ts";
+import { contentCodec } from "../../src/engine/shared/ipc/node-actions.ts";
 import { failure } from "../../src/model/errors.ts";
 import { ContentCheck } from "../../src/node/repair/content-check.ts";
 import type { BeginSink } from "../../src/ports/node-service.ts";

@@ -1,7 +1,7 @@
 /** Tests how one node decides to repair a quarantined database, and when its leadership moves. */
 
 import { beforeEach, expect, test } from "vitest";
-import { verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
+import { verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
 import { toFailure } from "../../src/model/errors.ts";
 import { databaseRepairing, type Fault } from "../../src/model/quarantine.ts";
 import { DatabaseRepair } from "../../src/node/repair/database-repair.ts";

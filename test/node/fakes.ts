@@ -1,6 +1,6 @@
 /** Fake implementations of a node's ports. The test decides when they respond. */
 
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
 import type { Failure } from "../../src/model/errors.ts";
 import { DEFAULT_SETTINGS } from "../../src/model/settings.ts";
 import type { WriteAction } from "../../src/model/write-action.ts";

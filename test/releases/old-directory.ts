@@ -5,7 +5,7 @@ import { copyFileSync, readlinkSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { expect } from "vitest";
-import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
+import { FileSeal } from "../../src/engine/shared/data-dir/clean-shutdown-seal.ts";
 import { hasPreviousVersion } from "../../src/log/identity-store.ts";
 import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import { DATA, TARBALL } from "./stored-data.ts";

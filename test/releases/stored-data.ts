@@ -35,7 +35,7 @@ export function unpack(version: string, dir: string): void {
 
 /** Stores what this build needs to run a cluster. It compiles its own extension, and borrows the project's dependencies. */
 export function storeProgram(version: string): void {
-  const files = ["package.json", "proto", "src/engine/hooks/hooks.c", "dist"];
+  const files = ["package.json", "proto", "src/engine/shared/sqlite/hooks.c", "dist"];
   const excluded = ["*.map", "*.d.ts", "*.so", "dist/console/web"].map(
     (each) => `--exclude=${each}`,
   );

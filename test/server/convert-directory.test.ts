@@ -3,7 +3,7 @@ import { syncBuiltinESMExports } from "node:module";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, test, vi } from "vitest";
-import { FileSeal } from "../../src/engine/data-dir/clean-shutdown-seal.ts";
+import { FileSeal } from "../../src/engine/shared/data-dir/clean-shutdown-seal.ts";
 import { hasPreviousVersion } from "../../src/log/identity-store.ts";
 import { convertDirectory } from "../../src/server/convert-directory.ts";
 import { openFaultyCore } from "../engine/support/engine-harness.ts";

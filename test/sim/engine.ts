@@ -1,8 +1,8 @@
 /** The simulated writer and readers of a node. Commands take virtual time and run one after another. */
 
-import { EngineFault, FileChanged } from "../../src/engine/engine-fault.ts";
-import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
-import { contentCodec, verdictCodec } from "../../src/engine/state-machine/node-actions.ts";
+import type { ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
+import { EngineFault, FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
 import { MAIN } from "../../src/model/databases.ts";
 import { toFailure } from "../../src/model/errors.ts";
 import type { QuarantineRequest } from "../../src/model/quarantine.ts";

@@ -1,10 +1,13 @@
 /** A model of the state machine without SQLite, ten times faster than the real executor. */
 
 import { crc32 } from "node:zlib";
-import { FileChanged } from "../../src/engine/engine-fault.ts";
-import { conflict, OptimisticResults } from "../../src/engine/execution/optimistic-results.ts";
-import type { ResultChunk, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
-import { NO_WAL, type WalSize } from "../../src/engine/state-machine/wal-state.ts";
+import type { ResultChunk, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import { FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
+import { NO_WAL, type WalSize } from "../../src/engine/writer/database/wal-state.ts";
+import {
+  conflict,
+  OptimisticResults,
+} from "../../src/engine/writer/execution/optimistic-results.ts";
 import { CATALOG_ID } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";

@@ -10,9 +10,9 @@ import fs, {
 } from "node:fs";
 import { syncBuiltinESMExports } from "node:module";
 import { dirname, join } from "node:path";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import { removeDatabaseFiles } from "../../src/engine/snapshot/pack.ts";
-import { CATALOG_FILE } from "../../src/engine/state-machine/catalog.ts";
+import { removeDatabaseFiles } from "../../src/engine/shared/data-dir/pack.ts";
+import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
+import { CATALOG_FILE } from "../../src/engine/shared/tables/catalog.ts";
 import type { Prng } from "./prng.ts";
 
 /** The content of each file, by its name in the directory. */

@@ -8,7 +8,7 @@
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
+import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import { MAIN } from "../../src/model/databases.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
 import { type InjectedFault, injectFault } from "../support/injected-faults.ts";

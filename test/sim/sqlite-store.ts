@@ -6,20 +6,20 @@
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import Database from "better-sqlite3";
-import { ContentSnapshot } from "../../src/engine/content/content-snapshot.ts";
-import { findDamage } from "../../src/engine/content/find-damage.ts";
-import { withDatabaseFile } from "../../src/engine/database-file.ts";
-import type { ReaderEngine, WriterEngine } from "../../src/engine/ipc/child-engines.ts";
-import { storedIndex } from "../../src/engine/quarantine/file-faults.ts";
-import { DatabaseReaders } from "../../src/engine/query/database-readers.ts";
-import { markOrigin, removeDatabaseFiles } from "../../src/engine/snapshot/pack.ts";
+import { DatabaseReaders } from "../../src/engine/reader/database-readers.ts";
+import { findDamage } from "../../src/engine/shared/content/find-damage.ts";
+import { markOrigin, removeDatabaseFiles } from "../../src/engine/shared/data-dir/pack.ts";
+import type { ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
+import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import {
   Catalog,
   catalogPath,
   databasePath,
   namedDirectory,
-} from "../../src/engine/state-machine/catalog.ts";
-import { StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+} from "../../src/engine/shared/tables/catalog.ts";
+import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
+import { storedIndex } from "../../src/engine/writer/files/file-faults.ts";
+import { StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import { MAIN, MAIN_ID } from "../../src/model/databases.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { freePorts } from "../../src/testing/free-ports.ts";

@@ -9,8 +9,11 @@ import { dirname, join, relative } from "node:path";
 import { serialize } from "node:v8";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
-import { SnapshotDirectory } from "../../src/engine/snapshot/snapshot-directory.ts";
-import { describe as manifestOf, packDatabases } from "../../src/engine/snapshot/snapshot-main.ts";
+import {
+  describe as manifestOf,
+  packDatabases,
+} from "../../src/engine/shared/copies/copy-databases.ts";
+import { SnapshotDirectory } from "../../src/engine/shared/data-dir/snapshot-directory.ts";
 import { convertDirectory } from "../../src/server/convert-directory.ts";
 import { freshPath, openCore, TestLeader } from "../engine/support/engine-harness.ts";
 import {
@@ -57,8 +60,8 @@ const APPLY = `
 `;
 
 const INSTALL = `
-  const { SnapshotDirectory } = await import("${bundled("src/engine/snapshot/snapshot-directory.ts")}");
-  const { checkSnapshot } = await import("${bundled("src/engine/snapshot/check-pack.ts")}");
+  const { SnapshotDirectory } = await import("${bundled("src/engine/shared/data-dir/snapshot-directory.ts")}");
+  const { checkSnapshot } = await import("${bundled("src/engine/supervisor/snapshots/check-pack.ts")}");
   const { inlineWorker } = await import("${bundled("test/engine/support/inline-worker.ts")}");
   const directory = new SnapshotDirectory(input.dir);
   await checkSnapshot(inlineWorker(), directory.incoming, input.manifest, directory.incomingNamed);

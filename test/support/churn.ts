@@ -12,7 +12,7 @@ import {
   type Database,
   type MemberStatus,
 } from "../../src/client/index.ts";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { damageLog } from "./damage.ts";

@@ -9,7 +9,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "vitest";
 import { type ConnectOptions, connect, type Database } from "../../src/client/index.ts";
-import { readFileContent } from "../../src/engine/content/content-digest.ts";
+import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import type { NodeProcess } from "../../src/server/node-process.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { networkOf, TestCluster } from "../../src/testing/cluster.ts";

@@ -28,6 +28,37 @@ interface Arrows {
 /** The message types, which import nothing. */
 const MESSAGES = "wire/generated/messages.ts";
 
+const OFFLINE_ENGINE = ["engine/shared", "engine/supervisor/children", "engine/offline"];
+
+function engineArrows(...parts: string[]): Arrows {
+  const values = ["std", "model", "wire", ...parts.map((part) => `engine/${part}`)];
+  return { values, types: ["raft", "ports"], packages: ["better-sqlite3"] };
+}
+
+/** The subfolders of a module, which import only earlier ones. The module's own files come last. */
+const FOLDER_ORDER: { readonly [module: string]: readonly string[] } = {
+  "engine/shared": [
+    "sqlite",
+    "statement",
+    "hazards",
+    "tables",
+    "ipc",
+    "data-dir",
+    "content",
+    "copies",
+  ],
+  "engine/writer": [
+    "determinism",
+    "request",
+    "procedure",
+    "execution",
+    "database",
+    "files",
+    "state-machine",
+  ],
+  "engine/supervisor": ["children", "readers", "snapshots"],
+};
+
 // Biome's noRestrictedImports sees only the relative specifier, and cannot allow type-only imports from a folder.
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
@@ -42,20 +73,31 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   },
   // raft/entry.ts contains only types and a few constants.
   log: { values: ["std", "model", "raft/entry.ts"], types: ["raft", "ports"], packages: [] },
-  engine: {
-    values: ["std", "model", "wire"],
-    types: ["raft", "ports"],
-    packages: ["better-sqlite3"],
-  },
+  // The entry point of the child processes.
+  engine: engineArrows(),
+  "engine/shared": engineArrows(),
+  "engine/reader": engineArrows("shared"),
+  "engine/writer": engineArrows("shared"),
+  "engine/worker": engineArrows("shared", "writer"),
+  // It sends jobs to a file worker, so it needs their signatures.
+  "engine/supervisor": { ...engineArrows("shared"), types: ["raft", "ports", "engine/worker"] },
+  "engine/offline": engineArrows("shared", "supervisor/children"),
   archive: {
-    values: ["std", "model", "wire", "engine"],
+    values: ["std", "model", "wire", ...OFFLINE_ENGINE],
     types: ["raft", "ports"],
     packages: ["@aws-sdk/client-s3", "valibot"],
   },
   node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: ["valibot"] },
   rpc: {
     // A follower forwards writes over a client connection.
-    values: ["std", "model", "tls", "wire", "client/connection", "engine/math-fingerprint.ts"],
+    values: [
+      "std",
+      "model",
+      "tls",
+      "wire",
+      "client/connection",
+      "engine/shared/sqlite/math-fingerprint.ts",
+    ],
     types: ["raft", "ports"],
     packages: [
       "@grpc/grpc-js",
@@ -137,7 +179,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "uplot",
     ],
   },
-  bundle: { values: ["engine/hooks/hooks-binary.ts"], types: [], packages: ["esbuild"] },
+  bundle: { values: ["engine/shared/sqlite/hooks-binary.ts"], types: [], packages: ["esbuild"] },
   // This is the composition root, which assembles a node from its parts.
   server: {
     values: [
@@ -160,7 +202,19 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     packages: ["pino", "prom-client", "better-sqlite3"],
   },
   embedded: {
-    values: ["std", "model", "tls", "wire", "engine", "archive", "node", "rpc", "client", "server"],
+    values: [
+      "std",
+      "model",
+      "tls",
+      "wire",
+      "engine/shared",
+      "engine/reader",
+      "archive",
+      "node",
+      "rpc",
+      "client",
+      "server",
+    ],
     types: ["ports", "raft"],
     packages: ["better-sqlite3", "valibot"],
   },
@@ -178,7 +232,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "raft",
       "ports",
       "log",
-      "engine",
+      ...OFFLINE_ENGINE,
       "archive",
       "rpc",
       "client",
@@ -218,6 +272,24 @@ export const importMatrix: Rule = (file) => {
   return findings;
 };
 
+/** Imports inside the engine's modules go one way too, including those of types. */
+export const folderOrder: Rule = (file) => {
+  const own = moduleOf(file.path);
+  if (!own.startsWith("engine/")) return [];
+  const order = [...(FOLDER_ORDER[own] ?? []), "."];
+  const folderOf = (path: string) => posix.dirname(posix.relative(`src/${own}`, path));
+  const from = folderOf(file.path);
+  if (!order.includes(from))
+    return [finding(file, 1, `${own}/${from} has no place in the order of its folders; add it`)];
+  return importsOf(file).flatMap(({ specifier, line }) => {
+    if (!specifier.startsWith(".")) return [];
+    const to = folderOf(posix.join(posix.dirname(file.path), specifier));
+    if (order.indexOf(to) <= order.indexOf(from)) return [];
+    const message = `${own}/${from} does not import ${specifier}: the order is ${order.join(", ")}. Move the thing down`;
+    return [finding(file, line, message)];
+  });
+};
+
 /** Finds exported types in src that share a name, and types that are imported under a different name. */
 export function typeNameClashes(files: readonly SourceFile[], generated: string): string[] {
   // A drop-in replacement must use the class names of the package that it replaces.
@@ -246,7 +318,7 @@ function moduleOf(path: string): string {
   const [top, own, ...rest] = path.split("/");
   if (top !== "src" || own === undefined || rest.length === 0) return "";
   if (own === "console" && rest[0] === "web") return "console/web";
-  return /^src\/(toolkit\/(adapters\/)?[^/]+)\//.exec(path)?.[1] ?? own;
+  return /^src\/((engine|toolkit(\/adapters)?)\/[^/]+)\//.exec(path)?.[1] ?? own;
 }
 
 function refusePackage(own: string, specifier: string, arrows: Arrows): string {

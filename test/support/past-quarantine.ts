@@ -1,7 +1,7 @@
 /** Finds quarantines after the fact. A node repairs a diverged database by itself, so equal content does not show agreement. */
 
 import { join } from "node:path";
-import { catalogOf } from "../../src/engine/snapshot/pack.ts";
+import { catalogOf } from "../../src/engine/shared/data-dir/pack.ts";
 
 /** Describes a database that the node has quarantined or repaired, or returns null if there is none. */
 export function pastQuarantine(dir: string): string | null {

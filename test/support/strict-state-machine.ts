@@ -1,6 +1,6 @@
 /** A state machine that fails the test when a database diverges, instead of quarantining that database. */
 
-import { type Applied, StateMachine } from "../../src/engine/state-machine/state-machine.ts";
+import { type Applied, StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import type { Entry, LogIndex } from "../../src/raft/entry.ts";
 
 /** Throws if any database is quarantined after it has applied entries. */

@@ -1,6 +1,6 @@
 /** Copies the database, checks the copy and uploads its pieces in the background. */
 
-import { findingText } from "../../engine/file-worker/check-file.ts";
+import { findingText } from "../../engine/supervisor/children/check-file.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
 import { backoffMs } from "../../std/backoff.ts";

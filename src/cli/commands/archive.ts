@@ -19,9 +19,9 @@ import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import { findingIn } from "../../archive/fetch-copy.ts";
 import type { EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
-import { readExtensions } from "../../engine/extension/extension-files.ts";
-import { learnNames } from "../../engine/extension/extension-names.ts";
-import { withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
 import {
   type ClusterOption,

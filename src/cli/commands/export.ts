@@ -12,10 +12,13 @@ import { ofOneCluster } from "../../client/admin/status.ts";
 import { type NodeRoute, routeTo, untilRelayed } from "../../client/admin/survey.ts";
 import { Databases } from "../../client/databases.ts";
 import { openCredentials } from "../../client/options.ts";
-import { readExtensions } from "../../engine/extension/extension-files.ts";
-import { type FileWorker, withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
-import { copyStopped, listStopped } from "../../engine/import-export/export-database.ts";
-import { toPlainFile } from "../../engine/import-export/plain-file.ts";
+import { toPlainFile } from "../../engine/offline/plain-file.ts";
+import { copyStopped, listStopped } from "../../engine/shared/copies/export-database.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import {
+  type FileWorker,
+  withFileWorker,
+} from "../../engine/supervisor/children/file-worker-client.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { prepareStopped } from "../../server/convert-directory.ts";

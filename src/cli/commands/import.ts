@@ -3,8 +3,8 @@
 import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Command } from "commander";
-import { readExtensions } from "../../engine/extension/extension-files.ts";
-import { learnNames } from "../../engine/extension/extension-names.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { MAIN_ID } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";

@@ -6,7 +6,7 @@
 import { existsSync } from "node:fs";
 import { join } from "node:path";
 import { type Command, Option } from "commander";
-import { DirectoryLock } from "../../engine/data-dir/directory-lock.ts";
+import { DirectoryLock } from "../../engine/shared/data-dir/directory-lock.ts";
 import { checkDirectoryVersion } from "../../log/identity-store.ts";
 import { inspectLog, type LogReport, readEntries, type StartReport } from "../../log/inspect.ts";
 import { messageOf } from "../../std/error-message.ts";

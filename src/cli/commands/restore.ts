@@ -16,17 +16,20 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
-import { readExtensions } from "../../engine/extension/extension-files.ts";
-import { learnNames } from "../../engine/extension/extension-names.ts";
-import { type FileWorker, withFileWorker } from "../../engine/file-worker/file-worker-client.ts";
+import { toPlainFile } from "../../engine/offline/plain-file.ts";
+import { prepareSeed } from "../../engine/offline/restored-seed.ts";
 import {
   countNamed,
   extractDatabase,
   makePlainInPlace,
-} from "../../engine/import-export/export-database.ts";
-import { toPlainFile } from "../../engine/import-export/plain-file.ts";
-import { prepareSeed } from "../../engine/import-export/restored-seed.ts";
-import { catalogPath } from "../../engine/state-machine/catalog.ts";
+} from "../../engine/shared/copies/export-database.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import { catalogPath } from "../../engine/shared/tables/catalog.ts";
+import {
+  type FileWorker,
+  withFileWorker,
+} from "../../engine/supervisor/children/file-worker-client.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_SETTINGS } from "../../model/settings.ts";

@@ -3,7 +3,7 @@
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { type Command, Option } from "commander";
-import { readExtensions } from "../../engine/extension/extension-files.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { LogMissingError } from "../../log/errors.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../../model/limits.ts";

@@ -9,7 +9,7 @@ import {
   type NodeContent,
   readContents,
 } from "../../client/admin/compare-nodes.ts";
-import { CATALOG_NAME, SCHEMA_NAME } from "../../engine/content/round-file.ts";
+import { CATALOG_NAME, SCHEMA_NAME } from "../../engine/shared/content/round-file.ts";
 import type { CheckResultResponse } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, securityOf } from "../connection-options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";

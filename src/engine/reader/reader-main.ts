@@ -10,8 +10,8 @@ import { toFailure } from "../../model/errors.ts";
 import type { CatalogRead } from "../../ports/engine.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
-import { ChildChannel } from "../ipc/child-channel.ts";
-import type { ReaderEngine, ResultChunk } from "../ipc/child-engines.ts";
+import { ChildChannel } from "../shared/ipc/child-channel.ts";
+import type { ReaderEngine, ResultChunk } from "../shared/ipc/child-engines.ts";
 import {
   decodeCount,
   decodeJson,
@@ -20,7 +20,7 @@ import {
   encodeJson,
   FROM_READER,
   TO_READER,
-} from "../ipc/pipe-messages.ts";
+} from "../shared/ipc/pipe-messages.ts";
 
 /**
  * After running queries for this long, the reader checks with the node before continuing, because the node may have reassigned or

@@ -5,7 +5,7 @@
 
 import { closeSync, fdatasyncSync, openSync, statSync } from "node:fs";
 import type Database from "better-sqlite3";
-import { openDatabaseFile } from "../database-file.ts";
+import { openDatabaseFile } from "../shared/sqlite/database-file.ts";
 
 /** The header of the WAL index may be locked briefly. */
 const BUSY_TIMEOUT_MS = 1000;

@@ -3,11 +3,11 @@
  * Only the writer's own checkpoint, made between two transactions, proves that the database file is complete.
  */
 
-import { EngineFault } from "../engine-fault.ts";
-import type { WriterEngine } from "../ipc/child-engines.ts";
-import { encodeEntryId, encodeJson, FROM_WRITER } from "../ipc/pipe-messages.ts";
-import { WAL_FRAME_BYTES, type WalSize } from "../state-machine/wal-state.ts";
+import type { WriterEngine } from "../shared/ipc/child-engines.ts";
+import { encodeEntryId, encodeJson, FROM_WRITER } from "../shared/ipc/pipe-messages.ts";
+import { EngineFault } from "../shared/sqlite/engine-fault.ts";
 import type { Copier } from "./checkpointer-client.ts";
+import { WAL_FRAME_BYTES, type WalSize } from "./database/wal-state.ts";
 
 /** This many attempts are enough to outlast short reads that pin the WAL, but not long ones. */
 const ATTEMPTS = 3;

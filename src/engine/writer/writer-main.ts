@@ -18,10 +18,10 @@ import type {
 import { invariant } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
 import { isCall } from "../../wire/procedure-codec.ts";
-import type { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
-import { FileChanged } from "../engine-fault.ts";
-import { ChildChannel } from "../ipc/child-channel.ts";
-import type { JobWatch, WriterEngine } from "../ipc/child-engines.ts";
+import type { FileSeal } from "../shared/data-dir/clean-shutdown-seal.ts";
+import type { Applying } from "../shared/ipc/apply-limit.ts";
+import { ChildChannel } from "../shared/ipc/child-channel.ts";
+import type { JobWatch, WriterEngine } from "../shared/ipc/child-engines.ts";
 import {
   type ChildArguments,
   decodeEntries,
@@ -35,9 +35,9 @@ import {
   encodeOutcome,
   FROM_WRITER,
   TO_WRITER,
-} from "../ipc/pipe-messages.ts";
-import { hostMonotonicMs } from "../ipc/running-job.ts";
-import type { Applying } from "./apply-limit.ts";
+} from "../shared/ipc/pipe-messages.ts";
+import { hostMonotonicMs } from "../shared/ipc/running-job.ts";
+import { FileChanged } from "../shared/sqlite/engine-fault.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import { DatabaseTurns } from "./turns.ts";

@@ -3,7 +3,7 @@
  * C library and results of math functions. The SQLite version is checked separately, as part of the engine version.
  */
 
-import { ownHost } from "../../engine/math-fingerprint.ts";
+import { ownHost } from "../../engine/shared/sqlite/math-fingerprint.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import type { Hello } from "../../wire/generated/messages.ts";
 import { PEER_VERSION } from "../../wire/peer-codec.ts";

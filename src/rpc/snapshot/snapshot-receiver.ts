@@ -264,7 +264,7 @@ function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer |
   return taken === bytes.length ? content : null;
 }
 
-/** Computes the same page hash as engine/snapshot/snapshot-main.ts. */
+/** Computes the same page hash as engine/shared/copies/copy-databases.ts. */
 function hashOf(page: Uint8Array): Buffer {
   return createHash("sha1").update(page).digest().subarray(0, PAGE_HASH_BYTES);
 }

@@ -8,7 +8,7 @@ import { Kysely, sql as kyselySql } from "kysely";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { SqlConnection } from "../../../src/client/sql-connection.ts";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";

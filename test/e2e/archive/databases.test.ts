@@ -10,7 +10,7 @@ import Database from "better-sqlite3";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
 import type { Database as Client } from "../../../src/client/index.ts";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
 

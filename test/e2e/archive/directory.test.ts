@@ -6,7 +6,7 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database as Client } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/engine/content/content-digest.ts";
+import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";

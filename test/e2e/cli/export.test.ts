@@ -6,7 +6,10 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { Database as Client } from "../../../src/client/index.ts";
-import { type Content, readFileContent } from "../../../src/engine/content/content-digest.ts";
+import {
+  type Content,
+  readFileContent,
+} from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { killAll, RunningCommand, until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";

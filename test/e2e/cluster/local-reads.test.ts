@@ -5,7 +5,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import type { EmbeddedNode } from "../../../src/embedded/index.ts";
-import { removeDatabaseFiles } from "../../../src/engine/snapshot/pack.ts";
+import { removeDatabaseFiles } from "../../../src/engine/shared/data-dir/pack.ts";
 import { networkOf, TestCluster } from "../../../src/testing/cluster.ts";
 import { LINKS_FILE } from "../../../src/testing/node-preload.ts";
 import { balsa } from "../../cli/in-process.ts";

@@ -3,7 +3,7 @@
 import { statSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
-import type { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
+import type { EngineSupervisor } from "../../../src/engine/supervisor/engine-supervisor.ts";
 import type { Value } from "../../../src/model/value.ts";
 import { readCommitTime } from "../../../src/wire/log-codec.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";

@@ -1,11 +1,11 @@
-/** The binary of Balsa's SQLite extension. test/engine/hooks.test.ts has its behavior. */
+/** The binary of Balsa's SQLite extension. test/engine/shared/sqlite/hooks.test.ts has its behavior. */
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
-import { compileHooks } from "../../../src/engine/hooks/hooks-binary.ts";
+import { compileHooks } from "../../../src/engine/shared/sqlite/hooks-binary.ts";
 import { HOOKS_CHECKS } from "../../engine/support/hooks-checks.ts";
 import { bundled } from "../../support/bundle.ts";
 import { compileExtension } from "../../support/extension.ts";
@@ -43,7 +43,7 @@ test("the extension passes its checks under the address and undefined behavior s
 test("the clock is fixed even if another extension registers a default VFS", () => {
   const code = `
     import Database from "better-sqlite3";
-    const { Hooks } = await import("${bundled("src/engine/hooks/hooks.ts")}");
+    const { Hooks } = await import("${bundled("src/engine/shared/sqlite/hooks.ts")}");
     const [before, after] = [new Database(":memory:").loadExtension(process.argv[1]), new Database(":memory:")];
     for (const database of [before, after]) {
       new Hooks(database).setClock(0);

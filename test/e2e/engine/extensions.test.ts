@@ -4,8 +4,8 @@ import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
-import { checkExtensions } from "../../../src/engine/extension/extension-check.ts";
-import { readExtensions } from "../../../src/engine/extension/extension-files.ts";
+import { readExtensions } from "../../../src/engine/shared/sqlite/extension-files.ts";
+import { checkExtensions } from "../../../src/engine/supervisor/children/extension-check.ts";
 import type { ExtensionOptions } from "../../../src/model/extension.ts";
 import { compileExtension } from "../../support/extension.ts";
 

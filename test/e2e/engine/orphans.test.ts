@@ -5,8 +5,8 @@ import { once } from "node:events";
 import type { Duplex } from "node:stream";
 import { fileURLToPath } from "node:url";
 import { expect, onTestFinished, test } from "vitest";
-import { BECOME, FrameBatch } from "../../../src/engine/ipc/frames.ts";
-import { type ChildRole, encodeJson } from "../../../src/engine/ipc/pipe-messages.ts";
+import { BECOME, FrameBatch } from "../../../src/engine/shared/ipc/frames.ts";
+import { type ChildRole, encodeJson } from "../../../src/engine/shared/ipc/pipe-messages.ts";
 import { DEFAULT_LIMITS } from "../../../src/model/limits.ts";
 import { freshDirectory, toyEngine, WatchedWriter } from "../../engine/support/toy-engine.ts";
 

@@ -4,8 +4,8 @@ import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { expect, onTestFinished, test, vi } from "vitest";
-import { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
-import { WriterClient } from "../../../src/engine/writer/writer-client.ts";
+import { EngineSupervisor } from "../../../src/engine/supervisor/engine-supervisor.ts";
+import { WriterClient } from "../../../src/engine/supervisor/writer-client.ts";
 import type {
   IncomingSnapshot,
   OutgoingSnapshot,

@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
-import { ownEngineVersion } from "../../../src/engine/state-machine/cluster-settings.ts";
+import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster as OwnCluster } from "../../../src/testing/cluster.ts";

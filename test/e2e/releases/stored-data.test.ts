@@ -6,7 +6,7 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
-import { ownEngineVersion } from "../../../src/engine/state-machine/cluster-settings.ts";
+import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";

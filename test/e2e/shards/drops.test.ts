@@ -7,7 +7,7 @@ import type { Database } from "balsa";
 import { connectShards, ShardAdmin } from "balsa/shards";
 import { TestCluster } from "balsa/testing";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";

@@ -4,7 +4,7 @@ import { on } from "node:events";
 import type { ClientDuplexStream } from "@grpc/grpc-js";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
-import { DEFAULT_SESSION_LIMITS } from "../../../src/engine/state-machine/sessions.ts";
+import { DEFAULT_SESSION_LIMITS } from "../../../src/engine/writer/database/sessions.ts";
 import { parseAddress } from "../../../src/rpc/addresses.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { type Loose, sqlClient } from "../../rpc/fake-node.ts";

@@ -5,7 +5,7 @@
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/engine/content/content-digest.ts";
+import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { ALONE, ANYWHERE, examplesOf, REFUSED, WORKS } from "../../support/sql-page.ts";
 

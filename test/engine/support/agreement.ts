@@ -2,7 +2,10 @@
 
 import Database from "better-sqlite3";
 import { expect } from "vitest";
-import { readTables, type TableContent } from "../../../src/engine/content/content-digest.ts";
+import {
+  readTables,
+  type TableContent,
+} from "../../../src/engine/shared/content/content-digest.ts";
 import { freshPath, openCore, TestLeader } from "./engine-harness.ts";
 
 const SCHEMA = `

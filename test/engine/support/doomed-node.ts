@@ -1,6 +1,6 @@
 /** A node for tests to kill. Its writer and reader run endless queries, and it prints their process ids. */
 
-import { EngineSupervisor } from "../../../src/engine/engine-supervisor.ts";
+import { EngineSupervisor } from "../../../src/engine/supervisor/engine-supervisor.ts";
 import { job, SILENT, TOY } from "./toy-processes.ts";
 
 const ENDLESS =

@@ -1,7 +1,7 @@
 /** Ways to spoil the closed file of a database that has the table `t (n)`. */
 
 import { readFileSync, rmSync, truncateSync, writeFileSync } from "node:fs";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 
 const PAGE_BYTES = 4_096;
 

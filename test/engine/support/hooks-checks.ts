@@ -5,7 +5,7 @@ import { once } from "node:events";
 import { createRequire } from "node:module";
 import { Worker } from "node:worker_threads";
 import Database from "better-sqlite3";
-import { EVENT, Hooks } from "../../../src/engine/hooks/hooks.ts";
+import { EVENT, Hooks } from "../../../src/engine/shared/sqlite/hooks.ts";
 
 const MAX = 2n ** 63n - 1n;
 const NOW_MS = Date.UTC(2001, 1, 3, 4, 5, 6, 7);

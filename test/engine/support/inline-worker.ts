@@ -1,10 +1,13 @@
 /** A file worker that runs its jobs in the test's own process and has no budget, which saves starting a process. */
 
-import { findDamage } from "../../../src/engine/content/find-damage.ts";
-import { vacuumInto } from "../../../src/engine/content/whole-file.ts";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
-import { runJob } from "../../../src/engine/file-worker/file-jobs.ts";
-import { Abandoned, type FileWorker } from "../../../src/engine/file-worker/file-worker-client.ts";
+import { findDamage } from "../../../src/engine/shared/content/find-damage.ts";
+import { vacuumInto } from "../../../src/engine/shared/content/whole-file.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
+import {
+  Abandoned,
+  type FileWorker,
+} from "../../../src/engine/supervisor/children/file-worker-client.ts";
+import { runJob } from "../../../src/engine/worker/file-jobs.ts";
 import type { Extension, KnownExtension } from "../../../src/model/extension.ts";
 
 export function inlineWorker(extensions: readonly KnownExtension[] = []): FileWorker {

@@ -4,21 +4,21 @@ import { createHash } from "node:crypto";
 import { renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
-import { readContent } from "../../../src/engine/content/content-digest.ts";
-import type { ContentSnapshot } from "../../../src/engine/content/content-snapshot.ts";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
-import { DatabaseReaders } from "../../../src/engine/query/database-readers.ts";
-import { checkSnapshot } from "../../../src/engine/snapshot/check-pack.ts";
-import { catalogOf } from "../../../src/engine/snapshot/pack.ts";
+import { DatabaseReaders } from "../../../src/engine/reader/database-readers.ts";
+import { readContent } from "../../../src/engine/shared/content/content-digest.ts";
+import { catalogOf } from "../../../src/engine/shared/data-dir/pack.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import {
   CATALOG_FILE,
   type CatalogRow,
   catalogPath,
   databasePath,
   namedDirectory,
-} from "../../../src/engine/state-machine/catalog.ts";
-import { MetaTable } from "../../../src/engine/state-machine/meta-table.ts";
-import type { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
+} from "../../../src/engine/shared/tables/catalog.ts";
+import { MetaTable } from "../../../src/engine/shared/tables/meta-table.ts";
+import { checkSnapshot } from "../../../src/engine/supervisor/snapshots/check-pack.ts";
+import type { ContentSnapshot } from "../../../src/engine/worker/content-snapshot.ts";
+import type { StateMachine } from "../../../src/engine/writer/state-machine/state-machine.ts";
 import { CATALOG } from "../../../src/model/databases.ts";
 import type { SnapshotManifest } from "../../../src/ports/snapshot.ts";
 import type { Entry } from "../../../src/raft/entry.ts";

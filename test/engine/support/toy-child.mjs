@@ -3,9 +3,9 @@
 
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { takeWriterLock } from "../../../src/engine/data-dir/writer-lock.ts";
-import { awaitRole } from "../../../src/engine/ipc/child-role.ts";
 import { runReader } from "../../../src/engine/reader/reader-main.ts";
+import { takeWriterLock } from "../../../src/engine/shared/data-dir/writer-lock.ts";
+import { awaitRole } from "../../../src/engine/shared/ipc/child-role.ts";
 import { runWriter } from "../../../src/engine/writer/writer-main.ts";
 
 const CHUNK_ROWS = 1_000;

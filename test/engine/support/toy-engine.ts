@@ -11,7 +11,7 @@ import { onTestFinished } from "vitest";
 import {
   EngineSupervisor,
   type EngineSupervisorOptions,
-} from "../../../src/engine/engine-supervisor.ts";
+} from "../../../src/engine/supervisor/engine-supervisor.ts";
 import type { Failure } from "../../../src/model/errors.ts";
 import type { ClusterSettings } from "../../../src/model/settings.ts";
 import type {

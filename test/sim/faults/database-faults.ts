@@ -1,8 +1,8 @@
 /** Faults of one database, on one node, on the leader or on all nodes. They are not limited to a minority. */
 
 import { writeFileSync } from "node:fs";
-import { withDatabaseFile } from "../../../src/engine/database-file.ts";
-import { removeDatabaseFiles } from "../../../src/engine/snapshot/pack.ts";
+import { removeDatabaseFiles } from "../../../src/engine/shared/data-dir/pack.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { corruptIndex } from "../../support/damage.ts";
 import { anyHost, type Strike } from "./strike.ts";
 

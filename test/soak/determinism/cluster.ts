@@ -4,9 +4,9 @@ import { mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "nod
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import Database from "better-sqlite3";
-import type { ProcedureFunction } from "../../../src/engine/procedure/procedure-run.ts";
-import { catalogPath, databasePath } from "../../../src/engine/state-machine/catalog.ts";
-import { StateMachine } from "../../../src/engine/state-machine/state-machine.ts";
+import { catalogPath, databasePath } from "../../../src/engine/shared/tables/catalog.ts";
+import type { ProcedureFunction } from "../../../src/engine/writer/procedure/procedure-run.ts";
+import { StateMachine } from "../../../src/engine/writer/state-machine/state-machine.ts";
 import { MAIN_ID } from "../../../src/model/databases.ts";
 import { DEFAULT_LIMITS } from "../../../src/model/limits.ts";
 import type { ProcedureTransaction } from "../../../src/model/procedure.ts";

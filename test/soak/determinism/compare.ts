@@ -1,7 +1,7 @@
 /** Compares two database files and describes their differences. */
 
 import Database from "better-sqlite3";
-import { readContent } from "../../../src/engine/content/content-digest.ts";
+import { readContent } from "../../../src/engine/shared/content/content-digest.ts";
 
 export interface FileFacts {
   readonly digest: string;

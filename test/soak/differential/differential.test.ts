@@ -14,7 +14,7 @@ import { shrink } from "./shrink.ts";
 
 const SHORT_RUN_STEPS = 80;
 
-// The short run without a cluster is in engine/generated-sql.test.ts.
+// The short run without a cluster is in engine/writer/determinism/generated-sql.test.ts.
 if (isSoak) {
   test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
     await runTestProgram("differential", ["--runs", "200", "--seed", `${seed * 1_000}`]);

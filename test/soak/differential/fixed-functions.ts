@@ -9,8 +9,8 @@ import type { BindValue } from "../../../src/model/value.ts";
 const MOMENT = "2024-02-29 10:11:12";
 
 /**
- * Unlike plain SQLite, Balsa ignores these pragmas or applies them to one request only (see test/engine/keys-off.test.ts and
- * test/engine/tool-scripts.test.ts).
+ * Unlike plain SQLite, Balsa ignores these pragmas or applies them to one request only (see test/engine/writer/execution/keys-off.test.ts and
+ * test/engine/writer/execution/tool-scripts.test.ts).
  */
 const SWITCH = /^PRAGMA (?:optimize|foreign_keys = .*)$/gim;
 

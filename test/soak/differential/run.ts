@@ -3,7 +3,7 @@
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
 import Database from "better-sqlite3";
-import { ReadExecutor } from "../../../src/engine/query/read-executor.ts";
+import { ReadExecutor } from "../../../src/engine/reader/read-executor.ts";
 import { BalsaError, SqlError } from "../../../src/model/errors.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Row } from "../../../src/model/value.ts";

@@ -8,7 +8,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import { parseArgs } from "node:util";
 import Database from "better-sqlite3";
 import { BalsaError, type Database as Client, SqlError } from "../../../src/client/index.ts";
-import { readFileContent } from "../../../src/engine/content/content-digest.ts";
+import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { pastQuarantine } from "../../support/past-quarantine.ts";
 import { randomOf } from "../../support/random.ts";

@@ -9,21 +9,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a write to a named database goes to main",
     function: "LeaderJobs.#databaseOf",
     change: { begin: "job = { ...job, writeOptions: undefined };" },
-    killedBy: ["engine/named-databases: has its own tables and rows"],
+    killedBy: ["engine/writer/files/named-databases: has its own tables and rows"],
   },
   {
     guards: ["P39"],
     effect: "a read of a named database goes to main",
     function: "DatabaseReaders.start",
     change: { begin: "database = MAIN;" },
-    killedBy: ["engine/named-databases: has its own tables and rows"],
+    killedBy: ["engine/writer/files/named-databases: has its own tables and rows"],
   },
   {
     guards: ["P39"],
     effect: "a named database does not store its sessions with its data",
     function: "ReplicatedDatabase.commit",
     change: { begin: "if (this.id !== undefined) this.connection.sessions.flush = () => {};" },
-    killedBy: ["engine/named-database-crashes: a retry finds its result"],
+    killedBy: ["engine/writer/files/named-database-crashes: a retry finds its result"],
   },
 
   // 2. The catalog commits last.
@@ -32,7 +32,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the catalog commits before the databases",
     function: "StateMachine.#commit",
     change: { begin: "this.#files.catalog.commit(last);" },
-    killedBy: ["engine/named-database-crashes: a writer that dies"],
+    killedBy: ["engine/writer/files/named-database-crashes: a writer that dies"],
   },
   {
     guards: ["P2"],
@@ -42,7 +42,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
       begin: `const own = decodeCommand(entry.payload), file = this.#files.databases.byId(own.database ?? 0);
         if (file) return file.apply(entry, own, own.action);`,
     },
-    killedBy: ["engine/named-database-crashes: a writer that dies"],
+    killedBy: ["engine/writer/files/named-database-crashes: a writer that dies"],
   },
 
   // 3. The floor.
@@ -51,21 +51,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the floor ignores the files that are not synced",
     function: "DatabaseCommits.floor",
     change: { begin: "return Number.POSITIVE_INFINITY;" },
-    killedBy: ["engine/named-database-crashes: a recovery is completed"],
+    killedBy: ["engine/writer/files/named-database-crashes: a recovery is completed"],
   },
   {
     guards: ["P1"],
     effect: "a file counts as synced although its WAL is not",
     function: "DatabaseCommits.#syncWal",
     change: { begin: "return true;" },
-    killedBy: ["engine/named-database-crashes: is synced before the floor passes it"],
+    killedBy: ["engine/writer/files/named-database-crashes: is synced before the floor passes it"],
   },
   {
     guards: ["P1"],
     effect: "an idle database holds the floor back",
     function: "DatabaseCommits.sync",
     change: { begin: "return false;" },
-    killedBy: ["engine/named-databases: an idle database"],
+    killedBy: ["engine/writer/files/named-databases: an idle database"],
   },
 
   // 4. A node completes its files before it starts.
@@ -74,21 +74,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a file that has lost commits is not recovered",
     function: "PowerCutRecovery.recover",
     change: { begin: "return null;" },
-    killedBy: ["engine/named-database-crashes: a recovery is completed"],
+    killedBy: ["engine/writer/files/named-database-crashes: a recovery is completed"],
   },
   {
     guards: ["P1"],
     effect: "a file that has lost synced entries is written",
     function: "file-faults.ts requireIndex",
     change: { begin: "return;" },
-    killedBy: ["engine/named-databases: is neither written"],
+    killedBy: ["engine/writer/files/named-databases: is neither written"],
   },
   {
     guards: ["P1"],
     effect: "a file that has lost entries is read",
     function: "DatabaseReaders.#begin",
     change: { call: "readAppliedIndex", becomes: "Number.POSITIVE_INFINITY" },
-    killedBy: ["engine/named-databases: is neither written"],
+    killedBy: ["engine/writer/files/named-databases: is neither written"],
   },
 
   // 5. Ids are random, and a file is synced before the catalog lists it.
@@ -97,28 +97,28 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a new database gets the id of a dropped one",
     function: "CatalogChanges.plan",
     change: { call: "readUIntLE", becomes: "0" },
-    killedBy: ["engine/named-database-crashes: the id of a dropped one"],
+    killedBy: ["engine/writer/files/named-database-crashes: the id of a dropped one"],
   },
   {
     guards: ["P39"],
     effect: "a new database inherits the file of an entry that never committed",
     function: "CatalogChanges.#createFile",
     change: { call: "removeDatabaseFiles" },
-    killedBy: ["engine/named-database-crashes: never committed"],
+    killedBy: ["engine/writer/files/named-database-crashes: never committed"],
   },
   {
     guards: ["P1"],
     effect: "the catalog lists a file that is not on disk",
     function: "CatalogChanges.#createFile",
     change: { call: "syncPathNow" },
-    killedBy: ["engine/named-database-crashes: as soon as the catalog lists it"],
+    killedBy: ["engine/writer/files/named-database-crashes: as soon as the catalog lists it"],
   },
   {
     guards: ["P1"],
     effect: "a file is deleted before its drop is on disk",
     function: "StateMachine.checkpoint",
     change: { begin: "this.#files.changes.removeUnlisted();" },
-    killedBy: ["engine/named-databases: deleted only after a complete checkpoint"],
+    killedBy: ["engine/writer/files/named-databases: deleted only after a complete checkpoint"],
   },
 
   // Packs and loads.
@@ -134,14 +134,14 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the receiver of a pack does not record its last entry",
     function: "finishReceiving",
     change: { call: "markOrigin" },
-    killedBy: ["engine/named-database-crashes: balsa recover refuses"],
+    killedBy: ["engine/writer/files/named-database-crashes: balsa recover refuses"],
   },
   {
     guards: ["P42"],
     effect: "a loaded file keeps the sessions of the original",
     function: "load-database.ts adopt",
     change: { call: "dropOwnTables" },
-    killedBy: ["engine/named-database-crashes: a restored database"],
+    killedBy: ["engine/writer/files/named-database-crashes: a restored database"],
   },
 
   // Tokens for one database.
@@ -150,21 +150,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the writer does not check a token's database",
     function: "denialOf",
     change: { call: "outsideDatabase", becomes: "null" },
-    killedBy: ["engine/database-tokens: only in its own database"],
+    killedBy: ["engine/writer/state-machine/database-tokens: only in its own database"],
   },
   {
     guards: ["P41"],
     effect: "a reader does not check a token's database",
     function: "DatabaseReaders.start",
     change: { begin: "token = undefined;" },
-    killedBy: ["engine/database-tokens: does not reach a new database"],
+    killedBy: ["engine/writer/state-machine/database-tokens: does not reach a new database"],
   },
   {
     guards: ["P41"],
     effect: "a token outlives its database",
     function: "CatalogChanges.change",
     change: { call: "replaceAll" },
-    killedBy: ["engine/database-tokens: does not reach a new database"],
+    killedBy: ["engine/writer/state-machine/database-tokens: does not reach a new database"],
   },
   {
     guards: ["P41"],

@@ -25,14 +25,14 @@ const WRITES: readonly Mutant[] = [
     effect: "a write runs before the write that it follows",
     function: "isNext",
     change: { begin: "return true;" },
-    killedBy: ["engine/sessions"],
+    killedBy: ["engine/writer/database/sessions"],
   },
   {
     guards: ["P48"],
     effect: "a write that has failed takes effect after a later one",
     function: "Sessions.isOvertaken",
     change: { begin: "return false;" },
-    killedBy: ["engine/sessions"],
+    killedBy: ["engine/writer/database/sessions"],
   },
   {
     guards: ["P11"],
@@ -46,14 +46,14 @@ const WRITES: readonly Mutant[] = [
     effect: "a repeated write is applied again",
     function: "Sessions.admit",
     change: { begin: "return null;" },
-    killedBy: ["engine/sessions"],
+    killedBy: ["engine/writer/database/sessions"],
   },
   {
     guards: ["P2"],
     effect: "sessions are not stored with the data that they belong to",
     function: "Sessions.flush",
     change: { begin: "return;" },
-    killedBy: ["engine/sessions"],
+    killedBy: ["engine/writer/database/sessions"],
   },
   {
     guards: ["P3"],
@@ -84,7 +84,7 @@ const WRITES: readonly Mutant[] = [
     effect: "what a request did before its failed statement stays",
     function: "RequestExecutor.#undo",
     change: { begin: "guarded = false;" },
-    killedBy: ["engine/hazards"],
+    killedBy: ["engine/writer/determinism/hazards"],
   },
   {
     guards: ["P9"],
@@ -98,7 +98,7 @@ const WRITES: readonly Mutant[] = [
     effect: "a statement may have any number of parameters",
     function: "checkParameters",
     change: { begin: "return;" },
-    killedBy: ["engine/bad-input"],
+    killedBy: ["engine/writer/request/bad-input"],
   },
 ];
 
@@ -129,7 +129,7 @@ const READS: readonly Mutant[] = [
     effect: "each step of a read-only transaction has its own snapshot",
     function: "ReadExecutor.#openSnapshot",
     change: { call: "run" },
-    killedBy: ["engine/read-executor"],
+    killedBy: ["engine/reader/read-executor"],
   },
 ];
 
@@ -160,7 +160,7 @@ const OVERLOAD: readonly Mutant[] = [
     effect: "a short burst of reads starts a process",
     function: "ReaderPool.#makeRoom",
     change: { begin: "this.#pressedSinceMs = 0;" },
-    killedBy: ["engine/reader-pool"],
+    killedBy: ["engine/supervisor/readers/reader-pool"],
   },
 ];
 
@@ -177,7 +177,7 @@ const TRANSACTIONS: readonly Mutant[] = [
     effect: "an optimistic transaction commits although its results have changed",
     function: "OptimisticResults.add",
     change: { begin: "step = { ...step, checksum: this.#isOpen ? step.checksum : NOTHING };" },
-    killedBy: ["engine/optimistic-transactions"],
+    killedBy: ["engine/writer/execution/optimistic-transactions"],
   },
   {
     guards: ["P12"],
@@ -239,14 +239,14 @@ const WATCHES: readonly Mutant[] = [
     effect: "a write through a virtual table or a DELETE of all rows is not reported",
     function: "writtenPage",
     change: { begin: 'if (opcode !== "OpenWrite") return null;' },
-    killedBy: ["engine/statement-tables"],
+    killedBy: ["engine/shared/statement/statement-tables"],
   },
   {
     guards: ["P29"],
     effect: "a write on the fast path is not reported",
     function: "RequestExecutor.runFast",
     change: { call: "add" },
-    killedBy: ["engine/statement-tables"],
+    killedBy: ["engine/shared/statement/statement-tables"],
   },
   {
     guards: ["P29"],

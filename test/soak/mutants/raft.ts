@@ -495,7 +495,7 @@ const SNAPSHOTS: readonly Mutant[] = [
     effect: "a damaged copy of a database is accepted",
     function: "checkSnapshot",
     change: { begin: "return [];" },
-    killedBy: ["engine/snapshot-check: E9"],
+    killedBy: ["engine/supervisor/snapshots/snapshot-check: E9"],
   },
 ];
 

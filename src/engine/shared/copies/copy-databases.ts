@@ -1,0 +1,347 @@
+/** The jobs with which a file worker copies or inspects a node's databases. */
+
+import { createHash } from "node:crypto";
+import { closeSync, openSync, readSync, writeSync } from "node:fs";
+import { copyFile } from "node:fs/promises";
+import { dirname } from "node:path";
+import { setTimeout as sleep } from "node:timers/promises";
+import { crc32 } from "node:zlib";
+import Database from "better-sqlite3";
+import { noSuchDatabase } from "../../../model/databases.ts";
+import type { PackEnd, SnapshotManifest } from "../../../ports/snapshot.ts";
+import type { Configuration, EntryId } from "../../../raft/entry.ts";
+import { messageOf } from "../../../std/error-message.ts";
+import { createPrivateFile, fileSize } from "../../../std/files.ts";
+import { decodeConfiguration } from "../../../wire/configuration-codec.ts";
+import { readCommitTime } from "../../../wire/log-codec.ts";
+import {
+  PAGE_HASH_BYTES,
+  SNAPSHOT_CHUNK_BYTES,
+  SNAPSHOT_PAGE_BYTES,
+} from "../../../wire/snapshot-sizes.ts";
+import { findDamage } from "../content/find-damage.ts";
+import { copyBytes, requireSpace } from "../data-dir/copy-space.ts";
+import {
+  finishPack,
+  markOrigin,
+  moveIntoPack,
+  type PackedDatabase,
+  removeDatabaseFiles,
+} from "../data-dir/pack.ts";
+import { openDatabaseFile, withDatabaseFile } from "../sqlite/database-file.ts";
+import { ForeignFile, isDamage } from "../sqlite/engine-fault.ts";
+import { Catalog, type CatalogRow, catalogPath, databasePath } from "../tables/catalog.ts";
+
+/** The number of SQLite pages copied per event loop turn. */
+export const COPY_PAGES = 4_096;
+/** Maximum attempts to take the snapshots of the catalog and a database between two commits. */
+const SNAPSHOT_ATTEMPTS_MAX = 100;
+
+export interface CopyRequest {
+  /** The path of main.db. */
+  readonly path: string;
+  /** The name or id of a database, or null to pack all databases. */
+  readonly database: string | number | null;
+  readonly to: string;
+  /** The path for the hashes of the copy's pages. */
+  readonly hashes: string;
+}
+
+/** Makes a copy for another node, an export or the archive. */
+export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
+  const { path, database, to, hashes } = request;
+  await requireSpace(dirname(to), copyBytes(path, database));
+  const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
+  return describe(at, to, hashes);
+}
+
+/** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
+export async function copyAsBase({ path, to }: Pick<CopyRequest, "path" | "to">): Promise<void> {
+  await copyDatabase(path, to);
+}
+
+/** The last applied entry, its log time, and the members. */
+interface CopiedState extends EntryId {
+  readonly configuration: Configuration | null;
+  readonly timeMs?: number;
+  readonly through?: PackEnd;
+  readonly problem?: string;
+}
+
+/** Copies all databases into one file (pack.ts) without blocking the writer. */
+export async function packDatabases(path: string, to: string): Promise<CopiedState> {
+  const file = openDatabaseFile(catalogPath(path), { readonly: true });
+  let firstFile: Database.Database | undefined;
+  try {
+    // This snapshot blocks complete checkpoints, so the writer deletes none of the files that it lists.
+    firstFile = await beginWithFirst(file, path);
+    const [at, catalog] = [readState(file), new Catalog(file)];
+    const through = { index: at.index, timeMs: at.timeMs ?? 0 };
+    const copy = async (row: CatalogRow, target: string, source?: Database.Database) => {
+      const { index, timeMs = 0, problem } = await copyListed(path, row, target, source);
+      through.index = Math.max(through.index, index);
+      through.timeMs = Math.max(through.timeMs, timeMs);
+      return { id: row.id, name: row.name, index, problem };
+    };
+    const [first = catalog.main(), ...others] = catalog.all();
+    const databases = [{ ...(await copy(first, to, firstFile)), offset: 0, bytes: fileSize(to) }];
+    const part = `${to}.part`;
+    await backUp(file, part);
+    withDatabaseFile(part, {}, (own) => {
+      markOrigin(own, at.index);
+      new Catalog(own).syncedAll();
+    });
+    const contents = { catalog: moveIntoPack(to, part), databases };
+    for (const row of others)
+      databases.push({ ...(await copy(row, part)), ...moveIntoPack(to, part) });
+    finishPack(to, contents);
+    return through.index > at.index || through.timeMs > (at.timeMs ?? 0) ? { ...at, through } : at;
+  } finally {
+    firstFile?.close();
+    file.close();
+  }
+}
+
+/**
+ * Takes a snapshot of the catalog, and tries to take one of the first database without later entries.
+ * The copy of a cluster with a single database is then a restorable point by itself, even under load.
+ *
+ * @returns a connection with that snapshot, or undefined if the file cannot be read or has just changed
+ */
+async function beginWithFirst(
+  file: Database.Database,
+  path: string,
+): Promise<Database.Database | undefined> {
+  const catalog = new Catalog(file.exec("BEGIN"));
+  const first = catalog.main();
+  let main: Database.Database | undefined;
+  for (let attempt = 1; ; attempt += 1) {
+    const [{ index }, { id, generation, fault }] = [readState(file), catalog.main()];
+    if (fault !== null || id !== first.id || generation !== first.generation) break;
+    try {
+      main ??= openDatabaseFile(databasePath(path, id), { readonly: true });
+      const isAhead = readState(main.exec("BEGIN")).index > index;
+      if (!isAhead || attempt === SNAPSHOT_ATTEMPTS_MAX) return main;
+    } catch {
+      // `copyListed` finds the cause.
+      break;
+    }
+    for (const each of [main, file]) each.exec("ROLLBACK");
+    await sleep(1);
+    file.exec("BEGIN");
+  }
+  main?.close();
+  return undefined;
+}
+
+/**
+ * Copies a database that the catalog lists. A file that is no usable copy of the database is copied as it is.
+ * @param source see `copyDatabase`
+ */
+async function copyListed(
+  mainPath: string,
+  row: CatalogRow,
+  to: string,
+  source?: Database.Database,
+): Promise<
+  Pick<PackedDatabase, "index" | "problem"> & Partial<Pick<CopiedState, "term" | "timeMs">>
+> {
+  const path = databasePath(mainPath, row.id);
+  let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
+  try {
+    if (problem === null) {
+      const at = await copyDatabase(path, to, source);
+      return at.index < row.appliedIndex
+        ? { index: 0, problem: incompleteText(row, at.index) }
+        : { ...at, problem };
+    }
+  } catch (error) {
+    if (!isOfSource(error) && fileSize(path) > 0) throw error;
+    problem = fileSize(path) > 0 ? messageOf(error) : "its file is missing or empty";
+  }
+  removeDatabaseFiles(to);
+  await copyPages(path, to).catch(async () => {
+    removeDatabaseFiles(to);
+    await copyFile(path, to).catch(() => createPrivateFile(to));
+  });
+  return { index: 0, problem };
+}
+
+/** Whether an error from a copy is caused by the file that was read, rather than by the host. */
+function isOfSource(error: unknown): boolean {
+  const { code = "" } = error as NodeJS.ErrnoException;
+  return isDamage(error) || /^SQLITE_(CANTOPEN|IOERR_(SHORT_)?READ)/.test(code);
+}
+
+/** Copies a file with the commits in its WAL, without parsing its schema. */
+async function copyPages(path: string, to: string): Promise<void> {
+  const database = new Database(path, { readonly: true, fileMustExist: true });
+  try {
+    await backUp(database.exec("BEGIN; PRAGMA schema_version"), to);
+  } finally {
+    database.close();
+  }
+}
+
+/** Copies the pages of the connection's open transaction, so that writes do not restart the copy. */
+async function backUp(database: Database.Database, to: string): Promise<void> {
+  createPrivateFile(to);
+  await database.backup(to, { progress: () => COPY_PAGES });
+}
+
+function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
+  return `its file is at log index ${index} instead of ${appliedIndex}`;
+}
+
+/**
+ * Copies one database, given by its name or id, without blocking the writer. An unusable file is copied as it is.
+ * @throws BalsaError NO_SUCH_DATABASE
+ */
+export async function copyOne(
+  path: string,
+  name: string | number,
+  to: string,
+): Promise<CopiedState> {
+  const file = openDatabaseFile(catalogPath(path), { readonly: true });
+  try {
+    file.exec("BEGIN");
+    const [listedAt, catalog] = [readState(file), new Catalog(file)];
+    const row = typeof name === "string" ? catalog.byName(name) : catalog.byId(name);
+    if (row === undefined) throw noSuchDatabase(`${name}`);
+    const { problem, index, term = 0, timeMs = 0 } = await copyListed(path, row, to);
+    if (problem !== null)
+      return { ...listedAt, problem: `${problem}. ${lackingText(catalog, row, to)}` };
+    // The file has all of its entries up to the index of the catalog.
+    return index > listedAt.index ? { ...listedAt, index, term, timeMs } : listedAt;
+  } finally {
+    file.close();
+  }
+}
+
+/** Says which acknowledged writes the copy of an unusable file lacks. */
+function lackingText(
+  { quarantine }: Catalog,
+  { id, appliedIndex }: CatalogRow,
+  copy: string,
+): string {
+  let index: number;
+  try {
+    index = withDatabaseFile(copy, {}, readState).index;
+  } catch {
+    return "The file cannot be read, so any write may be missing";
+  }
+  const saved = quarantine.savedRange(id, index);
+  if (index < appliedIndex) return `The file lacks all writes after log entry ${index}`;
+  if (saved === null) return "The file has all acknowledged writes";
+  const [first] = quarantine.saved(id, index);
+  const since = new Date(readCommitTime(first?.payload ?? new Uint8Array(0))).toISOString();
+  return `The file lacks the writes since ${since}: ${saved.count} log entries between ${saved.first} and ${saved.last}`;
+}
+
+/**
+ * Copies all pages from a consistent snapshot without blocking the writer.
+ * @param database a connection that may have the snapshot already. It is closed
+ */
+export async function copyDatabase(
+  path: string,
+  to: string,
+  database: Database.Database = openDatabaseFile(path, { readonly: true }),
+): Promise<CopiedState> {
+  try {
+    const at = readState(database.inTransaction ? database : database.exec("BEGIN"));
+    await backUp(database, to);
+    return at;
+  } finally {
+    database.close();
+  }
+}
+
+/** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */
+export function describe(at: CopiedState, path: string, hashesPath: string): SnapshotManifest {
+  const chunks: number[] = [];
+  const digest = createHash("sha256");
+  const hashes = openSync(hashesPath, "w");
+  let bytes = 0;
+  try {
+    for (const chunk of chunksOf(path)) {
+      chunks.push(crc32(chunk));
+      digest.update(chunk);
+      writeSync(hashes, hashPages(chunk));
+      bytes += chunk.length;
+    }
+  } finally {
+    closeSync(hashes);
+  }
+  const facts = { ...at, bytes, chunks, digest: digest.digest("hex") };
+  const id = createHash("sha256").update(JSON.stringify(facts)).digest("hex");
+  return { id, ...facts };
+}
+
+/** Hashes each page with a truncated SHA-1. The digest of the whole file detects collisions. */
+function hashPages(chunk: Uint8Array): Buffer {
+  const count = Math.ceil(chunk.length / SNAPSHOT_PAGE_BYTES);
+  const hashes = Buffer.alloc(count * PAGE_HASH_BYTES);
+  for (let page = 0; page < count; page += 1) {
+    const from = page * SNAPSHOT_PAGE_BYTES;
+    const bytes = chunk.subarray(from, from + SNAPSHOT_PAGE_BYTES);
+    const hash = createHash("sha1").update(bytes).digest();
+    hash.copy(hashes, page * PAGE_HASH_BYTES, 0, PAGE_HASH_BYTES);
+  }
+  return hashes;
+}
+
+/** Checks the catalog. @returns the last applied entry @throws Error if it is damaged */
+export function inspectCatalog(mainPath: string): EntryId {
+  return withDatabaseFile(catalogPath(mainPath), {}, (database) => {
+    const [damage] = findDamage(database, "quick_check");
+    if (damage !== undefined) throw new Error(`the catalog is damaged: ${damage}`);
+    database.prepare("SELECT count(*) FROM main.balsa_session").get();
+    const { index, term } = readState(database);
+    return { index, term };
+  });
+}
+
+/** Accepts the files as they are. A new origin makes the archive start over from a copy. */
+export function acceptFiles(mainPath: string): void {
+  withDatabaseFile(catalogPath(mainPath), {}, (catalog) => {
+    catalog.pragma("synchronous = FULL");
+    catalog.exec("UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index)");
+  });
+}
+
+function readState(database: Database.Database): CopiedState {
+  const row = database
+    .prepare<unknown[], [number, number, string | null, number]>(
+      "SELECT applied_index, applied_term, configuration, time_ms FROM main.balsa_meta",
+    )
+    .raw(true)
+    .get();
+  if (row === undefined) throw new ForeignFile("balsa_meta is empty: this is not a Balsa database");
+  const [index, term, configuration, timeMs] = row;
+  return {
+    index,
+    term,
+    configuration: configuration === null ? null : decodeConfiguration(configuration),
+    timeMs,
+  };
+}
+
+export function* chunksOf(path: string): Generator<Buffer> {
+  const file = openSync(path, "r");
+  try {
+    for (;;) {
+      const chunk = Buffer.allocUnsafe(SNAPSHOT_CHUNK_BYTES);
+      let filled = 0;
+      while (filled < chunk.length) {
+        const count = readSync(file, chunk, filled, chunk.length - filled, null);
+        if (count === 0) break;
+        filled += count;
+      }
+      if (filled === 0) return;
+      yield chunk.subarray(0, filled);
+      if (filled < chunk.length) return;
+    }
+  } finally {
+    closeSync(file);
+  }
+}

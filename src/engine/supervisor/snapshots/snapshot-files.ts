@@ -1,0 +1,538 @@
+/**
+ * Manages a node's snapshot files: the copies that it serves to other nodes, and the snapshot that it is fetching.
+ *
+ * Child processes copy and check entire files, while this class reads and writes individual chunks.
+ */
+
+import { createHash } from "node:crypto";
+import { constants, createReadStream } from "node:fs";
+import { type FileHandle, open, readFile, rm, stat, writeFile } from "node:fs/promises";
+import type { Logger } from "../../../ports/environment.ts";
+import type {
+  Compacted,
+  Compactor,
+  Completion,
+  ContentReader,
+  CopyCheck,
+  CopyChecker,
+  DamagedDatabase,
+  DamageReporter,
+  DatabaseChecker,
+  DigestEvents,
+  DigestScope,
+  IncomingSnapshot,
+  OutgoingSnapshot,
+  RunningDigest,
+  SnapshotFiles,
+  SnapshotManifest,
+} from "../../../ports/snapshot.ts";
+import type { EntryId, LogIndex } from "../../../raft/entry.ts";
+import { PRIVATE_FILE, syncPath, writeFully } from "../../../std/files.ts";
+import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../../wire/snapshot-sizes.ts";
+import { requireSpace } from "../../shared/data-dir/copy-space.ts";
+import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
+import type { SnapshotDirectory } from "../../shared/data-dir/snapshot-directory.ts";
+import { databasePath } from "../../shared/tables/catalog.ts";
+import type { JobInput, JobName, JobResult } from "../../worker/file-jobs.ts";
+import { checkFile } from "../children/check-file.ts";
+import type { ChildEvents } from "../children/child-process.ts";
+import type { ChildSupply } from "../children/child-supply.ts";
+import { type Budget, ProcessFileWorker } from "../children/file-worker-client.ts";
+import { checkCopy, checkSnapshot } from "./check-pack.ts";
+import { compactAll } from "./compact.ts";
+import { type DigestParts, RoundReader } from "./digest-client.ts";
+
+export interface SnapshotFilesOptions {
+  readonly directory: SnapshotDirectory;
+  readonly supply: ChildSupply;
+  readonly logger: Logger;
+  /** How long an unused copy is kept, so that an interrupted transfer can resume. */
+  readonly keepMs: number;
+  /** The time limit for a child process. */
+  readonly taskMsMax: number;
+}
+
+/** Maximum number of copies. Each one is as large as the database. */
+const COPIES_MAX = 2;
+/** Below this size, it is not worth copying the local database to avoid transferring identical pages. */
+const SEED_BYTES_MIN = 1024 * 1024;
+const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
+
+interface Copy {
+  /** The database in the copy, or null for a pack of all databases. */
+  readonly database: string | number | null;
+  readonly manifest: SnapshotManifest;
+  readonly path: string;
+  readonly hashesPath: string;
+  readonly file: FileHandle;
+  readonly hashes: FileHandle;
+  users: number;
+  /** True if the database has been replaced since the copy was made, possibly because it contained incorrect data. */
+  isStale: boolean;
+  expiry: NodeJS.Timeout | null;
+}
+
+export class ProcessSnapshotFiles
+  implements SnapshotFiles, ContentReader, Compactor, CopyChecker, DamageReporter, DatabaseChecker
+{
+  readonly #options: SnapshotFilesOptions;
+  readonly #copies = new Set<Copy>();
+  /** The copy that is being written. Concurrent requests wait for it. */
+  #making: Promise<Copy> | null = null;
+  readonly #tasks = new Set<ProcessFileWorker>();
+  #digests = 0;
+  #idle: (() => void)[] = [];
+  #incoming: IncomingFile | null = null;
+  #begun: string | null = null;
+  #copyNumber = 0;
+  #repairPath: string | null = null;
+  /** Serializes calls to `receive`, because they use the same file. */
+  #receiving: Promise<unknown> = Promise.resolve();
+  #suspended = false;
+  #closed = false;
+  #onDamage: (database: DamagedDatabase) => void = () => {};
+
+  constructor(options: SnapshotFilesOptions) {
+    this.#options = options;
+  }
+
+  onDamage(listener: (database: DamagedDatabase) => void): void {
+    this.#onDamage = listener;
+  }
+
+  // --- copies for other nodes ---------------------------------------------------------------------------------
+
+  offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void {
+    notify(this.#offer(atLeast, id, null), done);
+  }
+
+  offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void {
+    notify(this.#offer(atLeast, null, database), done);
+  }
+
+  async #offer(
+    atLeast: LogIndex,
+    id: string | null,
+    database: Copy["database"],
+  ): Promise<OutgoingSnapshot> {
+    const current = [...this.#copies].filter((copy) => !copy.isStale && copy.database === database);
+    for (const copy of current) {
+      // Prefer the copy that the receiver has already partially fetched.
+      if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
+    }
+    for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
+    if (this.#making !== null) {
+      // Each earlier request makes at most one copy, so this recursion ends.
+      await this.#making.catch(() => undefined);
+      return this.#offer(atLeast, id, database);
+    }
+    this.#making = this.#make(database).finally(() => {
+      this.#making = null;
+    });
+    return this.#use(await this.#making);
+  }
+
+  offerChecked(id: number, done: Completion<OutgoingSnapshot>): void {
+    notify(this.#offerChecked(id), done);
+  }
+
+  /** An earlier copy is never reused, because the database may have been repaired since. */
+  async #offerChecked(id: number): Promise<OutgoingSnapshot> {
+    for (const copy of this.#copies) if (copy.database === id) copy.isStale = true;
+    const offer = await this.#offer(0, null, id);
+    const { path = "" } = [...this.#copies].find((copy) => copy.manifest === offer.manifest) ?? {};
+    try {
+      const damage = offer.manifest.problem ?? (await this.#damageIn(path));
+      if (damage === null) return offer;
+      this.#onDamage({ id, name: "", reason: damage });
+      throw new Error(`its copy is unusable too: ${damage}`);
+    } catch (error) {
+      offer.release();
+      throw error;
+    }
+  }
+
+  checkDatabase(id: number, done: (error: Error | null) => void): void {
+    const checked = this.#damageIn(databasePath(this.#options.directory.database, id));
+    notify(checked, (error, damage) => done(damage === null ? error : new Error(damage)));
+  }
+
+  /** A file that is too costly to check counts as intact. */
+  async #damageIn(path: string): Promise<string | null> {
+    const check = await this.#withWorker((worker) =>
+      checkFile(worker, { path, check: "integrity_check", isLive: true }),
+    );
+    return check.kind === "damaged" ? check.reason : null;
+  }
+
+  checkCopy(id: string, done: Completion<CopyCheck>): void {
+    notify(this.#checkCopy(id), done);
+  }
+
+  async #checkCopy(id: string): Promise<CopyCheck> {
+    const copy = [...this.#copies].find(({ manifest }) => manifest.id === id);
+    if (copy === undefined) throw new Error("the copy of the database was removed");
+    // The damage in a stale copy says nothing about the files that have replaced its source.
+    const onDamage = (found: DamagedDatabase) => copy.isStale || this.#onDamage(found);
+    return this.#withWorker((worker) => checkCopy(worker, copy.path, onDamage));
+  }
+
+  #use(copy: Copy): OutgoingSnapshot {
+    copy.users += 1;
+    if (copy.expiry !== null) clearTimeout(copy.expiry);
+    copy.expiry = null;
+    let released = false;
+    return {
+      manifest: copy.manifest,
+      read: (offset, bytes, done) => notify(readAt(copy.file, offset, bytes), done),
+      pageHashes: (chunk, done) => {
+        notify(readAt(copy.hashes, chunk * HASHES_IN_CHUNK_BYTES, HASHES_IN_CHUNK_BYTES), done);
+      },
+      release: () => {
+        if (released) return;
+        released = true;
+        copy.users -= 1;
+        if (copy.users > 0) return;
+        const keepMs = typeof copy.database === "number" ? 0 : this.#options.keepMs;
+        copy.expiry = setTimeout(() => void this.#drop(copy), keepMs).unref();
+      },
+    };
+  }
+
+  async #make(database: Copy["database"]): Promise<Copy> {
+    const { directory, logger } = this.#options;
+    for (const copy of [...this.#copies]) {
+      if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
+    }
+    if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
+    await directory.create();
+    this.#copyNumber += 1;
+    const path = directory.outgoing(this.#copyNumber);
+    const hashesPath = `${path}.hashes`;
+    const startedAtMs = performance.now();
+    try {
+      const request = { path: directory.database, database, to: path, hashes: hashesPath };
+      const manifest = await this.#run("makeCopy", request);
+      const file = await open(path, "r");
+      const hashes = await open(hashesPath, "r");
+      const copy: Copy = {
+        database,
+        manifest,
+        path,
+        hashesPath,
+        file,
+        hashes,
+        users: 0,
+        isStale: false,
+        expiry: null,
+      };
+      this.#copies.add(copy);
+      const tookMs = Math.round(performance.now() - startedAtMs);
+      const { index, bytes } = manifest;
+      logger.info({ index, bytes, tookMs }, "made a copy of the database for another node");
+      return copy;
+    } catch (error) {
+      await removeFiles(path, `${path}-journal`, `${path}.part`, hashesPath);
+      throw error;
+    }
+  }
+
+  async #drop(copy: Copy): Promise<void> {
+    if (copy.users > 0 || !this.#copies.delete(copy)) return;
+    if (copy.expiry !== null) clearTimeout(copy.expiry);
+    await Promise.all([copy.file.close(), copy.hashes.close()]);
+    await removeFiles(copy.path, `${copy.path}-wal`, `${copy.path}-shm`, copy.hashesPath);
+  }
+
+  // --- fetching a snapshot ------------------------------------------------------------------------------------
+
+  begun(): string | null {
+    return this.#begun;
+  }
+
+  /** Reads the manifest of a snapshot that was partially fetched before a restart. */
+  async load(): Promise<void> {
+    const { directory } = this.#options;
+    try {
+      const text = await readFile(directory.incomingManifest, "utf8");
+      this.#begun = (JSON.parse(text) as SnapshotManifest).id;
+    } catch {
+      // The manifest is missing or incomplete, but the pages can still be compared.
+      this.#begun = null;
+    }
+  }
+
+  receive(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): void {
+    const receiving = this.#receiving.then(() => this.#receive(manifest));
+    this.#receiving = receiving.catch(() => undefined);
+    notify(receiving, done);
+  }
+
+  async #receive(manifest: SnapshotManifest): Promise<IncomingSnapshot> {
+    const { directory } = this.#options;
+    this.#incoming?.abandon();
+    await directory.create();
+    await directory.removeReady();
+    const began = await sizeOf(directory.incoming);
+    if (began === 0) {
+      await requireSpace(this.#options.directory.path, manifest.bytes);
+      if ((await sizeOf(directory.database)) >= SEED_BYTES_MIN) await this.#seed();
+    }
+    await writeFile(directory.incomingManifest, JSON.stringify(manifest), { mode: PRIVATE_FILE });
+    this.#begun = manifest.id;
+    const file = await open(directory.incoming, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
+    const incoming = new IncomingFile(file, manifest, {
+      check: () => this.#check(manifest),
+      ended: () => {
+        if (this.#incoming === incoming) this.#incoming = null;
+      },
+    });
+    this.#incoming = incoming;
+    return incoming;
+  }
+
+  /** Each copy has its own path, so that a writer never installs a later, incomplete one in its place. */
+  receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string {
+    if (this.#repairPath !== null) removeDatabaseFiles(this.#repairPath);
+    this.#repairPath = this.#options.directory.repair(++this.#copyNumber);
+    notify(this.#receiveDatabase(manifest, this.#repairPath), done);
+    return this.#repairPath;
+  }
+
+  async #receiveDatabase(manifest: SnapshotManifest, path: string): Promise<IncomingSnapshot> {
+    await this.#options.directory.create();
+    await requireSpace(this.#options.directory.path, manifest.bytes);
+    const check = async () => {
+      const digest = createHash("sha256");
+      for await (const chunk of createReadStream(path)) digest.update(chunk);
+      if (digest.digest("hex") !== manifest.digest) throw new Error("the digest differs");
+      await syncPath(path);
+    };
+    return new IncomingFile(await open(path, "wx+", PRIVATE_FILE), manifest, { check, ended() {} });
+  }
+
+  /** Starts from a copy of this node's own database, so that identical pages are not transferred. */
+  async #seed(): Promise<void> {
+    const { directory, logger } = this.#options;
+    try {
+      await this.#run("copyAsBase", { path: directory.database, to: directory.incoming });
+    } catch (error) {
+      logger.warn(
+        { error: (error as Error).message },
+        "cannot copy this node's database as a base for the snapshot",
+      );
+      await directory.removeIncoming();
+    }
+  }
+
+  async #check(manifest: SnapshotManifest): Promise<void> {
+    const { directory, logger } = this.#options;
+    this.#begun = null;
+    try {
+      const findings = await this.#withWorker((worker) =>
+        checkSnapshot(
+          worker,
+          directory.incoming,
+          manifest,
+          directory.incomingNamed,
+          directory.database,
+        ),
+      );
+      for (const finding of findings) logger.warn({}, `in the received snapshot, ${finding}`);
+      await directory.keep(manifest);
+    } catch (error) {
+      await directory.removeIncoming();
+      throw error;
+    }
+  }
+
+  /** Checks the database before the first writer starts. @returns its last applied entry @throws Error if it is damaged */
+  inspect(): Promise<EntryId> {
+    return this.#run("inspectCatalog", this.#options.directory.database);
+  }
+
+  accept(): Promise<void> {
+    return this.#run("acceptFiles", this.#options.directory.database);
+  }
+
+  compact(done: Completion<Compacted>): { cancel(): void } {
+    notify(this.#compact(), done);
+    return { cancel: () => this.#stopTasks(() => {}) };
+  }
+
+  async #compact(): Promise<Compacted> {
+    const { directory } = this.#options;
+    await directory.create();
+    try {
+      return await this.#withWorker((worker) =>
+        compactAll(worker, directory.database, directory.compact, this.#onDamage),
+      );
+    } finally {
+      removeDatabaseFiles(directory.compact);
+    }
+  }
+
+  // --- comparing ----------------------------------------------------------------------------------------------
+
+  /** Whether a content digest is currently being computed. */
+  get isDigesting(): boolean {
+    return this.#digests > 0;
+  }
+
+  digest(scope: DigestScope, events: DigestEvents): RunningDigest {
+    const withWorker: DigestParts["withWorker"] = (use, budget) => {
+      this.#digests += 1;
+      // A follower applies no entries until the process is ready, so the spare is used.
+      return this.#withWorker(use, budget, true).finally(() => {
+        this.#digests -= 1;
+      });
+    };
+    return new RoundReader(
+      { mainPath: this.#options.directory.database, withWorker },
+      scope,
+      events,
+    );
+  }
+
+  // --- children -----------------------------------------------------------------------------------------------
+
+  #run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>> {
+    return this.#withWorker((worker) => worker.run(name, input));
+  }
+
+  async #withWorker<T>(
+    use: (worker: ProcessFileWorker) => Promise<T>,
+    budget: Partial<Budget> = {},
+    usesSpare = false,
+  ): Promise<T> {
+    if (this.#closed) throw new Error("the node is closing");
+    if (this.#suspended) throw new Error("the database is being replaced");
+    const { supply, taskMsMax } = this.#options;
+    const start = (events: ChildEvents) =>
+      usesSpare ? supply.take("file-worker", events) : supply.run(events);
+    const worker = new ProcessFileWorker(start, { ...budget, runMsMax: taskMsMax });
+    this.#tasks.add(worker);
+    try {
+      return await use(worker);
+    } finally {
+      await worker.kill("its work is done");
+      this.#forget(worker);
+    }
+  }
+
+  #forget(child: ProcessFileWorker): void {
+    this.#tasks.delete(child);
+    if (this.#tasks.size > 0) return;
+    for (const idle of this.#idle.splice(0)) idle();
+  }
+
+  /** Stops all children and prevents new ones from starting, because the database is about to be replaced. */
+  suspend(done: () => void): void {
+    this.#suspended = true;
+    this.#stopTasks(done);
+  }
+
+  resume(): void {
+    for (const copy of this.#copies) copy.isStale = true;
+    this.#suspended = false;
+  }
+
+  #stopTasks(done: () => void): void {
+    if (this.#tasks.size === 0) return void setImmediate(done);
+    this.#idle.push(done);
+    for (const child of this.#tasks) child.kill("the database is being replaced or closed");
+  }
+
+  close(done: () => void): void {
+    this.#closed = true;
+    this.#incoming?.abandon();
+    this.#stopTasks(() => {
+      const copies = [...this.#copies];
+      for (const copy of copies) copy.users = 0;
+      Promise.all(copies.map((copy) => this.#drop(copy))).then(done, done);
+    });
+  }
+}
+
+class IncomingFile implements IncomingSnapshot {
+  readonly #file: FileHandle;
+  readonly #manifest: SnapshotManifest;
+  readonly #parts: { check(): Promise<void>; ended(): void };
+  #open = true;
+
+  constructor(
+    file: FileHandle,
+    manifest: SnapshotManifest,
+    parts: { check(): Promise<void>; ended(): void },
+  ) {
+    this.#file = file;
+    this.#manifest = manifest;
+    this.#parts = parts;
+  }
+
+  read(offset: number, bytes: number, done: Completion<Uint8Array>): void {
+    notify(readAt(this.#file, offset, bytes), done);
+  }
+
+  write(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void {
+    notify(writeFully(this.#file, bytes, offset), done);
+  }
+
+  finish(done: (error: Error | null) => void): void {
+    notify(this.#finish(), done);
+  }
+
+  abandon(): void {
+    this.#close().catch(() => undefined);
+  }
+
+  async #finish(): Promise<void> {
+    if (!this.#open) throw new Error("the transfer was abandoned");
+    await this.#file.truncate(this.#manifest.bytes);
+    await this.#close();
+    await this.#parts.check();
+  }
+
+  async #close(): Promise<void> {
+    if (!this.#open) return;
+    this.#open = false;
+    this.#parts.ended();
+    await this.#file.close();
+  }
+}
+
+async function readAt(file: FileHandle, offset: number, bytes: number): Promise<Uint8Array> {
+  const target = Buffer.allocUnsafe(bytes);
+  let filled = 0;
+  while (filled < bytes) {
+    const { bytesRead } = await file.read(target, filled, bytes - filled, offset + filled);
+    if (bytesRead === 0) break;
+    filled += bytesRead;
+  }
+  return target.subarray(0, filled);
+}
+
+/** Calls `done` with the result, always asynchronously. */
+function notify<T>(
+  promise: Promise<T>,
+  done: (error: Error | null, value: T | null) => void,
+): void {
+  promise.then(
+    (value) => setImmediate(() => done(null, value)),
+    (error: unknown) => {
+      const reason = error instanceof Error ? error : new Error(String(error));
+      setImmediate(() => done(reason, null));
+    },
+  );
+}
+
+async function sizeOf(path: string): Promise<number> {
+  return stat(path).then(
+    ({ size }) => size,
+    () => 0,
+  );
+}
+
+async function removeFiles(...paths: readonly string[]): Promise<void> {
+  for (const path of paths) await rm(path, { force: true });
+}

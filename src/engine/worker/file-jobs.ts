@@ -1,0 +1,70 @@
+/**
+ * The jobs of a file worker. Each takes an input, the extensions, and a function that reports
+ * progress. Inputs, progress and results must be plain data.
+ */
+
+import type { KnownExtension } from "../../model/extension.ts";
+import { inspectFile } from "../shared/content/whole-file.ts";
+import {
+  acceptFiles,
+  copyAsBase,
+  inspectCatalog,
+  makeCopy,
+} from "../shared/copies/copy-databases.ts";
+import { makePlain, stripForSeed } from "../shared/copies/export-database.ts";
+import { extractPart, readCatalog, readContents } from "../shared/data-dir/pack.ts";
+import { learnNames } from "../shared/sqlite/extension-names.ts";
+import { tryProcedures } from "../writer/procedure/procedure-module.ts";
+import { readCatalogState } from "./catalog-file.ts";
+import { compactFile, writeBack } from "./compact-file.ts";
+import { digestFile, openRound, prepareRound } from "./digest-jobs.ts";
+import { finishReceiving, useOwnFile, verifyAndUnpack } from "./receive-pack.ts";
+import { describeRollForward, endRollForward, rollForward } from "./roll-forward-jobs.ts";
+
+const JOBS = {
+  learnNames,
+  tryProcedures,
+  makeCopy,
+  copyAsBase,
+  inspectCatalog,
+  acceptFiles,
+  prepareRound,
+  openRound,
+  digestFile,
+  inspectFile,
+  readCatalog,
+  readCatalogState,
+  readContents,
+  extractPart,
+  verifyAndUnpack,
+  finishReceiving,
+  useOwnFile,
+  compactFile,
+  writeBack,
+  makePlain,
+  stripForSeed,
+  rollForward,
+  describeRollForward,
+  endRollForward,
+};
+
+export type JobName = keyof typeof JOBS;
+export type JobInput<N extends JobName> = Parameters<(typeof JOBS)[N]>[0];
+export type JobResult<N extends JobName> = Awaited<ReturnType<(typeof JOBS)[N]>>;
+
+/** The error that a job has thrown. */
+export interface JobError {
+  readonly message: string;
+  readonly code: string | undefined;
+  readonly isBalsaError: boolean;
+}
+
+export async function runJob<N extends JobName>(
+  name: N,
+  input: JobInput<N>,
+  extensions: readonly KnownExtension[],
+  report: (progress: unknown) => void = () => {},
+): Promise<JobResult<N>> {
+  const job = JOBS[name] as (...args: unknown[]) => JobResult<N>;
+  return job(input, extensions, report);
+}

@@ -1,0 +1,38 @@
+/** The main function of a file worker's process, which runs jobs until it is killed. */
+
+import { deserialize, serialize } from "node:v8";
+import { BalsaError } from "../../model/errors.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { ChildChannel } from "../shared/ipc/child-channel.ts";
+import { type ChildArguments, FROM_FILE_WORKER } from "../shared/ipc/pipe-messages.ts";
+import { type JobError, type JobInput, type JobName, runJob } from "./file-jobs.ts";
+
+interface Request {
+  readonly name: JobName;
+  readonly input: JobInput<JobName>;
+}
+
+export async function runFileWorker({ extensions }: ChildArguments): Promise<never> {
+  const requests: Request[] = [];
+  const channel = new ChildChannel((_type, _id, payload) => requests.push(deserialize(payload)));
+  channel.startWatchdog();
+  channel.send(FROM_FILE_WORKER.ready, 0);
+  const report = (progress: unknown) => {
+    channel.send(FROM_FILE_WORKER.progress, 0, serialize(progress));
+    channel.flush();
+  };
+  for (;;) {
+    channel.receive();
+    for (const { name, input } of requests.splice(0)) {
+      try {
+        const result = await runJob(name, input, extensions, report);
+        channel.send(FROM_FILE_WORKER.done, 0, serialize(result));
+      } catch (error) {
+        const { code } = error as NodeJS.ErrnoException;
+        const isBalsaError = error instanceof BalsaError;
+        const failure: JobError = { message: messageOf(error), code, isBalsaError };
+        channel.send(FROM_FILE_WORKER.failed, 0, serialize(failure));
+      }
+    }
+  }
+}

@@ -1,0 +1,82 @@
+/** The jobs with which a file worker applies the log. roll-forward-client.ts sends them. */
+
+import type { KnownExtension } from "../../model/extension.ts";
+import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
+import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
+import type { Entry, EntryId } from "../../raft/entry.ts";
+import { EngineFault } from "../shared/sqlite/engine-fault.ts";
+import { RollForward } from "./roll-forward.ts";
+
+export interface RollForwardBatch {
+  /** The path of main.db. The files stay open until `endRollForward`. */
+  readonly path: string;
+  readonly entries: readonly Entry[];
+  /** The ids of further databases whose entries are left out. */
+  readonly skipped: readonly number[];
+  /** The databases to quarantine first, or as soon as an entry creates them. */
+  readonly failed: readonly QuarantineRequest[];
+  /** A verdict on a quarantined database that follows the last entry. */
+  readonly verdict?: { readonly id: number; readonly verdict: Verdict } | undefined;
+}
+
+export type RollForwardOutcome =
+  | {
+      readonly kind: "applied";
+      readonly at: EntryId;
+      readonly mismatch: DigestMismatch | null;
+      readonly quarantined: readonly Quarantine[];
+    }
+  /** The roll-forward has ended, and its files are as a crash would leave them. */
+  | { readonly kind: "outOfMemory" }
+  | { readonly kind: "fault"; readonly message: string };
+
+const rollForwards = new Map<string, RollForward>();
+
+export function rollForward(
+  { path, entries, skipped, failed, verdict }: RollForwardBatch,
+  extensions: readonly KnownExtension[],
+): RollForwardOutcome {
+  try {
+    const run = rollForwards.get(path) ?? new RollForward(path, extensions);
+    rollForwards.set(path, run);
+    run.skip(skipped);
+    if (failed.length > 0) run.quarantine(failed);
+    if (verdict !== undefined) run.applyVerdict(verdict.id, verdict.verdict);
+    // An earlier process may have crashed after it had committed some of the entries.
+    const { index: applied } = run.at;
+    const mismatch = run.apply(entries.filter(({ index }) => index > applied));
+    return { kind: "applied", at: run.at, mismatch, quarantined: run.quarantined };
+  } catch (error) {
+    if (/^SQLITE_(IOERR_)?NOMEM$/.test((error as NodeJS.ErrnoException).code ?? "")) {
+      endRollForward(path);
+      return { kind: "outOfMemory" };
+    }
+    if (error instanceof EngineFault) return { kind: "fault", message: error.message };
+    throw error;
+  }
+}
+
+/** Describes an open roll-forward. @param database the database that `checkedIndex` refers to, or undefined for all */
+export function describeRollForward({
+  path,
+  database,
+}: {
+  path: string;
+  database: string | undefined;
+}) {
+  const run = rollForwards.get(path);
+  if (run === undefined) throw new Error("the roll-forward has ended");
+  const { timeMs, settings } = run;
+  return {
+    timeMs,
+    settings,
+    checkedIndex: run.checkedIndex(database),
+    databases: run.catalog(),
+  };
+}
+
+export function endRollForward(path: string): void {
+  const run = rollForwards.get(path);
+  rollForwards.delete(path);
+  run?.close();
+}

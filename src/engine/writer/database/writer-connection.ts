@@ -1,0 +1,158 @@
+/**
+ * The writer's connection to the database file, and the objects that use it. The whole connection is replaced after any failure
+ * that may have changed its state. Readers use separate connections (see read-executor.ts).
+ */
+
+import Database from "better-sqlite3";
+import type { KnownExtension } from "../../../model/extension.ts";
+import type { Limits } from "../../../model/limits.ts";
+import type { AutoVacuum } from "../../../model/settings.ts";
+import type { SpaceLimit } from "../../../ports/engine.ts";
+import { fileSize } from "../../../std/files.ts";
+import { EngineFault } from "../../shared/sqlite/engine-fault.ts";
+import { loadExtensions } from "../../shared/sqlite/extension-files.ts";
+import { CACHE_KIB } from "../../shared/sqlite/open-files.ts";
+import {
+  checkSchemaDeclared,
+  undeclaredNames,
+} from "../../shared/statement/nondeterministic-names.ts";
+import { ActiveSettings } from "../../shared/tables/cluster-settings.ts";
+import { MetaTable, prepareFile } from "../../shared/tables/meta-table.ts";
+import { DeterministicFunctions } from "../determinism/deterministic-functions.ts";
+import { RequestExecutor } from "../execution/request-executor.ts";
+import { TransactionExecutor } from "../execution/transaction-executor.ts";
+import { SpaceGuard } from "../request/space-guard.ts";
+import { type SessionLimits, Sessions } from "./sessions.ts";
+import { WalState } from "./wal-state.ts";
+
+/** The lock is held for a long time only when another writer is shutting down. */
+const BUSY_TIMEOUT_MS = 1000;
+const PREPARED_STATEMENTS = 500;
+
+const PRAGMAS = [
+  "journal_mode = WAL",
+  "synchronous = NORMAL",
+  "wal_autocheckpoint = 0",
+  // A reader with an old snapshot makes the WAL grow. When SQLite restarts the WAL, it truncates it to twice its usual size.
+  "journal_size_limit = 134217728",
+  "foreign_keys = ON",
+  "trusted_schema = ON",
+  // Large sorts and savepoints spill to files in the data directory, so that memory use stays bounded.
+  "temp_store = FILE",
+];
+
+/** Thousands of named databases can be open, so each gets a small cache, and SQLite checkpoints its WAL at 4 MiB. */
+const NAMED_PRAGMAS = [
+  `cache_size = -${CACHE_KIB}`,
+  "wal_autocheckpoint = 1000",
+  "journal_size_limit = 8388608",
+];
+
+export interface WriterConnectionOptions {
+  readonly path: string;
+  /** The path of the link main.db. */
+  readonly mainPath: string;
+  /** Whether the connection always stays open, with a large cache and background checkpoints. */
+  readonly isResident: boolean;
+  readonly limits: Limits;
+  readonly sessionLimits: SessionLimits;
+  readonly preparedStatements?: number;
+  readonly extensions?: readonly KnownExtension[];
+  readonly autoVacuum?: AutoVacuum;
+  readonly minFreeBytes?: number;
+  spaceLimit(): SpaceLimit;
+}
+
+export class WriterConnection {
+  readonly database: Database.Database;
+  readonly meta: MetaTable;
+  readonly settings: ActiveSettings;
+  readonly sessions: Sessions;
+  readonly functions: DeterministicFunctions;
+  readonly requests: RequestExecutor;
+  readonly transactions: TransactionExecutor;
+  readonly wal: WalState;
+  readonly space: SpaceGuard;
+
+  /** @throws EngineFault if the file cannot be opened, or is not a database. */
+  constructor(options: WriterConnectionOptions) {
+    this.database = openWriterConnection(options.path, options);
+    if (!options.isResident) for (const pragma of NAMED_PRAGMAS) this.database.pragma(pragma);
+    this.meta = new MetaTable(this.database);
+    this.settings = new ActiveSettings(this.database);
+    this.sessions = new Sessions(this.database, options.sessionLimits);
+    this.functions = new DeterministicFunctions(this.database);
+    const { path, mainPath, minFreeBytes = 0, spaceLimit: limit } = options;
+    this.space = new SpaceGuard(this.database, { path, mainPath, minFreeBytes, limit });
+    const flush = () => this.sessions.flush();
+    this.requests = new RequestExecutor(this.database, {
+      functions: this.functions,
+      flush,
+      settings: this.settings,
+      space: this.space,
+      preparedStatements: options.preparedStatements ?? PREPARED_STATEMENTS,
+      undeclared: undeclaredNames(options.extensions ?? []),
+    });
+    const { requests, functions } = this;
+    const { limits } = options;
+    this.transactions = new TransactionExecutor(this.database, {
+      requests,
+      functions,
+      limits,
+      flush,
+    });
+    this.wal = new WalState(this.database, options.path);
+  }
+
+  /** Checkpoints the file, and frees the space of its WAL if the disk needs it. @returns whether everything was copied */
+  checkpoint(): boolean {
+    const { wal, space } = this;
+    const isTooLarge = space.isWalTooLarge();
+    if (isTooLarge) {
+      wal.checkSameFiles();
+      wal.trim();
+    }
+    const { complete } = wal.checkpoint();
+    if (complete && isTooLarge) wal.truncateUnlessRead();
+    return complete;
+  }
+
+  /** See `OpenFiles.used`. */
+  size(): { fileBytes: number; statements: number } {
+    const fileBytes = this.space.measuredBytes || fileSize(this.database.name);
+    return { fileBytes, statements: this.requests.statements.count };
+  }
+}
+
+/**
+ * Opens the writer's connection. `autoVacuum` applies only to a new file.
+ *
+ * @throws EngineFault if the file cannot be opened, or is not a database.
+ */
+export function openWriterConnection(
+  path: string,
+  options: {
+    readonly autoVacuum?: AutoVacuum | undefined;
+    readonly extensions?: readonly KnownExtension[] | undefined;
+  } = {},
+): Database.Database {
+  const { autoVacuum = "none", extensions = [] } = options;
+  try {
+    const database = new Database(path, { timeout: BUSY_TIMEOUT_MS });
+    loadExtensions(database, extensions);
+    const undeclared = undeclaredNames(extensions);
+    if (undeclared !== null) checkSchemaDeclared(database, undeclared);
+    database.defaultSafeIntegers(true);
+    // Set auto_vacuum first, because the mode is fixed once the first page is written.
+    const isNew = database.pragma("page_count", { simple: true }) === 0n;
+    if (isNew) database.pragma(`auto_vacuum = ${autoVacuum}`);
+    for (const pragma of PRAGMAS) database.pragma(pragma);
+    prepareFile(database);
+    return database;
+  } catch (error) {
+    const reason = error instanceof Error ? error.message : String(error);
+    // Include the code, which the node uses to recognize a full disk.
+    const code = error instanceof Database.SqliteError ? ` (${error.code})` : "";
+    throw new EngineFault(`cannot open ${path}: ${reason}${code}`, { cause: error });
+  }
+}

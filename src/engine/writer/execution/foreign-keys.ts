@@ -1,0 +1,323 @@
+/**
+ * Disables or defers foreign keys when a request or transaction asks for it, and checks them at the end.
+ *
+ * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not orphan any rows. If a
+ * connection has disabled foreign keys, its requests carry a flag, and nothing is checked
+ * (docs/decisions/clients.md#foreign-keys).
+ */
+
+import type { Database, Statement } from "better-sqlite3";
+import type { ConnectionKeys, ConnectionState } from "../../../model/connection.ts";
+import { BalsaError, type Failure, SqlError } from "../../../model/errors.ts";
+import type { ClusterSettings, Setting } from "../../../model/settings.ts";
+import { columnChangeOf } from "../../shared/statement/alter-column.ts";
+import { settingOf } from "../../shared/statement/pragmas.ts";
+import type { ClassifiedStatement } from "../../shared/statement/prepared-statement.ts";
+import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
+import { COUNTED_VERBS } from "../../shared/statement/statement-shape.ts";
+
+const FOR_A_REQUEST =
+  "send it in one script or batch with the statements that need it, which defers the checks to the end of that " +
+  "request; DROP TABLE does not need it, because it keeps the rows that refer to the table";
+
+/**
+ * SQLite counts deferred foreign key violations, but hides a negative count. If the count is nonzero, dropping a table with a
+ * deferred key first deletes its rows, which total_changes() reveals.
+ */
+const PROBE = `
+  SAVEPOINT balsa_probe;
+  CREATE TEMP TABLE balsa_parent(id INTEGER PRIMARY KEY);
+  CREATE TEMP TABLE balsa_child(
+    parent INTEGER REFERENCES balsa_parent(id) DEFERRABLE INITIALLY DEFERRED
+  );
+  INSERT INTO temp.balsa_parent VALUES (1);
+  INSERT INTO temp.balsa_child VALUES (1);
+`;
+
+/** A setting that a pragma in the request changes. */
+interface RequestedSwitch extends Setting {
+  readonly statementIndex: number;
+}
+
+/** The settings of the writer's connection. */
+export interface KeySettings {
+  readonly current: ClusterSettings;
+  /** Whether the current request runs in its own transaction with foreign keys off. */
+  readonly areKeysSuspended: boolean;
+  /** Incremented by each pragma that affects how SQLite compiles statements. */
+  readonly epoch: number;
+}
+
+export class ForeignKeys {
+  /** The name of the database for error messages, or null for main. */
+  databaseName: string | null = null;
+  readonly #database: Database;
+  readonly #settings: KeySettings;
+  readonly #totalChanges: Statement<unknown[], bigint>;
+  #isDeferring = false;
+  #deferrals = 0;
+  /** Whether any foreign key has been deferrable. Its violations may persist until COMMIT, even if it is no longer deferred. */
+  #wasDeferrable = false;
+  #hasUncounted = false;
+  #hasWritten = false;
+  /** The violations that existed at the start, or null if orphaned rows do not need to be counted at the end. */
+  #violationsBefore: Violations | null = null;
+
+  constructor(database: Database, settings: KeySettings) {
+    this.#database = database;
+    this.#settings = settings;
+    this.#totalChanges = database.prepare<unknown[], bigint>("SELECT total_changes()").pluck(true);
+  }
+
+  /** Whether SQLite is currently enforcing foreign keys. */
+  get areOn(): boolean {
+    return this.#settings.current.foreignKeys && !this.#settings.areKeysSuspended;
+  }
+
+  /** Whether the current request runs in its own transaction with foreign keys off. */
+  get areSuspended(): boolean {
+    return this.#settings.areKeysSuspended;
+  }
+
+  /** Whether SQLite's count of deferred violations may be nonzero in the current transaction. */
+  get wasDeferrable(): boolean {
+    return this.#wasDeferrable;
+  }
+
+  get isDeferring(): boolean {
+    return this.#isDeferring;
+  }
+
+  /** Changes whenever SQLite may compile a statement differently for the same schema. */
+  get epoch(): number {
+    return this.#settings.epoch + this.#deferrals;
+  }
+
+  /** Call this at the start of a request or transaction, and call `check` and `defer(false)` at the end. */
+  begin(): void {
+    this.#wasDeferrable = false;
+    this.#hasUncounted = false;
+    this.#hasWritten = false;
+    this.#violationsBefore = null;
+  }
+
+  /** Makes `check` count orphaned rows if this step runs without foreign keys, unless its connection has turned them off. */
+  forbidNewOrphans(connection: ConnectionState | undefined, isMixed: boolean): void {
+    const { areKeysSuspended, current } = this.#settings;
+    if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
+      return;
+    this.#violationsBefore ??= countViolations(this.#database);
+  }
+
+  /**
+   * Records that DROP TABLE orphaned some rows. SQLite did not count these violations, but decrements its count when they
+   * are fixed.
+   */
+  noteUncounted(): void {
+    this.#hasUncounted = true;
+  }
+
+  /** Call this for each INSERT, UPDATE or DELETE. Writes under a plain schema cannot affect a foreign key, and are ignored. */
+  noteWrite(facts: SchemaFacts): void {
+    if (!facts.plain) this.#hasWritten = true;
+  }
+
+  /** Records that the schema has deferrable keys. */
+  noteDeferrable(): void {
+    this.#wasDeferrable = true;
+  }
+
+  /**
+   * Sets `PRAGMA defer_foreign_keys`. OFF resets SQLite's violation count, so it must be set before a rollback restores the
+   * count.
+   */
+  defer(isOn: boolean): void {
+    if (isOn === this.#isDeferring) return;
+    this.#isDeferring = isOn;
+    this.#wasDeferrable = true;
+    this.#deferrals += 1;
+    this.#database.exec(`PRAGMA defer_foreign_keys = ${isOn ? "ON" : "OFF"}`);
+  }
+
+  /** Whether ON DELETE and ON UPDATE actions must not change rows, because the caller may expect foreign keys to be off. */
+  forbidsActions(keys: ConnectionKeys, user: string): boolean {
+    if (keys !== "unknown" || !this.areOn) return false;
+    return this.#settings.current.libsqlKeysOff?.includes(user) === true;
+  }
+
+  /**
+   * Whether the request must be retried with foreign keys off. `where` indicates whether the pragma was sent alone, with other
+   * statements, or in a transaction.
+   *
+   * @throws BalsaError REFUSED, suggesting an alternative, if a pragma cannot take effect
+   */
+  mustSuspend(
+    switches: readonly RequestedSwitch[],
+    where: "alone" | "request" | "transaction",
+  ): boolean {
+    let isOff = false;
+    for (const requested of switches) {
+      const { name, value } = requested;
+      if (name === "defer_foreign_keys") continue;
+      if (name === "foreign_keys") {
+        // As in SQLite, the pragma has no effect inside a transaction.
+        if (where === "transaction" || this.#settings.areKeysSuspended) continue;
+        isOff ||= where === "request" && value === "off";
+        if (isOff) continue;
+      }
+      if (value !== this.#current(name)) throw clusterWide(requested, this.databaseName);
+    }
+    return isOff && this.areOn;
+  }
+
+  #current(name: string): string {
+    return this.#database.pragma(name, { simple: true }) ? "on" : "off";
+  }
+
+  /**
+   * Checks foreign keys at the end of a transaction, before COMMIT. `deferrable` is true if the schema has deferrable keys.
+   *
+   * @throws SqlError if there is a violation that SQLite has not checked for yet.
+   */
+  check(deferrable: boolean): void {
+    // Run the probe only when necessary, because it changes the schema, which is slow.
+    if (deferrable || this.#wasDeferrable) this.#checkDeferred();
+    const before = this.#violationsBefore;
+    if (before !== null) checkNoNewViolations(before, countViolations(this.#database));
+  }
+
+  #checkDeferred(): void {
+    this.#database.exec(PROBE);
+    const before = this.#totalChanges.get();
+    this.#database.exec("DROP TABLE temp.balsa_child");
+    const after = this.#totalChanges.get();
+    this.#database.exec("ROLLBACK TO balsa_probe; RELEASE balsa_probe");
+    if (this.#hasUncounted && this.#hasWritten) this.#checkUncounted(after !== before);
+    else if (after !== before) {
+      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed");
+    }
+  }
+
+  /** Checks the rows directly, because SQLite's count may be wrong. SQLite still requires a count of 0 to commit. */
+  #checkUncounted(isCounted: boolean): void {
+    const advice =
+      "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
+    const violations = [...countViolations(this.#database, HAS_PARENT_TABLE)];
+    const [table] = violations.find(([, count]) => count > 0) ?? [];
+    if (table !== undefined) {
+      const message = `FOREIGN KEY constraint failed: rows of ${table} have no parent; if that is intended, ${advice}`;
+      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
+    }
+    if (!isCounted) return;
+    const why = "a deferred foreign key was violated in a transaction that drops a parent table";
+    throw new BalsaError("REFUSED", `${why}, so it cannot be checked: ${advice}`);
+  }
+}
+
+const HAS_PARENT_TABLE = "parent COLLATE NOCASE IN (SELECT name FROM main.sqlite_schema)";
+
+/** The number of orphaned rows in each table. */
+type Violations = ReadonlyMap<string, number>;
+
+/** Counts orphaned rows. A foreign key that does not match its parent's columns cannot be checked, and counts as one row. */
+function countViolations(database: Database, where = "1"): Violations {
+  const tables = database
+    .prepare<unknown[], string>(
+      "SELECT DISTINCT s.name FROM sqlite_schema s, temp.pragma_foreign_key_list(s.name) WHERE s.type = 'table'",
+    )
+    .pluck(true);
+  const count = database
+    .prepare<unknown[], number>(
+      `SELECT count(*) FROM temp.pragma_foreign_key_check(?) WHERE ${where}`,
+    )
+    .pluck(true)
+    .safeIntegers(false);
+  const countIn = (table: string): number => {
+    try {
+      return count.get(table) ?? 0;
+    } catch {
+      return 1;
+    }
+  };
+  return new Map(tables.all().map((table) => [table, countIn(table)]));
+}
+
+/** Throws if the number of violations has increased. Only totals are compared, because a request may rename tables. */
+function checkNoNewViolations(before: Violations, after: Violations): void {
+  const sum = (violations: Violations) =>
+    [...violations.values()].reduce((all, one) => all + one, 0);
+  if (sum(after) <= sum(before)) return;
+  const [table] = [...after].find(([name, count]) => count > (before.get(name) ?? 0)) ?? [""];
+  throw new SqlError(
+    "SQLITE_CONSTRAINT_FOREIGNKEY",
+    `FOREIGN KEY constraint failed: at the end of the request, more rows of ${table} have no parent than before; ` +
+      "add the parents in the same request",
+  );
+}
+
+export function clusterWide(
+  { name, value, statementIndex }: RequestedSwitch,
+  database: string | null,
+): BalsaError {
+  const flag = database === null ? "" : ` --database ${database}`;
+  const advice = name === "foreign_keys" && value === "off" ? `, or ${FOR_A_REQUEST}` : "";
+  const message =
+    `PRAGMA ${name} = ${value.toUpperCase()} would apply to all clients: ` +
+    `use balsa setting ${name} ${value}${flag}${advice}`;
+  return new BalsaError("REFUSED", message, { statementIndex });
+}
+
+/** Builds the error for a statement that needs foreign keys off while another statement in the request needs them on. */
+export function keysNeededOff(): BalsaError {
+  const message =
+    "this statement needs PRAGMA foreign_keys = OFF, but other statements in its script or batch need foreign keys on, and one " +
+    "request cannot have both: send the statements between OFF and ON as a request of their own";
+  return new BalsaError("REFUSED", message);
+}
+
+/** Builds the error for a statement whose foreign key actions changed rows while `forbidsActions` was true. */
+export function actionForbidden(): BalsaError {
+  const message =
+    "ON DELETE or ON UPDATE would change rows, but a libSQL client of this user has sent PRAGMA foreign_keys = OFF on another " +
+    "stream, and it is not known whether that was meant for this statement: send PRAGMA foreign_keys = ON first, or send " +
+    "the pragma together with the statement, as executeMultiple() and migrate() do";
+  return new BalsaError("REFUSED", message);
+}
+
+/** Returns the value of `PRAGMA defer_foreign_keys = …`, or null for any other statement. */
+export function deferralOf({ policy, shape: { pragma } }: ClassifiedStatement): boolean | null {
+  if (policy !== "switch" || pragma?.name !== "defer_foreign_keys") return null;
+  return settingOf(pragma).value === "on";
+}
+
+export function showsKeys({ shape }: ClassifiedStatement): boolean {
+  return shape.pragma?.name === "foreign_keys";
+}
+
+/** Whether `PRAGMA foreign_keys` can change the effect of a statement. */
+export function dependsOnKeys(classified: ClassifiedStatement): boolean {
+  const { shape, policy } = classified;
+  if (showsKeys(classified)) return policy !== "switch";
+  if (shape.verb === "alter" && shape.names.has("references")) return true;
+  if (shape.verb === "with") return shape.target !== null || shape.names.has("delete");
+  return COUNTED_VERBS.has(shape.verb) || columnChangeOf(shape) !== null;
+}
+
+/**
+ * Whether foreign keys may have caused the error. SQLite adds the schema to a missing table's name only for a key, trigger
+ * or view.
+ */
+export function isForeignKeyError(error: unknown): boolean {
+  return (
+    error instanceof Error &&
+    /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
+  );
+}
+
+/**
+ * Whether a request might succeed with foreign keys off. No foreign key action has run, so none can have caused a duplicate
+ * key.
+ */
+export function mayBeCausedByKeys({ code }: Failure): boolean {
+  return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";
+}

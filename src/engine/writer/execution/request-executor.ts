@@ -1,0 +1,704 @@
+/**
+ * Executes one request atomically inside the open transaction.
+ *
+ * The result is byte-for-byte identical on the leader and on followers. state-machine.ts is responsible for beginning and
+ * committing the transaction, for sessions, and for the log.
+ */
+
+import type { Database, Statement } from "better-sqlite3";
+import { controlOf, ScriptKeys } from "../../../model/control-statement.ts";
+import { BalsaError, failure, toFailure } from "../../../model/errors.ts";
+import type { Limits } from "../../../model/limits.ts";
+import { ANONYMOUS } from "../../../model/users.ts";
+import { BatchResultWriter } from "../../../wire/result-codec.ts";
+import type { BoundBatch } from "../../../wire/statement-codec.ts";
+import {
+  isViolation,
+  toExhaustion,
+  toSchemaFailure,
+  toStatementFailure,
+} from "../../shared/sqlite/engine-fault.ts";
+import { fileLimits } from "../../shared/sqlite/file-limits.ts";
+import { MaxRowidGuard } from "../../shared/sqlite/max-rowid.ts";
+import {
+  type ColumnChange,
+  columnChangeOf,
+  rebuildStatements,
+} from "../../shared/statement/alter-column.ts";
+import { isShort } from "../../shared/statement/bytecode.ts";
+import type { UndeclaredNames } from "../../shared/statement/nondeterministic-names.ts";
+import { settingOf } from "../../shared/statement/pragmas.ts";
+import {
+  bindArguments,
+  type FastPlan,
+  type PreparedStatement,
+  StatementCache,
+} from "../../shared/statement/prepared-statement.ts";
+import { SHOWN_SCHEMA } from "../../shared/statement/read-only-statement.ts";
+import { checkRequest } from "../../shared/statement/request-limits.ts";
+import { type SchemaFacts, SchemaReader } from "../../shared/statement/schema-facts.ts";
+import {
+  addsNoData,
+  changesSchema,
+  countsChanges,
+  isRead,
+  isWithoutEffect,
+  onlyDefines,
+  sendsFtsCommand,
+  walksSchema,
+} from "../../shared/statement/statement-rules.ts";
+import { SCHEMA_VERBS } from "../../shared/statement/statement-shape.ts";
+import { WrittenTables } from "../../shared/statement/statement-tables.ts";
+import { ConnectionValues } from "../determinism/connection-values.ts";
+import type { DeterministicFunctions } from "../determinism/deterministic-functions.ts";
+import { Fts5Counter } from "../determinism/fts5-counter.ts";
+import { RELOAD_SCHEMA, ViewCacheReset } from "../determinism/view-cache-reset.ts";
+import { mayRollBack, refusalOfFail } from "../request/conflict-fail.ts";
+import { Fts5Merges } from "../request/fts5-merges.ts";
+import { INSERTION, Quota, writeKindsOf } from "../request/quota.ts";
+import {
+  type Broken,
+  changesSchemaInProcedure,
+  type Done,
+  digestOfEffects,
+  endStep,
+  type Failed,
+  isSqlite,
+  type RequestBounds,
+  type RequestOutcome,
+  type RequestProgress,
+  resultTooLarge,
+  type TransactionProgress,
+  withValues,
+} from "../request/request-outcome.ts";
+import { NO_ARGS, type RequestStep, stepsOf } from "../request/request-steps.ts";
+import type { SpaceGuard } from "../request/space-guard.ts";
+import { StatementRunner } from "../request/statement-runner.ts";
+import { DroppedTables, droppedTable } from "./drop-table.ts";
+import {
+  clusterWide,
+  deferralOf,
+  dependsOnKeys,
+  ForeignKeys,
+  isForeignKeyError,
+  type KeySettings,
+  keysNeededOff,
+  mayBeCausedByKeys,
+  showsKeys,
+} from "./foreign-keys.ts";
+import {
+  editsSchema,
+  InvalidSchemaEdit,
+  SchemaEditor,
+  schemaNotWritable,
+} from "./schema-editor.ts";
+import { SingleWriteFastPath } from "./single-write-fast-path.ts";
+import { WriteValidator } from "./write-validator.ts";
+
+/** Signals that the caller must retry the request in a separate transaction. */
+const NEEDS_OWN_TRANSACTION: Failed = {
+  kind: "failure",
+  failure: failure("REFUSED", "the request must run in a transaction of its own"),
+  guarded: false,
+  needsOwnTransaction: true,
+};
+
+const NOTHING_DONE: Done = {
+  kind: "done",
+  result: Buffer.alloc(0),
+  digest: 0,
+  wrote: false,
+  localRows: null,
+  guarded: false,
+};
+
+/** Thrown when a fast-path write must be rolled back. Its transaction must be retried without the fast path. */
+export class NeedsSavepoint extends Error {}
+
+export interface ExecutorParts {
+  readonly functions: DeterministicFunctions;
+  /** Writes pending in-memory session changes to the transaction. */
+  readonly flush: () => void;
+  readonly preparedStatements: number;
+  readonly settings: KeySettings;
+  readonly space: SpaceGuard;
+  readonly undeclared: UndeclaredNames | null;
+}
+
+export class RequestExecutor {
+  readonly keys: ForeignKeys;
+  readonly dropped: DroppedTables;
+  readonly written: WrittenTables;
+  readonly quota: Quota;
+  readonly merges: Fts5Merges;
+  readonly #fts5: Fts5Counter;
+  readonly #database: Database;
+  readonly #functions: DeterministicFunctions;
+  readonly #flush: () => void;
+  readonly #space: SpaceGuard;
+  readonly #cache: StatementCache;
+  readonly #schema: SchemaReader;
+  readonly #views: ViewCacheReset;
+  readonly #editor: SchemaEditor;
+  readonly #values: ConnectionValues;
+  readonly #writer = new BatchResultWriter();
+  readonly #savepoint: Statement;
+  readonly #release: Statement;
+  readonly #rollbackTo: Statement;
+  readonly #maxRowid: MaxRowidGuard;
+  readonly #runner: StatementRunner;
+  readonly #fastPath: SingleWriteFastPath;
+  /** Null while a log entry is executed. */
+  #validator: WriteValidator | null = null;
+  #isOpen = false;
+  /** Index of the statement that is currently being checked. */
+  #current = 0;
+
+  constructor(database: Database, parts: ExecutorParts) {
+    this.#database = database;
+    this.#functions = parts.functions;
+    this.#flush = parts.flush;
+    this.#space = parts.space;
+    this.quota = new Quota(parts.space);
+    const { hooks } = parts.functions;
+    this.#values = new ConnectionValues(database, hooks);
+    database.exec(SHOWN_SCHEMA);
+    this.#cache = new StatementCache(database, "write", {
+      size: parts.preparedStatements,
+      undeclared: parts.undeclared,
+      hooks,
+      epoch: () => this.keys.epoch,
+    });
+    this.#schema = new SchemaReader(database);
+    this.#views = new ViewCacheReset(database);
+    this.#editor = new SchemaEditor(database, {
+      ...parts,
+      schema: this.#schema,
+      quota: this.quota,
+    });
+    this.#maxRowid = new MaxRowidGuard(hooks);
+    this.#runner = new StatementRunner(database, {
+      hooks,
+      values: this.#values,
+      maxRowid: this.#maxRowid,
+      writer: this.#writer,
+      touchSavepoint: () => this.touchSavepoint(),
+    });
+    this.keys = new ForeignKeys(database, parts.settings);
+    this.dropped = new DroppedTables(database);
+    this.merges = new Fts5Merges(database, () => this.#schema.facts);
+    this.#fts5 = new Fts5Counter(database);
+    this.written = new WrittenTables(database, () => this.keys.epoch);
+    this.#savepoint = database.prepare("SAVEPOINT balsa_request");
+    this.#release = database.prepare("RELEASE balsa_request");
+    this.#rollbackTo = database.prepare("ROLLBACK TO balsa_request");
+    this.#fastPath = new SingleWriteFastPath(database, this.#cache, this.keys);
+    this.validateFor(ANONYMOUS);
+  }
+
+  /** Call this before a new request or transaction, which only the leader executes. */
+  validateFor(user: string): void {
+    if (this.#validator?.user !== user) {
+      const parts = { database: this.#database, keys: this.keys, values: this.#values };
+      this.#validator = new WriteValidator(parts, user);
+    }
+    this.#cache.setMode("write");
+  }
+
+  /** Call this before a log entry. Its leader has validated it, possibly by other rules. */
+  skipValidation(): void {
+    this.#validator = null;
+    this.quota.clear();
+    this.#cache.setMode("apply");
+  }
+
+  get statements(): Pick<StatementCache, "count" | "compileMs"> {
+    return this.#cache;
+  }
+
+  /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */
+  get isOpen(): boolean {
+    return this.#isOpen;
+  }
+
+  /** Call this after committing or rolling back the transaction. */
+  transactionEnded(): void {
+    this.quota.transactionEnded();
+    this.#isOpen = false;
+  }
+
+  /**
+   * Executes a single write on the fast path. Returns null without changing anything if the full path must execute it.
+   *
+   * @throws NeedsSavepoint if the caller must roll back the enclosing transaction
+   */
+  runFast(
+    batch: Uint8Array,
+    limits: Limits,
+    resultBytesMax: number,
+    transaction: TransactionProgress | null = null,
+  ): RequestOutcome | null {
+    const { known: facts } = this.#schema;
+    const prepared = this.#fastPath.find(batch, limits, resultBytesMax, facts);
+    if (prepared === null || facts === null || !this.#space.isAmple()) return null;
+    if (!this.quota.isAmple()) return null;
+    const { connection } = this.#fastPath;
+    // The full path decides whether such a step needs a transaction with foreign keys off.
+    if (transaction !== null && connection?.keys === "off" && this.keys.areOn) return null;
+    // An insert into a parent table adjusts a nonzero count of deferred violations differently without its RETURNING clause.
+    if (transaction !== null && this.keys.wasDeferrable) return null;
+    this.#isOpen = false;
+    const number = transaction?.statement ?? 0;
+    if (number > 0) this.#functions.beginStatement(number);
+    this.written.add(prepared);
+    try {
+      let outcome: Done;
+      // The two calls into the extension would add a tenth to the cost of a small insert.
+      const { needsClock, hasEvents } = prepared.fastPlan as FastPlan;
+      if (needsClock) this.#functions.fixClock();
+      try {
+        this.quota.limitFiles(true);
+        outcome = this.#fastPath.run(prepared, resultBytesMax, transaction);
+        fileLimits.lift();
+      } finally {
+        if (needsClock) this.#functions.releaseClock();
+        else if (hasEvents || this.#fastPath.hasLargeRowid) this.#functions.hooks.collect();
+      }
+      this.#maxRowid.check();
+      this.#space.check(prepared.shape.verb === "delete");
+      if (prepared.shape.verb !== "delete") this.quota.check(INSERTION, outcome.result.length);
+      if (transaction !== null) transaction.statement += 1;
+      this.#isOpen = true;
+      return outcome;
+    } catch (error) {
+      const outcome =
+        liftFileLimits(0) ?? this.#undo(error, { index: 0, changedSchema: false }, false);
+      if (outcome.kind === "broken") {
+        const values = { rowid: null, ...transaction, changes: 0 };
+        return connection === null ? outcome : withValues(outcome, values);
+      }
+      if (!this.#fastPath.hasWritten) {
+        // Nothing has changed, so the full path can repeat the statement and report the error.
+        this.#functions.beginStatement(number);
+        return null;
+      }
+      // Balsa rejected a row that SQLite had already written. Without a savepoint, only a new connection can discard it.
+      if (transaction !== null) throw new NeedsSavepoint();
+      return { ...outcome, kind: "broken", exhausted: false };
+    }
+  }
+
+  /**
+   * Whether the encoded balsa.v1.Batch may run before earlier writes are committed: it is a single cached statement that runs
+   * quickly, and cannot end the transaction, whose error would not wait for those writes.
+   */
+  mayRunEarly(batch: Uint8Array): boolean {
+    const prepared = this.#fastPath.known(batch);
+    if (prepared === null || !isShort(this.#database, prepared)) return false;
+    const isAmple = this.#space.isAmple() && this.quota.isAmple();
+    this.quota.isEarly = isAmple && !mayRollBack(this.#database, prepared, this.#schema.facts);
+    return this.quota.isEarly;
+  }
+
+  /** Executes a request. The caller must first pass the request's time and random seed to the deterministic functions. */
+  run(
+    batch: BoundBatch,
+    batchBytes: number,
+    bounds: RequestBounds,
+    transaction: TransactionProgress | null = null,
+  ): RequestOutcome {
+    let steps: RequestStep[];
+    this.#current = 0;
+    try {
+      checkRequest(batch, batchBytes, bounds.limits);
+      steps = stepsOf(batch, bounds.limits, this.#cache, (index) => {
+        this.#current = index;
+      });
+      if (transaction?.isProcedure === true && steps.some(hasSchemaVerb))
+        throw changesSchemaInProcedure();
+      if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
+      const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
+      if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
+      if (this.#needsOwnTransaction(batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
+    } catch (error) {
+      return { kind: "failure", failure: toStatementFailure(error, this.#current), guarded: false };
+    }
+    if (steps.some(({ classified }) => walksSchema(classified))) {
+      if (transaction?.isRepeated === true) {
+        transaction.changedSchema = true;
+        return NEEDS_OWN_TRANSACTION;
+      }
+      this.#normalizeSchema();
+      if (transaction !== null) transaction.changedSchema = true;
+    }
+    const { facts } = this.#schema;
+    const { connection } = batch;
+    const progress: RequestProgress = {
+      index: 0,
+      transaction,
+      wrote: false,
+      localRows: null,
+      changedSchema: false,
+      rowid: transaction?.rowid ?? null,
+      isRowidInternal: transaction?.isRowidInternal === true,
+      changes: transaction?.changes ?? null,
+      connection,
+      keys: "default",
+      isSchemaWritable: transaction?.isSchemaWritable === true,
+      resultBytes: bounds.limits.resultBytes,
+    };
+    // SQLite does not roll back every failed statement (see `isAtomic` in bytecode.ts).
+    const guarded =
+      facts.needsSavepoint ||
+      !steps.every(({ classified }) => isRead(classified) && deferralOf(classified) === null);
+    // Virtual tables flush their buffers at a savepoint, and those writes count as changes.
+    if (guarded) this.#savepoint.run();
+    if (transaction === null) this.keys.begin();
+    const needsKeys = steps.some(needsKeysOn);
+    this.#validator?.beforeStep(connection, needsKeys && steps.some(({ keys }) => keys === "off"));
+    let outcome: RequestOutcome;
+    this.#functions.fixClock();
+    try {
+      outcome = this.#runSteps({ batch, steps }, progress, guarded, bounds.resultBytesMax);
+    } finally {
+      this.#functions.releaseClock();
+    }
+    if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
+    if (outcome.kind === "done" || connection === undefined) return outcome;
+    // A request that disables foreign keys is first tried with them on, so it can share a transaction. The result rarely differs.
+    const isTrial =
+      connection.keys === "off" && !needsKeys && this.keys.areOn && outcome.kind === "failure";
+    if (isTrial && mayBeCausedByKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
+    return isSqlite(outcome.failure) ? withValues(outcome, progress) : outcome;
+  }
+
+  /** Opens and releases a savepoint, which makes virtual tables flush their buffers. */
+  touchSavepoint(): void {
+    this.#savepoint.run();
+    this.#release.run();
+  }
+
+  /** Reloads the schema after a schema change has been rolled back. */
+  schemaUndone(): void {
+    this.#cache.clear();
+    this.#schema.invalidate();
+    this.#database.exec(RELOAD_SCHEMA);
+  }
+
+  /** @throws SqlError if there is a foreign key violation that SQLite has not checked for yet. */
+  checkKeys(): void {
+    this.keys.check(this.#schema.facts.deferrable);
+  }
+
+  /** Annotates each statement with the `PRAGMA foreign_keys` value in effect at that point. */
+  #withKeys({ connection }: BoundBatch, steps: readonly RequestStep[]): RequestStep[] {
+    const script = new ScriptKeys();
+    return steps.map((step, statementIndex) => {
+      script.note(controlOf(step.text));
+      if (!dependsOnKeys(step.classified)) return step;
+      if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
+      if (!script.isOff && !this.keys.areOn) {
+        throw clusterWide(
+          { name: "foreign_keys", value: "on", statementIndex },
+          this.keys.databaseName,
+        );
+      }
+      return { ...step, keys: script.isOff ? "off" : "default" };
+    });
+  }
+
+  #needsOwnTransaction(
+    { connection }: BoundBatch,
+    steps: readonly RequestStep[],
+    transaction: TransactionProgress | null,
+  ): boolean {
+    const needsKeys = steps.some(needsKeysOn);
+    if (connection?.keys === "off" && !needsKeys && this.keys.areOn) {
+      if (transaction !== null || steps.some(({ classified }) => showsKeys(classified)))
+        return true;
+    }
+    if (!steps.some(({ classified }) => classified.policy === "switch")) return false;
+    const switches = steps.flatMap(({ classified: { policy, shape } }, statementIndex) => {
+      if (policy !== "switch" || shape.pragma === null) return [];
+      return [{ ...settingOf(shape.pragma), statementIndex }];
+    });
+    // The errors below carry their own statement index.
+    this.#current = 0;
+    if (transaction !== null && !transaction.isBatch)
+      return this.keys.mustSuspend(switches, "transaction");
+    return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request") && !needsKeys;
+  }
+
+  /**
+   * Resets the tables' contents and order to match a new connection. ANALYZE and REINDEX process all tables, including Balsa's
+   * own, in an order that depends on how the connection loaded them.
+   */
+  #normalizeSchema(): void {
+    this.#flush();
+    this.#database.exec(RELOAD_SCHEMA);
+  }
+
+  #runSteps(
+    executed: { readonly batch: BoundBatch; readonly steps: readonly RequestStep[] },
+    progress: RequestProgress,
+    guarded: boolean,
+    resultBytesMax: number,
+  ): RequestOutcome {
+    const { steps } = executed;
+    const before = this.#values.totalChanges;
+    const wasDeferring = this.keys.isDeferring;
+    this.#isOpen = false;
+    this.#writer.start();
+    const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
+    const kinds = writeKindsOf(steps, this.#schema.latest);
+    let changes: number;
+    try {
+      if (guarded) this.#space.begin(onlyDeletes);
+      if (guarded) this.quota.begin();
+      if (kinds.deletes && this.quota.isNearLimit()) this.merges.beforeDeletion();
+      if (this.#validator !== null) this.quota.limitFiles(false, kinds.isRemoval);
+      for (const [at, step] of steps.entries()) {
+        const isCleanup = step.isCleanup === true;
+        // A failed cleanup is attributed to the last statement of the script.
+        if (!isCleanup) progress.index = at;
+        progress.keys = step.keys ?? progress.connection?.keys ?? "default";
+        const { length } = this.#writer;
+        if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
+        else this.#runStep(step, progress);
+        if (!this.#database.inTransaction) {
+          throw new BalsaError("REFUSED", "the statement ended the enclosing transaction");
+        }
+        if (isCleanup) this.#writer.truncate(length);
+      }
+      // This precedes the flush, so that a small deletion from a full-text table works on a full disk.
+      if (progress.wrote) this.#space.check(onlyDeletes);
+      // The digest leaves out the rows that virtual tables write when they flush their buffers.
+      changes = this.#values.totalChanges - before;
+      // They would otherwise flush at the next savepoint or COMMIT, where nothing may fail.
+      if (progress.wrote && this.#schema.facts.needsSavepoint) this.touchSavepoint();
+      fileLimits.lift();
+      if (progress.wrote) this.quota.check(kinds, this.#writer.length);
+      if (progress.wrote) this.#checkWrite(progress, resultBytesMax);
+    } catch (error) {
+      const exceeded = liftFileLimits(progress.index);
+      if (exceeded !== null) return exceeded;
+      this.keys.defer(wasDeferring);
+      this.#functions.hooks.collect();
+      const isDueToKeys =
+        steps[progress.index]?.keys === "off" && this.keys.areOn && isForeignKeyError(error);
+      const reason = isDueToKeys ? keysNeededOff() : this.#reasonOf(error, steps, before);
+      return this.#undo(reason, progress, guarded);
+    }
+    if (progress.transaction === null) this.keys.defer(false);
+    if (guarded) this.#release.run();
+    this.#fts5.afterRequest(this.#schema.facts);
+    if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
+    this.#isOpen = true;
+    const result = this.#writer.finish();
+    const digest = digestOfEffects(result, changes, steps.length);
+    const { wrote, localRows } = progress;
+    return { kind: "done", result, digest, wrote, localRows, guarded, executed };
+  }
+
+  /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
+  #reasonOf(error: unknown, steps: readonly RequestStep[], before: number): unknown {
+    if (!isViolation(error)) return error;
+    // A request with several statements is atomic anyway.
+    const [step] = steps;
+    if (step === undefined || steps.length > 1 || !this.#database.inTransaction) return error;
+    const { verb, names } = step.classified.shape;
+    if (SCHEMA_VERBS.has(verb) || !(names.has("fail") || this.#schema.facts.mayFail)) return error;
+    const prepared = this.#cache.prepare(step.text, step.classified);
+    const hasChanges = this.#values.totalChanges > before;
+    return refusalOfFail(this.#database, prepared, error.message, hasChanges) ?? error;
+  }
+
+  /** Runs the checks that apply to the request as a whole. */
+  #checkWrite(progress: RequestProgress, resultBytesMax: number): void {
+    const { facts } = this.#schema;
+    this.#validator?.afterWrite(facts, progress);
+    if (this.#writer.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
+    if (progress.transaction !== null) return;
+    // In SQLite, changes() is 0 after a statement fails because of a deferred foreign key.
+    if (progress.changes !== null) progress.changes = 0;
+    this.checkKeys();
+  }
+
+  /** Handles a statement that is never passed to SQLite. */
+  #skipStep({ classified }: RequestStep, progress: RequestProgress): void {
+    if (this.#validator !== null)
+      this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
+    const isDeferring = deferralOf(classified);
+    if (isDeferring !== null) {
+      if (progress.transaction !== null) this.quota.requireWritable();
+      this.keys.defer(isDeferring);
+      // Log the pragma, because followers need it for the subsequent steps.
+      if (progress.transaction !== null) progress.wrote = true;
+    }
+    this.#writer.beginResult();
+    this.#writer.endResult(null, progress.rowid);
+  }
+
+  #runStep(step: RequestStep, progress: RequestProgress): void {
+    if (editsSchema(step.classified.shape)) return this.#editSchema(step, progress);
+    const change = columnChangeOf(step.classified.shape);
+    if (change !== null) return this.#changeColumn(change, progress);
+    const table = droppedTable(step.classified.shape);
+    if (table === null) return this.#runStatement(step, progress);
+    progress.changedSchema = true;
+    const run = () => this.#runStatement(step, progress);
+    if (this.dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
+  }
+
+  #editSchema(step: RequestStep, progress: RequestProgress): void {
+    const isNew = this.#validator !== null;
+    if (isNew && !progress.isSchemaWritable) throw schemaNotWritable();
+    progress.changedSchema = true;
+    // Reloading the schema would discard the buffers of virtual tables.
+    this.touchSavepoint();
+    this.#editor.edit(step.classified.shape, isNew, (shape) => {
+      this.#runStatement(
+        { ...step, text: shape.text, classified: { shape, policy: "replicated" } },
+        progress,
+      );
+      this.#cache.clear();
+    });
+    this.written.addAll();
+    this.#fts5.afterSchemaChange(this.#schema.facts);
+  }
+
+  /** Executes ALTER COLUMN. To the caller, it looks like a single statement that changes no rows. */
+  #changeColumn(change: ColumnChange, progress: RequestProgress): void {
+    const { rowid, changes } = progress;
+    const { length } = this.#writer;
+    try {
+      const texts = rebuildStatements(this.#database, change);
+      progress.changedSchema = true;
+      this.dropped.rebuild(change.table, this.keys.areOn, () => {
+        for (const text of texts) {
+          this.#runStep({ text, classified: this.#cache.find(text), args: NO_ARGS }, progress);
+        }
+      });
+      this.#cache.clear();
+      this.#schema.invalidate();
+    } finally {
+      Object.assign(progress, { rowid, changes });
+    }
+    this.#writer.truncate(length);
+    this.#writer.beginResult();
+    this.#writer.endResult(null, rowid);
+  }
+
+  #runStatement(step: RequestStep, progress: RequestProgress): void {
+    const number = (progress.transaction?.statement ?? 0) + progress.index;
+    if (number > 0) this.#functions.beginStatement(number);
+    const hasInvalidView =
+      !onlyDefines(step.classified) && this.#views.hasInvalidView(this.#schema.facts);
+    if (hasInvalidView) this.#views.reload();
+    const prepared = this.#cache.prepare(step.text, step.classified);
+    if (prepared.class === "replicated") this.quota.requireWritable();
+    const args = bindArguments(prepared, step.args);
+    const facts = this.#factsFor(prepared);
+    if (facts.deferrable) this.keys.noteDeferrable();
+    const validateResult = this.#validator?.beforeStatement(prepared, facts, progress);
+    if (changesSchema(prepared) || sendsFtsCommand(prepared, facts)) progress.changedSchema = true;
+    if (prepared.class === "replicated") {
+      progress.wrote = true;
+      this.written.add(prepared);
+    }
+    if (countsChanges(prepared)) this.keys.noteWrite(facts);
+    const checkSize = changesSchema(prepared)
+      ? this.quota.beforeSchemaChange(this.#database, prepared.shape.verb === "analyze")
+      : null;
+    // This comes last, because preparing and checking the statement also compile views.
+    if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
+    const changes = this.#runner.run(prepared, args, progress, facts);
+    if (changesSchema(prepared)) {
+      this.dropped.schemaChanged();
+      checkSize?.();
+      this.#cache.clear();
+      this.#schema.invalidate(prepared.shape.verb === "create");
+      this.#resetCaches(prepared);
+      this.#fts5.afterSchemaChange(this.#factsFor(prepared));
+    }
+    validateResult?.(changes, this.#factsFor(prepared));
+    if (prepared.class === "replicated" && !changesSchema(prepared)) prepared.wroteUnder = facts;
+  }
+
+  /** Discards the state that SQLite keeps across a schema change. It depends on what each node has compiled or rolled back. */
+  #resetCaches({ shape }: PreparedStatement): void {
+    // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
+    if (shape.names.has("virtual")) this.touchSavepoint();
+    // An R*Tree reads its statistics only when it is connected.
+    if (shape.verb === "analyze") this.#database.exec(RELOAD_SCHEMA);
+    else this.#views.forgetColumns();
+  }
+
+  /** Reading the schema after each definition would make a long script take quadratic time. */
+  #factsFor(prepared: PreparedStatement): SchemaFacts {
+    return onlyDefines(prepared) ? this.#schema.latest : this.#schema.facts;
+  }
+
+  #undo(
+    error: unknown,
+    { index, changedSchema }: Pick<RequestProgress, "index" | "changedSchema">,
+    guarded: boolean,
+  ): Failed | Broken {
+    const exhaustion = toExhaustion(error, index);
+    const refusal = this.#maxRowid.takeRefusal();
+    // A write that reaches a limit of SQLite is never logged, so a follower has run out of space.
+    if (exhaustion?.code === "NO_SPACE" && this.#validator !== null && !this.#isDiskFull()) {
+      const message =
+        "an AUTOINCREMENT has reached the largest rowid (sqlite_sequence), or a full-text index " +
+        "has too many segments: set its automerge and crisismerge back to 4 and 16, and rebuild it";
+      const failure = { ...exhaustion, code: "SQLITE_FULL", message } as const;
+      return { kind: "broken", failure, exhausted: false };
+    }
+    if (exhaustion !== null) return { kind: "broken", failure: exhaustion, exhausted: true };
+    const unreadable = this.#validator !== null && changedSchema && toSchemaFailure(error, index);
+    if (unreadable) return { kind: "broken", failure: unreadable, exhausted: false };
+    const failure = toStatementFailure(refusal ?? error, index);
+    const isUnrepeatable = this.quota.isEarly && failure.facts["limit"] === "maxBytes";
+    if (isUnrepeatable || error instanceof InvalidSchemaEdit || !this.#database.inTransaction)
+      return { kind: "broken", failure, exhausted: false };
+    if (guarded) {
+      this.#rollbackTo.run();
+      this.#release.run();
+    }
+    if (changedSchema) this.schemaUndone();
+    return { kind: "failure", failure, guarded };
+  }
+
+  /** Whether SQLITE_FULL is due to the disk. The hooks miss the writes of an extension's VFS. */
+  #isDiskFull(): boolean {
+    return fileLimits.takeDiskFull() || !this.#space.isAmple();
+  }
+}
+
+/** Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request, or null otherwise. */
+function libsqlKeysOf({ connection }: BoundBatch, steps: readonly RequestStep[]): string | null {
+  if (connection?.keys !== "unknown" || steps.length !== 1) return null;
+  const { policy, shape } = (steps[0] as RequestStep).classified;
+  if (policy !== "switch" || shape.pragma?.name !== "foreign_keys") return null;
+  return settingOf(shape.pragma).value;
+}
+
+/** Returns the outcome of a statement that has exceeded a limit on files, or null. SQLite may have rolled back everything. */
+function liftFileLimits(statementIndex: number): Broken | null {
+  const error = fileLimits.lift();
+  return (
+    error && { kind: "broken", failure: { ...toFailure(error), statementIndex }, exhausted: false }
+  );
+}
+
+function hasSchemaVerb({ classified }: RequestStep): boolean {
+  return SCHEMA_VERBS.has(classified.shape.verb) || editsSchema(classified.shape);
+}
+
+function switchesKeys({ classified }: RequestStep): boolean {
+  return classified.policy === "switch" && showsKeys(classified);
+}
+
+function needsKeysOn({ keys }: RequestStep): boolean {
+  return keys !== undefined && keys !== "off";
+}

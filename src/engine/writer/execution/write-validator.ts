@@ -1,0 +1,156 @@
+/**
+ * The checks that only the leader makes, on a request that is not yet in the log.
+ *
+ * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `refuseStatement` in
+ * statement-policy.ts, therefore never stops an existing log from being applied. Compiling a query
+ * fills some of SQLite's caches on
+ * the leader alone (see view-cache-reset.ts); a check must change nothing else.
+ */
+
+import type { Database } from "better-sqlite3";
+import type { ConnectionState } from "../../../model/connection.ts";
+import {
+  checkAlteredTable,
+  readsRandomName,
+  refuseRandomName,
+  refuseRebinding,
+  refuseStoredRaise,
+} from "../../shared/hazards/column-names.ts";
+import {
+  cursorIdRefused,
+  refuseCursorIdAsContent,
+  usesCursorId,
+} from "../../shared/hazards/fts5-cursor-id.ts";
+import {
+  readsFts5Index,
+  refuseOverFts5Index,
+  refuseUnsafeSecureDelete,
+  unsafeSecureDeletes,
+} from "../../shared/hazards/fts5-index.ts";
+import { candidateIndexes, refuseSubtypeIndexes } from "../../shared/hazards/index-functions.ts";
+import { refuseOverShadowTable } from "../../shared/hazards/virtual-tables.ts";
+import { connectionUseOf } from "../../shared/statement/bytecode.ts";
+import { refuseChangedMeaning } from "../../shared/statement/own-data.ts";
+import type { PreparedStatement } from "../../shared/statement/prepared-statement.ts";
+import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
+import {
+  changesSchema,
+  countsChanges,
+  onlyDefines,
+  sendsFtsCommand,
+  usesConnectionState,
+} from "../../shared/statement/statement-rules.ts";
+import type { ConnectionValues } from "../determinism/connection-values.ts";
+import {
+  type LocalRows,
+  type RequestProgress,
+  readsInternalRowid,
+  readsLocalRows,
+} from "../request/request-outcome.ts";
+import { actionForbidden, type ForeignKeys, keysNeededOff, showsKeys } from "./foreign-keys.ts";
+
+/** Checks a statement that has run, given the rows that it changed directly and the schema after it. */
+export type AfterStatement = (changes: number, facts: SchemaFacts) => void;
+
+export interface WriteValidatorParts {
+  readonly database: Database;
+  readonly keys: ForeignKeys;
+  readonly values: Pick<ConnectionValues, "totalChanges">;
+}
+
+/** All methods throw BalsaError REFUSED or SQLite's error if the request must be rolled back. */
+export class WriteValidator {
+  /** The user who sent the request. */
+  readonly user: string;
+  readonly #parts: WriteValidatorParts;
+
+  constructor(parts: WriteValidatorParts, user: string) {
+    this.#parts = parts;
+    this.user = user;
+  }
+
+  /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
+  beforeStep(connection: ConnectionState | undefined, isMixed: boolean): void {
+    this.#parts.keys.forbidNewOrphans(connection, isMixed);
+  }
+
+  /** Also sets `progress.localRows` if the statement's rows may differ between nodes. */
+  beforeStatement(
+    prepared: PreparedStatement,
+    facts: SchemaFacts,
+    progress: RequestProgress,
+  ): AfterStatement {
+    const { database } = this.#parts;
+    const { shape } = prepared;
+    refuseChangedMeaning(prepared.statement.database, prepared.shape);
+    if (!onlyDefines(prepared)) refuseOverShadowTable(facts);
+    const isSchemaChange = changesSchema(prepared);
+    const isAlter = isSchemaChange && shape.verb === "alter";
+    if (isAlter) refuseRebinding(database, shape);
+    progress.localRows = this.#localRows(prepared, facts) ?? progress.localRows;
+    const mayReadRowid = facts.usesConnectionState || usesConnectionState(prepared);
+    if (progress.isRowidInternal && mayReadRowid && connectionUseOf(database, prepared).rowid)
+      throw readsInternalRowid();
+    const checkKeyActions = this.#beforeKeyActions(prepared, facts, progress);
+    const mayIndex = isSchemaChange && (shape.createsIndex || shape.names.has("unique"));
+    const indexes = mayIndex ? candidateIndexes(database) : null;
+    const unsafe = sendsFtsCommand(prepared, facts) ? unsafeSecureDeletes(database) : null;
+    return (changes, after) => {
+      checkKeyActions?.(changes);
+      if (unsafe !== null) refuseUnsafeSecureDelete(database, unsafe);
+      if (!isSchemaChange) return;
+      if (!onlyDefines(prepared)) {
+        refuseOverFts5Index(after);
+        if (shape.verb === "create") refuseRandomName(database, shape);
+      }
+      // Even a plain CREATE TABLE can make a view compile.
+      if (!onlyDefines(prepared) || after.mayUseCursorId) refuseCursorIdAsContent(database, after);
+      refuseStoredRaise(shape);
+      if (isAlter) checkAlteredTable(database, shape);
+      if (indexes !== null) refuseSubtypeIndexes(database, indexes);
+    };
+  }
+
+  /** Call this after the last statement of a request or step that writes. */
+  afterWrite(facts: SchemaFacts, { localRows }: RequestProgress): void {
+    refuseOverShadowTable(facts);
+    if (localRows !== null) throw readsLocalRows(localRows);
+  }
+
+  /** Whether a query's rows may differ between nodes. A write that reads such values is refused. */
+  #localRows(prepared: PreparedStatement, facts: SchemaFacts): LocalRows | null {
+    const { database } = this.#parts;
+    if (prepared.class === "inspection" || readsFts5Index(database, prepared, facts))
+      return "nodeState";
+    if (onlyDefines(prepared)) return null;
+    prepared.usesCursorId ??= usesCursorId(
+      database,
+      prepared.shape,
+      prepared.statement.source,
+      facts,
+    );
+    if (prepared.usesCursorId && prepared.class === "replicated") throw cursorIdRefused();
+    if (prepared.usesCursorId) return "nodeState";
+    return readsRandomName(database, prepared, facts) ? "randomName" : null;
+  }
+
+  /** Refuses foreign key actions where the caller has turned foreign keys off, or may have. */
+  #beforeKeyActions(
+    prepared: PreparedStatement,
+    facts: SchemaFacts,
+    progress: RequestProgress,
+  ): ((changes: number) => void) | null {
+    const { keys, values } = this.#parts;
+    const usesKeys = !facts.plain && countsChanges(prepared);
+    const hasActions = () => connectionUseOf(this.#parts.database, prepared).keyActions;
+    // An action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
+    if (progress.keys === "off" && keys.areOn && (usesKeys ? hasActions() : showsKeys(prepared)))
+      throw keysNeededOff();
+    if (!usesKeys || !keys.forbidsActions(progress.keys, this.user)) return null;
+    const before = values.totalChanges;
+    return (changes) => {
+      // Triggers can also change additional rows, so this check may reject more than necessary.
+      if (values.totalChanges - before > changes && hasActions()) throw actionForbidden();
+    };
+  }
+}

@@ -1,0 +1,205 @@
+/** Creates, replaces and drops databases: checks the change, and updates the catalog and the files. */
+
+import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
+import { dirname, join } from "node:path";
+import {
+  checkDatabaseName,
+  DATABASES_MAX,
+  databaseExists,
+  FIRST_NAMED_ID,
+  isStagingName,
+  MAIN,
+  noSuchDatabase,
+} from "../../../model/databases.ts";
+import { BalsaError } from "../../../model/errors.ts";
+import { limitExceeded } from "../../../model/limits.ts";
+import type { Fault } from "../../../model/quarantine.ts";
+import { messageOf } from "../../../std/error-message.ts";
+import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
+import type {
+  CatalogAction,
+  CatalogChange,
+  WriteContext,
+} from "../../../wire/generated/messages.ts";
+import { keepAsideFiles } from "../../shared/data-dir/aside-files.ts";
+import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
+import { databasePath, namedDirectory } from "../../shared/tables/catalog.ts";
+import type { TokenTable } from "../../shared/tables/token-table.ts";
+import type { ReplicatedDatabase } from "../database/replicated-database.ts";
+import type { DatabaseCommits } from "../files/database-commits.ts";
+import type { OpenDatabases, OpenDatabasesParts } from "../files/open-databases.ts";
+import type { SpaceGuard } from "../request/space-guard.ts";
+import { adopt, adoptMoved, assemble } from "./load-database.ts";
+
+export interface CatalogChangesParts
+  extends Pick<OpenDatabasesParts, "mainPath" | "catalog" | "connect"> {
+  readonly databases: OpenDatabases;
+  readonly commits: Pick<DatabaseCommits, "forget">;
+  readonly tokens: Pick<TokenTable, "replaceAll">;
+  readonly space: Pick<SpaceGuard, "requireAmple">;
+}
+
+const ID_BYTES = 6;
+
+export class CatalogChanges {
+  readonly #parts: CatalogChangesParts;
+  readonly #databases: OpenDatabases;
+  #mayHaveUnlisted = true;
+
+  constructor(parts: CatalogChangesParts) {
+    this.#parts = parts;
+    this.#databases = parts.databases;
+  }
+
+  /** Turns a request into the action to log, and creates its file. @throws BalsaError if the change is not possible */
+  plan(change: CatalogChange, { seed, timeMs }: WriteContext): CatalogAction {
+    const { catalog } = this.#parts;
+    const { verb, name, staging } = change;
+    if (!isStagingName(name)) checkDatabaseName(name);
+    const row = catalog.byName(name);
+    if (verb === "create") {
+      if (row !== undefined) throw databaseExists(name);
+    } else {
+      if (name === MAIN && verb !== "replace")
+        throw new BalsaError(
+          "REFUSED",
+          "the database main cannot be dropped, but its content can be replaced",
+        );
+      if (row === undefined) throw noSuchDatabase(name);
+      if (verb === "drop") return { change: { verb, name }, id: row.id };
+    }
+    const isUpload = isStagingName(name) && change.move === undefined;
+    if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isUpload)
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        "a file is loaded from a staging database into an ordinary one",
+      );
+    // A staging database is counted, but it may exceed the limit so that a database can always be replaced.
+    if (row === undefined && !isUpload && catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX) {
+      const advice = "drop a database, or use another cluster";
+      throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
+    }
+    let id = FIRST_NAMED_ID + Buffer.from(seed).readUIntLE(0, ID_BYTES);
+    while (catalog.byId(id) !== undefined) id += 1;
+    if (name === MAIN) id = (this.#databases.mainId % (FIRST_NAMED_ID - 1)) + 1;
+    const source = staging === undefined ? null : this.#databases.byName(staging);
+    this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
+    try {
+      this.#createFile(id, source, change, timeMs);
+    } catch (error) {
+      removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
+      if (error instanceof BalsaError && error.code === "DATABASE_FROZEN") throw error;
+      const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
+        (error as NodeJS.ErrnoException).code ?? "",
+      );
+      throw new BalsaError(
+        isFull ? "NO_SPACE" : "REFUSED",
+        `the database "${name}" cannot be created: ${messageOf(error)}`,
+      );
+    }
+    return { change, id };
+  }
+
+  /** Creates the file for an action from the log, and changes the catalog. @returns the reason if that is not possible */
+  apply({ change, id }: CatalogAction): string | null {
+    const { catalog } = this.#parts;
+    if (change === undefined) return "the change is missing";
+    const { verb, name, staging } = change;
+    const listed = catalog.byName(name)?.id;
+    const isPossible =
+      verb === "drop" ? listed === id : (listed === undefined) === (verb === "create");
+    if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
+      return `the catalog differs for "${name}"`;
+    let fault: Fault | null = this.#databases.quarantines.early.get(id) ?? null;
+    if (verb !== "drop" && fault === null) {
+      const source =
+        staging === undefined ? null : this.#databases.byId(catalog.byName(staging)?.id ?? 0);
+      fault = this.#databases.attempt(id, () => {
+        if (source === null && staging !== undefined)
+          throw new Error("the upload of its file is quarantined");
+        this.#createFile(id, source, change);
+      });
+      if (fault !== null) removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
+    }
+    this.change({ change, id });
+    if (fault !== null) this.#databases.fail(id, fault);
+    return null;
+  }
+
+  /**
+   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries are all redone.
+   * @param staging holds the content, or is null for an empty database
+   * @throws BalsaError PROTOCOL if the content does not match the change's digest
+   */
+  #createFile(
+    id: number,
+    staging: ReplicatedDatabase | null,
+    { sha256 = "", move }: CatalogChange,
+    leaderMs = Number.POSITIVE_INFINITY,
+  ): void {
+    const [dir, path] = [
+      namedDirectory(this.#parts.mainPath),
+      databasePath(this.#parts.mainPath, id),
+    ];
+    if (!existsSync(dir)) {
+      mkdirSync(dir, PRIVATE_DIRECTORY);
+      syncPathNow(dirname(dir));
+    }
+    removeDatabaseFiles(path);
+    if (staging !== null) {
+      if (!assemble(staging.connection.database, path, sha256))
+        throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
+      if (move === undefined) adopt(path);
+      else adoptMoved(path, leaderMs);
+    }
+    // Closing the only connection moves everything into the file, and syncs it.
+    this.#parts.connect(path, id).close();
+    syncPathNow(dir);
+    this.#databases.stamp(id);
+  }
+
+  /** Changes the catalog in the open transaction of the catalog. A new file must be on disk. */
+  change({ change, id }: CatalogAction): void {
+    const { catalog } = this.#parts;
+    const { verb, name = "", staging } = change ?? {};
+    this.#databases.written.add(name);
+    if (staging !== undefined) catalog.remove(this.#forget(staging));
+    if (verb === "drop") this.#parts.tokens.replaceAll(name, []);
+    if (verb === "create") catalog.add(name, id, change?.identity);
+    else if (verb === "drop") catalog.remove(this.#forget(name));
+    else {
+      keepAsideFiles(this.#parts.mainPath, this.#forget(name), id);
+      catalog.replace(name, id);
+    }
+    if (name === MAIN) this.#databases.mainId = id;
+  }
+
+  /** Closes a file that the catalog is about to lose. @returns its id */
+  #forget(name: string): number {
+    const { id = 0 } = this.#parts.catalog.byName(name) ?? {};
+    const open = this.#databases.all.get(id);
+    if (open !== undefined) this.#databases.closeOne(open);
+    this.#parts.commits.forget(id);
+    this.#databases.quarantines.remove(id);
+    this.#mayHaveUnlisted = true;
+    return id;
+  }
+
+  /**
+   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or it might list them again.
+   * @returns whether a database may have been dropped since the last call
+   */
+  removeUnlisted(): boolean {
+    const dir = namedDirectory(this.#parts.mainPath);
+    if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
+    this.#mayHaveUnlisted = false;
+    const listed = new Set(this.#parts.catalog.ids());
+    for (const name of readdirSync(dir)) {
+      const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
+      if (id === undefined || listed.has(Number(id))) continue;
+      this.#databases.closed.remove(name);
+      rmSync(join(dir, name), { force: true });
+    }
+    return true;
+  }
+}

@@ -1,0 +1,209 @@
+/** Runs the leader's jobs: chooses the database of each, checks its permission, and limits its time. */
+
+import { writeTimeout } from "../../../model/database-tokens.ts";
+import { CATALOG, databaseNameOf, isMain, MAIN } from "../../../model/databases.ts";
+import { BalsaError, type Failure, toFailure } from "../../../model/errors.ts";
+import { databaseRepairing } from "../../../model/quarantine.ts";
+import { isOfDatabase } from "../../../model/settings.ts";
+import { aborted } from "../../../model/transaction-ends.ts";
+import { isStep } from "../../../model/write-action.ts";
+import type { ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
+import { catalogChangeOf, isCatalogChange } from "../../../wire/catalog-codec.ts";
+import { EngineFault, isSqliteError } from "../../shared/sqlite/engine-fault.ts";
+import { activatesOwnDatabase, denialOf } from "../database/permission.ts";
+import type { ReplicatedDatabase } from "../database/replicated-database.ts";
+import { AHEAD } from "../files/file-faults.ts";
+import type { StateMachineOptions } from "./state-machine-options.ts";
+import type { WriterFiles } from "./writer-files.ts";
+
+const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
+const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
+const NO_TRANSACTION = {
+  kind: "aborted",
+  failure: aborted("its database has been closed, moved or taken out of service"),
+} as const;
+/** After these errors, repeating the earlier writes would probably fail too. */
+const SHORTAGE = /^NO_SPACE$|NOMEM$/;
+
+export interface LeaderJobsParts extends Pick<StateMachineOptions, "engineVersion" | "watch"> {
+  /** Whether any request has been proposed since the last commit. */
+  hasProposals(): boolean;
+  /** Called with the outcome of each job that has reached its database. */
+  ran(database: ReplicatedDatabase, job: ExecuteJob, outcome: ExecuteOutcome): void;
+  /** Called when a job's log entry is discarded before it was proposed. */
+  entryDiscarded(): void;
+  /** Repairs a database on request. @returns null if the request must be logged */
+  rebuild(name: string): ExecuteOutcome | null;
+}
+
+export class LeaderJobs {
+  readonly #files: WriterFiles;
+  readonly #parts: LeaderJobsParts;
+
+  constructor(files: WriterFiles, parts: LeaderJobsParts) {
+    this.#files = files;
+    this.#parts = parts;
+  }
+
+  execute(job: ExecuteJob): ExecuteOutcome {
+    if (isStep(job.action)) return this.#step(job);
+    const refusal = this.#refusal(job);
+    if (refusal !== null) return { kind: "failure", failure: refusal };
+    let database: ReplicatedDatabase;
+    try {
+      database = this.#databaseOf(job);
+      const change =
+        job.action.kind === "batch" && database === this.#files.catalog
+          ? catalogChangeOf(job.action.batch)
+          : null;
+      const unlogged = change?.verb === "repair" ? this.#parts.rebuild(change.name) : null;
+      if (unlogged !== null) return unlogged;
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      return { kind: "failure", failure: toFailure(error) };
+    }
+    if (job.isEarly === true && this.#files.databases.mustClose(database))
+      return { kind: "needsCommit" };
+    return this.#run(database, job);
+  }
+
+  #refusal(job: ExecuteJob): Failure | null {
+    const own = job.action.kind === "setting" ? null : this.#parts.engineVersion || null;
+    return (
+      denialOf(job, this.#files.catalog) ?? this.#files.catalog.connection.settings.otherEngine(own)
+    );
+  }
+
+  #databaseOf(job: ExecuteJob): ReplicatedDatabase {
+    const { action, writeOptions, timeMs } = job;
+    const ofToken =
+      action.kind === "setting" ? this.#files.catalog.tokens.databaseOf(action.setting) : undefined;
+    if (ofToken !== undefined) this.#files.ownership.requireUnmoved(ofToken, timeMs);
+    if (isForCatalog(job)) return this.#files.catalog;
+    const name = writeOptions?.database ?? MAIN;
+    this.#files.ownership.requireThawed(name, timeMs);
+    const database = this.#files.databases.byName(name);
+    // A leader has applied its whole log. A file that is still ahead would not commit its writes.
+    if (database.applied.index <= this.#files.catalog.applied.index) return database;
+    this.#files.databases.fail(database.id ?? 0, AHEAD);
+    throw databaseRepairing(name);
+  }
+
+  /** Continues an interactive transaction, unless it has lost its database or its permission since its last step. */
+  #step(job: ExecuteJob): ExecuteOutcome {
+    const name = databaseNameOf(job);
+    const database = name === CATALOG ? this.#files.catalog : this.#files.databases.held.get(name);
+    const isRollback = job.action.kind === "rollback";
+    // A client can roll back a transaction before it learns that its begin was rejected.
+    if (database?.isHeld !== true) return isRollback ? ROLLED_BACK : NO_TRANSACTION;
+    if (database.id !== undefined) this.#files.databases.touch(database.id);
+    const refusal = isRollback ? null : (this.#refusal(job) ?? this.#stepRefusal(job, database));
+    if (refusal === null) return this.#run(database, job);
+    // The client may replay the transaction, so the rollback must not end its turn in the session.
+    const outcome = this.#run(database, { ...job, session: 0, action: { kind: "rollback" } });
+    return outcome.kind === "answer" ? { kind: "aborted", failure: refusal } : outcome;
+  }
+
+  #stepRefusal(job: ExecuteJob, database: ReplicatedDatabase): Failure | null {
+    const isOut = this.#files.databases.quarantines.has(database.id ?? 0);
+    if (isOut || this.#files.ownership.isFrozen(databaseNameOf(job), job.timeMs))
+      return NO_TRANSACTION.failure;
+    const limitMs = this.#writeMsOf(job);
+    return job.action.kind === "run" && (database.runMs ?? 0) >= limitMs
+      ? { ...writeTimeout(limitMs), code: "TRANSACTION_TIMEOUT" }
+      : null;
+  }
+
+  #writeMsOf(job: ExecuteJob): number {
+    return this.#files.ownership.limitsOf(job).writeMs ?? Number.POSITIVE_INFINITY;
+  }
+
+  #run(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
+    const outcome =
+      database === this.#files.catalog
+        ? database.execute(job, false)
+        : this.#runWatched(database, job);
+    this.#parts.ran(database, job, outcome);
+    return outcome;
+  }
+
+  /** Executes a job that can be interrupted. If it loses its database's SQLite transaction, only that database is restored. */
+  #runWatched(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
+    const { watch } = this.#parts;
+    const { length: proposed } = database.proposals;
+    const { runMs = 0, isHeld: wasHeld } = database;
+    const { handle } = database.connection.functions.hooks;
+    const limitMs = this.#writeMsOf(job);
+    // A step on top of uncommitted writes runs again after their commit, so half of the time is reserved for that.
+    const runsTwice = proposed > 0 && (job.action.kind === "begin" || job.action.kind === "run");
+    watch?.start(
+      job.id,
+      handle,
+      limitMs,
+      runsTwice && limitMs < Infinity ? runMs + limitMs / 2 : runMs,
+    );
+    let outcome: ExecuteOutcome;
+    try {
+      database.connection.requests.quota.set(this.#files.ownership.limitsOf(job), job.user);
+      outcome = database.execute(job, job.isEarly === true && this.#parts.hasProposals());
+    } catch (error) {
+      if (watch?.finish() !== true) return this.#failed(database, job, error);
+      return this.#restore(database, job, proposed, INTERRUPTED);
+    }
+    // The interrupt may have hit any statement, including one whose error is ignored.
+    if (watch?.finish() === true) return this.#restore(database, job, proposed, INTERRUPTED);
+    if (outcome.kind === "broken") {
+      if (outcome.scope === "writer" || SHORTAGE.test(outcome.failure.code)) return outcome;
+      return this.#restore(database, job, proposed, { ...outcome, scope: "database" });
+    }
+    if (database.isHeld) this.#files.databases.held.set(databaseNameOf(job), database);
+    else if (wasHeld) this.#files.databases.held.delete(databaseNameOf(job));
+    database.runMs = database.isHeld && watch ? runMs + watch.elapsedMs() : undefined;
+    return outcome;
+  }
+
+  /** Replaces a database's connection, and repeats the first `count` of its uncommitted writes. @returns `outcome` */
+  #restore(
+    database: ReplicatedDatabase,
+    job: ExecuteJob,
+    count: number,
+    outcome: ExecuteOutcome,
+  ): ExecuteOutcome {
+    if (database.proposals.length > count) this.#parts.entryDiscarded();
+    let reopened: ReplicatedDatabase;
+    try {
+      reopened = this.#files.databases.reopen(database.id ?? 0);
+    } catch (error) {
+      return this.#failed(database, job, error);
+    }
+    reopened.reexecute(database.proposals.slice(0, count));
+    return outcome;
+  }
+
+  /** Quarantines a database if a request has found a fault in it. Any other error is due to the request. */
+  #failed(
+    database: ReplicatedDatabase,
+    { action, writeOptions }: ExecuteJob,
+    error: unknown,
+  ): ExecuteOutcome {
+    if (!(error instanceof EngineFault || isSqliteError(error))) throw error;
+    const id = database.id ?? 0;
+    this.#files.databases.fail(id, this.#files.databases.faultOf(error));
+    const name = writeOptions?.database ?? MAIN;
+    const why = toFailure(databaseRepairing(name, this.#files.databases.quarantines.get(id)));
+    // Only a new writer can save the proposals.
+    if (database.hasProposals) return { kind: "broken", failure: why };
+    if (isStep(action)) return { kind: "broken", failure: why, scope: "database" };
+    return { kind: "failure", failure: why };
+  }
+}
+
+function isForCatalog(job: ExecuteJob): boolean {
+  const { action, session, writeOptions } = job;
+  const name = writeOptions?.database;
+  if (name === CATALOG) return true;
+  if (!isMain(name)) return activatesOwnDatabase(job);
+  if (action.kind === "setting") return !isOfDatabase(action.setting.name);
+  // A session belongs to the database that has opened it.
+  return session === 0 && action.kind === "batch" && isCatalogChange(action.batch);
+}

@@ -1,0 +1,205 @@
+/** Opens the catalog, and connects the parts that manage the files of the databases that it lists. */
+
+import { existsSync, mkdirSync } from "node:fs";
+import { dirname } from "node:path";
+import { isMainId, MAIN_ID } from "../../../model/databases.ts";
+import { DEFAULT_LIMITS } from "../../../model/limits.ts";
+import type { EntryId } from "../../../raft/entry.ts";
+import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
+import { changedSince } from "../../shared/data-dir/file-stamps.ts";
+import { linkMain } from "../../shared/data-dir/main-link.ts";
+import { Catalog, catalogPath, databasePath, namedDirectory } from "../../shared/tables/catalog.ts";
+import type { StoredMeta } from "../../shared/tables/meta-table.ts";
+import { MoveTable } from "../../shared/tables/move-table.ts";
+import {
+  type LeaderParts,
+  ReplicatedDatabase,
+  type ReplicatedDatabaseParts,
+} from "../database/replicated-database.ts";
+import { DEFAULT_SESSION_LIMITS } from "../database/sessions.ts";
+import type { WriterConnectionOptions } from "../database/writer-connection.ts";
+import { DatabaseCommits } from "../files/database-commits.ts";
+import { FileMonitor } from "../files/file-monitor.ts";
+import { OpenDatabases, type OpenDatabasesParts } from "../files/open-databases.ts";
+import { PowerCutRecovery } from "../files/power-cut-recovery.ts";
+import { Reinstatement } from "../files/reinstatement.ts";
+import { CatalogChanges } from "./catalog-changes.ts";
+import { Ownership } from "./ownership.ts";
+import type { StateMachineOptions } from "./state-machine-options.ts";
+
+/** What the files need from the state machine. */
+export interface WriterFilesParts
+  extends Pick<OpenDatabasesParts, "lastIndexAtStart" | "trace">,
+    Pick<WriterConnectionOptions, "spaceLimit"> {
+  readonly leader: LeaderParts;
+  /** Returns the callback for a new connection. */
+  applying(): ReplicatedDatabaseParts["applying"];
+}
+
+/** All connections of a writer. The state machine replaces the whole object to undo an entry. */
+export class WriterFiles {
+  readonly catalog: ReplicatedDatabase;
+  /** The committed state of the catalog when it was opened. */
+  readonly stored: StoredMeta;
+  readonly databases: OpenDatabases;
+  readonly commits: DatabaseCommits;
+  readonly recovery: PowerCutRecovery;
+  readonly monitor: FileMonitor;
+  readonly changes: CatalogChanges;
+  readonly ownership: Ownership;
+  readonly reinstatement: Reinstatement;
+  readonly #options: StateMachineOptions;
+  readonly #parts: WriterFilesParts;
+  /** The id of main in the catalog's last commit. */
+  #committedMainId: number;
+
+  constructor(options: StateMachineOptions, parts: WriterFilesParts) {
+    this.#options = options;
+    this.#parts = parts;
+    this.catalog = this.#connectCatalog();
+    this.stored = this.catalog.load();
+    const { meta, database, space } = this.catalog.connection;
+    meta.claim(database);
+    const { path: mainPath, openLimit, mainClosed, extensions = [] } = options;
+    const { lastIndexAtStart, trace } = parts;
+    const { tokens } = this.catalog;
+    const [catalog, moves] = [new Catalog(database), new MoveTable(database)];
+    const dir = namedDirectory(mainPath);
+    const begin = () => this.catalog.begin();
+    const connect = (path: string, id: number) => this.#connect(path, id);
+    const sealed = options.takeStamps?.() ?? null;
+
+    const databases = new OpenDatabases(
+      {
+        mainPath,
+        catalog,
+        moves,
+        space,
+        openLimit,
+        connect,
+        begin,
+        mainClosed,
+        lastIndexAtStart,
+        trace,
+      },
+      sealed,
+    );
+    this.databases = databases;
+    this.monitor = new FileMonitor(databases, catalog);
+    if (sealed !== null) this.monitor.quarantineChanged(changedSince(dir, sealed));
+    const rewound = (id: number) => this.commits.forget(id);
+    this.recovery = new PowerCutRecovery({ catalog, databases, begin, rewound });
+    const commits = new DatabaseCommits({ dir, catalog, databases, recovery: this.recovery });
+    this.commits = commits;
+    const changes = new CatalogChanges({
+      mainPath,
+      catalog,
+      tokens,
+      space,
+      connect,
+      databases,
+      commits,
+    });
+    this.changes = changes;
+    this.ownership = new Ownership({ catalog, moves, tokens, databases, changes });
+    this.reinstatement = new Reinstatement({
+      mainPath,
+      extensions,
+      catalog,
+      databases,
+      commits,
+      begin,
+    });
+    this.#committedMainId = databases.mainId;
+    this.#linkMain();
+  }
+
+  /** Commits the catalog last, so that no file lacks an entry up to its index unless the power fails. */
+  commit(last: EntryId, timeMs: number): void {
+    const { catalog, databases } = this;
+    catalog.begin();
+    this.commits.commit(last, catalog.applied.index);
+    catalog.timeMs = timeMs;
+    catalog.commit(last);
+    if (this.#committedMainId === databases.mainId) return;
+    this.#committedMainId = databases.mainId;
+    this.#linkMain();
+    databases.openMain();
+  }
+
+  /** Marks a database as untrusted, in the open transaction of the catalog. */
+  distrust(id = 0): void {
+    this.catalog.begin();
+    this.ownership.distrust(id);
+  }
+
+  /** @throws FileChanged if another program has written to the catalog */
+  detectChange(): void {
+    this.catalog.detectChange();
+    this.monitor.detectChange();
+    this.#linkMain();
+  }
+
+  #linkMain(): void {
+    if (linkMain(this.#options.path, this.#committedMainId)) this.databases.quarantines.listAgain();
+  }
+
+  /**
+   * Rolls back, closes and syncs the databases, so that the next start has nothing to check.
+   * @returns false if a reader keeps the catalog's WAL from being emptied
+   */
+  shutDown(): boolean {
+    const { database, wal, space } = this.catalog.connection;
+    this.catalog.rollback();
+    this.monitor.checkAll();
+    this.commits.sync(Number.POSITIVE_INFINITY);
+    this.databases.close();
+    const record = database.transaction(() => {
+      this.commits.recordSynced();
+      this.databases.quarantines.save();
+    });
+    if (space.isAmple()) record();
+    return wal.empty();
+  }
+
+  close(): void {
+    this.databases.close();
+    this.catalog.close();
+  }
+
+  #connectionOptions(path: string, isResident = false): WriterConnectionOptions {
+    const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
+    const { spaceLimit } = this.#parts;
+    const mainPath = this.#options.path;
+    return { ...this.#options, path, mainPath, isResident, limits, sessionLimits, spaceLimit };
+  }
+
+  #connect(path: string, id: number): ReplicatedDatabase {
+    const applying = this.#parts.applying();
+    const parts = { leader: this.#parts.leader, id, applying };
+    return new ReplicatedDatabase(this.#connectionOptions(path, isMainId(id)), parts);
+  }
+
+  #connectCatalog(): ReplicatedDatabase {
+    const mainPath = this.#options.path;
+    const path = catalogPath(mainPath);
+    if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
+    const options = {
+      ...this.#connectionOptions(path),
+      extensions: [],
+      autoVacuum: "none",
+    } as const;
+    const file = new ReplicatedDatabase(options, {
+      leader: this.#parts.leader,
+      named: () => this.ownership,
+    });
+    const catalog = new Catalog(file.connection.database);
+    if (catalog.exists) return file;
+    mkdirSync(namedDirectory(mainPath), { recursive: true, mode: PRIVATE_DIRECTORY });
+    // Closing the only connection moves everything into the file, and syncs it.
+    this.#connect(databasePath(mainPath, MAIN_ID), MAIN_ID).close();
+    for (const dir of [namedDirectory(mainPath), dirname(mainPath)]) syncPathNow(dir);
+    catalog.create();
+    return file;
+  }
+}
