@@ -25,7 +25,9 @@ const SOAK_ONLY = [
   "test/e2e/{service-benchmark,jobs/programs}.test.ts",
 ];
 
-/** Unit tests that get a process each, because they mock modules or leave sockets or timers behind. */
+/**
+ * Unit tests that get a process each, because they mock modules or leave sockets or timers behind.
+ */
 const ISOLATED_UNIT = [
   "test/client/{read-spreader,retries,routing,turns,watch}.test.ts",
   "test/toolkit/jobs/**/*.test.ts",
@@ -33,10 +35,16 @@ const ISOLATED_UNIT = [
   "test/rpc/{dial,forwarding,http-service,server,user-shares}.test.ts",
 ];
 
-/** Unit tests that share processes only with each other, because the timers of closed connections outlast them briefly. */
+/**
+ * Unit tests that share processes only with each other, because the timers of closed connections
+ * outlast them briefly.
+ */
 const NETWORK_UNIT = ["test/{client,libsql,rpc}/**/*.test.ts"];
 
-/** End-to-end tests that get a process each, because they load other libraries or change the process. */
+/**
+ * End-to-end tests that get a process each, because they load other libraries or change the
+ * process.
+ */
 const ISOLATED_E2E = [
   "test/e2e/{adapters,console,deployment,guides,releases}/**/*.test.ts",
   "test/e2e/cluster/{install,testing-guide,test-cluster*}.test.ts",
@@ -49,7 +57,10 @@ const SHARED = { isolate: false, setupFiles: ["./test/support/fresh-modules.ts"]
 /** End-to-end tests often wait for an election or a process. */
 const THREE_AT_ONCE = { maxWorkers: 3, sequence: { groupOrder: 1 } };
 
-/** Files that keep both cores busy, or that observe how a process shares its time and memory. The others run three at a time. */
+/**
+ * Files that keep both cores busy, or that observe how a process shares its time and memory. The
+ * others run three at a time.
+ */
 const ALONE = [
   ...(IS_SOAK ? ["test/soak/**/*.test.ts"] : []),
   "test/e2e/cluster/{overload,small-container}.test.ts",
@@ -66,7 +77,8 @@ const SLOWEST = [
 
 /**
  * Starts the slowest files first, so that no core is left idle at the end.
- * Files that share processes come last, because Vitest reuses a process only for the next file in the queue.
+ * Files that share processes come last, because Vitest reuses a process only for the next file in
+ * the queue.
  */
 class SlowestFirst extends BaseSequencer {
   override async sort(files: TestSpecification[]) {

@@ -1,4 +1,7 @@
-/** Checks the documentation against the code: links must be valid, and error codes and defaults must match. */
+/**
+ * Checks the documentation against the code: links must be valid, and error codes and defaults must
+ * match.
+ */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -140,7 +143,7 @@ describe("the API documentation", () => {
   });
 
   test("the documented defaults and ranges of the node options match the code", () => {
-    const page = read("docs/reference/embedded.md");
+    const page = read("docs/reference/embedded.md").replace(/\n +\* /g, " ");
     const base = { id: 1, dir: "data", advertise: "n1:1", peers: new Map([[1, "n1:1"]]) };
     const check = (name: string, value: number) => {
       return checkOptions({ ...base, [name]: value } as NodeOptions, "test");

@@ -95,12 +95,12 @@ const RULES: { readonly [name: string]: Case } = {
     folders: SRC,
     broken: [["src/raft/a.ts", "export async function f() {}", /not async.*effect/]],
   },
-  "a line has at most 130 columns": {
+  "a comment has at most 100 columns, and any other line 130": {
     rule: lineLength,
     folders: ALL,
     broken: [
       ["src/model/a.ts", `const a = "${"x".repeat(120)}";`, /133 columns; break/],
-      ["src/model/a.ts", `// ${"x".repeat(128)}`, /131 columns/],
+      ["src/model/a.ts", `// ${"x".repeat(98)}`, /101 columns/],
     ],
   },
   "every file begins with a comment": {

@@ -1,6 +1,7 @@
 /**
- * `make demo` loads 135,233 cities into three nodes and kills the leader under load. It then checks that every node's file
- * contains every acknowledged row. The report includes the result as one line of JSON.
+ * `make demo` loads 135,233 cities into three nodes and kills the leader under load. It then checks
+ * that every node's file contains every acknowledged row. The report includes the result as one
+ * line of JSON.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";

@@ -1,4 +1,6 @@
-/** Runs queries at different consistency levels and checks that every node returns the same result. */
+/**
+ * Runs queries at different consistency levels and checks that every node returns the same result.
+ */
 
 import type { BindValue, Consistency, Database, Row } from "balsa";
 import type { TestCluster } from "balsa/testing";
@@ -12,7 +14,10 @@ interface Query {
 
 const LISBON = { lon: -9.13333, lat: 38.71667 };
 
-/** Returns SQL for the distance in kilometres, using the spherical law of cosines. min() guards acos against rounding. */
+/**
+ * Returns SQL for the distance in kilometres, using the spherical law of cosines. min() guards acos
+ * against rounding.
+ */
 function kilometres(from: string, to: string): string {
   return (
     `6371 * acos(min(1, sin(radians(${from}.lat)) * sin(radians(${to}.lat)) + ` +

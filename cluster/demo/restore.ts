@@ -1,6 +1,7 @@
 /**
- * In `make demo-restore`, a mistaken statement deletes all data, and then all three machines are lost. A new cluster is restored
- * to one second before the mistake. The last line of output is the result as JSON.
+ * In `make demo-restore`, a mistaken statement deletes all data, and then all three machines are
+ * lost. A new cluster is restored to one second before the mistake. The last line of output is the
+ * result as JSON.
  */
 
 import { execFileSync } from "node:child_process";

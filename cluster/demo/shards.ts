@@ -1,6 +1,7 @@
 /**
- * `make demo-shards` stores the cities as one database per country on two clusters, adds a third under load, and kills a leader
- * during the rebalance. It then compares the shards with one SQLite file. An argument limits the number of countries.
+ * `make demo-shards` stores the cities as one database per country on two clusters, adds a third
+ * under load, and kills a leader during the rebalance. It then compares the shards with one SQLite
+ * file. An argument limits the number of countries.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";

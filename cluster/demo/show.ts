@@ -29,7 +29,10 @@ interface Progress {
   readonly fraction: () => number;
 }
 
-/** Shows a count and its rate until `work` ends: as a progress bar on a terminal, and otherwise as one line per second. */
+/**
+ * Shows a count and its rate until `work` ends: as a progress bar on a terminal, and otherwise as
+ * one line per second.
+ */
 export async function showProgress(
   work: Promise<unknown>,
   { unit, count, fraction }: Progress,
@@ -42,7 +45,8 @@ export async function showProgress(
     return `${seconds(ms).padStart(6)}  ${grouped(count())} ${unit}, ${grouped(rate)}/s`;
   };
   const stream = process.stdout;
-  // With `linewrap`, cli-progress truncates long lines itself instead of changing the terminal mode.
+  // With `linewrap`, cli-progress truncates long lines itself instead of changing the terminal
+  // mode.
   const options = { stream, format: "    {bar} {text}", barsize: 24, linewrap: true };
   const isTerminal = stream.isTTY && process.env["TERM"] !== "dumb";
   const bar = isTerminal ? new SingleBar(options, Presets.shades_classic) : null;

@@ -1,6 +1,7 @@
 /**
- * Prints the codecs. protobufjs generates each encoder and decoder; this file adapts their source text to the message types
- * in declarations.ts. If an adaptation no longer matches after a protobufjs update, code generation fails.
+ * Prints the codecs. protobufjs generates each encoder and decoder; this file adapts their source
+ * text to the message types in declarations.ts. If an adaptation no longer matches after a
+ * protobufjs update, code generation fails.
  */
 
 import protobuf from "protobufjs";
@@ -18,13 +19,19 @@ import {
   valuesOf,
 } from "./schema.ts";
 
-/** The value that each of these enums uses for an unknown number. All other enums reject unknown numbers as malformed. */
+/**
+ * The value that each of these enums uses for an unknown number. All other enums reject unknown
+ * numbers as malformed.
+ */
 const FALLBACKS: { readonly [name: string]: string } = {
   Outcome: "unknown",
   LogEntryKind: "unknown",
 };
 
-/** The maximum length of each list that a client can send. Decoded, an item can take fifty times its size on the wire. */
+/**
+ * The maximum length of each list that a client can send. Decoded, an item can take fifty times its
+ * size on the wire.
+ */
 export const LIST_LENGTHS_MAX: { readonly [field: string]: number } = {
   "ChangeMembersRequest.steps": 1_000,
   "ClientFrame.requests": 100_000,
@@ -93,7 +100,8 @@ function encoderOf(type: protobuf.Type): string {
     } else if (resolvedType instanceof protobuf.Type) {
       const at = repeated ? "[i]" : "";
       const writer = `w.uint32(${tagOf(field)})`;
-      // Knowing the payload size in advance saves the writer from moving a large message to insert its length.
+      // Knowing the payload size in advance saves the writer from moving a large message to insert
+      // its length.
       const payloads = resolvedType.fieldsArray.filter((each) => {
         return each.bytes && !each.repeated && !oneofOf(each) && !mayBeUndefined(each);
       });
@@ -121,7 +129,8 @@ function isWritten(field: protobuf.Field): string {
 function decoderOf(type: protobuf.Type): string {
   const source = new Source(protobuf.decoder(type));
   source.replace("if(!(r instanceof Reader))\nr=Reader.create(r)\n", "");
-  // Use a plain object with all fields set, so that it can be spread and all messages of a type share one V8 shape.
+  // Use a plain object with all fields set, so that it can be spread and all messages of a type
+  // share one V8 shape.
   const properties = type.fieldsArray.map((field) => {
     return `${oneofOf(field) ?? field.name}:${defaultOf(field)}`;
   });

@@ -1,4 +1,7 @@
-/** Prints the declarations that need no codec: message types, tags, enum values and the tables of gRPC methods. */
+/**
+ * Prints the declarations that need no codec: message types, tags, enum values and the tables of
+ * gRPC methods.
+ */
 
 import protobuf from "protobufjs";
 import {

@@ -1,4 +1,7 @@
-/** `npm run generate`: writes src/wire/generated/ from the .proto files. With `--check` it fails if that folder is outdated. */
+/**
+ * `npm run generate`: writes src/wire/generated/ from the .proto files. With `--check` it fails if
+ * that folder is outdated.
+ */
 
 import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,4 +1,6 @@
-/** Loads the schema, and defines how its messages, fields and enums are represented in TypeScript. */
+/**
+ * Loads the schema, and defines how its messages, fields and enums are represented in TypeScript.
+ */
 
 import { readdirSync } from "node:fs";
 import { join } from "node:path";
@@ -13,7 +15,10 @@ export interface Schema {
   readonly services: readonly protobuf.Service[];
 }
 
-/** Messages that get only tags, because their codecs are hand-written (docs/decisions/network.md#wire-code). */
+/**
+ * Messages that get only tags, because their codecs are hand-written
+ * (docs/decisions/network.md#wire-code).
+ */
 const HAND_WRITTEN: ReadonlySet<string> = new Set([
   "Value",
   "Statement",
@@ -30,7 +35,10 @@ const HAND_WRITTEN: ReadonlySet<string> = new Set([
   "ProcedureProperty",
 ]);
 
-/** Reads balsa/v1/*.proto below `directory`. Lazy fields become `bytes`, which have the same wire format. */
+/**
+ * Reads balsa/v1/*.proto below `directory`. Lazy fields become `bytes`, which have the same wire
+ * format.
+ */
 export function loadSchema(directory: string): Schema {
   const root = new protobuf.Root();
   root.resolvePath = (_origin, target) => join(directory, target);
@@ -109,14 +117,18 @@ export function oneofOf(field: protobuf.Field): string | null {
 }
 
 /**
- * Whether the fields of a `oneof` member are inlined next to its `kind`, as in `{ kind: "fetch", chunks }`. Other members are
- * nested under their own property, as in `{ kind: "ping", ping }`.
+ * Whether the fields of a `oneof` member are inlined next to its `kind`, as in
+ * `{ kind: "fetch", chunks }`. Other members are nested under their own property, as in
+ * `{ kind: "ping", ping }`.
  */
 export function isInlined(member: protobuf.Field): boolean {
   return /(Request|Response|Action)$/.test(member.type);
 }
 
-/** Returns an enum's values in camel case without the prefix, indexed by number. UNSPECIFIED is invalid and maps to null. */
+/**
+ * Returns an enum's values in camel case without the prefix, indexed by number. UNSPECIFIED is
+ * invalid and maps to null.
+ */
 export function valuesOf(type: protobuf.Enum): (string | null)[] {
   const prefix = `${constantCase(type.name)}_`;
   const names = Array.from<string | null>({ length: Math.max(...Object.values(type.values)) + 1 });

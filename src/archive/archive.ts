@@ -1,12 +1,14 @@
 /**
  * Reads and writes the objects in one cluster's archive, which is laid out as follows.
  *
- *   <cluster id>/log/<billions>/<millions>/<thousands>/<last>-<first>-<digest>.gz  log entries (log-object.ts)
- *   <cluster id>/base/<index>-<digest>-<node>/manifest.json  base copies (base-copy.ts)
- *   <cluster id>/base/fork-<index>-<node>.json  fork markers: a second cluster has the same id
+ *   <cluster id>/log/<billions>/<millions>/<thousands>/<last>-<first>-<digest>.gz log entries
+ *   (log-object.ts) <cluster id>/base/<index>-<digest>-<node>/manifest.json base copies
+ *   (base-copy.ts) <cluster id>/base/fork-<index>-<node>.json fork markers: a second cluster has
+ *   the same id
  *
- * Log folders are named after the digits of `last`, so each holds at most about a thousand entries. Fork markers sort after the
- * base copies, so the listing that checks the newest copy also finds them.
+ * Log folders are named after the digits of `last`, so each holds at most about a thousand entries.
+ * Fork markers sort after the base copies, so the listing that checks the newest copy also finds
+ * them.
  */
 
 import { BalsaError } from "../model/errors.ts";
@@ -45,7 +47,10 @@ export interface StoredLog extends LogRange {
   readonly bytes: number;
 }
 
-/** A fork marker: a node found that the archive's history differs from its own log, so two clusters share one id. */
+/**
+ * A fork marker: a node found that the archive's history differs from its own log, so two clusters
+ * share one id.
+ */
 export interface ForkMark {
   /** Archived entries from this index onward may belong to the wrong cluster. */
   readonly index: LogIndex;
@@ -71,7 +76,7 @@ export class Archive {
     this.encryption = store.encryption;
   }
 
-  // --- log --------------------------------------------------------------------------------------------------------
+  // --- log ---------------------------------------------------------------------------------------
 
   /**
    * Lists the log objects with entries after `after`, sorted by last entry and then by first entry.
@@ -107,7 +112,7 @@ export class Archive {
     });
   }
 
-  // --- base copies ------------------------------------------------------------------------------------------------
+  // --- base copies -------------------------------------------------------------------------------
 
   /** Lists the objects of all base copies, including incomplete copies. */
   async *baseObjects(after?: string): AsyncGenerator<StoredObject> {
@@ -119,7 +124,10 @@ export class Archive {
     }
   }
 
-  /** Reads a manifest, or returns null if the key does not name one. @throws ArchiveDamaged, or a store error */
+  /**
+   * Reads a manifest, or returns null if the key does not name one.
+   * @throws ArchiveDamaged, or a store error
+   */
   async readManifest(key: string): Promise<BaseManifest | null> {
     const [folder = "", name] = key.slice(`${this.cluster}/base/`.length).split("/");
     if (name !== MANIFEST) return null;
@@ -177,7 +185,8 @@ export class Archive {
   }
 
   /**
-   * Returns the damaged databases of a copy, or null if their list is missing or corrupt. No restore can use such a copy.
+   * Returns the damaged databases of a copy, or null if their list is missing or corrupt. No
+   * restore can use such a copy.
    * @throws a store error
    */
   async damagedDatabases(manifest: BaseManifest): Promise<CheckedPart[] | null> {
@@ -189,16 +198,22 @@ export class Archive {
     }
   }
 
-  // --- forks ------------------------------------------------------------------------------------------------------
+  // --- forks -------------------------------------------------------------------------------------
 
-  /** Parses the key of a fork marker, or returns null. Only the name matters, so corrupt content cannot hide a marker. */
+  /**
+   * Parses the key of a fork marker, or returns null. Only the name matters, so corrupt content
+   * cannot hide a marker.
+   */
   forkOf(key: string): ForkMark | null {
     const [, index, node] = /\/base\/fork-(\d{16})-(\d+)\.json$/.exec(key) ?? [];
     if (index === undefined) return null;
     return { index: Number(index), node: Number(node), address: `${this.#store.name}/${key}` };
   }
 
-  /** Returns why a fork marker is ignored, or null if it counts. In an encrypted archive, a name alone proves nothing. */
+  /**
+   * Returns why a fork marker is ignored, or null if it counts. In an encrypted archive, a name
+   * alone proves nothing.
+   */
   async forkProblem(key: string): Promise<string | null> {
     if (this.encryption === undefined) return null;
     try {
@@ -227,8 +242,9 @@ export class Archive {
   }
 
   /**
-   * Runs `read` and reports its errors as corruption, except for errors from steps wrapped in `outside`, which may be
-   * transient. Another format is not reported as corruption either, so that callers neither skip nor replace the object.
+   * Runs `read` and reports its errors as corruption, except for errors from steps wrapped in
+   * `outside`, which may be transient. Another format is not reported as corruption either, so that
+   * callers neither skip nor replace the object.
    */
   async #read<T>(
     key: string,
@@ -259,7 +275,10 @@ function logFolder(index: LogIndex): string {
   return `${digits.slice(0, 7)}/${digits.slice(7, 10)}/${digits.slice(10, 13)}/`;
 }
 
-/** Whether a store error means that one object is permanently lost: missing, forged, on a bad sector or in cold storage. */
+/**
+ * Whether a store error means that one object is permanently lost: missing, forged, on a bad sector
+ * or in cold storage.
+ */
 export function isLost(error: unknown): boolean {
   if (error instanceof ObjectMissing || error instanceof ObjectNotAuthentic) return true;
   const { code, name, syscall } = error as NodeJS.ErrnoException;

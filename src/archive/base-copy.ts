@@ -1,11 +1,13 @@
 /**
  * The format of a base copy: an archived copy of the database that a restore starts from.
  *
- * A base copy is a folder named `<log index>-<digest>-<node>`. It holds the pieces of a pack (`00001.gz` and so on) and
- * `manifest.json`, which is written last. A copy without a manifest is ignored.
+ * A base copy is a folder named `<log index>-<digest>-<node>`. It holds the pieces of a pack
+ * (`00001.gz` and so on) and `manifest.json`, which is written last. A copy without a manifest is
+ * ignored.
  *
- * Pieces are cut between databases, so that one database can be downloaded alone; only small databases share a piece.
- * If there are named databases, a last piece lists them, because nodes read the manifest too often for a long list.
+ * Pieces are cut between databases, so that one database can be downloaded alone; only small
+ * databases share a piece. If there are named databases, a last piece lists them, because nodes
+ * read the manifest too often for a long list.
  */
 
 import { createHash, createHmac } from "node:crypto";
@@ -36,20 +38,32 @@ const DIGEST_DIGITS = 16;
 const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
 const decompress = promisify<Uint8Array, { chunkSize: number }, Buffer>(gunzip);
 
-/** Entries that were never archived or were lost, from `first` up to the base copy that declares them. */
+/**
+ * Entries that were never archived or were lost, from `first` up to the base copy that declares
+ * them.
+ */
 export interface MissingEntries {
   readonly first: LogIndex;
   readonly reason: string;
 }
 
-/** Describes a base copy. Its engine applies to subsequent entries until an entry specifies a different engine. */
+/**
+ * Describes a base copy. Its engine applies to subsequent entries until an entry specifies a
+ * different engine.
+ */
 export interface BaseManifest extends EngineIdentity {
   readonly balsa: "base";
   readonly version: number;
   readonly cluster: string;
-  /** The node that made the copy. Only that node writes to the folder or cleans up after a failed upload. */
+  /**
+   * The node that made the copy. Only that node writes to the folder or cleans up after a failed
+   * upload.
+   */
   readonly node: NodeId;
-  /** The log index at which that node last fetched its database from another node, as in a repair; 0 if it never did. */
+  /**
+   * The log index at which that node last fetched its database from another node, as in a repair; 0
+   * if it never did.
+   */
   readonly originIndex: LogIndex;
   /** In an encrypted archive, that node's `StoreEncryption.salt`. */
   readonly salt?: string | undefined;
@@ -60,7 +74,10 @@ export interface BaseManifest extends EngineIdentity {
   readonly entryChecksum: number | null;
   /** Log time of that entry, in milliseconds since the epoch. */
   readonly timeMs: number;
-  /** If present, earlier points cannot be restored from this copy, because a database has later entries. */
+  /**
+   * If present, earlier points cannot be restored from this copy, because a database has later
+   * entries.
+   */
   readonly through?: PackEnd;
   /** When the copy was archived. */
   readonly madeAtMs: number;
@@ -72,12 +89,18 @@ export interface BaseManifest extends EngineIdentity {
   readonly pieceBytes: readonly number[];
   /** The store's version of each piece, so that a listing can detect an overwrite. */
   readonly pieceVersions: readonly string[];
-  /** The offset in the pack at which each piece ends, except for the piece that lists the named databases. */
+  /**
+   * The offset in the pack at which each piece ends, except for the piece that lists the named
+   * databases.
+   */
   readonly pieceEnds: readonly number[];
   /** The place of main and the result of its check. Other nodes have not confirmed its digest. */
   readonly main: CheckedPart;
   readonly catalog: PackPart;
-  /** The first hundred databases that are damaged or were not checked, starting with the damaged ones. */
+  /**
+   * The first hundred databases that are damaged or were not checked, starting with the damaged
+   * ones.
+   */
   readonly marked: readonly CheckedPart[];
   /** Null if the archive has every entry between the previous copy and this one. */
   readonly missing: MissingEntries | null;
@@ -102,7 +125,10 @@ const PART = v.object({
   check: v.object({ kind: v.picklist(["intact", "damaged", "unchecked"]) }),
 });
 
-/** The fields that locate and verify a copy. The checksum detects corruption, but not a manifest that was written incorrectly. */
+/**
+ * The fields that locate and verify a copy. The checksum detects corruption, but not a manifest
+ * that was written incorrectly.
+ */
 const MANIFEST = v.object({
   ...v.entriesFromList(["node", "index", "term", "timeMs", "bytes"], v.number()),
   ...v.entriesFromList(["cluster", "sha256"], v.string()),
@@ -127,7 +153,10 @@ export function baseFolder({
   return `${indexText(index)}-${digest.slice(0, DIGEST_DIGITS)}-${node}`;
 }
 
-/** Whether the node that made a copy has since replaced its database, for example after diverging from the majority. */
+/**
+ * Whether the node that made a copy has since replaced its database, for example after diverging
+ * from the majority.
+ */
 export function isReplaced(
   copy: BaseManifest,
   later: Pick<BaseManifest, "node" | "originIndex">,
@@ -190,7 +219,10 @@ function cutPieces(parts: readonly PackPart[]): number[] {
   return ends;
 }
 
-/** Whether every restore from a copy needs a range of its pack: the range overlaps the catalog, or main is the only database. */
+/**
+ * Whether every restore from a copy needs a range of its pack: the range overlaps the catalog, or
+ * main is the only database.
+ */
 export function isEssential(
   { pieces, pieceEnds, catalog }: BaseManifest,
   { offset, bytes }: PackPart,
@@ -232,7 +264,10 @@ function checksumOf(manifest: BaseManifest): string {
   return createHash("sha256").update(JSON.stringify(manifest)).digest("hex");
 }
 
-/** Parses a manifest. @throws OtherFormat, or Error if it is damaged or belongs to a different folder */
+/**
+ * Parses a manifest.
+ * @throws OtherFormat, or Error if it is damaged or belongs to a different folder
+ */
 export function decodeManifest(cluster: string, folder: string, content: Buffer): BaseManifest {
   const stored = JSON.parse(content.toString()) as BaseManifest & { readonly checksum: string };
   const { checksum, ...manifest } = stored;
@@ -258,7 +293,10 @@ export async function decodePiece(
   throw new Error(`${pieceName(at)} is damaged`);
 }
 
-/** Reads parts of a base copy. It downloads only their pieces, and each only once if the parts are read in order. */
+/**
+ * Reads parts of a base copy. It downloads only their pieces, and each only once if the parts are
+ * read in order.
+ */
 export class BaseReader {
   readonly #manifest: BaseManifest;
   readonly #download: (at: number) => Promise<Buffer>;
@@ -276,7 +314,10 @@ export class BaseReader {
     return JSON.parse((await this.#download(pieceEnds.length)).toString());
   }
 
-  /** Returns all databases that are damaged in the copy. It downloads their list only if the manifest has no room for them. */
+  /**
+   * Returns all databases that are damaged in the copy. It downloads their list only if the
+   * manifest has no room for them.
+   */
   async damaged(): Promise<CheckedPart[]> {
     const { main, marked } = this.#manifest;
     const isListed = damagedIds(this.#manifest).length < MARKED_MAX;

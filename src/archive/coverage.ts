@@ -1,4 +1,7 @@
-/** Lists an archive and feeds the planner (planner.ts) to find out what can be restored, and from which objects. */
+/**
+ * Lists an archive and feeds the planner (planner.ts) to find out what can be restored, and from
+ * which objects.
+ */
 
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
@@ -12,7 +15,10 @@ import { type KnownDamage, readUsableLog } from "./log-reader.ts";
 import { type ArchiveGap, type ArchivePart, EntryRanges, planCoverage } from "./planner.ts";
 import { ObjectMissing } from "./store.ts";
 
-/** The point to restore. A `time` target includes everything committed up to that time, in milliseconds since the epoch. */
+/**
+ * The point to restore. A `time` target includes everything committed up to that time, in
+ * milliseconds since the epoch.
+ */
 export type RestoreTarget =
   | { readonly kind: "index"; readonly index: LogIndex }
   | { readonly kind: "time"; readonly timeMs: number }
@@ -31,19 +37,23 @@ export interface ListedCopies {
   /** One message per damaged or unreadable copy. */
   readonly damaged: readonly string[];
   /**
-   * Copies whose manifests could not be downloaded. They may be intact, so a caller that needs such a copy rethrows the
-   * error.
+   * Copies whose manifests could not be downloaded. They may be intact, so a caller that needs such
+   * a copy rethrows the error.
    */
   readonly unreadable: readonly { readonly index: LogIndex; readonly error: Error }[];
   readonly forks: readonly ForkMark[];
-  /** The last key of any copy, including one that is still being uploaded. Null if there are no copies. */
+  /**
+   * The last key of any copy, including one that is still being uploaded. Null if there are no
+   * copies.
+   */
   readonly lastKey: string | null;
 }
 
 export interface ArchiveCoverage {
   /**
-   * The restorable ranges. If `first` is after `last`, a copy has entries that the log lacks, and only `latest` is accepted.
-   * `lastTimeMs` is the commit time of the last entry in milliseconds since the epoch, or 0 if unknown.
+   * The restorable ranges. If `first` is after `last`, a copy has entries that the log lacks, and
+   * only `latest` is accepted. `lastTimeMs` is the commit time of the last entry in milliseconds
+   * since the epoch, or 0 if unknown.
    */
   readonly parts: readonly (ArchivePart & { readonly lastTimeMs: number })[];
   readonly gaps: readonly ArchiveGap[];
@@ -55,12 +65,17 @@ export interface ArchiveCoverage {
 export interface RestorePlan {
   readonly copies: ListedCopies;
   readonly base: BaseManifest;
-  /** The last entry to apply. For a time target, the roll-forward stops earlier, at the first commit after that time. */
+  /**
+   * The last entry to apply. For a time target, the roll-forward stops earlier, at the first commit
+   * after that time.
+   */
   readonly lastIndex: LogIndex;
   /** Upper bounds on the number and total size of the log objects to read. */
   readonly logObjects: number;
   readonly logBytes: number;
-  /** The last entry found by the listing. Only the log after the newest copy can extend beyond it. */
+  /**
+   * The last entry found by the listing. Only the log after the newest copy can extend beyond it.
+   */
   readonly archivedIndex: LogIndex;
 }
 
@@ -116,7 +131,10 @@ export async function listCopies(
   return { manifests, usable, complete, indexes, damaged, unreadable, forks, lastKey };
 }
 
-/** Rethrows the store error of the newest unreadable copy whose index is greater than `after` and at most `until`. */
+/**
+ * Rethrows the store error of the newest unreadable copy whose index is greater than `after` and at
+ * most `until`.
+ */
 export function requireReadable(
   { unreadable }: ListedCopies,
   after: LogIndex = 0,
@@ -167,7 +185,8 @@ function emptyProblem(archive: Archive, object: StoredLog): string | null {
 }
 
 /**
- * Computes what can be restored from the objects' names and sizes. Downloads only the manifests and the end of each range.
+ * Computes what can be restored from the objects' names and sizes. Downloads only the manifests and
+ * the end of each range.
  * @param until ignore later entries and copies
  */
 export async function readCoverage(
@@ -193,7 +212,8 @@ export async function readCoverage(
     const planned = planCoverage(bases, ranges, last);
     const parts = [];
     for (const part of planned.parts) {
-      // A database may be ahead of its copy's index, so the earliest entries after that index cannot be restored.
+      // A database may be ahead of its copy's index, so the earliest entries after that index
+      // cannot be restored.
       const first = Math.min(...part.bases.map(indexOfCopy));
       parts.push({ ...part, first, lastTimeMs: await lastTimeOf(archive, damage, part) });
     }
@@ -205,7 +225,10 @@ export async function readCoverage(
   }
 }
 
-/** Lists the archive, and returns the periods that can be restored and a description of each problem. */
+/**
+ * Lists the archive, and returns the periods that can be restored and a description of each
+ * problem.
+ */
 export async function readRanges(archive: Archive): Promise<Omit<ArchiveRangesResponse, "url">> {
   const coverage = await readCoverage(archive);
   const ranges = coverage.parts.map(({ first, last, bases: [base], lastTimeMs }) => {
@@ -222,8 +245,8 @@ export async function readRanges(archive: Archive): Promise<Omit<ArchiveRangesRe
 }
 
 /**
- * Finds the last commit time in a range. Searches backward, because the last objects may only hold entries without a
- * timestamp, such as no-ops.
+ * Finds the last commit time in a range. Searches backward, because the last objects may only hold
+ * entries without a timestamp, such as no-ops.
  */
 async function lastTimeOf(
   archive: Archive,
@@ -248,8 +271,8 @@ async function lastTimeOf(
 }
 
 /**
- * Returns the earliest time that can be restored from a copy. A copy made before the first write has no log time, so its
- * creation time is used instead.
+ * Returns the earliest time that can be restored from a copy. A copy made before the first write
+ * has no log time, so its creation time is used instead.
  */
 export function timeOfCopy({ through, timeMs, madeAtMs }: BaseManifest): number {
   return (through?.timeMs ?? timeMs) || madeAtMs;
@@ -281,9 +304,11 @@ export function forkText({ index, node, address }: ForkMark): string {
 }
 
 /**
- * Plans a restore from the newest usable base copy before the target. An older copy would only require more log entries.
+ * Plans a restore from the newest usable base copy before the target. An older copy would only
+ * require more log entries.
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are
+ *   missing or damaged
  */
 export async function planRestore(
   archive: Archive,

@@ -1,7 +1,8 @@
 /**
  * Stores an archive in a directory, which may be on a network file system.
  *
- * The directory must already exist. Creating it would silently put the archive on the local disk when a mount is missing.
+ * The directory must already exist. Creating it would silently put the archive on the local disk
+ * when a mount is missing.
  */
 
 import type { Dirent, Stats } from "node:fs";
@@ -32,7 +33,8 @@ export class DirectoryStore implements ObjectStore {
     if (!mayCreateRoot) await this.#requireFolder(top);
     const path = await this.#pathOf(key);
     this.#partials += 1;
-    // Partial files live in the top folder, so that leftovers can be found without scanning the whole archive.
+    // Partial files live in the top folder, so that leftovers can be found without scanning the
+    // whole archive.
     const partial = join(top, `${PARTIAL}${process.pid}-${this.#partials}-${Date.now()}`);
     try {
       await this.#makeFolders(folders);
@@ -56,7 +58,10 @@ export class DirectoryStore implements ObjectStore {
     }
   }
 
-  /** Creates folders durably, one level at a time, because a recursive `mkdir` reports a read-only file system as ENOENT. */
+  /**
+   * Creates folders durably, one level at a time, because a recursive `mkdir` reports a read-only
+   * file system as ENOENT.
+   */
   async #makeFolders(names: readonly string[]): Promise<void> {
     let parent = this.#root;
     for (const name of names) {
@@ -120,7 +125,8 @@ export class DirectoryStore implements ObjectStore {
 
   async remove(key: string): Promise<void> {
     await rm(join(await this.#pathOf(dirname(key)), basename(key)), { force: true });
-    // rmdir removes only empty folders. A concurrent upload into a removed folder fails and is retried.
+    // rmdir removes only empty folders. A concurrent upload into a removed folder fails and is
+    // retried.
     for (let folder = dirname(key); folder.includes("/"); folder = dirname(folder)) {
       try {
         await rmdir(join(this.#root, folder));
@@ -139,7 +145,10 @@ export class DirectoryStore implements ObjectStore {
     }
   }
 
-  /** @throws Error if the path contains a symbolic link, with which the archive could make a node read or delete other files */
+  /**
+   * @throws Error if the path contains a symbolic link, with which the archive could make a node
+   *   read or delete other files
+   */
   async #pathOf(key: string): Promise<string> {
     let path = this.#root;
     for (const name of key.split("/").filter((one) => one !== "" && one !== ".")) {

@@ -1,7 +1,9 @@
 /**
- * Tracks which engine executed the SQL in the log, because applying it on a different engine may store different values.
+ * Tracks which engine executed the SQL in the log, because applying it on a different engine may
+ * store different values.
  *
- * Each leader logs its engine along with its first SQL entry. A base copy's manifest records the leader's engine at that point.
+ * Each leader logs its engine along with its first SQL entry. A base copy's manifest records the
+ * leader's engine at that point.
  */
 
 import { unknownEntryError } from "../engine/shared/ipc/roll-forward-errors.ts";
@@ -21,7 +23,10 @@ class LoggedEngines {
     this.#base = base;
   }
 
-  /** Yields the first SQL entry and every later entry that specifies its engine. All entries must be passed, in order. */
+  /**
+   * Yields the first SQL entry and every later entry that specifies its engine. All entries must be
+   * passed, in order.
+   */
   *read(entries: readonly Entry[]): Generator<{ index: LogIndex; engine: EngineIdentity }> {
     for (const { index, kind, payload } of entries) {
       if (kind !== "command") continue;
@@ -35,7 +40,9 @@ class LoggedEngines {
   }
 }
 
-/** Finds the engines that leaders have logged, decoding only up to the first SQL entry of each term. */
+/**
+ * Finds the engines that leaders have logged, decoding only up to the first SQL entry of each term.
+ */
 export class LeaderEngines {
   #term: Term = 0;
 
@@ -49,7 +56,10 @@ export class LeaderEngines {
   }
 }
 
-/** Returns the names of the extensions that are required to restore the copy but are missing from `engine`. */
+/**
+ * Returns the names of the extensions that are required to restore the copy but are missing from
+ * `engine`.
+ */
 export function missingExtensions(
   base: EngineIdentity,
   engine: Pick<EngineIdentity, "extensions">,
@@ -95,7 +105,10 @@ export class EngineGuard {
     this.#isAllowed = isAllowed;
   }
 
-  /** Checks entries before they are applied. Pass all entries, in order. @throws BalsaError REFUSED */
+  /**
+   * Checks entries before they are applied. Pass all entries, in order.
+   * @throws BalsaError REFUSED
+   */
   admit(entries: readonly Entry[]): void {
     for (const { index, engine } of this.#logged.read(entries)) {
       const differences = engineDifferences(engine, this.#own);

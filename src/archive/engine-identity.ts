@@ -1,4 +1,6 @@
-/** Identifies everything besides the database and the log that affects the result of a roll-forward. */
+/**
+ * Identifies everything besides the database and the log that affects the result of a roll-forward.
+ */
 
 import { ownHost } from "../engine/shared/sqlite/math-fingerprint.ts";
 import { ownEngineVersion } from "../engine/shared/tables/cluster-settings.ts";
@@ -37,7 +39,10 @@ export function decodeEngine(text: string): EngineIdentity {
   return JSON.parse(text) as EngineIdentity;
 }
 
-/** Describes each difference between two engines, such as `x64 musl instead of x64 glibc`. Empty if they are equivalent. */
+/**
+ * Describes each difference between two engines, such as `x64 musl instead of x64 glibc`. Empty if
+ * they are equivalent.
+ */
 export function engineDifferences(recorded: EngineIdentity, actual: EngineIdentity): string[] {
   const pairs = [
     [recorded.engineVersion, actual.engineVersion],

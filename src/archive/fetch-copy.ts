@@ -1,4 +1,7 @@
-/** Downloads the wanted databases of a base copy, and checks the pages and stored values of each within its own budget. */
+/**
+ * Downloads the wanted databases of a base copy, and checks the pages and stored values of each
+ * within its own budget.
+ */
 
 import { mkdir, open, rm } from "node:fs/promises";
 import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
@@ -12,7 +15,10 @@ import { type Archive, ArchiveDamaged } from "./archive.ts";
 import { type BaseManifest, type BaseReader, baseFolder, isEssential } from "./base-copy.ts";
 import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
-/** A database of a base copy. If it is intact, its digest is null unless its values match the one in the manifest. */
+/**
+ * A database of a base copy. If it is intact, its digest is null unless its values match the one in
+ * the manifest.
+ */
 export type FetchedDatabase = Pick<CheckedPart, "id" | "name" | "check">;
 
 export type FetchedCopy =
@@ -126,7 +132,10 @@ export function isVerified({ check }: FetchedDatabase): boolean {
   return check.kind === "intact" && check.contentDigest !== null;
 }
 
-/** Describes a database of a copy that is damaged or was not checked. Returns null for an intact one. */
+/**
+ * Describes a database of a copy that is damaged or was not checked. Returns null for an intact
+ * one.
+ */
 export function findingIn(base: BaseManifest, { name, check }: FetchedDatabase): string | null {
   if (check.kind === "intact") return null;
   return `in ${base.cluster}/base/${baseFolder(base)}/, ${findingText(name, check)}`;

@@ -8,9 +8,10 @@
  *   5  6  term, little-endian
  *  11  n  payload; for a command, balsa.v1.Command in proto/
  *
- * The name is `<last index>-<first index>-<digest>.gz`. The last index comes first, so that a listing that starts after an
- * index finds every object with later entries. The digest is a SHA-256 of the entries and the header, so objects with different
- * content never share a name, and corruption is detected.
+ * The name is `<last index>-<first index>-<digest>.gz`. The last index comes first, so that a
+ * listing that starts after an index finds every object with later entries. The digest is a SHA-256
+ * of the entries and the header, so objects with different content never share a name, and
+ * corruption is detected.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -21,7 +22,9 @@ import { KIND_CODES, KINDS_BY_CODE } from "../std/entry-kind-codes.ts";
 import { upgradeAdvice, versionAdvice } from "../std/upgrade-advice.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
-/** Maximum entries per object. A reader remembers this many entries to compare overlapping objects. */
+/**
+ * Maximum entries per object. A reader remembers this many entries to compare overlapping objects.
+ */
 export const LOG_OBJECT_ENTRIES_MAX = 65_536;
 /** An object is full once it holds this many payload bytes. A single entry may exceed the limit. */
 export const LOG_OBJECT_BYTES = 8 * 1024 * 1024;
@@ -38,7 +41,10 @@ const STEP_BYTES = 1024 * 1024;
 /** Smaller objects are decompressed synchronously, which is faster than using the thread pool. */
 const SMALL_BYTES = 32 * 1024;
 
-/** Thrown when an object is intact but has a format version that this build cannot read. The message says what to do. */
+/**
+ * Thrown when an object is intact but has a format version that this build cannot read. The message
+ * says what to do.
+ */
 export class OtherFormat extends Error {
   constructor(found: number, own: number) {
     super(versionAdvice(found, own, "balsa restore URL FILE --latest"));
@@ -60,7 +66,10 @@ export interface LogObjectHeader {
   readonly last: LogIndex;
   /** Term of the entry before the first one. */
   readonly previousTerm: Term;
-  /** The latest log time in the object, in milliseconds since the epoch, or 0 if no entry has a timestamp. */
+  /**
+   * The latest log time in the object, in milliseconds since the epoch, or 0 if no entry has a
+   * timestamp.
+   */
   readonly timeMs: number;
   /** In an encrypted archive, the `StoreEncryption.salt` of the node that wrote the object. */
   readonly salt?: string | undefined;
@@ -68,7 +77,10 @@ export interface LogObjectHeader {
 
 export interface LogObject {
   readonly header: LogObjectHeader;
-  /** Decodes the entries on demand, so that prefetched objects put little pressure on the garbage collector. */
+  /**
+   * Decodes the entries on demand, so that prefetched objects put little pressure on the garbage
+   * collector.
+   */
   entries(): Entry[];
 }
 
@@ -171,7 +183,10 @@ function lastTimeOf(entries: readonly Entry[]): number {
   return 0;
 }
 
-/** Parses a log object. @throws OtherFormat, or Error if it is damaged or does not match its name */
+/**
+ * Parses a log object.
+ * @throws OtherFormat, or Error if it is damaged or does not match its name
+ */
 export async function decodeLogObject(
   cluster: string,
   range: LogRange,

@@ -1,8 +1,8 @@
 /**
  * Reads archived log entries in order and compares overlapping objects.
  *
- * Every object in the requested range is read, even if it adds no entries. If two objects disagree, two clusters have written
- * to the archive, and there is no way to tell which entries are right.
+ * Every object in the requested range is read, even if it adds no entries. If two objects disagree,
+ * two clusters have written to the archive, and there is no way to tell which entries are right.
  */
 
 import { BalsaError } from "../model/errors.ts";
@@ -40,7 +40,10 @@ const PARALLEL_MAX = 64;
 /** Maximum compressed bytes in flight, which bounds memory use. */
 const PARALLEL_BYTES = 16 * 1024 * 1024;
 
-/** Reads a log object. If the object is damaged, adds it to `damage` and returns null. @throws a store error */
+/**
+ * Reads a log object. If the object is damaged, adds it to `damage` and returns null.
+ * @throws a store error
+ */
 export async function readUsableLog(
   archive: Archive,
   damage: KnownDamage,
@@ -57,8 +60,8 @@ export async function readUsableLog(
 }
 
 /**
- * Yields the entries after `after`, at least up to `limit.until`. Stops early at the first entry that is not in any
- * usable object.
+ * Yields the entries after `after`, at least up to `limit.until`. Stops early at the first entry
+ * that is not in any usable object.
  *
  * @throws BalsaError REFUSED if objects contradict each other; otherwise a store error
  */
@@ -92,7 +95,10 @@ export async function* readLog(
   }
 }
 
-/** Builds the error for a conflict at `index`. @param first the first entry of the object that revealed the conflict */
+/**
+ * Builds the error for a conflict at `index`.
+ * @param first the first entry of the object that revealed the conflict
+ */
 async function conflictAt(archive: Archive, index: LogIndex, first: LogIndex): Promise<BalsaError> {
   const keys: string[] = [];
   for await (const range of listObjects(archive, index - 1, { until: Math.max(index, first) })) {
@@ -160,7 +166,10 @@ async function* fetchObjects(
   while (fetching.length > 0) yield* takeFirst();
 }
 
-/** Remembers the most recent entries, going back far enough to cover any overlap with a later object. */
+/**
+ * Remembers the most recent entries, going back far enough to cover any overlap with a later
+ * object.
+ */
 class SeenEntries {
   readonly #after: EntryId;
   /** The first entry whose checksum is known. */

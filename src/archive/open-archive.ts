@@ -22,7 +22,10 @@ import { requireIntact, restoreDatabase } from "./restore.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
-  /** Restores everything committed up to this time. By default, everything in the archive is restored. */
+  /**
+   * Restores everything committed up to this time. By default, everything in the archive is
+   * restored.
+   */
   readonly at?: Date | undefined;
   /** Restores everything up to this log entry. Cannot be combined with `at`. */
   readonly index?: number | undefined;
@@ -32,16 +35,22 @@ export interface OpenArchiveOptions {
   readonly cluster?: string | undefined;
   /** The SQLite extensions that the cluster loads. Defaults to none. */
   readonly extensions?: readonly ExtensionOptions[] | undefined;
-  /** Supplies the credentials for a bucket. Defaults to the AWS SDK's provider chain, which includes IAM roles. */
+  /**
+   * Supplies the credentials for a bucket. Defaults to the AWS SDK's provider chain, which includes
+   * IAM roles.
+   */
   readonly credentials?: ArchiveCredentials | undefined;
   /** The path of the key file, as with `--archive-key`. Required if the archive is encrypted. */
   readonly archiveKey?: string | undefined;
   /**
-   * Applies writes even if the cluster ran a different SQLite version, platform or set of extensions. Values may then differ.
-   * Defaults to false.
+   * Applies writes even if the cluster ran a different SQLite version, platform or set of
+   * extensions. Values may then differ. Defaults to false.
    */
   readonly allowOtherEngine?: boolean | undefined;
-  /** Restores entries even if they may belong to a second cluster with the same id. Defaults to false. */
+  /**
+   * Restores entries even if they may belong to a second cluster with the same id. Defaults to
+   * false.
+   */
   readonly acceptFork?: boolean | undefined;
 }
 
@@ -52,17 +61,24 @@ export interface PastDatabase {
   readonly index: number;
   readonly writtenAt: Date;
   /**
-   * The last entry at which all stored values matched a digest that a majority of the nodes confirmed in a daily content check.
-   * Null if the applied log contains no such check. For other entries, only results and row counts are compared.
+   * The last entry at which all stored values matched a digest that a majority of the nodes
+   * confirmed in a daily content check. Null if the applied log contains no such check. For other
+   * entries, only results and row counts are compared.
    */
   readonly verifiedIndex: number | null;
-  /** The warnings that `balsa restore` would print, for example about a damaged object that was skipped. Usually empty. */
+  /**
+   * The warnings that `balsa restore` would print, for example about a damaged object that was
+   * skipped. Usually empty.
+   */
   readonly warnings: readonly string[];
   /** Deletes the file. */
   close(): Promise<void>;
 }
 
-/** Lists the archives at a URL. @throws BalsaError INVALID_ARGUMENT if the URL is invalid or holds no archive */
+/**
+ * Lists the archives at a URL.
+ * @throws BalsaError INVALID_ARGUMENT if the URL is invalid or holds no archive
+ */
 export async function listArchives(
   url: string,
   { credentials, archiveKey }: Pick<OpenArchiveOptions, "credentials" | "archiveKey">,
@@ -82,10 +98,11 @@ export async function listArchives(
  * console.log(past.path, past.index, past.warnings);
  * await past.close();
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive, or a key is missing or wrong;
- * NO_SUCH_DATABASE if the database did not exist then;
- * REFUSED if required objects are missing or damaged, the archive has forked, or its format or engine differs; INTERNAL if
- * the roll-forward diverges from the cluster's results; UNAVAILABLE if the archive cannot be read right now, so a retry may help
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive, or a key is missing or
+ *   wrong; NO_SUCH_DATABASE if the database did not exist then;
+ * REFUSED if required objects are missing or damaged, the archive has forked, or its format or
+ * engine differs; INTERNAL if the roll-forward diverges from the cluster's results; UNAVAILABLE if
+ * the archive cannot be read right now, so a retry may help
  */
 export async function openArchive(
   url: string,

@@ -1,7 +1,8 @@
 /**
  * The restore planner, which decides what an archive can restore and from which base copies.
  *
- * The planner is a pure function of the usable objects. Callers omit objects known to be damaged, so plans route around them.
+ * The planner is a pure function of the usable objects. Callers omit objects known to be damaged,
+ * so plans route around them.
  */
 
 import type { LogIndex } from "../raft/entry.ts";
@@ -35,7 +36,10 @@ export interface Coverage<Base = BaseManifest> {
   readonly gaps: readonly ArchiveGap[];
 }
 
-/** A set of log entries, stored as sorted ranges. Memory use grows with the number of gaps, not the number of objects. */
+/**
+ * A set of log entries, stored as sorted ranges. Memory use grows with the number of gaps, not the
+ * number of objects.
+ */
 export class EntryRanges implements Iterable<EntryRange> {
   readonly #ranges: EntryRange[] = [];
 
@@ -61,7 +65,8 @@ export class EntryRanges implements Iterable<EntryRange> {
 }
 
 /**
- * Computes the restorable ranges and the gaps between them. Copies and log objects may be in any order and may overlap.
+ * Computes the restorable ranges and the gaps between them. Copies and log objects may be in any
+ * order and may overlap.
  *
  * @param bases the complete base copies
  * @param log the usable log objects, or their `EntryRanges`
@@ -94,7 +99,10 @@ export function planCoverage<Base extends PlannedBase>(
   return { parts, gaps };
 }
 
-/** Returns the gaps before a base copy. A gap only has a reason if the copy declares its entries as missing. */
+/**
+ * Returns the gaps before a base copy. A gap only has a reason if the copy declares its entries as
+ * missing.
+ */
 function gapsBefore({ index: last, missing }: PlannedBase, first: LogIndex): ArchiveGap[] {
   if (missing === null || missing.first > last) return [{ first, last, reason: null }];
   if (missing.first <= first) return [{ first, last, reason: missing.reason }];

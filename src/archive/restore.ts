@@ -1,10 +1,11 @@
 /**
  * Restores one database, or all of them, as of any log entry or time in a cluster's archive.
  *
- * The planned base copy is downloaded and checked, and the log after it is applied through the writer's own code. If an object
- * is damaged, or the roll-forward from a copy diverges from the cluster's results, the restore is
- * replanned without that object or
- * copy. When all databases are restored, one that fails is left out at first, and then restored alone.
+ * The planned base copy is downloaded and checked, and the log after it is applied through the
+ * writer's own code. If an object is damaged, or the roll-forward from a copy diverges from the
+ * cluster's results, the restore is replanned without that object or
+ * copy. When all databases are restored, one that fails is left out at first, and then restored
+ * alone.
  */
 
 import { renameSync, rmSync } from "node:fs";
@@ -61,7 +62,9 @@ import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
 /** Risks that the user has accepted. Each defaults to false. */
 export interface AcceptedRisks {
-  /** Applies SQL even if the cluster ran a different SQLite version, platform or set of extensions. */
+  /**
+   * Applies SQL even if the cluster ran a different SQLite version, platform or set of extensions.
+   */
   readonly allowOtherEngine?: boolean;
   /** Restores entries even if they may belong to a second cluster with the same id. */
   readonly acceptFork?: boolean;
@@ -71,11 +74,16 @@ export interface AcceptedRisks {
 
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
-  /** This becomes a link to main, and all files go to its `namedDirectory`. A failure may leave files. */
+  /**
+   * This becomes a link to main, and all files go to its `namedDirectory`. A failure may leave
+   * files.
+   */
   readonly path: string;
   /** The only database to restore. By default, all are restored. */
   readonly database?: string | undefined;
-  /** The id of `database` at the target, if it is known. A move may have renamed it since the copy. */
+  /**
+   * The id of `database` at the target, if it is known. A move may have renamed it since the copy.
+   */
   readonly databaseId?: number | undefined;
   /** The databases to leave out when all are restored. */
   readonly without?: readonly string[] | undefined;
@@ -88,7 +96,10 @@ export interface RestoreOptions extends AcceptedRisks {
     planned(plan: RestorePlan): void;
     fetched(bytes: number, total: number): Promise<void>;
     applied(index: LogIndex): Promise<void>;
-    /** Called when the roll-forward of a single database from one of the copies ends with that database quarantined. */
+    /**
+     * Called when the roll-forward of a single database from one of the copies ends with that
+     * database quarantined.
+     */
     failed?(outage: RollForwardOutage): void;
   };
 }
@@ -103,11 +114,14 @@ export interface Restored extends Moment {
   readonly plan: RestorePlan;
   /** The first write after the target time. Null if there is none or the target is not a time. */
   readonly next: Moment | null;
-  /** The last entry at which all stored values matched a majority-confirmed digest, or null if there was no such check. */
+  /**
+   * The last entry at which all stored values matched a majority-confirmed digest, or null if there
+   * was no such check.
+   */
   readonly verifiedIndex: LogIndex | null;
   /**
-   * Whether the base copy matches the digest computed by the node that made it. This check cannot detect values that were
-   * already wrong on that node.
+   * Whether the base copy matches the digest computed by the node that made it. This check cannot
+   * detect values that were already wrong on that node.
    */
   readonly matchesManifest: boolean;
   /**
@@ -117,7 +131,10 @@ export interface Restored extends Moment {
   readonly damaged: readonly DamagedDatabase[];
   /** The databases that could not be restored along with the others. They have no file. */
   readonly lost: readonly DamagedDatabase[];
-  /** Identifies the inputs of each roll-forward. Two restores of one entry have the same content if these are the same. */
+  /**
+   * Identifies the inputs of each roll-forward. Two restores of one entry have the same content if
+   * these are the same.
+   */
   readonly sources: readonly string[];
   /** Where the roll-forward has lost a database, which it may have restored from another copy. */
   readonly outages: readonly RollForwardOutage[];
@@ -129,15 +146,18 @@ export interface Restored extends Moment {
 /** Maximum plausible clock skew between two machines. */
 const AHEAD_MS_MAX = 5_000;
 
-/** A roll-forward of one database is not repeated from ever older copies, because each would take longer. */
+/**
+ * A roll-forward of one database is not repeated from ever older copies, because each would take
+ * longer.
+ */
 const FAILURES_MAX = 2;
 
 /**
  * Writes the databases as of the target to the `namedDirectory` of `path`.
  *
- * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are missing or damaged, or a
- * risk was not accepted; INTERNAL if the roll-forward diverges from the cluster's results. Store
- * and disk errors are passed through.
+ * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are
+ *   missing or damaged, or a risk was not accepted; INTERNAL if the roll-forward diverges from the
+ *   cluster's results. Store and disk errors are passed through.
  */
 export async function restoreDatabase(
   archive: Archive,
@@ -166,7 +186,10 @@ export function requireIntact({ damaged, warnings }: Restored): void {
   throw new BalsaError("REFUSED", `${warnings.join("; ")}. ${advice}`);
 }
 
-/** Whether an error concerns what the archive holds, rather than access to it. Only then may a restore work around it. */
+/**
+ * Whether an error concerns what the archive holds, rather than access to it. Only then may a
+ * restore work around it.
+ */
 export function isAboutContent(error: unknown): error is BalsaError {
   const isKey = error instanceof ArchiveKeyError;
   return !isKey && error instanceof BalsaError && error.code !== "UNAVAILABLE";
@@ -177,7 +200,10 @@ function isAboutFile(error: unknown): boolean {
   return isDamage(error) || (error as NodeJS.ErrnoException).code === "SQLITE_CANTOPEN";
 }
 
-/** Restores each database that has failed along with the others on its own, which can use another copy. */
+/**
+ * Restores each database that has failed along with the others on its own, which can use another
+ * copy.
+ */
 async function restoreLost(
   archive: Archive,
   options: RestoreOptions,
@@ -249,7 +275,10 @@ interface Search {
   hasAvoided: boolean;
   /** The first divergence that caused a copy to be abandoned, if any. */
   differs: RollForwardDiffers | null;
-  /** The id of the database that a copy must have intact. Only a roll-forward can tell which id it has. */
+  /**
+   * The id of the database that a copy must have intact. Only a roll-forward can tell which id it
+   * has.
+   */
   neededId: number | null;
   /** How often a roll-forward has quarantined the database. */
   failures: number;
@@ -269,7 +298,10 @@ async function restoreFromAny(
 ): Promise<Restored> {
   const { target, events } = options;
   const damage: KnownDamage = new Map();
-  /** The folders of the copies in which the needed database is damaged, and whether it could still be rolled forward. */
+  /**
+   * The folders of the copies in which the needed database is damaged, and whether it could still
+   * be rolled forward.
+   */
   const withDamagedPages = new Map<string, boolean>();
   let mayBeDamaged = false;
   // The loop repeats only after finding more damage, or once to allow damaged pages.
@@ -426,7 +458,8 @@ interface Attempt {
 
 /**
  * Rolls a plan's base copy forward.
- * @param hasAvoidedDamage whether the needed database is damaged in a later copy, which the roll-forward may reproduce
+ * @param hasAvoidedDamage whether the needed database is damaged in a later copy, which the
+ *   roll-forward may reproduce
  * @returns null if planned entries are unreadable, or if the base copy may have caused a divergence
  */
 async function restoreFromPlan(
@@ -481,7 +514,7 @@ async function restoreFromPlan(
         : []),
       ...clockWarnings(plan, end.next?.timeMs ?? timeMs),
     ];
-    // Another engine may store other values, while the cluster's own reproduces them on any machine.
+    // Only the cluster's own engine is sure to store the same values on any machine.
     const engine = guard.warning === null ? [] : [encodeEngine(ownEngine(extensions))];
     const sources = [plan.base.sha256, ...engine];
     const checks = {
@@ -491,7 +524,7 @@ async function restoreFromPlan(
     };
     return { index: at.index, timeMs, ...end, plan, ...checks, sources, warnings, settings };
   } catch (error) {
-    // Try an older copy, unless a content check has confirmed this one, in which case an older copy would fail in the same way.
+    // Try an older copy, unless a content check has confirmed this one: it would fail likewise.
     if (
       error instanceof RollForwardDiffers &&
       (await rollForward.describe(options.database)).checkedIndex === null
@@ -510,7 +543,9 @@ async function restoreFromPlan(
   }
 }
 
-/** Gives a skipped database a fault. It may be wanted under the name that a move has given it since. */
+/**
+ * Gives a skipped database a fault. It may be wanted under the name that a move has given it since.
+ */
 function withSkipFault(row: CatalogRow, rollForward: RollForwardClient): CatalogRow {
   if (row.fault !== null || !rollForward.isSkipped(row.id)) return row;
   return { ...row, fault: { cause: "failed", reason: "it was left out under an earlier name" } };
@@ -547,7 +582,8 @@ async function assessFiles(
 
 /**
  * Returns the databases that a roll-forward has not restored.
- * @param earlier further names that `without` may have, because their databases were dropped in the roll-forward
+ * @param earlier further names that `without` may have, because their databases were dropped in the
+ *   roll-forward
  * @throws BalsaError if `without` has an unknown name
  */
 function lostAmong(
@@ -610,7 +646,10 @@ function firstAfter(entries: readonly Entry[], limitMs: number): Moment | null {
   return null;
 }
 
-/** Restores the databases whose disputed entry precedes the target, while the verdict on it follows the target. */
+/**
+ * Restores the databases whose disputed entry precedes the target, while the verdict on it follows
+ * the target.
+ */
 async function applyLaterVerdicts(attempt: Attempt, rollForward: RollForwardClient): Promise<void> {
   const { databases } = await rollForward.describe(undefined);
   for (const { id, fault } of databases) {
@@ -647,7 +686,8 @@ function divergenceError({ index, detail }: DigestMismatch): BalsaError {
 }
 
 /**
- * Warns if log time is ahead of a clock. After a forward clock jump, log time stalls until the clocks catch up.
+ * Warns if log time is ahead of a clock. After a forward clock jump, log time stalls until the
+ * clocks catch up.
  * @param latestMs the latest commit time that the restore has read
  */
 function clockWarnings({ base, copies: { manifests } }: RestorePlan, latestMs: number): string[] {

@@ -7,7 +7,10 @@ import { BalsaError } from "../model/errors.ts";
 import { isError, messageOf } from "../std/error-message.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
-/** Timeout for a request, including fetching credentials and all retries. Objects are at most a few MiB. */
+/**
+ * Timeout for a request, including fetching credentials and all retries. Objects are at most a few
+ * MiB.
+ */
 const REQUEST_MS_MAX = 120_000;
 const ATTEMPTS_MAX = 4;
 /** A restore fetches 64 objects concurrently. */
@@ -41,8 +44,8 @@ const ADVICE: { readonly [code: string]: string } = {
 };
 
 /**
- * A function that returns credentials, such as an AWS SDK credential provider. It is called again five minutes before
- * `expiration` and after any failed request.
+ * A function that returns credentials, such as an AWS SDK credential provider. It is called again
+ * five minutes before `expiration` and after any failed request.
  */
 export type ArchiveCredentials = () => Promise<ProvidedCredentials>;
 
@@ -62,7 +65,10 @@ export interface S3StoreOptions {
   readonly endpoint: string | null;
 }
 
-/** Parses `s3://BUCKET/PREFIX?region=…&endpoint=…`. @throws BalsaError INVALID_ARGUMENT, without secrets */
+/**
+ * Parses `s3://BUCKET/PREFIX?region=…&endpoint=…`.
+ * @throws BalsaError INVALID_ARGUMENT, without secrets
+ */
 export function parseS3Url(text: string): S3StoreOptions {
   if (!URL.canParse(text)) throw invalid("it is not a URL");
   const url = new URL(text);
@@ -101,7 +107,10 @@ export class S3Store implements ObjectStore {
   readonly name: string;
   readonly #options: S3StoreOptions;
   readonly #credentials: ArchiveCredentials | undefined;
-  /** Loading the SDK blocks the thread, so it is loaded before the node starts. It is never loaded unless a bucket is used. */
+  /**
+   * Loading the SDK blocks the thread, so it is loaded before the node starts. It is never loaded
+   * unless a bucket is used.
+   */
   readonly #sdk = import("@aws-sdk/client-s3");
   #client: Sdk.S3Client | null = null;
   /** The first client's request handler. Later clients reuse it to keep its connections. */
@@ -158,7 +167,9 @@ export class S3Store implements ObjectStore {
     );
   }
 
-  /** Does nothing: there are no multipart uploads, so an interrupted request leaves nothing behind. */
+  /**
+   * Does nothing: there are no multipart uploads, so an interrupted request leaves nothing behind.
+   */
   async removeLeftovers(): Promise<void> {}
 
   async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
@@ -223,7 +234,8 @@ export class S3Store implements ObjectStore {
     try {
       return await Promise.race([timeout, send(sdk, client, { abortSignal: controller.signal })]);
     } catch (error) {
-      // A client caches its credentials. Discard it so that rotated keys take effect without a restart.
+      // A client caches its credentials. Discard it so that rotated keys take effect without a
+      // restart.
       if (this.#client === client) this.#client = null;
       // Callers use the S3 error code to recognize an object in cold storage.
       throw Object.assign(new Error(this.#explain(error)), { code: (error as SdkError).name });
@@ -243,7 +255,8 @@ export class S3Store implements ObjectStore {
       maxAttempts: ATTEMPTS_MAX,
       requestHandler: this.#http ?? HTTP,
       requestChecksumCalculation: "WHEN_REQUIRED",
-      // The archive validates objects itself, because it must distinguish damage from a failed request.
+      // The archive validates objects itself, because it must distinguish damage from a failed
+      // request.
       responseChecksumValidation: "WHEN_REQUIRED",
       logger: SILENT,
     } as const;
@@ -260,7 +273,10 @@ export class S3Store implements ObjectStore {
     return this.#client;
   }
 
-  /** Describes a failed request. Never quotes a server's or a provider's message, which may contain parts of the credentials. */
+  /**
+   * Describes a failed request. Never quotes a server's or a provider's message, which may contain
+   * parts of the credentials.
+   */
   #explain(error: unknown): string {
     if (error instanceof ExplainedError) return error.message;
     const { name = "", code, $response: response } = error as SdkError;
@@ -298,8 +314,8 @@ interface HttpResponse {
 class ExplainedError extends Error {}
 
 /**
- * Middleware that rejects HTML responses, such as a store's web console. The SDK would treat them as an object or an empty
- * listing.
+ * Middleware that rejects HTML responses, such as a store's web console. The SDK would treat them
+ * as an object or an empty listing.
  */
 const refuseWebPages =
   <I, R extends { response: unknown }>(next: (input: I) => Promise<R>) =>
@@ -322,7 +338,10 @@ async function callProvider(provider: ArchiveCredentials): Promise<ProvidedCrede
   }
 }
 
-/** Copies only the known fields, so that the result can be sent to another thread. @throws TypeError if either key is missing */
+/**
+ * Copies only the known fields, so that the result can be sent to another thread.
+ * @throws TypeError if either key is missing
+ */
 export function checkCredentials(given: ProvidedCredentials): ProvidedCredentials {
   const { accessKeyId, secretAccessKey, sessionToken, expiration } = given;
   const hasKeys = [accessKeyId, secretAccessKey].every((key) => typeof key === "string" && key);

@@ -9,7 +9,10 @@ export interface StoredObject {
 }
 
 export interface StoreEncryption {
-  /** A secret that every digest in a key must cover. The digest would otherwise let the store's operator confirm a guess. */
+  /**
+   * A secret that every digest in a key must cover. The digest would otherwise let the store's
+   * operator confirm a guess.
+   */
   readonly salt: string;
 }
 
@@ -21,13 +24,17 @@ export interface ObjectStore {
   readonly encryption?: StoreEncryption | undefined;
   /**
    * Stores an object atomically and durably. A key is only ever rewritten with the same content.
-   * @param mayCreateRoot whether to create the key's top-level folder. If false, a directory store fails when it is missing.
+   * @param mayCreateRoot whether to create the key's top-level folder. If false, a directory store
+   *   fails when it is missing.
    * @returns the version that listings will report
    */
   put(key: string, content: Uint8Array, mayCreateRoot?: boolean): Promise<string>;
   /** Downloads an object. @throws ObjectMissing; with encryption also ObjectNotAuthentic */
   get(key: string): Promise<Buffer>;
-  /** Lists, in key order, the objects in the folder `prefix` (such as `a/`) whose keys sort after `after`. */
+  /**
+   * Lists, in key order, the objects in the folder `prefix` (such as `a/`) whose keys sort after
+   * `after`.
+   */
   list(prefix: string, after?: string): AsyncIterable<StoredObject>;
   /** Returns the sorted names of the top-level folders. */
   folders(): Promise<string[]>;
@@ -35,7 +42,10 @@ export interface ObjectStore {
   remove(key: string): Promise<void>;
   /** Removes temporary files that interrupted uploads left in the folder `prefix`. */
   removeLeftovers(prefix: string): Promise<void>;
-  /** Identifies the storage behind the address, for stores where it can change, such as a mount point. */
+  /**
+   * Identifies the storage behind the address, for stores where it can change, such as a mount
+   * point.
+   */
   volume?(): Promise<string | null>;
 }
 
@@ -48,7 +58,10 @@ export class ObjectMissing extends Error {
   }
 }
 
-/** Thrown when an object in an encrypted store is corrupt, forged, or stored under another object's key. */
+/**
+ * Thrown when an object in an encrypted store is corrupt, forged, or stored under another object's
+ * key.
+ */
 export class ObjectNotAuthentic extends Error {
   override readonly name = "ObjectNotAuthentic";
 

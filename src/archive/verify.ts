@@ -1,4 +1,7 @@
-/** Verifies an archive by reading every object and applying the log, and works out what can be restored despite any damage. */
+/**
+ * Verifies an archive by reading every object and applying the log, and works out what can be
+ * restored despite any damage.
+ */
 
 import type { RollForwardOutage } from "../engine/offline/roll-forward-client.ts";
 import { isStagingName } from "../model/databases.ts";
@@ -36,13 +39,19 @@ export interface VerifyOptions extends Omit<CopyTarget, "fetched" | "wants"> {
 export interface Verification extends ArchiveCoverage {
   /** Copies whose stored values match the digest in their manifest. */
   readonly verified: readonly LogIndex[];
-  /** Copies in which a database needs a different engine, so that only its checksums could be compared. */
+  /**
+   * Copies in which a database needs a different engine, so that only its checksums could be
+   * compared.
+   */
   readonly unverified: readonly LogIndex[];
   /** Ranges between an engine change and the next base copy, which no single engine can restore. */
   readonly mixed: readonly EntryRange[];
   /** One line for each database of a copy that is damaged or was not checked. */
   readonly findings: readonly string[];
-  /** The exceptions to `parts`: ranges in which one database cannot be restored, or none if `database` is null. */
+  /**
+   * The exceptions to `parts`: ranges in which one database cannot be restored, or none if
+   * `database` is null.
+   */
   readonly unrestorable: readonly Unrestorable[];
   /** Why the log was not applied in some ranges, such as a missing extension. */
   readonly unapplied: readonly (EntryRange & { readonly reason: string })[];
@@ -53,7 +62,10 @@ interface Unrestorable extends EntryRange {
   readonly reason: string;
 }
 
-/** Whether the archive has a problem. A declared gap, or an engine change followed by a base copy, does not count as one. */
+/**
+ * Whether the archive has a problem. A declared gap, or an engine change followed by a base copy,
+ * does not count as one.
+ */
 export function hasProblems(
   found: ArchiveCoverage & Partial<Pick<Verification, "mixed" | "unrestorable">>,
 ): boolean {
@@ -68,7 +80,10 @@ export function hasProblems(
   );
 }
 
-/** Verifies every object. `options.path` is a scratch file, which the caller removes. @throws a store error */
+/**
+ * Verifies every object. `options.path` is a scratch file, which the caller removes.
+ * @throws a store error
+ */
 export async function verifyArchive(
   archive: Archive,
   options: VerifyOptions,
@@ -122,7 +137,10 @@ export async function verifyArchive(
   return { ...coverage, damaged, verified, unverified, mixed, findings, ...applied };
 }
 
-/** Restores the last point before each copy, and of each part. That applies the whole log, as any restore would. */
+/**
+ * Restores the last point before each copy, and of each part. That applies the whole log, as any
+ * restore would.
+ */
 async function restoreAll(
   archive: Archive,
   { parts }: ArchiveCoverage,
@@ -173,7 +191,8 @@ async function restoreAll(
           ? alone.message
           : [...all.lost, ...(alone ?? all).damaged].find((one) => one.id === id)?.reason;
       if (reason === undefined) continue;
-      // The roll-forward from an older copy may fail only later, in which case the points before that can be restored.
+      // The roll-forward from an older copy may fail only later, in which case the points before
+      // that can be restored.
       const [start, later] = [Math.max(first, outage.first), failsFrom.get(id) ?? 0];
       const before = later > start ? await restore(later - 1, name, id) : null;
       const isLater = !(before instanceof BalsaError) && before?.damaged.length === 0;
@@ -191,7 +210,10 @@ function rangesOfCopies({ bases, last }: ArchivePart): EntryRange[] {
     .filter((range) => range.first <= range.last);
 }
 
-/** Returns the ranges that span an engine change. `changes` is keyed by the index of the preceding base copy. */
+/**
+ * Returns the ranges that span an engine change. `changes` is keyed by the index of the preceding
+ * base copy.
+ */
 function mixedRanges(
   { parts }: ArchiveCoverage,
   changes: ReadonlyMap<LogIndex, EngineChange>,
@@ -206,7 +228,10 @@ function mixedRanges(
   );
 }
 
-/** Reads the log after a base copy. @returns a description of any conflict among the objects or with the copy, or null */
+/**
+ * Reads the log after a base copy.
+ * @returns a description of any conflict among the objects or with the copy, or null
+ */
 async function checkLog(
   archive: Archive,
   damage: KnownDamage,

@@ -1,4 +1,7 @@
-/** Finds the part of dist/ that `balsa-client` also contains, and makes both copies one (docs/decisions/clients.md#packages). */
+/**
+ * Finds the part of dist/ that `balsa-client` also contains, and makes both copies one
+ * (docs/decisions/clients.md#packages).
+ */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -21,7 +24,9 @@ export function clientExports(all: Exports): Exports {
   return Object.fromEntries(Object.entries(all).filter(([name]) => !SERVER_ONLY.includes(name)));
 }
 
-/** Returns the built files that these need, including themselves, and the packages that they import. */
+/**
+ * Returns the built files that these need, including themselves, and the packages that they import.
+ */
 export function reachableFrom(roots: readonly string[]): {
   files: Set<string>;
   packages: Set<string>;
@@ -44,7 +49,10 @@ export function reachableFrom(roots: readonly string[]): {
   return { files, packages };
 }
 
-/** Makes each chunk of the client export what its first copy in the process has exported. A chunk's name has its hash. */
+/**
+ * Makes each chunk of the client export what its first copy in the process has exported. A chunk's
+ * name has its hash.
+ */
 export function shareChunks(all: Exports): void {
   const { files } = reachableFrom(Object.values(clientExports(all)).map((entry) => entry.default));
   for (const file of files) {

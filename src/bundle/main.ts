@@ -16,8 +16,8 @@ const EXPORTED = Object.values<{ default?: string }>(manifest.exports).flatMap(
 );
 
 /**
- * The entry points, in groups that share their modules. Every entry point splits the chunks of its group further, and each chunk
- * takes time to load.
+ * The entry points, in groups that share their modules. Every entry point splits the chunks of its
+ * group further, and each chunk takes time to load.
  */
 const GROUPS = [
   // Procedures run in a child process, and must see the same classes when they import the package.
@@ -41,8 +41,8 @@ const GROUPS = [
 const BUNDLED = ["@grpc/grpc-js", "commander", "pino", "valibot"];
 
 /**
- * Lets bundled CommonJS load Node's modules without `require`. ES modules lack it, and `createRequire` fails if an application
- * bundles Balsa again.
+ * Lets bundled CommonJS load Node's modules without `require`. ES modules lack it, and
+ * `createRequire` fails if an application bundles Balsa again.
  */
 const requireBuiltins: Plugin = {
   name: "require-builtins",
@@ -58,7 +58,10 @@ const requireBuiltins: Plugin = {
   },
 };
 
-/** Restores the name of each class that esbuild renames. Its `keepNames` would also slow down the creation of every closure. */
+/**
+ * Restores the name of each class that esbuild renames. Its `keepNames` would also slow down the
+ * creation of every closure.
+ */
 const keepClassNames: Plugin = {
   name: "keep-class-names",
   setup({ onLoad }) {
@@ -73,7 +76,9 @@ const keepClassNames: Plugin = {
   },
 };
 
-/** Builds the command line without the other commands, so that a node loads 7 chunks instead of 55. */
+/**
+ * Builds the command line without the other commands, so that a node loads 7 chunks instead of 55.
+ */
 const serveOnly: Plugin = {
   name: "serve-only",
   setup({ initialOptions, onResolve }) {

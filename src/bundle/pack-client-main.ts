@@ -1,4 +1,7 @@
-/** Packs `balsa-client` from dist/ into the given directory, or the current one, and prints the name of the tarball. */
+/**
+ * Packs `balsa-client` from dist/ into the given directory, or the current one, and prints the name
+ * of the tarball.
+ */
 
 import { execFileSync } from "node:child_process";
 import { cpSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";

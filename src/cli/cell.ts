@@ -6,7 +6,10 @@ import type { Value } from "../model/value.ts";
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern is meant to match control characters
 const CONTROL = /[\u0000-\u001f\u007f-\u009f]/g;
 
-/** Formats a value like an SQL literal, except that text is unquoted and its control characters are escaped. */
+/**
+ * Formats a value like an SQL literal, except that text is unquoted and its control characters are
+ * escaped.
+ */
 export function cellText(value: Value): string {
   if (value === null) return "NULL";
   if (typeof value === "string") return value.replaceAll(CONTROL, escapeControl);
@@ -21,8 +24,8 @@ function escapeControl(character: string): string {
 }
 
 /**
- * Encodes a value as JSON. Integers keep all their digits, a blob becomes `{"base64":"…"}`, and an infinite REAL becomes
- * ±9e999, which JSON parsers read as infinity.
+ * Encodes a value as JSON. Integers keep all their digits, a blob becomes `{"base64":"…"}`, and an
+ * infinite REAL becomes ±9e999, which JSON parsers read as infinity.
  */
 export function jsonText(value: Value): string {
   if (typeof value === "bigint") return value.toString();
@@ -36,7 +39,10 @@ export function jsonText(value: Value): string {
   return JSON.stringify(value);
 }
 
-/** Encodes a row as a single-line JSON object. Duplicate column names are numbered as in SQLite's subqueries: `id`, `id:1`. */
+/**
+ * Encodes a row as a single-line JSON object. Duplicate column names are numbered as in SQLite's
+ * subqueries: `id`, `id:1`.
+ */
 export function jsonRow(columns: readonly string[], row: readonly Value[]): string {
   const seen = new Set<string>();
   const members = columns.map((column, at) => {

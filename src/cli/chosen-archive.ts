@@ -1,4 +1,7 @@
-/** Selects the archive that a command reads, by URL and, if the location holds several clusters, by cluster id. */
+/**
+ * Selects the archive that a command reads, by URL and, if the location holds several clusters, by
+ * cluster id.
+ */
 
 import { Option } from "commander";
 import type { Archive } from "../archive/archive.ts";
@@ -30,7 +33,10 @@ export async function readArchives(
   return listArchives(url, { archiveKey }).catch(failLocally);
 }
 
-/** Returns the archive of the given cluster, or the only archive at the URL. @throws CliError unless exactly one matches */
+/**
+ * Returns the archive of the given cluster, or the only archive at the URL.
+ * @throws CliError unless exactly one matches
+ */
 export async function chooseArchive(
   url: string | undefined,
   options: ClusterOption,

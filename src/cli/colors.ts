@@ -1,4 +1,6 @@
-/** Colors for the interactive shell. Node detects color support from NO_COLOR, FORCE_COLOR and TERM. */
+/**
+ * Colors for the interactive shell. Node detects color support from NO_COLOR, FORCE_COLOR and TERM.
+ */
 
 const CODES = { bold: 1, red: 31, green: 32, yellow: 33 } as const;
 

@@ -35,7 +35,10 @@ export interface ConnectionOptions extends TlsFlags {
 
 const DEFAULT_ENDPOINTS = ["127.0.0.1:4001", "127.0.0.1:4002", "127.0.0.1:4003"];
 
-/** Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits` describes what the deadline applies to. */
+/**
+ * Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits` describes what the deadline
+ * applies to.
+ */
 export function connectionOptions(command: Command, limits: string, deadlineMs: number): Command {
   command.addOption(
     new Option("--url <url>", "cluster to connect to: balsa://HOST:PORT,…?tls.ca=FILE").env(
@@ -60,16 +63,17 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
 }
 
 /**
- * Adds the `connectionOptions` and `--database`. Commands without this flag refuse a URL that names a database. There is no
- * environment variable, because those commands would ignore it.
+ * Adds the `connectionOptions` and `--database`. Commands without this flag refuse a URL that names
+ * a database. There is no environment variable, because those commands would ignore it.
  */
 export function databaseOptions(command: Command, limits: string, deadlineMs: number): Command {
   return connectionOptions(command, limits, deadlineMs).addOption(databaseOption());
 }
 
 /**
- * Expands the URL into individual options. `--url` has the precedence of a flag and `BALSA_URL` that of an environment
- * variable. Flags override variables, and two values with the same precedence must agree.
+ * Expands the URL into individual options. `--url` has the precedence of a flag and `BALSA_URL`
+ * that of an environment variable. Flags override variables, and two values with the same
+ * precedence must agree.
  */
 function applyUrl(command: Command): void {
   const url: string | undefined = command.getOptionValue("url");
@@ -108,8 +112,8 @@ function applyUrl(command: Command): void {
 }
 
 /**
- * Reconstructs the connection flags for a suggested command, each with a leading space. A URL that contains a token is replaced
- * by the placeholder `URL`.
+ * Reconstructs the connection flags for a suggested command, each with a leading space. A URL that
+ * contains a token is replaced by the placeholder `URL`.
  */
 export function connectionFlags(command: Command): string {
   const given = command.parent?.args.map((word) => word.split("=")[0]) ?? [];
@@ -132,7 +136,10 @@ export function clientOptions(options: ConnectionOptions): ConnectOptions {
   return { ...fromUrl, endpoints, database, deadlineMs, ...securityOf(options) };
 }
 
-/** Returns the TLS options and token. There is no token flag, because other local users can read command lines. */
+/**
+ * Returns the TLS options and token. There is no token flag, because other local users can read
+ * command lines.
+ */
 export function securityOf(options: ConnectionOptions): SecurityOptions {
   const { tls } = tlsOf(options);
   // A cluster without TLS needs no credentials.

@@ -1,4 +1,7 @@
-/** Streaming CSV reader that accepts the same files as the sqlite3 shell, but rejects malformed quoting. */
+/**
+ * Streaming CSV reader that accepts the same files as the sqlite3 shell, but rejects malformed
+ * quoting.
+ */
 
 import { pipeline } from "node:stream";
 import { decodeUtf8 } from "../std/utf8.ts";
@@ -13,10 +16,16 @@ export interface CsvRecord {
 type Chunks = AsyncIterable<Buffer> | Iterable<Buffer>;
 
 const FIELD = /(?:"[^"]*(?:""[^"]*)*"|[^",\r\n][^,\r\n]*)?/.source;
-/** `relax_quotes` is required for `5" disk`, but it also accepts `"a"b` and would import it with the wrong value. */
+/**
+ * `relax_quotes` is required for `5" disk`, but it also accepts `"a"b` and would import it with the
+ * wrong value.
+ */
 const WELL_FORMED = new RegExp(`^${FIELD}(?:,${FIELD})*\\r?\\n?$`);
 
-/** Yields the records of a UTF-8 file. @throws Error for invalid UTF-8 or malformed quoting, with the line number */
+/**
+ * Yields the records of a UTF-8 file.
+ * @throws Error for invalid UTF-8 or malformed quoting, with the line number
+ */
 export async function* readCsv(chunks: Chunks, file: string): AsyncGenerator<CsvRecord, void> {
   const { parse } = await import("csv-parse");
   // csv-parse's own line counter counts a quoted CRLF twice.
@@ -28,7 +37,8 @@ export async function* readCsv(chunks: Chunks, file: string): AsyncGenerator<Csv
     record_delimiter: ["\r\n", "\n"],
     relax_column_count: true,
     relax_quotes: true,
-    // A stream error for an unclosed quote would discard the buffered records, which the line count needs.
+    // A stream error for an unclosed quote would discard the buffered records, which the line count
+    // needs.
     skip_records_with_error: true,
   }).on("skip", () => {
     isMalformed = true;

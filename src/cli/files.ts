@@ -1,4 +1,6 @@
-/** Helpers for writing large output files, which are renamed into place only once they are complete. */
+/**
+ * Helpers for writing large output files, which are renamed into place only once they are complete.
+ */
 
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
@@ -8,7 +10,10 @@ import { syncPath } from "../std/files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { withInterrupt } from "./shutdown.ts";
 
-/** Checks that a file can be created at the path. @throws CliError if it cannot, or if it exists and `--force` is not set */
+/**
+ * Checks that a file can be created at the path.
+ * @throws CliError if it cannot, or if it exists and `--force` is not set
+ */
 export function checkTarget(path: string, mayOverwrite: boolean): void {
   if (!existsSync(dirname(path))) {
     throw new CliError(EXIT.failed, `the directory ${dirname(path)} does not exist; create it`);
@@ -36,7 +41,10 @@ export async function renameDurably(from: string, to: string): Promise<void> {
   await syncPath(dirname(to));
 }
 
-/** Removes a database along with its WAL, shared-memory and journal files, and the named databases restored with it. */
+/**
+ * Removes a database along with its WAL, shared-memory and journal files, and the named databases
+ * restored with it.
+ */
 async function removeDatabase(path: string): Promise<void> {
   await rm(path, { force: true });
   await rm(namedDirectory(path), { recursive: true, force: true });
@@ -51,12 +59,18 @@ export function warnAboutNamed(count: number, output: Output): void {
   );
 }
 
-/** Removes a replaced database's WAL and journal, which SQLite would otherwise apply to the new file. */
+/**
+ * Removes a replaced database's WAL and journal, which SQLite would otherwise apply to the new
+ * file.
+ */
 async function removeLeftovers(path: string): Promise<void> {
   for (const suffix of ["-wal", "-shm", "-journal"]) await rm(path + suffix, { force: true });
 }
 
-/** Calls `write` to create a database under a temporary name, and renames the file to `path` once it is complete. */
+/**
+ * Calls `write` to create a database under a temporary name, and renames the file to `path` once it
+ * is complete.
+ */
 export function createDatabaseFile<T>(
   given: string,
   mayOverwrite: boolean,

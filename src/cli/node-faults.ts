@@ -1,4 +1,6 @@
-/** The failure buttons of `balsa cluster`, which act on the test kit's node processes and network. */
+/**
+ * The failure buttons of `balsa cluster`, which act on the test kit's node processes and network.
+ */
 
 import { connect } from "node:net";
 import type { FaultButtons } from "../console/development-console.ts";
@@ -47,14 +49,20 @@ export class NodeFaults implements FaultButtons {
     return this.#stopped.has(id);
   }
 
-  /** @throws BalsaError REFUSED if `balsa cluster` does not control the node, or the node is not in a state for the action */
+  /**
+   * @throws BalsaError REFUSED if `balsa cluster` does not control the node, or the node is not in
+   *   a state for the action
+   */
   act(id: number, action: FaultAction): Promise<void> {
     const result = this.#acting.then(() => this.#act(id, action));
     this.#acting = result.catch(() => {});
     return result;
   }
 
-  /** Watches the port of a node that has exited. If the user starts the node by hand, its links must accept connections again. */
+  /**
+   * Watches the port of a node that has exited. If the user starts the node by hand, its links must
+   * accept connections again.
+   */
   exited(id: number): void {
     const node = this.#parts.nodes.find((one) => one.id === id);
     clearTimeout(this.#probes.get(id));
@@ -71,7 +79,9 @@ export class NodeFaults implements FaultButtons {
     this.#probes.set(id, setTimeout(probe, PROBE_MS).unref());
   }
 
-  /** Refuses further actions, and reconnects and resumes the nodes so that they can stop cleanly. */
+  /**
+   * Refuses further actions, and reconnects and resumes the nodes so that they can stop cleanly.
+   */
   async close(): Promise<void> {
     this.#isClosed = true;
     for (const node of this.#parts.nodes) node.signal("SIGCONT");

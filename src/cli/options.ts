@@ -12,7 +12,10 @@ import { CliError, EXIT } from "./result.ts";
 export const DAY_MS = 86_400_000;
 export const MIB = 1024 * 1024;
 
-/** Creates the `--accept-changed-file` option. It has no environment variable, because it must only apply to one run. */
+/**
+ * Creates the `--accept-changed-file` option. It has no environment variable, because it must only
+ * apply to one run.
+ */
 export function acceptOption(): Option {
   return new Option(
     "--accept-changed-file",
@@ -76,7 +79,10 @@ export function tlsOptions(): Option[] {
   ];
 }
 
-/** Converts the TLS flags to a `tls` option, omitted if no flag is set. @throws CliError if the flags are incomplete */
+/**
+ * Converts the TLS flags to a `tls` option, omitted if no flag is set.
+ * @throws CliError if the flags are incomplete
+ */
 export function tlsOf({ tlsCa: ca, tlsCert: cert, tlsKey: key }: TlsFlags): {
   readonly tls?: TlsOptions;
 } {
@@ -152,8 +158,9 @@ export function parseDirectories(
 }
 
 /**
- * Parses `FILE` or `FILE#deterministic,sha256=HEX,entry=NAME`. The option is repeatable, and a single value such as an
- * environment variable can list several extensions separated by colons, like PATH.
+ * Parses `FILE` or `FILE#deterministic,sha256=HEX,entry=NAME`. The option is repeatable, and a
+ * single value such as an environment variable can list several extensions separated by colons,
+ * like PATH.
  */
 export function parseExtensions(
   text: string,
@@ -202,8 +209,8 @@ function integerInRange(text: string, min: number, max: number): number {
 }
 
 /**
- * Parses an ISO 8601 time with a time zone into Unix milliseconds. `Date.parse` alone is too lenient: it guesses at other
- * formats and accepts 30 February.
+ * Parses an ISO 8601 time with a time zone into Unix milliseconds. `Date.parse` alone is too
+ * lenient: it guesses at other formats and accepts 30 February.
  */
 export function parseTime(text: string): number {
   const form = /^(\d{4}-\d\d-\d\d)[T ](\d\d:\d\d)(:\d\d(?:\.\d+)?)? ?(Z|[+-]\d\d:?\d\d)$/;

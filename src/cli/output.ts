@@ -1,4 +1,7 @@
-/** A command's output: data, messages, errors and progress. With `--json`, messages and errors are also printed as JSON. */
+/**
+ * A command's output: data, messages, errors and progress. With `--json`, messages and errors are
+ * also printed as JSON.
+ */
 
 import { terminalText } from "../std/terminal-text.ts";
 import { type Color, colored } from "./colors.ts";

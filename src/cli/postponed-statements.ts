@@ -1,6 +1,7 @@
 /**
- * Statements that depend on later rows in an SQL file. They are spooled to a temporary SQL file, because they may make up
- * most of the input. If the command stops early, the user can load the temporary file.
+ * Statements that depend on later rows in an SQL file. They are spooled to a temporary SQL file,
+ * because they may make up most of the input. If the command stops early, the user can load the
+ * temporary file.
  */
 
 import { appendFileSync, mkdtempSync, rmSync } from "node:fs";
@@ -41,7 +42,10 @@ export class PostponedStatements {
     }
   }
 
-  /** Starts a new file and returns the path of the previous one, which stays on disk until `remove` is called. */
+  /**
+   * Starts a new file and returns the path of the previous one, which stays on disk until `remove`
+   * is called.
+   */
   take(): string {
     const { path } = this;
     this.#files += 1;

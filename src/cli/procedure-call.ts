@@ -1,4 +1,7 @@
-/** `CALL name(arguments)` in `balsa sql`: calls a procedure, with JSON for its arguments and its result. */
+/**
+ * `CALL name(arguments)` in `balsa sql`: calls a procedure, with JSON for its arguments and its
+ * result.
+ */
 
 import type { Database } from "../client/index.ts";
 import { isReservedName } from "../model/procedure.ts";
@@ -13,7 +16,10 @@ export function isProcedureCall(text: string): boolean {
   return /^\s*call\s/i.test(text);
 }
 
-/** Returns the procedure's result as JSON. @throws CliError if the text is malformed, or the error of the call */
+/**
+ * Returns the procedure's result as JSON.
+ * @throws CliError if the text is malformed, or the error of the call
+ */
 export async function callProcedure(db: Database, text: string): Promise<string> {
   const [, name, list = ""] = /^\s*call\s+([^\s(;]+)\s*(?:\((.*)\))?[\s;]*$/is.exec(text) ?? [];
   if (name === undefined || isReservedName(name)) throw new CliError(EXIT.usage, USAGE);

@@ -17,7 +17,8 @@ process.stdout.on("error", (error) => outputEnd.abort(error));
 process.stderr.on("error", () => {});
 
 // Node's stdout stream ignores short writes to a file, which happen when the disk fills up.
-// After a stat of a pipe without `bigint`, Node stops resolving the symbolic links of modules, which pnpm relies on.
+// After a stat of a pipe without `bigint`, Node stops resolving the symbolic links of modules,
+// which pnpm relies on.
 if (fstatSync(1, { bigint: true }).isFile()) {
   process.stdout._write = (chunk, _encoding, done) => {
     try {

@@ -1,6 +1,6 @@
 /**
- * The `balsa` command line: the list of commands, error handling and exit statuses. Each command has its own file in
- * `commands/`, which is loaded only when that command runs.
+ * The `balsa` command line: the list of commands, error handling and exit statuses. Each command
+ * has its own file in `commands/`, which is loaded only when that command runs.
  */
 
 import { Command, CommanderError } from "commander";
@@ -99,7 +99,9 @@ const HELP_END = `
 Options can also be set with the environment variable shown in their help (env: BALSA_…); flags take precedence.
 Exit status: 0 success, 1 failure, 2 usage error, 3 no node reachable or no leader.`;
 
-/** How long a command may be silent on a terminal before it checks whether the cluster has a leader. */
+/**
+ * How long a command may be silent on a terminal before it checks whether the cluster has a leader.
+ */
 const SILENCE_MS = 1_500;
 
 /**

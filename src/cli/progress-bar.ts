@@ -1,4 +1,6 @@
-/** A single-line terminal progress bar for long-running commands, cleared before any other output. */
+/**
+ * A single-line terminal progress bar for long-running commands, cleared before any other output.
+ */
 
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
@@ -32,12 +34,14 @@ export class ProgressBar {
       const { bar } = this.#shown;
       bar.setTotal(total ?? 0);
       bar.update(done, payload);
-      // Render now, because SQLite may block the thread, and with it the bar's timer, for the entire step.
+      // Render now, because SQLite may block the thread, and with it the bar's timer, for the
+      // entire step.
       if (step !== this.#step) bar.render();
     } else {
       this.hide();
       const library: typeof import("cli-progress") = require("cli-progress");
-      // With `linewrap`, cli-progress truncates long lines itself instead of changing the terminal mode.
+      // With `linewrap`, cli-progress truncates long lines itself instead of changing the terminal
+      // mode.
       const options = { format, barsize: 20, clearOnComplete: true, linewrap: true };
       this.#shown = { bar: new library.SingleBar(options), format };
       this.#shown.bar.start(total ?? 0, done, payload);

@@ -10,7 +10,9 @@ export function isQueryPlan(sql: string): boolean {
   return words.map((token) => wordOf(sql, token)).join(" ") === "explain query plan";
 }
 
-/** Formats a query plan. Each row holds an id, the parent's id, an unused value and the description. */
+/**
+ * Formats a query plan. Each row holds an id, the parent's id, an unused value and the description.
+ */
 export function queryPlanText(rows: readonly (readonly Value[])[]): string {
   const below = (parent: number, indent: string): string => {
     const children = rows.filter((row) => Number(row[1]) === parent && Number(row[0]) > parent);

@@ -17,11 +17,16 @@ export interface Streams {
 export interface Output {
   out(text: string): void;
   err(text: string, color?: Color): void;
-  /** Prints rows or SQL to standard output. Unlike `out`, it leaves the text unchanged unless that is a terminal. */
+  /**
+   * Prints rows or SQL to standard output. Unlike `out`, it leaves the text unchanged unless that
+   * is a terminal.
+   */
   data(text: string, color?: Color): void;
   /** Prints an error, followed by an optional hint. */
   error(error: unknown, hint?: string): void;
-  /** Shows a progress bar until the next output, if stderr is a terminal. Pass null to remove it. */
+  /**
+   * Shows a progress bar until the next output, if stderr is a terminal. Pass null to remove it.
+   */
   progress(progress: ProgressUpdate | null): void;
 }
 
@@ -60,14 +65,17 @@ export class Interrupted extends CliError {
   }
 }
 
-/** The name to use in suggested commands. A project-local installation is not on the PATH and needs npx. */
+/**
+ * The name to use in suggested commands. A project-local installation is not on the PATH and needs
+ * npx.
+ */
 export const PROGRAM = process.argv[1]?.includes("/node_modules/") ? "npx balsa" : "balsa";
 
 const NO_CLUSTER: ReadonlySet<string> = new Set(["UNAVAILABLE", "NO_LEADER", "PROTOCOL"]);
 
 /**
- * Rethrows an error from a local operation, so that a local UNAVAILABLE error (a locked directory, for example) is not
- * reported as an unreachable cluster.
+ * Rethrows an error from a local operation, so that a local UNAVAILABLE error (a locked directory,
+ * for example) is not reported as an unreachable cluster.
  */
 export function failLocally(error: unknown): never {
   if (!(error instanceof BalsaError)) throw error;
@@ -89,7 +97,10 @@ export function causeOf(error: unknown): unknown {
   return error instanceof CliError && error.cause !== undefined ? causeOf(error.cause) : error;
 }
 
-/** Formats an error for `--json`. If the cluster caused it, the code and outcome are taken from the cluster's error. */
+/**
+ * Formats an error for `--json`. If the cluster caused it, the code and outcome are taken from the
+ * cluster's error.
+ */
 export function errorJson(error: unknown, hint: string): object {
   const cause = causeOf(error);
   const message = errorText(error) + hint;

@@ -13,7 +13,10 @@ const require = createRequire(import.meta.url);
 interface TableStyle {
   /** The character on either side of each cell, or null for no border. */
   readonly side: string | null;
-  /** Horizontal rules above the header, below it and below the last row. Each is: left end, fill, junction, right end. */
+  /**
+   * Horizontal rules above the header, below it and below the last row. Each is: left end, fill,
+   * junction, right end.
+   */
   readonly rules: readonly [top: string | null, middle: string | null, bottom: string | null];
 }
 
@@ -103,7 +106,10 @@ export class RowPrinter {
     if (this.#mode === "json" && !this.#isFirst) this.#output.data("]\n");
   }
 
-  /** Writes NULL as an empty field and the empty string as `""`. A single NULL is `""` too, because readers drop blank lines. */
+  /**
+   * Writes NULL as an empty field and the empty string as `""`. A single NULL is `""` too, because
+   * readers drop blank lines.
+   */
   #printCsv(): void {
     const csv: typeof Csv = require("csv-stringify/sync");
     const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
@@ -175,7 +181,10 @@ function isOf<T extends object>(modes: T, mode: Mode): mode is Mode & keyof T {
   return mode in modes;
 }
 
-/** Converts a value to unescaped text. NULL stays null, because each format represents it differently. */
+/**
+ * Converts a value to unescaped text. NULL stays null, because each format represents it
+ * differently.
+ */
 function plainText(value: Value): string | null {
   return value === null || typeof value === "string" ? value : cellText(value);
 }

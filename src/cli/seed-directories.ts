@@ -1,4 +1,7 @@
-/** Seeds the empty data directories of a new cluster from a SQLite file. On failure, all of them are left empty. */
+/**
+ * Seeds the empty data directories of a new cluster from a SQLite file. On failure, all of them are
+ * left empty.
+ */
 
 import { existsSync, readdirSync } from "node:fs";
 import { copyFile, mkdir, mkdtemp, rm } from "node:fs/promises";
@@ -37,16 +40,25 @@ export interface Seed {
   readonly at: EntryId;
   /** Cluster settings, or null for the defaults. */
   readonly settings: ClusterSettings | null;
-  /** Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the SHA-256 of the last file. */
+  /**
+   * Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the
+   * SHA-256 of the last file.
+   */
   readonly digest?: string;
   /** Checks a copy of each file, and may change it. Throws to reject the file. */
   check?(copy: string): void;
 }
 
-/** Produces the seed. It may create files in `scratch`, a temporary directory inside the first data directory. */
+/**
+ * Produces the seed. It may create files in `scratch`, a temporary directory inside the first data
+ * directory.
+ */
 export type SeedSource = (scratch: string, signal: AbortSignal) => Promise<Seed>;
 
-/** This entry exists at the root of a file system, so a data directory that is a mount point is never entirely empty. */
+/**
+ * This entry exists at the root of a file system, so a data directory that is a mount point is
+ * never entirely empty.
+ */
 const LOST_AND_FOUND = "lost+found";
 
 /** Seeds the directories without writing anywhere else, and returns the file's SHA-256 in hex. */
@@ -146,7 +158,9 @@ export function requireEmpty(places: DataDirectories): void {
   }
 }
 
-/** Deletes a directory's contents. This is safe because it was empty when this command locked it. */
+/**
+ * Deletes a directory's contents. This is safe because it was empty when this command locked it.
+ */
 async function empty(dir: string): Promise<void> {
   for (const name of namesIn(dir)) await rm(join(dir, name), { recursive: true, force: true });
 }

@@ -2,12 +2,15 @@
 
 import { Interrupted } from "./result.ts";
 
-/** Signals within this interval count as one, because npm and make forward the Ctrl-C that the terminal also sends. */
+/**
+ * Signals within this interval count as one, because npm and make forward the Ctrl-C that the
+ * terminal also sends.
+ */
 const SAME_SIGNAL_MS = 500;
 
 /**
- * Calls `stop` on the first SIGINT, SIGTERM or SIGHUP, and `abandon` on the second. Returns a function that removes the
- * listeners.
+ * Calls `stop` on the first SIGINT, SIGTERM or SIGHUP, and `abandon` on the second. Returns a
+ * function that removes the listeners.
  */
 export function onStopSignals(stop: (why: string) => void, abandon: () => void): () => void {
   let firstAt: number | null = null;
@@ -28,8 +31,8 @@ export function onStopSignals(stop: (why: string) => void, abandon: () => void):
 }
 
 /**
- * Aborted with the write error when stdout is closed, e.g. by `| head`. Commands with unbounded output stop at that point, and
- * all others finish their work.
+ * Aborted with the write error when stdout is closed, e.g. by `| head`. Commands with unbounded
+ * output stop at that point, and all others finish their work.
  */
 export const outputEnd = new AbortController();
 
@@ -43,8 +46,9 @@ export function onInputEnd(stop: (why: string) => void): void {
 }
 
 /**
- * Runs a task that Ctrl-C can abort. `kept` describes the state left behind by an interruption, and `undo` removes partial
- * results after any failure. SQLite calls cannot be interrupted, so the task stops after the current one.
+ * Runs a task that Ctrl-C can abort. `kept` describes the state left behind by an interruption, and
+ * `undo` removes partial results after any failure. SQLite calls cannot be interrupted, so the task
+ * stops after the current one.
  */
 export async function withInterrupt<T>(
   kept: string | (() => string),
@@ -65,13 +69,19 @@ export async function withInterrupt<T>(
   }
 }
 
-/** Processes signals that arrived while SQLite was blocking the thread. @throws Interrupted if a signal arrived */
+/**
+ * Processes signals that arrived while SQLite was blocking the thread.
+ * @throws Interrupted if a signal arrived
+ */
 export async function checkInterrupt(signal: AbortSignal): Promise<void> {
   await new Promise((resolve) => setImmediate(resolve));
   if (signal.aborted) throw new Interrupted();
 }
 
-/** Waits for a task that cannot be cancelled, but stops waiting on an interrupt. @throws Interrupted */
+/**
+ * Waits for a task that cannot be cancelled, but stops waiting on an interrupt.
+ * @throws Interrupted
+ */
 export function untilInterrupt<T>(signal: AbortSignal, task: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {
     const stop = () => reject(new Interrupted());

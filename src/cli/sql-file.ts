@@ -30,8 +30,9 @@ export interface FileStatement {
 }
 
 /**
- * A statement's effect, which determines whether it can be reordered. `rows` inserts literals, `schema` does not depend on
- * rows, `trigger` affects later rows, and `other` may depend on anything before it.
+ * A statement's effect, which determines whether it can be reordered. `rows` inserts literals,
+ * `schema` does not depend on rows, `trigger` affects later rows, and `other` may depend on
+ * anything before it.
  */
 export type StatementEffect = "rows" | "schema" | "trigger" | "other";
 
@@ -52,7 +53,9 @@ function effectOf(text: string): StatementEffect {
 
 /** How much text to accumulate before splitting it into statements. */
 const PIECE_CHARACTERS = 256 * 1024;
-/** Maximum statement length. Without it, an unclosed quote would pull the whole file into memory. */
+/**
+ * Maximum statement length. Without it, an unclosed quote would pull the whole file into memory.
+ */
 const STATEMENT_CHARACTERS_MAX = 64 * 1024 * 1024;
 /** A statement with more tokens than this is treated as a multi-row insert. */
 const TOKENS_OF_ROW_MAX = 1_000;
@@ -63,7 +66,10 @@ const INTEGER = /^[0-9]{1,15}$/;
 const STATEMENT_BYTES = 32;
 const VALUE_BYTES = 12;
 
-/** Yields the statements of an SQL file. @throws CliError for invalid UTF-8 or an unterminated statement */
+/**
+ * Yields the statements of an SQL file.
+ * @throws CliError for invalid UTF-8 or an unterminated statement
+ */
 export async function* readStatements(
   source: AsyncIterable<Uint8Array>,
 ): AsyncGenerator<FileStatement, void> {
@@ -86,7 +92,8 @@ export async function* readStatements(
       at = end;
     }
     text = text.slice(at);
-    // An incomplete statement is rescanned from the beginning, so wait until the text has doubled in length.
+    // An incomplete statement is rescanned from the beginning, so wait until the text has doubled
+    // in length.
     enough = Math.max(PIECE_CHARACTERS, 2 * text.length);
   };
   const decode = (piece?: Uint8Array): string => {
@@ -122,7 +129,10 @@ function countLines(text: string, from: number, to: number): number {
   return count;
 }
 
-/** The `db.blob` tables may already exist, because the first row that references a blob creates them. */
+/**
+ * The `db.blob` tables may already exist, because the first row that references a blob creates
+ * them.
+ */
 const BLOB_TABLE = /^create (table|(unique )?index|trigger|view)(?= "?db_blob)/i;
 
 function toStatement(
@@ -162,8 +172,9 @@ function isParameter({ kind }: Token): boolean {
 }
 
 /**
- * Replaces literals with parameters, so that nodes can reuse one prepared statement for many rows and values can exceed the
- * statement size limit. REAL literals are left for SQLite to parse. In a multi-row insert, only long literals are replaced.
+ * Replaces literals with parameters, so that nodes can reuse one prepared statement for many rows
+ * and values can exceed the statement size limit. REAL literals are left for SQLite to parse. In a
+ * multi-row insert, only long literals are replaced.
  */
 function bindLiterals(text: string, tokens: readonly Token[]) {
   const shortest = tokens.length > TOKENS_OF_ROW_MAX ? LITERAL_CHARACTERS_MAX : 0;
@@ -191,7 +202,10 @@ function bindLiterals(text: string, tokens: readonly Token[]) {
   return { sql: [...parts, text.slice(at)].join("?"), args };
 }
 
-/** Returns whether a literal, optionally signed, is an entire column value. SQLite does not accept parameters everywhere. */
+/**
+ * Returns whether a literal, optionally signed, is an entire column value. SQLite does not accept
+ * parameters everywhere.
+ */
 function isColumnValue(text: string, tokens: readonly Token[], at: number): boolean {
   const is = (index: number, ...signs: readonly string[]) =>
     signs.some((sign) => isOperator(text, tokens[index], sign));
@@ -199,7 +213,9 @@ function isColumnValue(text: string, tokens: readonly Token[], at: number): bool
   return is(before, "(", ",") && is(at + 1, ")", ",");
 }
 
-/** Returns whether a literal is inside `CAST(… AS …)`, which dumps use for text with unusual bytes. */
+/**
+ * Returns whether a literal is inside `CAST(… AS …)`, which dumps use for text with unusual bytes.
+ */
 function isCastValue(text: string, tokens: readonly Token[], at: number): boolean {
   const is = (token: Token | undefined, word: string) =>
     token?.kind === "word" && nameOf(text, token) === word;

@@ -8,7 +8,10 @@ import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { type Address, formatAddress } from "../rpc/addresses.ts";
 import { CliError, EXIT } from "./result.ts";
 
-/** Creates the directory if necessary and checks its format and that it is writable. @throws CliError, LogOpenError */
+/**
+ * Creates the directory if necessary and checks its format and that it is writable.
+ * @throws CliError, LogOpenError
+ */
 export function prepareDirectory(dir: string): void {
   checkDirectoryVersion(dir);
   try {

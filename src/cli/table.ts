@@ -49,11 +49,17 @@ export function padded(cell: string, width: number, align: "left" | "right" = "l
   return align === "right" ? filling + cell : cell + filling;
 }
 
-/** Approximates a grapheme cluster: a flag, or a character with its marks, skin tone, Hangul jamo and joined characters. */
+/**
+ * Approximates a grapheme cluster: a flag, or a character with its marks, skin tone, Hangul jamo
+ * and joined characters.
+ */
 const CLUSTER = /\p{RI}{2}|.(?:\u200d.|\p{M}|\p{EMod}|[\u1160-\u11ff])*/gsu;
 const clusterWidths = new Map<string, number>();
 
-/** Returns the display width. string-width is slow to load and call, so it is skipped for ASCII and its results are cached. */
+/**
+ * Returns the display width. string-width is slow to load and call, so it is skipped for ASCII and
+ * its results are cached.
+ */
 function displayWidth(text: string): number {
   if (/^[ -~]*$/.test(text)) return text.length;
   let total = 0;

@@ -9,7 +9,8 @@ import { type Args, type BindValue, Real } from "../model/value.ts";
 /**
  * Validates the arguments of `exec`.
  *
- * @throws BalsaError INVALID_ARGUMENT if the second argument looks like parameters rather than options
+ * @throws BalsaError INVALID_ARGUMENT if the second argument looks like parameters rather than
+ *   options
  */
 export function refuseParameters(sql: unknown, second: unknown): void {
   if (second === undefined) return;
@@ -26,7 +27,10 @@ function hasParameter(sql: string, name: string): boolean {
   );
 }
 
-/** Converts parameters for better-sqlite3. Whole numbers bind as INTEGER, as in the client; it would bind them as REAL. */
+/**
+ * Converts parameters for better-sqlite3. Whole numbers bind as INTEGER, as in the client; it would
+ * bind them as REAL.
+ */
 export function toBinding(given: BindValue | Args): unknown {
   if (typeof given === "number") return Number.isSafeInteger(given) ? BigInt(given) : given;
   if (typeof given === "boolean") return given ? 1n : 0n;

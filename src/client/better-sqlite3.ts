@@ -1,11 +1,15 @@
-/** Converts values and errors for the adapters that emulate better-sqlite3. See docs/decisions/clients.md#adapters. */
+/**
+ * Converts values and errors for the adapters that emulate better-sqlite3. See
+ * docs/decisions/clients.md#adapters.
+ */
 
 import { throwWithCaller } from "../model/caller-stack.ts";
 import { SqlError } from "../model/errors.ts";
 import { type BindValue, Real } from "../model/value.ts";
 
 /**
- * Converts a parameter: every number is a REAL, a boolean is the number 0 or 1, and `undefined` is NULL.
+ * Converts a parameter: every number is a REAL, a boolean is the number 0 or 1, and `undefined` is
+ * NULL.
  *
  * @throws TypeError for any other value that better-sqlite3 rejects, such as a Date
  */
@@ -20,7 +24,10 @@ export function toParameter(value: unknown): BindValue {
   );
 }
 
-/** Converts the bigints of a row to numbers, in place. Values beyond 2^53 are rounded to the nearest number. */
+/**
+ * Converts the bigints of a row to numbers, in place. Values beyond 2^53 are rounded to the nearest
+ * number.
+ */
 export function withNumbers<R extends object>(row: R): R {
   const values = row as Record<string, unknown>;
   for (const column in values) {
@@ -30,7 +37,10 @@ export function withNumbers<R extends object>(row: R): R {
   return row;
 }
 
-/** Rethrows an error with its caller. SQLite errors are named `SqliteError`, so that libraries like Objection recognize them. */
+/**
+ * Rethrows an error with its caller. SQLite errors are named `SqliteError`, so that libraries like
+ * Objection recognize them.
+ */
 export function throwAsSqliteError(error: unknown): never {
   if (error instanceof SqlError) Object.assign(error, { name: "SqliteError" });
   return throwWithCaller(error);

@@ -1,12 +1,15 @@
-/** Orders concurrent calls on a single SQLite connection. See docs/SQL.md#the-order-of-concurrent-calls. */
+/**
+ * Orders concurrent calls on a single SQLite connection. See
+ * docs/SQL.md#the-order-of-concurrent-calls.
+ */
 
 import { nextTick, nextTurn, queueMicrotask, setImmediate } from "../std/timers.ts";
 import { withResolvers } from "../std/with-resolvers.ts";
 import { isInTransaction } from "./transaction/transaction-scope.ts";
 
 /**
- * A snapshot is a read-only transaction. A batch of reads is sent like a write, but its result is not
- * stored. The writes of its turn therefore wait for it, or a retry could see their effects.
+ * A snapshot is a read-only transaction. A batch of reads is sent like a write, but its result is
+ * not stored. The writes of its turn therefore wait for it, or a retry could see their effects.
  */
 export type CallKind = "read" | "readBatch" | "write" | "transaction" | "snapshot";
 
@@ -23,7 +26,10 @@ class Pending {
   }
 }
 
-/** The calls issued during one event loop callback and its microtasks, such as the calls in a `Promise.all`. */
+/**
+ * The calls issued during one event loop callback and its microtasks, such as the calls in a
+ * `Promise.all`.
+ */
 interface Turn {
   readonly reads: Pending;
   /** Includes transactions. */
@@ -31,20 +37,30 @@ interface Turn {
 }
 
 export class CallOrder {
-  /** Whether the transaction that the caller is beginning runs application code. If not, reads treat it as a write. */
+  /**
+   * Whether the transaction that the caller is beginning runs application code. If not, reads treat
+   * it as a write.
+   */
   hasCallback = () => true;
   /**
-   * Set by an adapter that detects deadlocks, so that reads can also wait for the writes that a transaction blocks. Returns what
-   * the caller's read must wait for, or null if an open transaction is known to await the read.
+   * Set by an adapter that detects deadlocks, so that reads can also wait for the writes that a
+   * transaction blocks. Returns what the caller's read must wait for, or null if an open
+   * transaction is known to await the read.
    */
   guardRead: ((writes: Promise<unknown>) => Promise<unknown> | null) | null = null;
   readonly #writes = new Pending();
-  /** Writes that were issued while no transaction was open, and therefore cannot be blocked by a transaction. */
+  /**
+   * Writes that were issued while no transaction was open, and therefore cannot be blocked by a
+   * transaction.
+   */
   readonly #unblockedWrites = new Pending();
   /** Writes that have not been sent yet. Once they are sent, the session preserves their order. */
   readonly #unsentWrites = new Pending();
   readonly #allTransactions = new Pending();
-  /** For each transaction that has not sent anything yet, the function that sends its begin request, oldest first. */
+  /**
+   * For each transaction that has not sent anything yet, the function that sends its begin request,
+   * oldest first.
+   */
   readonly #unopened = new Set<() => void>();
   #turn: Turn | null = null;
   #pragma: Promise<void> | null = null;
@@ -52,8 +68,8 @@ export class CallOrder {
   #running = 0;
 
   /**
-   * Executes a pragma. Later calls wait for it and for one more event loop turn, so that a query builder can release the
-   * connection that sent it.
+   * Executes a pragma. Later calls wait for it and for one more event loop turn, so that a query
+   * builder can release the connection that sent it.
    */
   async pragma(execute: () => Promise<void>): Promise<void> {
     while (this.#pragma !== null) await this.#pragma;
@@ -65,7 +81,10 @@ export class CallOrder {
     return done;
   }
 
-  /** @param prepare is called after earlier pragmas and before later ones, and returns the function that sends the call */
+  /**
+   * @param prepare is called after earlier pragmas and before later ones, and returns the function
+   *   that sends the call
+   */
   async run<T>(kind: CallKind, prepare: () => () => Promise<T>): Promise<T> {
     const turn = this.#currentTurn();
     while (this.#pragma !== null) await this.#pragma;
@@ -85,7 +104,8 @@ export class CallOrder {
       return await result;
     } finally {
       if (kind === "transaction") this.#transactions -= 1;
-      // Responses arrive in batches. If their callers resumed in the same turn, their next calls would wait for each other.
+      // Responses arrive in batches. If their callers resumed in the same turn, their next calls
+      // would wait for each other.
       if (this.#running > 1) await nextTurn();
       this.#running -= 1;
     }
@@ -100,9 +120,11 @@ export class CallOrder {
   }
 
   /**
-   * Reserves the position of a transaction that has not sent anything yet. `open` is called before any later write is sent.
+   * Reserves the position of a transaction that has not sent anything yet. `open` is called before
+   * any later write is sent.
    *
-   * @returns a function to call with true when the transaction sends its own begin request, or with false when it ends
+   * @returns a function to call with true when the transaction sends its own begin request, or with
+   *   false when it ends
    */
   reserve(open: () => void): (isOpening: boolean) => void {
     this.#unopened.add(open);
@@ -120,7 +142,10 @@ export class CallOrder {
     }
   }
 
-  /** Sends a read. Without `guardRead`, it waits for as few writes as possible, because a transaction may be awaiting it. */
+  /**
+   * Sends a read. Without `guardRead`, it waits for as few writes as possible, because a
+   * transaction may be awaiting it.
+   */
   #read<T>(turn: Turn, send: () => Promise<T>): Promise<T> {
     const { ended } = this.#transactions === 0 ? this.#writes : this.#unblockedWrites;
     let blocked: Promise<unknown> | null = isInTransaction() ? null : turn.writes.ended;
@@ -163,9 +188,10 @@ export interface IssuePlace {
 }
 
 /**
- * Issues the first statements of connections in the order in which the connections were requested, as a pool of size one would.
- * A query builder takes longer to issue the first statement of a stream or a transaction, so each statement waits for its
- * predecessor or for the next event loop turn.
+ * Issues the first statements of connections in the order in which the connections were requested,
+ * as a pool of size one would. A query builder takes longer to issue the first statement of a
+ * stream or a transaction, so each statement waits for its predecessor or for the next event loop
+ * turn.
  */
 export class IssueQueue {
   #last: Promise<void> = Promise.resolve();

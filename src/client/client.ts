@@ -1,6 +1,7 @@
 /**
- * Sends calls to nodes and retries them. Each call completes exactly once: on a response, a rejection, its deadline, its abort
- * signal, or when the client closes. All objects derived from one `connect` call share a client.
+ * Sends calls to nodes and retries them. Each call completes exactly once: on a response, a
+ * rejection, its deadline, its abort signal, or when the client closes. All objects derived from
+ * one `connect` call share a client.
  */
 
 import { CATALOG, databaseNameOf, NO_BLOB_TABLES } from "../model/databases.ts";
@@ -62,7 +63,9 @@ import {
 } from "./transaction/transaction-scope.ts";
 import { Turns } from "./transaction/turns.ts";
 
-/** How often `close` checks whether all work has finished. Polling adds no overhead to the calls. */
+/**
+ * How often `close` checks whether all work has finished. Polling adds no overhead to the calls.
+ */
 const CLOSE_POLL_MS = 2;
 
 /** The deadline for the requests with which the client follows a move. */
@@ -73,7 +76,9 @@ const NOTHING = new Uint8Array(0);
 const CALL_BYTES = 256;
 
 export interface WriteResponse extends ExecuteResponse {
-  /** The value of last_insert_rowid() before the write, if the caller emulates a SQLite connection. */
+  /**
+   * The value of last_insert_rowid() before the write, if the caller emulates a SQLite connection.
+   */
   readonly rowidBefore?: Rowid;
 }
 
@@ -91,10 +96,15 @@ export interface DatabasePlacer {
 }
 
 export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
-  /** Callbacks invoked for each new client. A test cluster uses them to find the clients of the service under test. */
+  /**
+   * Callbacks invoked for each new client. A test cluster uses them to find the clients of the
+   * service under test.
+   */
   static readonly observers = new Set<(client: Client) => void>();
   readonly options: ClientOptions;
-  /** A new object for each call to `interrupt`, or null if the client has never been interrupted. */
+  /**
+   * A new object for each call to `interrupt`, or null if the client has never been interrupted.
+   */
   interruption: { readonly message: string } | null = null;
   /** The limits in the form that the encoders expect. */
   readonly requestLimits: Limits;
@@ -157,11 +167,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     if (index > this.#seenIndex) this.#seenIndex = index;
   }
 
-  // --- requests ------------------------------------------------------------------------------------------------
+  // --- requests ----------------------------------------------------------------------------------
 
   /**
-   * Executes an encoded balsa.v1.Batch. This method is not async because an extra promise would cost each write three turns of
-   * the microtask queue.
+   * Executes an encoded balsa.v1.Batch. This method is not async because an extra promise would
+   * cost each write three turns of the microtask queue.
    */
   write(
     batch: Uint8Array,
@@ -188,7 +198,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return this.#submit(new WriteCall(this, termsOf(batch, own), batch)).promise;
   }
 
-  /** Creates the blob tables, ahead of this client's waiting writes and regardless of its limits. */
+  /**
+   * Creates the blob tables, ahead of this client's waiting writes and regardless of its limits.
+   */
   createBlobTables(terms: CallerTerms): Promise<ExecuteResponse> {
     const script = encodeScript(BLOB_TABLES, this.requestLimits);
     const call = new IdempotentCall(this, termsOf(script, terms), script);
@@ -197,8 +209,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   /**
-   * Begins a transaction. `batch` is its first step and may be empty. The caller must always call `endTransaction` for the first
-   * attempt, which is passed as `replayed` to all later ones.
+   * Begins a transaction. `batch` is its first step and may be empty. The caller must always call
+   * `endTransaction` for the first attempt, which is passed as `replayed` to all later ones.
    */
   begin(
     { call: options, foreignKeys, readOnly }: ResolvedTransactionOptions,
@@ -227,7 +239,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.#submit(call, currentLink(begin));
   }
 
-  /** Validates an optimistic transaction without applying it. The result is an encoded balsa.v1.BatchResult. */
+  /**
+   * Validates an optimistic transaction without applying it. The result is an encoded
+   * balsa.v1.BatchResult.
+   */
   validate(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
     return this.#submit(new IdempotentCall(this, termsOf(batch, options), batch)).promise;
   }
@@ -237,7 +252,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return this.#submit(new CommitCall(this, termsOf(batch, options), batch));
   }
 
-  /** Looks up the outcome of a write by its sequence number. A write that has not been applied by then never will be. */
+  /**
+   * Looks up the outcome of a write by its sequence number. A write that has not been applied by
+   * then never will be.
+   */
   resolveTransaction(numbered: NumberedCall, terms: CallerTerms): Promise<ExecuteResponse> {
     return this.#submit(new ResolveTransactionCall(numbered, termsOf(NOTHING, terms))).promise;
   }
@@ -320,7 +338,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     };
   }
 
-  /** Builds a read request. A transaction's BeginRequest copies the fields that it has in common with a read. */
+  /**
+   * Builds a read request. A transaction's BeginRequest copies the fields that it has in common
+   * with a read.
+   */
   #query(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms["request"] {
     const { consistency } = options;
     return {
@@ -368,7 +389,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       awaitArchived(router, { index: through, database, deadlineMs, signal }, () => this.#closed);
     if (this.routes.refresh === null && this.routes.linkOf(options) === this.routes.home)
       return wait(this.#router, index);
-    // The index may be from the database's previous cluster, so this waits for all writes to its current one.
+    // The index may be from the database's previous cluster, so this waits for all writes to its
+    // current one.
     const latest = this.#readLatest(options);
     await latest.promise;
     await wait(currentLink(latest).router, latest.served?.index ?? 0);
@@ -394,7 +416,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     });
   }
 
-  // --- dispatch ------------------------------------------------------------------------------------------------
+  // --- dispatch ----------------------------------------------------------------------------------
 
   /** @param pinned the cluster for a call that must not follow its database */
   #submit<C extends Call>(call: C, pinned?: ClusterLink, refused: BalsaError | null = null): C {
@@ -499,7 +521,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.createBlobTables(call).then(() => this.#dispatch(call), refuse);
   }
 
-  // --- events from the write queue and the deadline timer --------------------------------------------------------
+  // --- events from the write queue and the deadline timer ----------------------------------------
 
   openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void {
     this.#openSession(deadline - performance.now(), first, {
@@ -518,7 +540,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     );
   }
 
-  /** Makes a new client use a reserved session. If several clients adopt it and send the same write, it takes effect once. */
+  /**
+   * Makes a new client use a reserved session. If several clients adopt it and send the same write,
+   * it takes effect once.
+   */
   adoptSession(id: number, options: ResolvedCallOptions): void {
     this.#writes.of(options).adopt(id);
   }
@@ -562,7 +587,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     call.fail(this.#withdraw(call, () => cancelledError(call)));
   }
 
-  /** Removes an unanswered call and returns its error, which depends on whether the call was sent. */
+  /**
+   * Removes an unanswered call and returns its error, which depends on whether the call was sent.
+   */
   #withdraw(call: Call, makeError: () => BalsaError): BalsaError {
     if (call.connection?.drop(call) === true) {
       call.attempts += 1;
@@ -585,7 +612,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return [...this.routes.links.values()];
   }
 
-  // --- closing -------------------------------------------------------------------------------------------------
+  // --- closing -----------------------------------------------------------------------------------
 
   /**
    * Checks that the client can accept a call.
@@ -606,7 +633,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     return isClosed ? closedError(null) : null;
   }
 
-  /** Begins a multi-call operation. Until `end` is called, `close` waits and calls made with the `steps` options are accepted. */
+  /**
+   * Begins a multi-call operation. Until `end` is called, `close` waits and calls made with the
+   * `steps` options are accepted.
+   */
   beginOperation(options: ResolvedCallOptions) {
     this.checkOpen(options);
     this.#operations += 1;
@@ -629,8 +659,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   /**
-   * Fails pending calls and later steps of running operations with CANCELLED. Open transactions fail when they end. The client
-   * remains usable.
+   * Fails pending calls and later steps of running operations with CANCELLED. Open transactions
+   * fail when they end. The client remains usable.
    */
   interrupt(message: string): void {
     this.interruption = { message };
@@ -641,7 +671,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     }
   }
 
-  /** Rejects new calls and waits up to `waitMs` for pending ones, then fails the rest with CLOSED and closes all connections. */
+  /**
+   * Rejects new calls and waits up to `waitMs` for pending ones, then fails the rest with CLOSED
+   * and closes all connections.
+   */
   async close(waitMs = 0): Promise<void> {
     this.#isClosing = true;
     for (const end of this.watches) end();
@@ -660,7 +693,10 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 }
 
-/** Whether the call counts toward the limits on pending requests. The nodes limit waiting live queries. */
+/**
+ * Whether the call counts toward the limits on pending requests. The nodes limit waiting live
+ * queries.
+ */
 function isCounted(call: Call): boolean {
   return call.kind !== "open-session" && !(call instanceof ChangeCall);
 }

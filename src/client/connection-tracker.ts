@@ -1,6 +1,6 @@
 /**
- * Tracks SQLite's per-connection state and sends it with each request: last_insert_rowid(), changes() and `PRAGMA
- * foreign_keys`. See docs/decisions/clients.md#connections.
+ * Tracks SQLite's per-connection state and sends it with each request: last_insert_rowid(),
+ * changes() and `PRAGMA foreign_keys`. See docs/decisions/clients.md#connections.
  */
 
 import type { ConnectionKeys, ConnectionState } from "../model/connection.ts";
@@ -27,7 +27,10 @@ interface History {
   readonly order: CallOrder;
 }
 
-/** A value of `PRAGMA foreign_keys` that a fork has shared. The values form a linked list from oldest to newest. */
+/**
+ * A value of `PRAGMA foreign_keys` that a fork has shared. The values form a linked list from
+ * oldest to newest.
+ */
 interface SharedKeys {
   readonly keys: ConnectionKeys;
   /** The sequence number of the fork that shared the value. */
@@ -60,7 +63,10 @@ export class ConnectionTracker {
     };
   }
 
-  /** Creates a tracker that shares last_insert_rowid() and changes() with this one but has its own `keys`. */
+  /**
+   * Creates a tracker that shares last_insert_rowid() and changes() with this one but has its own
+   * `keys`.
+   */
   fork(): ConnectionTracker {
     const fork = new ConnectionTracker();
     fork.#history = this.#history;
@@ -70,7 +76,10 @@ export class ConnectionTracker {
     return fork;
   }
 
-  /** The foreign key setting. As in a pool of size one, a fork inherits it from earlier forks but not from later ones. */
+  /**
+   * The foreign key setting. As in a pool of size one, a fork inherits it from earlier forks but
+   * not from later ones.
+   */
   get keys(): ConnectionKeys {
     let { keys, next } = this.#sharedKeys;
     for (; next !== null; next = next.next) if (next.fork < this.#number) keys = next.keys;
@@ -94,19 +103,28 @@ export class ConnectionTracker {
     return this.#history.order;
   }
 
-  /** The `lastInsertRowid` for a statement that inserts nothing. A transaction updates it only when it ends. */
+  /**
+   * The `lastInsertRowid` for a statement that inserts nothing. A transaction updates it only when
+   * it ends.
+   */
   get rowid(): Rowid {
     return this.#history.rowid;
   }
 
-  /** The state to send with a request that begins now. The values are unknown while a write is in progress. */
+  /**
+   * The state to send with a request that begins now. The values are unknown while a write is in
+   * progress.
+   */
   get state(): ConnectionState {
     const { rowid, isRowidKnown, changes, writing } = this.#history;
     if (writing > 0) return { rowid: null, changes: null, keys: this.keys };
     return { rowid: isRowidKnown ? BigInt(rowid) : null, changes, keys: this.keys };
   }
 
-  /** Whether the last statement was `PRAGMA defer_foreign_keys = ON`. As in SQLite, it applies to the next transaction. */
+  /**
+   * Whether the last statement was `PRAGMA defer_foreign_keys = ON`. As in SQLite, it applies to
+   * the next transaction.
+   */
   get defersNext(): boolean {
     return this.#history.defersNext;
   }
@@ -118,8 +136,9 @@ export class ConnectionTracker {
   /**
    * Runs a request or a transaction in order with the connection's other calls.
    *
-   * With a synchronous driver, a caller's consecutive statements are never interleaved with another caller's. Here they can be,
-   * so values set while another call was running become unknown: the next statement could come from either caller.
+   * With a synchronous driver, a caller's consecutive statements are never interleaved with another
+   * caller's. Here they can be, so values set while another call was running become unknown: the
+   * next statement could come from either caller.
    */
   async track<T>(kind: CallKind, run: (call: TrackedCall) => Promise<T>): Promise<T> {
     const history = this.#history;
@@ -178,7 +197,10 @@ export class TrackedCall {
     return withConnection(bytes, kind, { ...this.#state, keys: this.keys });
   }
 
-  /** Sends an encoded batch and records the resulting values, even if it fails. `rowids` may change until the commit. */
+  /**
+   * Sends an encoded batch and records the resulting values, even if it fails. `rowids` may change
+   * until the commit.
+   */
   async send<R extends { readonly result: Uint8Array; readonly rowids?: StepRowids | null }>(
     batch: Uint8Array,
     send: (batch: Uint8Array) => Promise<R>,

@@ -1,8 +1,9 @@
 /**
- * Reports the named databases in which a table may have changed, without opening their files (docs/decisions/writes.md#jobs).
+ * Reports the named databases in which a table may have changed, without opening their files
+ * (docs/decisions/writes.md#jobs).
  *
- * One watch covers all databases of a cluster, and its response names them. If the node cannot name them, as after a failover,
- * the catalog shows which databases have been written since.
+ * One watch covers all databases of a cluster, and its response names them. If the node cannot name
+ * them, as after a failover, the catalog shows which databases have been written since.
  */
 
 import { CATALOG, type DatabaseVersion, isDatabaseName } from "../model/databases.ts";
@@ -29,7 +30,8 @@ export interface DatabaseSubscription {
   readonly intervalMs: number;
   readonly signal: AbortSignal;
   /**
-   * Receives all databases at first, and then those that may have been changed, created, replaced or dropped.
+   * Receives all databases at first, and then those that may have been changed, created, replaced
+   * or dropped.
    * It is also called with an empty list, at least every 30 s.
    */
   changed(names: readonly string[]): void;
@@ -71,7 +73,10 @@ export class DatabaseChanges {
     this.#setClusters([]);
   }
 
-  /** Reports a database again if a catalog still lists it. A shard has a new database before clients can find it there. */
+  /**
+   * Reports a database again if a catalog still lists it. A shard has a new database before clients
+   * can find it there.
+   */
   forget(name: string): void {
     for (const { ids } of this.#clusters.values()) ids.delete(name);
   }
@@ -107,7 +112,10 @@ export class DatabaseChanges {
     }
   }
 
-  /** Reports the databases that are new or gone, or in which any table has been written. @returns the size of the catalog */
+  /**
+   * Reports the databases that are new or gone, or in which any table has been written.
+   * @returns the size of the catalog
+   */
   async #compareCatalog(client: Client, cluster: FollowedCluster, options: ResolvedCallOptions) {
     const versions = await client.readCatalog<DatabaseVersion[]>({ subject: "versions" }, options);
     const listed = versions.answer;

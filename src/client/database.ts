@@ -36,21 +36,26 @@ import { type ConnectTarget, toConnectOptions } from "./url.ts";
 
 /** The result of one statement in a batch. */
 export interface BatchStatementResult<R extends object = Row> extends StatementResult<R> {
-  /** The log index at which the batch took effect. It is the same for all statements in the batch. */
+  /**
+   * The log index at which the batch took effect. It is the same for all statements in the batch.
+   */
   readonly index: number;
   /** Why this statement failed, in a batch with `onError: "continue"`. */
   readonly error?: BalsaError | SqlError;
 }
 
 /**
- * Creates a client for a cluster. Connections are opened lazily, so this function returns immediately and an unreachable
- * cluster is reported by the first call. Once connected, the client keeps the process alive until you call `close`.
+ * Creates a client for a cluster. Connections are opened lazily, so this function returns
+ * immediately and an unreachable cluster is reported by the first call. Once connected, the client
+ * keeps the process alive until you call `close`.
  *
- * @param target an options object, or a URL of the form `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE&…]`. The
- * default port is 4001. URL parameters are named after the options, such as `consistency`, `tls.ca` (which enables TLS) and
- * `limits.resultBytes`.
+ * @param target an options object, or a URL of the form
+ *   `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][?OPTION=VALUE&…]`. The default port is 4001. URL
+ *   parameters are named after the options, such as `consistency`, `tls.ca` (which enables TLS) and
+ *   `limits.resultBytes`.
  * @param options override the URL's parameters
- * @throws BalsaError INVALID_ARGUMENT if the URL is undefined or malformed, or an option is invalid or unknown
+ * @throws BalsaError INVALID_ARGUMENT if the URL is undefined or malformed, or an option is invalid
+ *   or unknown
  * @example
  * const db = connect("balsa://db-1:4001,db-2:4001?consistency=session");
  * const secure = connect(process.env.DATABASE_URL, { tls: { ca: "ca.pem" } });
@@ -72,19 +77,21 @@ export class Database {
   }
 
   /**
-   * Returns a view of this client with different default options. The two share their connections and session, so closing
-   * either closes both.
+   * Returns a view of this client with different default options. The two share their connections
+   * and session, so closing either closes both.
    *
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    * @example
-   * const cities = await db.with({ consistency: "stale", deadlineMs: 500 }).sql<City>`SELECT * FROM city`.all();
+   * const cities = await db.with({ consistency: "stale", deadlineMs: 500 })
+   *   .sql<City>`SELECT * FROM city`.all();
    */
   with(options: CallOptions): Database {
     return new Database(this.#client, resolveCallOptions(this.#options, options));
   }
 
   /**
-   * Creates a reusable statement. Nothing is sent to the cluster yet, so syntax errors are reported on execution.
+   * Creates a reusable statement. Nothing is sent to the cluster yet, so syntax errors are reported
+   * on execution.
    *
    * @throws BalsaError INVALID_ARGUMENT if `sql` is not a string
    * @example
@@ -97,11 +104,12 @@ export class Database {
   }
 
   /**
-   * A template tag that builds a statement and binds the interpolated values as parameters. An array after `IN` expands to a
-   * list, and a nested template is inlined. Nothing is sent until you await the `Query` or call one of its methods.
+   * A template tag that builds a statement and binds the interpolated values as parameters. An
+   * array after `IN` expands to a list, and a nested template is inlined. Nothing is sent until you
+   * await the `Query` or call one of its methods.
    *
-   * @throws BalsaError INVALID_ARGUMENT if a value is undefined or appears inside quotes or a comment, if an array does not
-   * follow `IN`, or if the tag is called as a function
+   * @throws BalsaError INVALID_ARGUMENT if a value is undefined or appears inside quotes or a
+   *   comment, if an array does not follow `IN`, or if the tag is called as a function
    * @example
    * const cities = await db.sql<City>`SELECT * FROM city WHERE country IN (${codes})`.all();
    * await db.sql`UPDATE city SET name = ${name} WHERE id = ${id}`.run();
@@ -111,8 +119,9 @@ export class Database {
   }
 
   /**
-   * Executes a script of semicolon-separated statements as one atomic write. The statements cannot have parameters. Returns the
-   * total number of changed rows, the rowid of the last insert, and the result of each statement.
+   * Executes a script of semicolon-separated statements as one atomic write. The statements cannot
+   * have parameters. Returns the total number of changed rows, the rowid of the last insert, and
+   * the result of each statement.
    *
    * @throws the same errors as `Statement.run`; `statementIndex` identifies the failed statement
    * @example
@@ -134,9 +143,10 @@ export class Database {
   }
 
   /**
-   * Executes parameterized statements as one atomic write in a single round trip, and returns a result for each. Reads in the
-   * batch see the writes that precede them. With `onError: "continue"`, a failed statement is rolled back and its result
-   * contains the error, while the other statements are committed together.
+   * Executes parameterized statements as one atomic write in a single round trip, and returns a
+   * result for each. Reads in the batch see the writes that precede them. With
+   * `onError: "continue"`, a failed statement is rolled back and its result contains the error,
+   * while the other statements are committed together.
    *
    * @throws the same errors as `Statement.run`; `statementIndex` identifies the failed statement
    * @example
@@ -182,25 +192,29 @@ export class Database {
   }
 
   /**
-   * Runs a function in a transaction on the leader. Statements executed through `tx` see the transaction's own writes and are
-   * isolated from other clients. The transaction commits when the function returns. If the function throws, the transaction is
-   * rolled back and the error is rethrown. A nested `tx.transaction` can be rolled back on its own.
+   * Runs a function in a transaction on the leader. Statements executed through `tx` see the
+   * transaction's own writes and are isolated from other clients. The transaction commits when the
+   * function returns. If the function throws, the transaction is rolled back and the error is
+   * rethrown. A nested `tx.transaction` can be rolled back on its own.
    *
-   * Other writes wait while the transaction is open, so keep it short or set `locking: "optimistic"`. With `retries`, the
-   * function may run more than once.
+   * Other writes wait while the transaction is open, so keep it short or set
+   * `locking: "optimistic"`. With `retries`, the function may run more than once.
    *
-   * With `readOnly`, the transaction reads from a single snapshot on any node and does not block writes.
-   * If the leader or the connection is lost, the statements are replayed and the function continues.
+   * With `readOnly`, the transaction reads from a single snapshot on any node and does not block
+   * writes.
+   * If the leader or the connection is lost, the statements are replayed and the function
+   * continues.
    *
-   * @throws BalsaError TRANSACTION_TIMEOUT if the transaction is open or idle for too long; TRANSACTION_ABORTED after a conflict,
-   *   or if a failover changes a result that the function has seen; NESTED_CALL for a write through `db` inside the function,
-   *   which would deadlock; DEADLINE_EXCEEDED if the cluster is unavailable. The outcome is `unknown` only if the commit response
-   *   is lost and no node can be reached to determine the result.
+   * @throws BalsaError TRANSACTION_TIMEOUT if the transaction is open or idle for too long;
+   *   TRANSACTION_ABORTED after a conflict, or if a failover changes a result that the function has
+   *   seen; NESTED_CALL for a write through `db` inside the function, which would deadlock;
+   *   DEADLINE_EXCEEDED if the cluster is unavailable. The outcome is `unknown` only if the commit
+   *   response is lost and no node can be reached to determine the result.
    * @throws SqlError if the commit violates a deferred constraint
    * @example
    * await db.transaction(async (tx) => {
    *   const { lastInsertRowid } = await tx.sql`INSERT INTO city (name) VALUES (${name})`.run();
-   *   await tx.sql`INSERT INTO street (city, name) VALUES (${lastInsertRowid}, 'Main Street')`.run();
+   *   await tx.sql`INSERT INTO street (city, name) VALUES (${lastInsertRowid}, 'Main St')`.run();
    * });
    */
   async transaction<T>(
@@ -216,11 +230,13 @@ export class Database {
   }
 
   /**
-   * Returns the procedures that the nodes have loaded with `--procedures` (docs/guides/procedures.md). Each call runs as one
-   * transaction on the leader, takes one round trip, and takes effect exactly once. The type argument is not checked at runtime.
+   * Returns the procedures that the nodes have loaded with `--procedures`
+   * (docs/guides/procedures.md). Each call runs as one transaction on the leader, takes one round
+   * trip, and takes effect exactly once. The type argument is not checked at runtime.
    *
-   * @throws BalsaError PROCEDURE_FAILED with the error's message if the procedure throws; NO_SUCH_PROCEDURE; INVALID_ARGUMENT if
-   *   an argument or the result has an unsupported type; or the same errors as `Statement.run`
+   * @throws BalsaError PROCEDURE_FAILED with the error's message if the procedure throws;
+   *   NO_SUCH_PROCEDURE; INVALID_ARGUMENT if an argument or the result has an unsupported type; or
+   *   the same errors as `Statement.run`
    * @example
    * // Usually: typeof import("./procedures.ts")
    * type Module = { rename(tx: ProcedureTransaction, id: number, name: string): number };
@@ -231,8 +247,9 @@ export class Database {
   }
 
   /**
-   * Returns a view of another database of the cluster. It shares this view's connections and options, so closing either closes
-   * both. Its calls fail with NO_SUCH_DATABASE unless the database exists.
+   * Returns a view of another database of the cluster. It shares this view's connections and
+   * options, so closing either closes both. Its calls fail with NO_SUCH_DATABASE unless the
+   * database exists.
    *
    * @throws BalsaError INVALID_ARGUMENT if the name is invalid
    * @example
@@ -253,18 +270,20 @@ export class Database {
   }
 
   /**
-   * Storage for large values of up to hundreds of megabytes. Blobs are streamed in and out, become visible atomically, and are
-   * stored in the ordinary tables `db_blob`, `db_blob_content` and `db_blob_chunk` (docs/SQL.md).
+   * Storage for large values of up to hundreds of megabytes. Blobs are streamed in and out, become
+   * visible atomically, and are stored in the ordinary tables `db_blob`, `db_blob_content` and
+   * `db_blob_chunk` (docs/SQL.md).
    */
   get blob(): BlobStore {
     return new BlobStore(this.#client, this.#options);
   }
 
   /**
-   * Resolves when the cluster is available, that is, when a leader with a majority has served a linearizable read.
+   * Resolves when the cluster is available, that is, when a leader with a majority has served a
+   * linearizable read.
    *
-   * @throws BalsaError DEADLINE_EXCEEDED if the cluster is still unavailable after `deadlineMs` (default 10,000); UNAUTHENTICATED
-   *   if the credentials are rejected
+   * @throws BalsaError DEADLINE_EXCEEDED if the cluster is still unavailable after `deadlineMs`
+   *   (default 10,000); UNAUTHENTICATED if the credentials are rejected
    * @example
    * await db.ready({ deadlineMs: 60_000 });
    */
@@ -277,12 +296,14 @@ export class Database {
   }
 
   /**
-   * Resolves when the continuous backup can restore this database up to a log index, such as the `index` of a write result.
-   * Calling it triggers an immediate upload. Use it for the few writes that must survive the loss of all nodes.
+   * Resolves when the continuous backup can restore this database up to a log index, such as the
+   * `index` of a write result. Calling it triggers an immediate upload. Use it for the few writes
+   * that must survive the loss of all nodes.
    *
-   * @throws BalsaError REFUSED if no archive is configured; DEADLINE_EXCEEDED with the reason if the archive cannot be written,
-   *   or its newest copy of this database is damaged; INVALID_ARGUMENT if `index` is not a log index. The `outcome` is always
-   *   `applied` because the write itself has taken effect, so do not retry the write.
+   * @throws BalsaError REFUSED if no archive is configured; DEADLINE_EXCEEDED with the reason if
+   *   the archive cannot be written, or its newest copy of this database is damaged;
+   *   INVALID_ARGUMENT if `index` is not a log index. The `outcome` is always `applied` because the
+   *   write itself has taken effect, so do not retry the write.
    * @example
    * const { index } = await db.sql`UPDATE invoice SET paid = 1 WHERE id = ${id}`.run();
    * await db.archived(index);
@@ -308,12 +329,14 @@ export class Database {
   }
 
   /**
-   * Returns the status of every known node and any problems with the cluster. Unreachable nodes are listed with their error.
+   * Returns the status of every known node and any problems with the cluster. Unreachable nodes are
+   * listed with their error.
    *
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid; CLOSED after `close`
    * @example
    * const { problems } = await db.status();
-   * for (const { severity, code, message, fix } of problems) console.log(severity, code, message, fix);
+   * for (const { severity, code, message, fix } of problems)
+   *   console.log(severity, code, message, fix);
    */
   async status(options: CallOptions = {}): Promise<ClusterStatus> {
     const call = resolveCallOptions(this.#options, options);
@@ -321,8 +344,8 @@ export class Database {
   }
 
   /**
-   * The highest log index that this client has received. Pass it as `atLeast` to another client's session read to make that
-   * read see everything this client has seen.
+   * The highest log index that this client has received. Pass it as `atLeast` to another client's
+   * session read to make that read see everything this client has seen.
    */
   get seenIndex(): number {
     return this.#client.seenIndex;
@@ -334,10 +357,12 @@ export class Database {
   }
 
   /**
-   * Waits for running calls, transactions, iterators and blob transfers, and then closes all connections. New calls fail
-   * immediately with CLOSED, and so does anything still running at the deadline. `await using` calls this method automatically.
+   * Waits for running calls, transactions, iterators and blob transfers, and then closes all
+   * connections. New calls fail immediately with CLOSED, and so does anything still running at the
+   * deadline. `await using` calls this method automatically.
    *
-   * @param options `deadlineMs` is the maximum time to wait, from 0 to 86,400,000. It defaults to this object's `deadlineMs`.
+   * @param options `deadlineMs` is the maximum time to wait, from 0 to 86,400,000. It defaults to
+   *   this object's `deadlineMs`.
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    * @example
    * process.once("SIGTERM", () => db.close({ deadlineMs: 5_000 }));

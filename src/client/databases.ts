@@ -37,8 +37,9 @@ export interface ListDatabasesOptions extends CallOptions {
 
 export interface CreateDatabaseOptions extends CallOptions {
   /**
-   * A database to copy, such as a template. The copy has all writes that were acknowledged before the call. It may have up to
-   * 1 GiB, and `deadlineMs` applies to each step of the transfer. By default, the new database is empty.
+   * A database to copy, such as a template. The copy has all writes that were acknowledged before
+   * the call. It may have up to 1 GiB, and `deadlineMs` applies to each step of the transfer. By
+   * default, the new database is empty.
    */
   readonly from?: string | undefined;
 }
@@ -79,7 +80,10 @@ export class Databases {
     );
   }
 
-  /** Like `list`, for callers whose result would be wrong if it covered only one shard. @internal */
+  /**
+   * Like `list`, for callers whose result would be wrong if it covered only one shard.
+   * @internal
+   */
   static async listAll(databases: Databases, options: ListDatabasesOptions): Promise<string[]> {
     const names = await databases.list(options);
     if (await Databases.isOneShard(databases)) throw needsAllShards("reach all databases");
@@ -90,8 +94,8 @@ export class Databases {
    * Creates a database, which appears complete or not at all. It needs the admin role.
    *
    * @param name 1 to 63 lowercase letters, digits, "_" and "-", beginning with a letter or digit
-   * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, NO_SUCH_DATABASE for `from`, or LIMIT_EXCEEDED
-   * beyond 10,000 databases or 1 GiB
+   * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, NO_SUCH_DATABASE for
+   *   `from`, or LIMIT_EXCEEDED beyond 10,000 databases or 1 GiB
    * @example
    * await db.databases.create("acme");
    * await db.database("acme").exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
@@ -155,7 +159,8 @@ export class Databases {
   /**
    * Deletes a database with all its data. It needs the admin role.
    *
-   * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT, PERMISSION_DENIED, or REFUSED for main or a protected database
+   * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT, PERMISSION_DENIED, or REFUSED for main
+   *   or a protected database
    * @example
    * await db.databases.drop("acme");
    */
@@ -163,14 +168,20 @@ export class Databases {
     await this.#change("drop", name, options);
   }
 
-  /** Returns the leader's quarantined copy of a database to service; see `balsa database repair`. @internal */
+  /**
+   * Returns the leader's quarantined copy of a database to service; see `balsa database repair`.
+   * @internal
+   */
   static repair(databases: Databases, name: string): Promise<void> {
     return databases.#run("onOwner", name, {}, async (client, steps) => {
       await client.write(encodeCatalogChange({ verb: "repair", name }), steps);
     });
   }
 
-  /** Repairs or drops a hidden database of the cluster to which the client connects. It needs the admin role. @internal */
+  /**
+   * Repairs or drops a hidden database of the cluster to which the client connects. It needs the
+   * admin role. @internal
+   */
   static async changeHidden(
     databases: Databases,
     verb: "repair" | "drop",
@@ -180,9 +191,11 @@ export class Databases {
   }
 
   /**
-   * Returns the names of the databases other than main, in alphabetical order. This is a read, with this view's consistency.
+   * Returns the names of the databases other than main, in alphabetical order. This is a read, with
+   * this view's consistency.
    *
-   * @throws BalsaError PERMISSION_DENIED if the token is limited to one database, or the same errors as `Statement.all`
+   * @throws BalsaError PERMISSION_DENIED if the token is limited to one database, or the same
+   *   errors as `Statement.all`
    * @example
    * for (const name of await db.databases.list({ prefix: "tenant-" })) console.log(name);
    */
@@ -197,12 +210,13 @@ export class Databases {
   }
 
   /**
-   * Returns the size, state, limits and recent load of each database, including main, in alphabetical order. A database can be
-   * missing at the moment when it changes shards.
+   * Returns the size, state, limits and recent load of each database, including main, in
+   * alphabetical order. A database can be missing at the moment when it changes shards.
    *
    * @throws BalsaError like `list`
    * @example
-   * for (const { name, bytes, writesPerSecond } of await db.databases.status()) console.log(name, bytes, writesPerSecond);
+   * for (const { name, bytes, writesPerSecond } of await db.databases.status())
+   *   console.log(name, bytes, writesPerSecond);
    */
   async status({ prefix = "", ...options }: ListDatabasesOptions = {}): Promise<DatabaseStatus[]> {
     checkNames("status", options, ["prefix", ...CALL_NAMES]);
@@ -225,11 +239,16 @@ export class Databases {
   }
 
   /**
-   * Returns the limits that are set for a database, without the defaults. With the name "*", it returns the defaults.
+   * Returns the limits that are set for a database, without the defaults. With the name "*", it
+   * returns the defaults.
    *
-   * @throws BalsaError NO_SUCH_DATABASE, or PERMISSION_DENIED if the token is limited to one database
+   * @throws BalsaError NO_SUCH_DATABASE, or PERMISSION_DENIED if the token is limited to one
+   *   database
    * @example
-   * const { maxBytes } = { ...(await db.databases.limits("*")), ...(await db.databases.limits("acme")) };
+   * const { maxBytes } = {
+   *   ...(await db.databases.limits("*")),
+   *   ...(await db.databases.limits("acme")),
+   * };
    */
   async limits(name: string, options: CallOptions = {}): Promise<DatabaseLimits> {
     const owned = name === CATALOG ? MAIN : checkDatabaseName(name);
@@ -244,8 +263,8 @@ export class Databases {
   }
 
   /**
-   * Changes the limits of a database. With the name "*", it changes the defaults for named databases, on every shard. It needs
-   * the admin role.
+   * Changes the limits of a database. With the name "*", it changes the defaults for named
+   * databases, on every shard. It needs the admin role.
    *
    * @throws BalsaError NO_SUCH_DATABASE, INVALID_ARGUMENT or PERMISSION_DENIED
    * @example

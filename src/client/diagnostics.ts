@@ -1,4 +1,7 @@
-/** Publishes calls, retries and leader changes on `node:diagnostics_channel`. See docs/guides/observability.md for examples. */
+/**
+ * Publishes calls, retries and leader changes on `node:diagnostics_channel`. See
+ * docs/guides/observability.md for examples.
+ */
 
 import { channel } from "node:diagnostics_channel";
 import { isDatabaseName, MAIN } from "../model/databases.ts";
@@ -14,12 +17,15 @@ export type CallMethod =
   | `blob.${"read" | "createReadStream" | "stat" | "list"}`
   | `local.${"get" | "all" | "iterate"}`;
 
-/** A call, including its retries. All messages about a call use the same object, so it can serve as a WeakMap key. */
+/**
+ * A call, including its retries. All messages about a call use the same object, so it can serve as
+ * a WeakMap key.
+ */
 export interface CallMessage {
   readonly method: CallMethod;
   /**
-   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Null for transactions and
-   * blobs, and `CALL name` for procedures.
+   * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Null
+   * for transactions and blobs, and `CALL name` for procedures.
    */
   readonly sql: string | null;
   /** The name of the database, which is "main" by default. */
@@ -32,9 +38,14 @@ export interface CallMessage {
   readonly retries: number;
   /** Duration of the call in milliseconds, or 0 while it is running. */
   readonly durationMs: number;
-  /** Whether the call failed; set when it ends. A ROLLBACK from a query builder does not count as a failure. */
+  /**
+   * Whether the call failed; set when it ends. A ROLLBACK from a query builder does not count as a
+   * failure.
+   */
   readonly hasFailed: boolean;
-  /** The error thrown to the caller if the call failed. Its message and `sql` may contain user data. */
+  /**
+   * The error thrown to the caller if the call failed. Its message and `sql` may contain user data.
+   */
   readonly error: unknown;
   /** Returns the original statements, including literals and parameter values. */
   statements(): readonly StatementInput[];
@@ -45,8 +56,8 @@ export interface RetryMessage {
   /** Undefined for the client's internal requests, such as opening a session. */
   readonly call: CallMessage | undefined;
   /**
-   * `request` if the request is resent, `replay` if a transaction's statements are executed again, or `transaction` if its
-   * function is rerun.
+   * `request` if the request is resent, `replay` if a transaction's statements are executed again,
+   * or `transaction` if its function is rerun.
    */
   readonly kind: "request" | "replay" | "transaction";
   /** Why the attempt failed. */
@@ -92,8 +103,9 @@ const SQL_LENGTH_MAX = 4_000;
 export const ROLLED_BACK = new Error("ROLLBACK");
 
 /**
- * Subscribes to a channel for all clients in this thread. This is a typed version of `subscribe` from
- * `node:diagnostics_channel`. Errors thrown by the listener are caught, and the first one is emitted as a process warning.
+ * Subscribes to a channel for all clients in this thread. This is a typed version of `subscribe`
+ * from `node:diagnostics_channel`. Errors thrown by the listener are caught, and the first one is
+ * emitted as a process warning.
  *
  * @returns a function that unsubscribes
  * @throws BalsaError INVALID_ARGUMENT if the channel name is unknown or the listener is missing
@@ -128,17 +140,26 @@ export function subscribe<Name extends keyof ChannelMessages>(
   return () => void CHANNELS[name].unsubscribe(guarded);
 }
 
-/** Whether any call channel has subscribers. Without subscribers, this check is the only overhead per call. */
+/**
+ * Whether any call channel has subscribers. Without subscribers, this check is the only overhead
+ * per call.
+ */
 export function hasSubscribers(): boolean {
   return starts.hasSubscribers || ends.hasSubscribers || retries.hasSubscribers;
 }
 
-/** Whether to publish a call with these options. True if there are subscribers and no enclosing call is already published. */
+/**
+ * Whether to publish a call with these options. True if there are subscribers and no enclosing call
+ * is already published.
+ */
 export function shouldObserve(options: Observable): boolean {
   return hasSubscribers() && options.observed === undefined;
 }
 
-/** Runs a call and publishes it if necessary. In that case, the options passed to `run` include the call's message. */
+/**
+ * Runs a call and publishes it if necessary. In that case, the options passed to `run` include the
+ * call's message.
+ */
 export function observe<O extends Observable, T>(
   options: O,
   method: CallMethod,
@@ -162,7 +183,10 @@ export function observeIterator<O extends Observable, I extends AsyncIterator<un
   return observed.observeIterator(open({ ...options, observed }));
 }
 
-/** A call that is reported to subscribers. Its internal requests are attributed to it instead of being reported separately. */
+/**
+ * A call that is reported to subscribers. Its internal requests are attributed to it instead of
+ * being reported separately.
+ */
 export class ObservedCall implements CallMessage {
   readonly method: CallMethod;
   readonly sql: string | null;
@@ -203,7 +227,10 @@ export class ObservedCall implements CallMessage {
     return this.#statements;
   }
 
-  /** Publishes the start message, calls the function synchronously, and publishes the end message when it finishes. */
+  /**
+   * Publishes the start message, calls the function synchronously, and publishes the end message
+   * when it finishes.
+   */
   async observe<T>(run: () => Promise<T>): Promise<T> {
     this.start();
     try {
@@ -215,7 +242,10 @@ export class ObservedCall implements CallMessage {
     }
   }
 
-  /** Instruments the iterator in place. The call lasts from the first `next` until the iterator finishes, fails or is closed. */
+  /**
+   * Instruments the iterator in place. The call lasts from the first `next` until the iterator
+   * finishes, fails or is closed.
+   */
   observeIterator<I extends AsyncIterator<unknown>>(iterator: I): I {
     for (const name of ["next", "return", "throw"] as const) {
       const step = iterator[name]?.bind(iterator);
@@ -265,7 +295,9 @@ export class ObservedCall implements CallMessage {
   }
 }
 
-/** Joins the statements' SQL and removes duplicates, because a batch often repeats one statement. */
+/**
+ * Joins the statements' SQL and removes duplicates, because a batch often repeats one statement.
+ */
 function textOf(statements: readonly StatementInput[]): string {
   const texts = new Set<string>();
   let left = SQL_LENGTH_MAX;

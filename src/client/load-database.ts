@@ -1,7 +1,9 @@
 /**
- * Loads an SQLite file into a running cluster as a named database (docs/decisions/databases.md#one-log).
+ * Loads an SQLite file into a running cluster as a named database
+ * (docs/decisions/databases.md#one-log).
  *
- * The file is written to a hidden staging database with ordinary writes. One last write makes every node assemble it.
+ * The file is written to a hidden staging database with ordinary writes. One last write makes every
+ * node assemble it.
  */
 
 import { createHash, randomBytes } from "node:crypto";
@@ -18,7 +20,10 @@ import { pauseMs, RETRY } from "./connection/retry.ts";
 import type { ResolvedCallOptions } from "./options.ts";
 import { Statement } from "./statement.ts";
 
-/** Receives the parts of a file in order. A part at offset 0 starts over. `bytes` is the size of the whole file. */
+/**
+ * Receives the parts of a file in order. A part at offset 0 starts over. `bytes` is the size of the
+ * whole file.
+ */
 export type PartSink = (part: Uint8Array, offset: number, bytes: number) => Promise<void>;
 
 /** A file to load, and the database that receives it. */
@@ -26,7 +31,10 @@ export interface Load {
   readonly name: string;
   /** Whether the database exists, and gets the file's content instead of its own. */
   readonly replace: boolean;
-  /** The database that the file is a copy of, if it is not `name`. Dropping that one also drops the upload. */
+  /**
+   * The database that the file is a copy of, if it is not `name`. Dropping that one also drops the
+   * upload.
+   */
   readonly from?: string | undefined;
   /** See `CatalogChange`. */
   readonly placed: true | undefined;
@@ -42,7 +50,10 @@ export interface Load {
 export interface LoadTarget
   extends Pick<Load, "name" | "replace" | "from">,
     Partial<Pick<Load, "identity">> {
-  /** Whether the database was untrusted at the point from which it is restored. It is called after `read`. */
+  /**
+   * Whether the database was untrusted at the point from which it is restored. It is called after
+   * `read`.
+   */
   wasUntrusted?(): boolean;
 }
 
@@ -51,7 +62,10 @@ const FILE_MS_MIN = 120_000;
 /** A staging database of this age belongs to a client that died. */
 const ABANDONED_MS = 86_400_000;
 
-/** Uploads a file, and creates or replaces a database with it. @param options the options of a call to main */
+/**
+ * Uploads a file, and creates or replaces a database with it.
+ * @param options the options of a call to main
+ */
 export async function loadDatabase(
   client: Client,
   { name, replace, from = name, placed, identity, isUntrusted, existing, read }: Load,
@@ -97,7 +111,10 @@ export class FileUpload {
     );
   }
 
-  /** Stores the file. A later version of it must be divided in the same way, and only its changed parts are sent. */
+  /**
+   * Stores the file. A later version of it must be divided in the same way, and only its changed
+   * parts are sent.
+   */
   async send(read: Load["read"]): Promise<void> {
     let size = 0;
     await read(async (part, offset, bytes) => {
@@ -169,7 +186,8 @@ function isAbandoned(name: string): boolean {
 }
 
 /**
- * Reads a database's current file from any node. If that node fails or is busy, it starts over until the deadline.
+ * Reads a database's current file from any node. If that node fails or is busy, it starts over
+ * until the deadline.
  * @returns the id of that node
  */
 export async function readFromCluster(

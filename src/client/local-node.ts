@@ -1,4 +1,7 @@
-/** The interface through which a client uses a node in its own process. embedded/embedded-client.ts implements it. */
+/**
+ * The interface through which a client uses a node in its own process. embedded/embedded-client.ts
+ * implements it.
+ */
 
 import type { Call } from "./connection/call.ts";
 
@@ -7,6 +10,9 @@ export interface LocalNode {
   waitForIndex(index: number, waitMs: number): Promise<void>;
   /** Answers a new call from the node's files, or else calls `send`. */
   serve(call: Call, send: () => void): void;
-  /** Reports that the caller has seen data without its log index, through an error or a transaction that was rolled back. */
+  /**
+   * Reports that the caller has seen data without its log index, through an error or a transaction
+   * that was rolled back.
+   */
   sawUnindexed(): void;
 }

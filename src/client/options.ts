@@ -18,56 +18,65 @@ const LOCKINGS = ["pessimistic", "optimistic"] as const;
 /** How a transaction is isolated from other writes; see `CallOptions.locking`. */
 export type Locking = (typeof LOCKINGS)[number];
 
-/** Options for a call. When passed to `connect` or `with`, they apply to all calls on the returned object. */
+/**
+ * Options for a call. When passed to `connect` or `with`, they apply to all calls on the returned
+ * object.
+ */
 export interface CallOptions {
   /**
-   * Deadline for a call, including all retries, in milliseconds. For `iterate`, it applies to each row. Default 10,000, range 1
-   * to 86,400,000.
+   * Deadline for a call, including all retries, in milliseconds. For `iterate`, it applies to each
+   * row. Default 10,000, range 1 to 86,400,000.
    */
   readonly deadlineMs?: number | undefined;
   /** Aborting this signal cancels the call, which then fails with CANCELLED. */
   readonly signal?: AbortSignal | undefined;
   /** How fresh reads must be. Default `linearizable`. Writes always go through the leader. */
   readonly consistency?: Consistency | undefined;
-  /** For `stale` reads, how far a node may lag behind the leader, in milliseconds. Default 0 (no limit), maximum 86,400,000. */
+  /**
+   * For `stale` reads, how far a node may lag behind the leader, in milliseconds. Default 0 (no
+   * limit), maximum 86,400,000.
+   */
   readonly maxStalenessMs?: number | undefined;
   /**
-   * For `session` reads, the minimum log index that the read must see, such as the `RunResult.index` of another client's write.
-   * By default, a read is only guaranteed to see what this client has written and read.
+   * For `session` reads, the minimum log index that the read must see, such as the
+   * `RunResult.index` of another client's write. By default, a read is only guaranteed to see what
+   * this client has written and read.
    */
   readonly atLeast?: number | undefined;
   /**
-   * The JavaScript type of INTEGER values in results: `auto`, `number` or `bigint`. The default, `auto`, returns a number for a
-   * safe integer and a bigint otherwise.
+   * The JavaScript type of INTEGER values in results: `auto`, `number` or `bigint`. The default,
+   * `auto`, returns a number for a safe integer and a bigint otherwise.
    */
   readonly integers?: IntegerMode | undefined;
   /**
-   * Returns rows as arrays of values in column order instead of objects, as `statement.raw()` does. Use this when two
-   * columns in a join have the same name. Default false.
+   * Returns rows as arrays of values in column order instead of objects, as `statement.raw()` does.
+   * Use this when two columns in a join have the same name. Default false.
    */
   readonly raw?: boolean | undefined;
   /**
-   * How a transaction is isolated. With `pessimistic` (the default), other writes to the database wait until it ends. With
-   * `optimistic`, other writes proceed, and the transaction fails with TRANSACTION_ABORTED if they change data that it has
-   * read. Both modes are serializable.
+   * How a transaction is isolated. With `pessimistic` (the default), other writes to the database
+   * wait until it ends. With `optimistic`, other writes proceed, and the transaction fails with
+   * TRANSACTION_ABORTED if they change data that it has read. Both modes are serializable.
    *
    * @example
    * await db.transaction(transfer, { locking: "optimistic", retries: 10 });
    */
   readonly locking?: Locking | undefined;
   /**
-   * Maximum number of times a transaction's function is rerun after TRANSACTION_ABORTED, from 0 to 100. The default is 0
-   * because the function may have side effects outside the database. The last retry is always pessimistic.
+   * Maximum number of times a transaction's function is rerun after TRANSACTION_ABORTED, from 0
+   * to 100. The default is 0 because the function may have side effects outside the database. The
+   * last retry is always pessimistic.
    */
   readonly retries?: number | undefined;
   /**
-   * How long a transaction may be idle before it is rolled back to unblock other writes, in milliseconds. Default 5,000, minimum
+   * How long a transaction may be idle before it is rolled back to unblock other writes, in
+   * milliseconds. Default 5,000, minimum
    * 1. The nodes limit it to their `--transaction-idle-ms`.
    */
   readonly idleMs?: number | undefined;
   /**
-   * How long a transaction may stay open, including any replays, in milliseconds. Default 30,000, minimum 1. The nodes limit it
-   * to their `--transaction-total-ms`.
+   * How long a transaction may stay open, including any replays, in milliseconds. Default 30,000,
+   * minimum 1. The nodes limit it to their `--transaction-total-ms`.
    */
   readonly totalMs?: number | undefined;
 }
@@ -75,22 +84,27 @@ export interface CallOptions {
 /** Options for `batch`. */
 export interface BatchOptions extends CallOptions {
   /**
-   * What happens when a statement fails. With `stop` (the default), the batch fails and has no effect. With `continue`, the
-   * failed statement is rolled back, the remaining statements run, and the successful ones are committed together.
+   * What happens when a statement fails. With `stop` (the default), the batch fails and has no
+   * effect. With `continue`, the failed statement is rolled back, the remaining statements run, and
+   * the successful ones are committed together.
    */
   readonly onError?: OnError | undefined;
 }
 
-/** Options for a transaction. `deadlineMs` applies separately to the start, each step and the commit. */
+/**
+ * Options for a transaction. `deadlineMs` applies separately to the start, each step and the
+ * commit.
+ */
 export interface TransactionOptions extends CallOptions {
   /**
-   * Makes the transaction read-only. It does not block writes, and it reads from a single snapshot on any node that satisfies
-   * `consistency`. Default false.
+   * Makes the transaction read-only. It does not block writes, and it reads from a single snapshot
+   * on any node that satisfies `consistency`. Default false.
    */
   readonly readOnly?: boolean | undefined;
   /**
-   * Set to false to disable foreign keys during the transaction and check them before the commit. Their actions, such as
-   * `ON DELETE CASCADE`, then do not run. Defaults to the database's setting.
+   * Set to false to disable foreign keys during the transaction and check them before the commit.
+   * Their actions, such as `ON DELETE CASCADE`, then do not run. Defaults to the database's
+   * setting.
    */
   readonly foreignKeys?: boolean | undefined;
 }
@@ -98,26 +112,34 @@ export interface TransactionOptions extends CallOptions {
 /** How a client and the nodes authenticate each other. */
 export interface SecurityOptions {
   /**
-   * Enables TLS for a cluster that has certificates. Set `ca`, plus `cert` and `key` if the client has a certificate. Each
-   * value is a file path or PEM text. If a file changes, new connections use the new contents.
+   * Enables TLS for a cluster that has certificates. Set `ca`, plus `cert` and `key` if the client
+   * has a certificate. Each value is a file path or PEM text. If a file changes, new connections
+   * use the new contents.
    */
   readonly tls?: { readonly [name in keyof TlsOptions]?: string | undefined } | undefined;
-  /** An API token from `balsa user token`, used instead of a client certificate. An empty string is ignored. Requires `tls`. */
+  /**
+   * An API token from `balsa user token`, used instead of a client certificate. An empty string is
+   * ignored. Requires `tls`.
+   */
   readonly token?: string | undefined;
 }
 
 /** Options for a client. */
 export interface ConnectOptions extends CallOptions, SecurityOptions {
-  /** A connection URL to use instead of `endpoints`; see `connect`. Other options override its parameters. */
+  /**
+   * A connection URL to use instead of `endpoints`; see `connect`. Other options override its
+   * parameters.
+   */
   readonly url?: string | URL | undefined;
   /**
-   * Node addresses (`HOST:PORT`), as an array or a comma-separated string. The default port is 4001. One address is enough
-   * because the client discovers the other nodes, but it is safer to list them all. A load balancer's address also works.
+   * Node addresses (`HOST:PORT`), as an array or a comma-separated string. The default port
+   * is 4001. One address is enough because the client discovers the other nodes, but it is safer to
+   * list them all. A load balancer's address also works.
    */
   readonly endpoints?: readonly string[] | string | undefined;
   /**
-   * Whether to also use cluster members that are not listed in `endpoints`. Default true. Set it to false to read from a single
-   * node, which then relays writes to the leader.
+   * Whether to also use cluster members that are not listed in `endpoints`. Default true. Set it to
+   * false to read from a single node, which then relays writes to the leader.
    */
   readonly discover?: boolean | undefined;
   /** The database to use, which must exist. In a URL, it is the path. Default "main". */
@@ -125,16 +147,19 @@ export interface ConnectOptions extends CallOptions, SecurityOptions {
   /** Timeout for each connection attempt, in milliseconds. Default 2,000, range 10 to 60,000. */
   readonly connectTimeoutMs?: number | undefined;
   /**
-   * How long a node with pending requests may stay silent before it is treated as failed, in milliseconds. After half of this
-   * time, the client probes the node (for at least 500 ms) and asks the other nodes for a new leader. Default 1,000, range 50
-   * to 600,000.
+   * How long a node with pending requests may stay silent before it is treated as failed, in
+   * milliseconds. After half of this time, the client probes the node (for at least 500 ms) and
+   * asks the other nodes for a new leader. Default 1,000, range 50 to 600,000.
    */
   readonly silenceMs?: number | undefined;
   /** Limits on request size and on pending requests. */
   readonly limits?: { readonly [name in keyof ClientLimits]?: number | undefined } | undefined;
 }
 
-/** Client-side limits, each a positive integer. Raising them does not raise the limits that the nodes enforce. */
+/**
+ * Client-side limits, each a positive integer. Raising them does not raise the limits that the
+ * nodes enforce.
+ */
 export interface ClientLimits {
   /** Maximum total size of a request's statements and parameters, in bytes. Default 7 MiB. */
   readonly requestBytes: number;
@@ -144,11 +169,17 @@ export interface ClientLimits {
   readonly statementBytes: number;
   /** Maximum number of statements in a batch. Default 10,000. */
   readonly statements: number;
-  /** Maximum size of the rows that `all` returns, in bytes. Use `iterate` for larger results. Default 64 MiB. */
+  /**
+   * Maximum size of the rows that `all` returns, in bytes. Use `iterate` for larger results.
+   * Default 64 MiB.
+   */
   readonly resultBytes: number;
   /** Maximum number of pending requests. Further requests fail with OVERLOADED. Default 20,000. */
   readonly pendingRequests: number;
-  /** Maximum total size of pending requests, in bytes. Further requests fail with OVERLOADED. Default 64 MiB. */
+  /**
+   * Maximum total size of pending requests, in bytes. Further requests fail with OVERLOADED.
+   * Default 64 MiB.
+   */
   readonly pendingBytes: number;
 }
 
@@ -166,7 +197,10 @@ export interface ResolvedCallOptions {
   readonly retries: number;
   readonly idleMs: number;
   readonly totalMs: number;
-  /** Options that are sent with each write and stored in its log entry, or undefined if none are set. */
+  /**
+   * Options that are sent with each write and stored in its log entry, or undefined if none are
+   * set.
+   */
   readonly writeOptions: WriteOptions | undefined;
   /** HOST:PORT of the libSQL client on whose behalf a node makes the call. */
   readonly clientAddress?: string | undefined;
@@ -182,12 +216,18 @@ export interface ResolvedCallOptions {
 
 const TRACKER = Symbol("tracker");
 
-/** Returns options for `db.with` that make all calls behave as if they shared one SQLite connection. Used by adapters. */
+/**
+ * Returns options for `db.with` that make all calls behave as if they shared one SQLite connection.
+ * Used by adapters.
+ */
 export function trackedBy(tracker: ConnectionTracker): CallOptions {
   return { [TRACKER]: tracker } as CallOptions;
 }
 
-/** Returns options that run calls as if `PRAGMA foreign_keys = OFF` were set, which can leave orphaned rows. */
+/**
+ * Returns options that run calls as if `PRAGMA foreign_keys = OFF` were set, which can leave
+ * orphaned rows.
+ */
 export function withKeysOff(): CallOptions {
   return trackedBy(new ConnectionTracker({ rowid: null, changes: null, keys: "off" }));
 }
@@ -203,7 +243,10 @@ export interface Attempts {
 
 const ATTEMPTS = Symbol("attempts");
 
-/** Returns options that make `db.transaction` run a single attempt. The caller must retry if `attempts.retried` increases. */
+/**
+ * Returns options that make `db.transaction` run a single attempt. The caller must retry if
+ * `attempts.retried` increases.
+ */
 export function attemptOf(attempts: Attempts): TransactionOptions {
   return { [ATTEMPTS]: attempts } as TransactionOptions;
 }
@@ -227,7 +270,10 @@ export interface ResolvedTransactionOptions {
 /** Client options with defaults applied. */
 export interface ClientOptions {
   readonly endpoints: readonly string[];
-  /** The only cluster that the client may use. By default, it is that of the first node that responds. */
+  /**
+   * The only cluster that the client may use. By default, it is that of the first node that
+   * responds.
+   */
   readonly clusterId?: string;
   readonly tls: ChannelTls | null;
   readonly discover: boolean;
@@ -284,7 +330,10 @@ export const CONNECT_NAMES = [
   ...CALL_NAMES,
 ];
 
-/** Validates the result of `toConnectOptions`. @throws BalsaError INVALID_ARGUMENT if an option is invalid */
+/**
+ * Validates the result of `toConnectOptions`.
+ * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+ */
 export function resolveConnectOptions(options: ConnectOptions): {
   readonly client: ClientOptions;
   readonly call: ResolvedCallOptions;
@@ -304,13 +353,19 @@ export function resolveConnectOptions(options: ConnectOptions): {
   return { client, call: mergeCallOptions(inDatabase(CALL_DEFAULTS, database), options) };
 }
 
-/** Returns the options for calls to another database. @throws BalsaError INVALID_ARGUMENT if the name is invalid */
+/**
+ * Returns the options for calls to another database.
+ * @throws BalsaError INVALID_ARGUMENT if the name is invalid
+ */
 export function inDatabase(base: ResolvedCallOptions, name: string): ResolvedCallOptions {
   const writeOptions = checkDatabaseName(name) === MAIN ? undefined : { database: name };
   return { ...base, writeOptions };
 }
 
-/** Loads the credentials, or returns null without TLS. @throws BalsaError INVALID_ARGUMENT for an invalid option or file */
+/**
+ * Loads the credentials, or returns null without TLS.
+ * @throws BalsaError INVALID_ARGUMENT for an invalid option or file
+ */
 export function openCredentials({ tls, token: given }: SecurityOptions): TlsCredentials | null {
   const token = given === "" ? undefined : given;
   if (token !== undefined && !isToken(token)) {
@@ -343,7 +398,10 @@ function checkLimits(given: NonNullable<ConnectOptions["limits"]>): ClientLimits
   return limits;
 }
 
-/** Merges a call's options into the defaults. @throws BalsaError INVALID_ARGUMENT if an option is invalid */
+/**
+ * Merges a call's options into the defaults.
+ * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+ */
 export function resolveCallOptions(
   base: ResolvedCallOptions,
   options: CallOptions,
@@ -385,7 +443,10 @@ export function resolveTransactionOptions(
   };
 }
 
-/** Validates transaction options before their client is known. @throws BalsaError INVALID_ARGUMENT */
+/**
+ * Validates transaction options before their client is known.
+ * @throws BalsaError INVALID_ARGUMENT
+ */
 export function checkTransactionOptions(options: TransactionOptions): void {
   resolveTransactionOptions(CALL_DEFAULTS, options);
 }
@@ -458,11 +519,15 @@ function checkEndpoints(endpoints: unknown): readonly string[] {
 export function toAddress(text: string): string | null {
   const given = text.trim();
   const address = /:\d+$/.test(given) ? given : `${given}:${DEFAULT_PORT}`;
-  // A bare port would resolve as an IPv4 address, and a token mistaken for a host would leak to the DNS server.
+  // A bare port would resolve as an IPv4 address, and a token mistaken for a host would leak to the
+  // DNS server.
   return isAddress(address) && !/^\d+:|balsa_[\w-]{43}/.test(address) ? address : null;
 }
 
-/** Whether the value is `host:port`, where the host is a name, an IPv4 address or a bracketed IPv6 address. */
+/**
+ * Whether the value is `host:port`, where the host is a name, an IPv4 address or a bracketed IPv6
+ * address.
+ */
 export function isAddress(address: unknown): address is string {
   if (typeof address !== "string") return false;
   const match = /^(?:[A-Za-z0-9._-]+|\[[0-9A-Fa-f:.]+\]):(\d{1,5})$/.exec(address);

@@ -1,6 +1,7 @@
 /**
- * Live queries for ORMs. The ORM executes its query once for each result, and its adapter takes the rows from a live query
- * instead of sending the statement. The rows therefore pass through the same mappers and plugins as any other result.
+ * Live queries for ORMs. The ORM executes its query once for each result, and its adapter takes the
+ * rows from a live query instead of sending the statement. The rows therefore pass through the same
+ * mappers and plugins as any other result.
  */
 
 import { throwWithCaller } from "../model/caller-stack.ts";
@@ -23,7 +24,9 @@ export type OrmWatchOptions = Pick<CallOptions, (typeof OPTION_NAMES)[number]>;
 
 const OPTION_NAMES = ["signal", "deadlineMs", "consistency", "maxStalenessMs", "atLeast"] as const;
 
-/** Returns the rows for an adapter's statement, which is null if the query belongs to a transaction. */
+/**
+ * Returns the rows for an adapter's statement, which is null if the query belongs to a transaction.
+ */
 export type RowSource = (
   statement: Statement<object> | null,
   args: readonly BindValue[],
@@ -76,7 +79,8 @@ export function watchOrmQuery<T>(
         latest = await live.next();
       }
     } catch (error) {
-      // Only the first run's error passes through the ORM, so it is unwrapped to match the later ones.
+      // Only the first run's error passes through the ORM, so it is unwrapped to match the later
+      // ones.
       if (!isEnded) throwWithCaller(findDatabaseError(error) ?? error);
     } finally {
       end();

@@ -17,7 +17,10 @@ export type Procedures<Module> = {
     : never;
 };
 
-/** With an `as` clause instead, TypeScript could not compare the `Database` of `balsa` with that of `balsa-client`. */
+/**
+ * With an `as` clause instead, TypeScript could not compare the `Database` of `balsa` with that of
+ * `balsa-client`.
+ */
 type FunctionNames<Module> = {
   [Name in keyof Module]: Module[Name] extends (...args: never) => unknown ? Name : never;
 }[keyof Module];

@@ -40,8 +40,9 @@ export function tagOf(owner: Preparing): SqlTag {
 }
 
 /**
- * A statement with bound values. It has the methods of `Statement`, without their arguments, and each method call executes it.
- * Awaiting the query executes it once and returns its rows, or an empty array for a write without RETURNING.
+ * A statement with bound values. It has the methods of `Statement`, without their arguments, and
+ * each method call executes it. Awaiting the query executes it once and returns its rows, or an
+ * empty array for a write without RETURNING.
  */
 export class Query<R = Row> extends SqlFragment implements Promise<R[]> {
   readonly #database: string;
@@ -60,7 +61,10 @@ export class Query<R = Row> extends SqlFragment implements Promise<R[]> {
     this.#prepare = prepare;
   }
 
-  /** @throws BalsaError INVALID_ARGUMENT if a batch for `database` contains a query of another database @internal */
+  /**
+   * @throws BalsaError INVALID_ARGUMENT if a batch for `database` contains a query of another
+   *   database @internal
+   */
   static checkBatch(statements: readonly unknown[], database: string): void {
     const other = statements.find((one) => one instanceof Query && one.#database !== database);
     if (!(other instanceof Query)) return;
@@ -126,7 +130,8 @@ export class Query<R = Row> extends SqlFragment implements Promise<R[]> {
   /**
    * Yields the current result, and a new result whenever it changes; see `Statement.watch`.
    *
-   * @throws the same errors as `Statement.watch`, and BalsaError REFUSED if the query belongs to a transaction
+   * @throws the same errors as `Statement.watch`, and BalsaError REFUSED if the query belongs to a
+   *   transaction
    * @example
    * for await (const { rows } of db.sql<City>`SELECT * FROM city`.watch()) console.log(rows);
    */
@@ -141,17 +146,20 @@ export class Query<R = Row> extends SqlFragment implements Promise<R[]> {
    *
    * @throws the same errors as `Statement.columns`
    * @example
-   * for (const { name, type } of await db.sql`SELECT * FROM city`.columns()) console.log(name, type);
+   * for (const { name, type } of await db.sql`SELECT * FROM city`.columns())
+   *   console.log(name, type);
    */
   columns(): Promise<ColumnDefinition[]> {
     return this.#prepare(this.sql).columns();
   }
 
   /**
-   * Returns a copy of the query whose rows are arrays of values, which preserves columns with duplicate names.
+   * Returns a copy of the query whose rows are arrays of values, which preserves columns with
+   * duplicate names.
    *
    * @example
-   * const rows = await db.sql`SELECT id, name FROM city`.raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   * const rows = await db.sql`SELECT id, name FROM city`.raw().all();
+   * // [[1, "Faro"], [2, "Porto"]]
    */
   raw<V = Value[]>(isOn?: true): Query<V> {
     refuseOff(isOn);
@@ -170,7 +178,8 @@ export class Query<R = Row> extends SqlFragment implements Promise<R[]> {
   }
 
   /**
-   * Returns a copy of the query that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   * Returns a copy of the query that returns every integer as a bigint. By default, only those
+   * beyond 2^53 are bigints.
    *
    * @example
    * const row = await db.sql`SELECT 1 AS n`.safeIntegers().get(); // { n: 1n }

@@ -1,16 +1,23 @@
 /**
- * Assigns the sequence numbers that make a session's writes idempotent, and tracks which writes have been acknowledged.
+ * Assigns the sequence numbers that make a session's writes idempotent, and tracks which writes
+ * have been acknowledged.
  *
- * A write whose outcome remains unknown after a timeout or cancellation counts as acknowledged. Nodes then reject any
- * late duplicate, so the write is applied at most once and a lost response does not block the window.
+ * A write whose outcome remains unknown after a timeout or cancellation counts as acknowledged.
+ * Nodes then reject any late duplicate, so the write is applied at most once and a lost response
+ * does not block the window.
  */
 
 import { invariant } from "../std/invariant.ts";
 
-/** Maximum distance between the oldest unacknowledged write and the newest one. Further writes wait. */
+/**
+ * Maximum distance between the oldest unacknowledged write and the newest one. Further writes wait.
+ */
 export const WINDOW = 4096;
 
-/** Size of the ring buffer: a power of two larger than the window, so that a sequence number can be masked to its slot. */
+/**
+ * Size of the ring buffer: a power of two larger than the window, so that a sequence number can be
+ * masked to its slot.
+ */
 const MARKS = 2 * WINDOW;
 
 export class Session {

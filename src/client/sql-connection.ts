@@ -1,8 +1,10 @@
 /**
- * Emulates a SQLite connection for query builders and libSQL clients (docs/decisions/clients.md#connections).
+ * Emulates a SQLite connection for query builders and libSQL clients
+ * (docs/decisions/clients.md#connections).
  *
- * It accepts BEGIN, COMMIT, ROLLBACK, SAVEPOINT and the foreign key pragmas as SQL, and carries last_insert_rowid() and
- * changes() from one statement to the next. It is built on `db.transaction` and runs one transaction at a time.
+ * It accepts BEGIN, COMMIT, ROLLBACK, SAVEPOINT and the foreign key pragmas as SQL, and carries
+ * last_insert_rowid() and changes() from one statement to the next. It is built on `db.transaction`
+ * and runs one transaction at a time.
  */
 
 import { throwWithCaller } from "../model/caller-stack.ts";
@@ -35,14 +37,15 @@ type Parameters = Args | readonly unknown[];
 
 export interface SqlConnectionOptions extends TransactionOptions {
   /**
-   * Rejects statements that arrive after the first transaction ends. Otherwise, a statement that was not awaited could take
-   * effect despite a rollback. Default false.
+   * Rejects statements that arrive after the first transaction ends. Otherwise, a statement that
+   * was not awaited could take effect despite a rollback. Default false.
    */
   readonly isForOneTransaction?: boolean;
   /**
-   * Shared state for an adapter that presents a single SQLite connection but creates a SqlConnection for each query or
-   * transaction. These share last_insert_rowid() and changes(), and share `PRAGMA foreign_keys` after `release`. Defaults to
-   * the state of a new connection, or to an unknown state with `isForOneTransaction`.
+   * Shared state for an adapter that presents a single SQLite connection but creates a
+   * SqlConnection for each query or transaction. These share last_insert_rowid() and changes(), and
+   * share `PRAGMA foreign_keys` after `release`. Defaults to the state of a new connection, or to
+   * an unknown state with `isForOneTransaction`.
    */
   readonly tracker?: ConnectionTracker;
 }
@@ -58,11 +61,15 @@ export class SqlConnection {
   /** Number of statements waiting for the transition. */
   #waiting = 0;
   #open: HeldTransaction | null = null;
-  /** Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has opened it yet. */
+  /**
+   * Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has
+   * opened it yet.
+   */
   #isUnopened = false;
   /**
-   * Why the last COMMIT failed, until a ROLLBACK, BEGIN or write. As in SQLite, the transaction stays open after a constraint
-   * violation, but it rejects other statements. After any other error it is lost, and the connection is in autocommit mode.
+   * Why the last COMMIT failed, until a ROLLBACK, BEGIN or write. As in SQLite, the transaction
+   * stays open after a constraint violation, but it rejects other statements. After any other error
+   * it is lost, and the connection is in autocommit mode.
    */
   #commitFailure: { readonly error: unknown; readonly isLost: boolean } | null = null;
   #lostCommits = 0;
@@ -72,8 +79,8 @@ export class SqlConnection {
   #hasSetKeys = false;
   #isSchemaWritable = false;
   /**
-   * The savepoint stack if SAVEPOINT started the transaction, or null otherwise. The transaction ends when the stack is
-   * empty.
+   * The savepoint stack if SAVEPOINT started the transaction, or null otherwise. The transaction
+   * ends when the stack is empty.
    */
   #savepoints: Savepoints | null = null;
 
@@ -95,7 +102,10 @@ export class SqlConnection {
     return this.#db;
   }
 
-  /** The connection's state. Outside a transaction, a new SqlConnection with this state can replace this one. */
+  /**
+   * The connection's state. Outside a transaction, a new SqlConnection with this state can replace
+   * this one.
+   */
   get state(): ConnectionState {
     return this.#tracker.state;
   }
@@ -119,14 +129,18 @@ export class SqlConnection {
     return this.#open !== null || this.#commitFailure !== null;
   }
 
-  /** The number of COMMITs that have failed because their transaction was lost. Read it when a statement is issued. */
+  /**
+   * The number of COMMITs that have failed because their transaction was lost. Read it when a
+   * statement is issued.
+   */
   get lostCommits(): number {
     return this.#lostCommits;
   }
 
   /**
-   * Checks that a statement may still run. If it was issued before a lost COMMIT was answered, it may belong to that transaction
-   * or depend on it, and must not run in autocommit mode. ROLLBACK and the connection's pragmas are always allowed.
+   * Checks that a statement may still run. If it was issued before a lost COMMIT was answered, it
+   * may belong to that transaction or depend on it, and must not run in autocommit mode. ROLLBACK
+   * and the connection's pragmas are always allowed.
    *
    * @param lostCommits the value of `lostCommits` when the statement was issued
    * @throws BalsaError TRANSACTION_ABORTED
@@ -138,12 +152,18 @@ export class SqlConnection {
     throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
-  /** Forgets a lost transaction, because a later ROLLBACK or COMMIT would otherwise claim that a write had no effect. */
+  /**
+   * Forgets a lost transaction, because a later ROLLBACK or COMMIT would otherwise claim that a
+   * write had no effect.
+   */
   #beforeWrite(): void {
     if (this.#commitFailure?.isLost === true) this.#commitFailure = null;
   }
 
-  /** Resolves when the BEGIN, COMMIT or ROLLBACK in progress has finished. It is null if there is none. */
+  /**
+   * Resolves when the BEGIN, COMMIT or ROLLBACK in progress has finished. It is null if there is
+   * none.
+   */
   get transition(): Promise<void> | null {
     return this.#transition;
   }
@@ -155,12 +175,18 @@ export class SqlConnection {
     this.checkIssued(issued);
   }
 
-  /** Calls a function. During a transaction, writes through `db` in the function are rejected because they would deadlock. */
+  /**
+   * Calls a function. During a transaction, writes through `db` in the function are rejected
+   * because they would deadlock.
+   */
   enter<T>(run: () => T): T {
     return this.#open === null ? run() : this.#open.enter(run);
   }
 
-  /** Prevents `optimistically` from rerunning the transaction, because its callback has written outside of it. */
+  /**
+   * Prevents `optimistically` from rerunning the transaction, because its callback has written
+   * outside of it.
+   */
   preventRetry(): void {
     if (this.#attempts !== undefined) this.#attempts.mayRetry = false;
   }
@@ -170,14 +196,20 @@ export class SqlConnection {
     this.#open?.preventReplay();
   }
 
-  /** Called when the query builder releases the connection. Rolls back any open transaction, which would block other writes. */
+  /**
+   * Called when the query builder releases the connection. Rolls back any open transaction, which
+   * would block other writes.
+   */
   async release(): Promise<void> {
     this.#isOver = true;
     if (this.#hasSetKeys) this.#tracker.shareKeys();
     if (this.#open !== null) await this.#end(false);
   }
 
-  /** Waits until a node has opened the transaction, because BEGIN IMMEDIATE guarantees that no other client can write. */
+  /**
+   * Waits until a node has opened the transaction, because BEGIN IMMEDIATE guarantees that no other
+   * client can write.
+   */
   async opened(): Promise<void> {
     if (this.#isUnopened) await this.queryRaw("SELECT 1");
   }
@@ -187,7 +219,10 @@ export class SqlConnection {
     return this.#query(sql, parameters as Args, false);
   }
 
-  /** Executes a statement and returns its rows as arrays, which preserves columns with duplicate names. */
+  /**
+   * Executes a statement and returns its rows as arrays, which preserves columns with duplicate
+   * names.
+   */
   queryRaw(sql: string, parameters: Parameters = []): Promise<StatementResult<Value[]>> {
     return this.#query(sql, parameters as Args, true);
   }
@@ -198,7 +233,8 @@ export class SqlConnection {
     raw: boolean,
   ): Promise<StatementResult<R>> {
     const parsed = controlOf(sql);
-    // Knex does not await the pragma that it sends after a transaction, so the pragma must not be delayed.
+    // Knex does not await the pragma that it sends after a transaction, so the pragma must not be
+    // delayed.
     const isPragma = parsed.kind === "keys" || parsed.kind === "defer";
     if (!isPragma || this.#isBeginning || this.#waiting > 0) {
       const issued = this.#lostCommits;
@@ -277,7 +313,10 @@ export class SqlConnection {
     }
   }
 
-  /** Returns the open transaction, if any. @throws BalsaError TRANSACTION_ABORTED if further statements are not allowed */
+  /**
+   * Returns the open transaction, if any.
+   * @throws BalsaError TRANSACTION_ABORTED if further statements are not allowed
+   */
   #transaction(): HeldTransaction | null {
     if (this.#commitFailure?.isLost === false) throw this.#afterFailedCommit();
     if (!this.#isOver) return this.#open;
@@ -298,7 +337,10 @@ export class SqlConnection {
     this.#transition = transition;
   }
 
-  /** Executes a control statement that this class handles itself. Returns null for any other statement. */
+  /**
+   * Executes a control statement that this class handles itself. Returns null for any other
+   * statement.
+   */
   #control(control: Control): Promise<void> | null {
     switch (control.kind) {
       case "begin":
@@ -328,7 +370,9 @@ export class SqlConnection {
     });
   }
 
-  /** Executes a savepoint statement outside BEGIN and COMMIT. Returns null for any other statement. */
+  /**
+   * Executes a savepoint statement outside BEGIN and COMMIT. Returns null for any other statement.
+   */
   #savepoint(sql: string): Promise<void> | null {
     const isFirst = !this.isInTransaction && !this.#isOver && opensSavepoint(sql);
     if (isFirst) this.#savepoints = new Savepoints(async () => {});
@@ -358,7 +402,8 @@ export class SqlConnection {
     this.#attempts = attemptsIn(options);
     if (isReadOnly) options.readOnly = true;
     if (isImmediate) options.locking = "pessimistic";
-    // Resume in a later turn, so that a read outside this connection does not wait for a transaction that is awaiting it.
+    // Resume in a later turn, so that a read outside this connection does not wait for a
+    // transaction that is awaiting it.
     const begun = HeldTransaction.begin(this.#db, options).then(async (open) => {
       await nextTurn();
       return open;
@@ -375,8 +420,9 @@ export class SqlConnection {
 
   #end(isCommit: boolean): Promise<void> {
     const ended = this.#finish(isCommit);
-    // A statement that was not awaited in the transaction must not autocommit, even after a rollback. One turn later, the query
-    // builder has either released the connection, which then rejects the statement, or is still using it.
+    // A statement that was not awaited in the transaction must not autocommit, even after a
+    // rollback. One turn later, the query builder has either released the connection, which then
+    // rejects the statement, or is still using it.
     this.#waitFor(Promise.allSettled([ended]).then(() => nextTurn()));
     return ended;
   }
@@ -430,7 +476,10 @@ export async function setForeignKeys(
   throw new BalsaError("REFUSED", message);
 }
 
-/** Adapts a statement for a batch that emulates a transaction, where `PRAGMA foreign_keys` has no effect, as in SQLite. */
+/**
+ * Adapts a statement for a batch that emulates a transaction, where `PRAGMA foreign_keys` has no
+ * effect, as in SQLite.
+ */
 export function inTransaction(statement: StatementInput): StatementInput {
   return controlOf(statement.sql).kind === "keys" ? NO_EFFECT : statement;
 }

@@ -1,12 +1,15 @@
 /**
- * Classifies a statement by its first keywords so that writes are routed to the leader and reads to any node. The node decides
- * what the statement is allowed to do.
+ * Classifies a statement by its first keywords so that writes are routed to the leader and reads to
+ * any node. The node decides what the statement is allowed to do.
  */
 
 import { writableSchemaOf } from "../model/control-statement.ts";
 import { tokenize } from "../model/tokenizer.ts";
 
-/** A `write` changes the database, a `returning` statement also returns rows, and anything else is a `read`. */
+/**
+ * A `write` changes the database, a `returning` statement also returns rows, and anything else is a
+ * `read`.
+ */
 export type StatementRoute = "read" | "write" | "returning";
 
 const WRITES: ReadonlySet<string> = new Set([
@@ -56,7 +59,10 @@ function verbAfterCommonTables(tokens: readonly string[]): string | undefined {
   }
 }
 
-/** Tokenizes the first statement. Words are uppercased, quoted names become `""`, and parenthesized groups become `()`. */
+/**
+ * Tokenizes the first statement. Words are uppercased, quoted names become `""`, and parenthesized
+ * groups become `()`.
+ */
 function topLevelTokens(sql: string): readonly string[] {
   const tokens: string[] = [];
   let depth = 0;

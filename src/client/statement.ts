@@ -1,4 +1,7 @@
-/** Prepared statements with async versions of better-sqlite3's methods. Nodes keep no statement state between executions. */
+/**
+ * Prepared statements with async versions of better-sqlite3's methods. Nodes keep no statement
+ * state between executions.
+ */
 
 import { checkSource, type Given, refuseOff, toArgs } from "../model/args.ts";
 import { BalsaError } from "../model/errors.ts";
@@ -30,7 +33,10 @@ import { type WatchResult, watchQuery } from "./watch.ts";
 export interface QueryResult<R> extends RunResult {
   /** Names of the columns, in order; empty if the statement returns no rows. */
   readonly columns: readonly string[];
-  /** Declared type of each column, such as "DATETIME"; null for an expression and for a column without a type. */
+  /**
+   * Declared type of each column, such as "DATETIME"; null for an expression and for a column
+   * without a type.
+   */
   readonly types: readonly (string | null)[];
   readonly rows: R[];
   /** ID of the node that served a read, or null for a write. */
@@ -45,17 +51,20 @@ export interface RowIterator<R> extends AsyncIterableIterator<R> {
   readonly columns: readonly string[];
   /** The declared column types, as in `QueryResult`. Available once the first row has arrived. */
   readonly types: readonly (string | null)[];
-  /** Which node is serving the rows and how fresh they are. Null before the first row, for a write, and in a transaction. */
+  /**
+   * Which node is serving the rows and how fresh they are. Null before the first row, for a write,
+   * and in a transaction.
+   */
   readonly served: Served | null;
 }
 
 /**
- * A prepared SQL statement. Pass parameters by position, as in `run(1, "a")` or `run([1, "a"])`, or by name, as in `run({ id: 1
- * })`.
+ * A prepared SQL statement. Pass parameters by position, as in `run(1, "a")` or `run([1, "a"])`, or
+ * by name, as in `run({ id: 1 })`.
  *
- * Every call can fail with a `SqlError`, which means that SQLite rejected the statement and nothing took effect, or with a
- * `BalsaError`, which means that the request could not be served. For a write, the error's `outcome` indicates whether it was
- * applied.
+ * Every call can fail with a `SqlError`, which means that SQLite rejected the statement and nothing
+ * took effect, or with a `BalsaError`, which means that the request could not be served. For a
+ * write, the error's `outcome` indicates whether it was applied.
  */
 export class Statement<R = Row> {
   /** The text of the statement. */
@@ -77,7 +86,10 @@ export class Statement<R = Row> {
    *
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    * @example
-   * const cities = await db.prepare<City>("SELECT * FROM city").with({ consistency: "stale" }).all();
+   * const cities = await db
+   *   .prepare<City>("SELECT * FROM city")
+   *   .with({ consistency: "stale" })
+   *   .all();
    */
   with(options: CallOptions): Statement<R> {
     const resolved = resolveCallOptions(this.#options, options);
@@ -87,10 +99,12 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with duplicate names.
+   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with
+   * duplicate names.
    *
    * @example
-   * const rows = await db.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   * const rows = await db.prepare("SELECT id, name FROM city").raw().all();
+   * // [[1, "Faro"], [2, "Porto"]]
    */
   raw<V = Value[]>(isOn?: true): Statement<V> {
     refuseOff(isOn);
@@ -101,7 +115,8 @@ export class Statement<R = Row> {
    * Returns a copy of the statement whose rows are the values of the first column.
    *
    * @example
-   * const names = await db.prepare("SELECT name FROM city").pluck<string>().all(); // ["Faro", "Porto"]
+   * const names = await db.prepare("SELECT name FROM city").pluck<string>().all();
+   * // ["Faro", "Porto"]
    */
   pluck<V = Value>(isOn?: true): Statement<V> {
     refuseOff(isOn);
@@ -109,7 +124,8 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Returns a copy of the statement that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   * Returns a copy of the statement that returns every integer as a bigint. By default, only those
+   * beyond 2^53 are bigints.
    *
    * @example
    * const row = await db.prepare("SELECT 1 AS n").safeIntegers().get(); // { n: 1n }
@@ -120,14 +136,18 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Executes the statement exactly once, through the leader, and returns the number of changed rows. Result rows are discarded.
+   * Executes the statement exactly once, through the leader, and returns the number of changed
+   * rows. Result rows are discarded.
    *
    * @throws SqlError if SQLite rejects the statement, for example with SQLITE_CONSTRAINT_UNIQUE
-   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters; REFUSED if the statement is not allowed;
-   *   DEADLINE_EXCEEDED if there is no result within `deadlineMs` (default 10,000); or another code listed in docs/API.md.
-   *   `outcome` indicates whether a write was applied.
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters; REFUSED if
+   *   the statement is not allowed; DEADLINE_EXCEEDED if there is no result within `deadlineMs`
+   *   (default 10,000); or another code listed in docs/API.md. `outcome` indicates whether a write
+   *   was applied.
    * @example
-   * const { lastInsertRowid } = await db.prepare("INSERT INTO city (name, country) VALUES (?, ?)").run("Faro", "PT");
+   * const { lastInsertRowid } = await db
+   *   .prepare("INSERT INTO city (name, country) VALUES (?, ?)")
+   *   .run("Faro", "PT");
    */
   async run<N>(...args: Given<N>): Promise<RunResult> {
     if (shouldObserve(this.#options)) return await this.#observe("run", args);
@@ -145,7 +165,8 @@ export class Statement<R = Row> {
    */
   get<N>(...args: Given<N>): Promise<R | undefined> {
     if (shouldObserve(this.#options)) return this.#observe("get", args);
-    // This method is not async because most reads take this path, and an extra promise would make it 10% slower.
+    // This method is not async because most reads take this path, and an extra promise would make
+    // it 10% slower.
     try {
       if (this.#isWrite("get")) return this.#firstWrittenRow(args);
       const row = this.#read(args, "first", (bytes) =>
@@ -161,9 +182,12 @@ export class Statement<R = Row> {
   /**
    * Returns all rows. A write must have a RETURNING clause. Use `iterate` for large results.
    *
-   * @throws the same errors as `get`, and BalsaError LIMIT_EXCEEDED if the result exceeds `limits.resultBytes` (default 64 MiB)
+   * @throws the same errors as `get`, and BalsaError LIMIT_EXCEEDED if the result exceeds
+   *   `limits.resultBytes` (default 64 MiB)
    * @example
-   * const cities = await db.prepare<City>("SELECT * FROM city WHERE country = :country").all({ country: "PT" });
+   * const cities = await db
+   *   .prepare<City>("SELECT * FROM city WHERE country = :country")
+   *   .all({ country: "PT" });
    */
   async all<N>(...args: Given<N>): Promise<R[]> {
     if (shouldObserve(this.#options)) return await this.#observe("all", args);
@@ -177,12 +201,15 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Executes a read or a write, and returns columns, rows and changes. For a read, the result also identifies the node that
-   * served it and how fresh the data is.
+   * Executes a read or a write, and returns columns, rows and changes. For a read, the result also
+   * identifies the node that served it and how fresh the data is.
    *
    * @throws the same errors as `run`, and BalsaError LIMIT_EXCEEDED as for `all`
    * @example
-   * const { columns, rows, node, lagMs } = await db.prepare("SELECT * FROM city").with({ consistency: "stale" }).query();
+   * const { columns, rows, node, lagMs } = await db
+   *   .prepare("SELECT * FROM city")
+   *   .with({ consistency: "stale" })
+   *   .query();
    */
   async query<N>(...args: Given<N>): Promise<QueryResult<R>> {
     if (shouldObserve(this.#options)) return await this.#observe("query", args);
@@ -206,14 +233,15 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Streams the rows, with the node reading a few chunks ahead of the consumer. Breaking out of the loop ends the read. All rows
-   * come from one snapshot. The iterator can be consumed only once.
+   * Streams the rows, with the node reading a few chunks ahead of the consumer. Breaking out of the
+   * loop ends the read. All rows come from one snapshot. The iterator can be consumed only once.
    *
    * @throws the same errors as `get`, including during iteration
-   * @throws BalsaError SNAPSHOT_TOO_OLD if the snapshot is held for too long; UNAVAILABLE if the connection breaks after the
-   *   first row
+   * @throws BalsaError SNAPSHOT_TOO_OLD if the snapshot is held for too long; UNAVAILABLE if the
+   *   connection breaks after the first row
    * @example
-   * for await (const city of db.prepare<City>("SELECT * FROM city").iterate()) console.log(city.name);
+   * for await (const city of db.prepare<City>("SELECT * FROM city").iterate())
+   *   console.log(city.name);
    */
   iterate<N>(...args: Given<N>): RowIterator<R> {
     const statements = [{ sql: this.source, args: toArgs(args) }];
@@ -232,14 +260,19 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Yields the query's current result, and a new result whenever it changes. Results never go back in time, and a slow consumer
-   * skips to the latest one. The watch ends when you leave the loop, call `return()` or close the database.
+   * Yields the query's current result, and a new result whenever it changes. Results never go back
+   * in time, and a slow consumer skips to the latest one. The watch ends when you leave the loop,
+   * call `return()` or close the database.
    *
    * @throws BalsaError REFUSED if the statement writes
-   * @throws the same errors as `all` during iteration, which end the watch. After the first result, timeouts and overload are
-   *   retried for a minute first. BalsaError CANCELLED if `signal` aborts; LIMIT_EXCEEDED if the user has too many watches
+   * @throws the same errors as `all` during iteration, which end the watch. After the first result,
+   *   timeouts and overload are retried for a minute first. BalsaError CANCELLED if `signal`
+   *   aborts; LIMIT_EXCEEDED if the user has too many watches
    * @example
-   * for await (const { rows } of db.prepare<City>("SELECT * FROM city WHERE country = ?").watch("PT")) console.log(rows);
+   * for await (const { rows } of db
+   *   .prepare<City>("SELECT * FROM city WHERE country = ?")
+   *   .watch("PT"))
+   *   console.log(rows);
    */
   watch<N>(...args: Given<N>): AsyncIterableIterator<WatchResult<R>> {
     if (routeOf(this.source) !== "read") {
@@ -252,8 +285,8 @@ export class Statement<R = Row> {
   }
 
   /**
-   * Returns the result columns, as in better-sqlite3, or an empty array if the statement returns no rows. A node compiles the
-   * statement but does not execute it.
+   * Returns the result columns, as in better-sqlite3, or an empty array if the statement returns no
+   * rows. A node compiles the statement but does not execute it.
    *
    * @throws SqlError if the statement does not compile; BalsaError for the same reasons as a read
    * @example
@@ -308,7 +341,10 @@ export class Statement<R = Row> {
     return decodeOnly(response, this.#options).rows as unknown as R[];
   }
 
-  /** Whether the leader must execute the statement. @throws BalsaError REFUSED for a write that returns no rows */
+  /**
+   * Whether the leader must execute the statement.
+   * @throws BalsaError REFUSED for a write that returns no rows
+   */
   #isWrite(method: string): boolean {
     this.#route ??= routeOf(this.source);
     if (this.#route === "read") return false;
@@ -318,7 +354,10 @@ export class Statement<R = Row> {
   }
 }
 
-/** A statement that reads raw rows and returns their first values. As a subclass, it adds no cost to other statements. */
+/**
+ * A statement that reads raw rows and returns their first values. As a subclass, it adds no cost to
+ * other statements.
+ */
 class PluckedStatement<V> extends Statement<V> {
   override async get<N>(...args: Given<N>): Promise<V | undefined> {
     return firstValue<V>(await super.get<N>(...args));
@@ -351,7 +390,10 @@ function mapInPlace<T, I extends AsyncIterator<T>>(iterator: I, map: (value: T) 
   return iterator;
 }
 
-/** Iterates over a result that arrives in one piece. The request is sent on the first call to `next`. */
+/**
+ * Iterates over a result that arrives in one piece. The request is sent on the first call to
+ * `next`.
+ */
 export function iterateResult<R>(request: () => Promise<StatementResult<R>>): RowIterator<R> {
   async function* generate(): AsyncIterableIterator<R> {
     const { columns, types, rows } = await request();
@@ -369,7 +411,10 @@ function decodeOnly(response: WriteResponse, options: ResolvedCallOptions): Stat
   return result;
 }
 
-/** Builds the result of a script from the total changes of its statements and the rowid of the last insert. */
+/**
+ * Builds the result of a script from the total changes of its statements and the rowid of the last
+ * insert.
+ */
 export function toExecResult(
   results: readonly StatementResult[],
   index: number,

@@ -4,7 +4,10 @@ import { BalsaError } from "../model/errors.ts";
 import { connect, type Database } from "./database.ts";
 import { isUrl } from "./url.ts";
 
-/** A client from `connect`, or a connection URL. As in `connect`, `undefined` type-checks but is rejected at runtime. */
+/**
+ * A client from `connect`, or a connection URL. As in `connect`, `undefined` type-checks but is
+ * rejected at runtime.
+ */
 export type DatabaseOrUrl = Database | string | URL | undefined;
 
 /**

@@ -1,8 +1,8 @@
 /**
  * Connection URLs: `balsa://[:TOKEN@]HOST[:PORT][,HOST[:PORT]…][/DATABASE][?OPTION=VALUE[&…]]`.
  *
- * `URL` cannot parse multiple hosts, and its errors include their input. The errors in this file never quote the URL, because
- * any part of a malformed URL could be the token.
+ * `URL` cannot parse multiple hosts, and its errors include their input. The errors in this file
+ * never quote the URL, because any part of a malformed URL could be the token.
  */
 
 import { isDatabaseName } from "../model/databases.ts";
@@ -20,8 +20,8 @@ import {
 } from "./options.ts";
 
 /**
- * A cluster to connect to, given as a URL or an options object. The type includes `undefined` so that
- * `process.env.DATABASE_URL` type-checks, but that value is rejected with INVALID_ARGUMENT.
+ * A cluster to connect to, given as a URL or an options object. The type includes `undefined` so
+ * that `process.env.DATABASE_URL` type-checks, but that value is rejected with INVALID_ARGUMENT.
  */
 export type ConnectTarget = string | URL | ConnectOptions | undefined;
 
@@ -38,15 +38,17 @@ const HOW_TLS = "for TLS, add the parameter tls.ca=FILE with the CA certificate"
 
 type Options = { [name: string]: unknown };
 
-/** Whether the value is intended as a URL: a string, a `URL` from any realm, or an unset variable. */
+/**
+ * Whether the value is intended as a URL: a string, a `URL` from any realm, or an unset variable.
+ */
 export function isUrl(given: unknown): given is string | URL | undefined {
   if (given === undefined || typeof given === "string") return true;
   return Object.prototype.toString.call(given) === "[object URL]";
 }
 
 /**
- * Expands the URL into the equivalent options. Explicit options override the URL's, and `resolveConnectOptions` validates the
- * values.
+ * Expands the URL into the equivalent options. Explicit options override the URL's, and
+ * `resolveConnectOptions` validates the values.
  *
  * @throws BalsaError INVALID_ARGUMENT
  */
@@ -61,7 +63,10 @@ export function toConnectOptions(target: ConnectTarget, more: ConnectOptions = {
   return merge(parseUrl(url), options);
 }
 
-/** Merges options. An undefined option never overrides a value, so an unset variable cannot disable TLS. */
+/**
+ * Merges options. An undefined option never overrides a value, so an unset variable cannot disable
+ * TLS.
+ */
 function merge(base: object, more: object): Options {
   const merged: Options = { ...base };
   for (const [name, value] of Object.entries(more)) {
@@ -103,7 +108,10 @@ function parseUrl(url: unknown): Options {
   return { endpoints, token, database, ...parseQuery(query) };
 }
 
-/** Extracts the token. A user name is rejected rather than ignored, because the token might belong to a different user. */
+/**
+ * Extracts the token. A user name is rejected rather than ignored, because the token might belong
+ * to a different user.
+ */
 function tokenOf(userInfo: string): string {
   const token = userInfo.replace(/^:/, "");
   if (isToken(token)) return token;

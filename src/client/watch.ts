@@ -1,4 +1,7 @@
-/** Live queries: a loop that runs a query and then waits for its tables to change (docs/decisions/reads.md#live-queries). */
+/**
+ * Live queries: a loop that runs a query and then waits for its tables to change
+ * (docs/decisions/reads.md#live-queries).
+ */
 
 import { databaseNameOf } from "../model/databases.ts";
 import { type BalsaCode, BalsaError, SqlError } from "../model/errors.ts";
@@ -28,14 +31,20 @@ export interface WatchResult<R> extends Served {
   readonly rows: R[];
 }
 
-/** The query runs again after this long without a notification, because it may depend on something other than tables. */
+/**
+ * The query runs again after this long without a notification, because it may depend on something
+ * other than tables.
+ */
 const REFRESH_MS = 30_000;
 /** The pause after a run, as a multiple of its cost. */
 const PAUSE_FACTOR = 4;
 const PAUSE_MS_MAX = 10_000;
 /** A shorter pause is not worth a request to measure the query's cost. */
 const SHORT_PAUSE_MS = 20;
-/** How long transient errors are retried. The watch then ends, so that an outage does not look like an unchanged result. */
+/**
+ * How long transient errors are retried. The watch then ends, so that an outage does not look like
+ * an unchanged result.
+ */
 const OUTAGE_MS_MAX = 60_000;
 /** The polling interval while the user has too many watches on the node. */
 const LIMIT_POLL_MS = 1_000;
@@ -85,7 +94,8 @@ export function interruptible<T>(
   iterator: AsyncGenerator<T, void>,
   end: () => void,
 ): AsyncIterableIterator<T> {
-  // A generator would queue these calls behind a pending `next`, which waits for a change that may never come.
+  // A generator would queue these calls behind a pending `next`, which waits for a change that may
+  // never come.
   for (const name of ["return", "throw"] as const) {
     const finish = iterator[name].bind(iterator);
     iterator[name] = (value: undefined) => {
@@ -144,7 +154,8 @@ class Watch {
       const endedAt = performance.now();
       this.#after = Math.max(link === this.#link ? this.#after : 0, result.index);
       this.#link = link;
-      // The wait starts before the result is consumed, so that watches reach the node's limit in the order of their creation.
+      // The wait starts before the result is consumed, so that watches reach the node's limit in
+      // the order of their creation.
       const waiting = this.#nextChange(decodeChunkTables(encoded), previous === null);
       waiting.catch(() => {});
       if (previous === null || !encoded.equals(previous.encoded)) yield result;
@@ -158,8 +169,8 @@ class Watch {
   }
 
   /**
-   * Runs the query again. When in doubt, it uses a linearizable read, whose rows or error are never older than the last result,
-   * and which fails on a node that is cut off.
+   * Runs the query again. When in doubt, it uses a linearizable read, whose rows or error are never
+   * older than the last result, and which fails on a node that is cut off.
    */
   async #rerun(isInDoubt: boolean): Promise<Run> {
     const options = this.#options;
@@ -205,7 +216,10 @@ class Watch {
     }
   }
 
-  /** Waits until the query should run again. Only a new watch fails at the node's limit; an established one polls instead. */
+  /**
+   * Waits until the query should run again. Only a new watch fails at the node's limit; an
+   * established one polls instead.
+   */
   async #nextChange(tables: string[], isNew: boolean): Promise<Change> {
     const { signal } = this.#options;
     const call = this.#client.readWith(
@@ -225,7 +239,10 @@ class Watch {
     }
   }
 
-  /** Pauses in proportion to the query's cost: its duration minus that of a trivial query with the same delays. */
+  /**
+   * Pauses in proportion to the query's cost: its duration minus that of a trivial query with the
+   * same delays.
+   */
   async #throttle(endedAt: number, durationMs: number): Promise<void> {
     const leftMs = (costMs: number) =>
       endedAt + Math.min(PAUSE_FACTOR * costMs, PAUSE_MS_MAX) - performance.now();
@@ -246,7 +263,10 @@ function hasCode(error: unknown, code: BalsaCode): boolean {
   return error instanceof BalsaError && error.code === code;
 }
 
-/** Whether the error may be caused by the current state of the cluster or the client, rather than by the query. */
+/**
+ * Whether the error may be caused by the current state of the cluster or the client, rather than by
+ * the query.
+ */
 function isTransient(error: unknown): boolean {
   if (error instanceof SqlError) return isFault(error.code);
   return error instanceof BalsaError && TRANSIENT_CODES.has(error.code);

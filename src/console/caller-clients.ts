@@ -1,4 +1,7 @@
-/** The console's clients. Each user has their own, so that the nodes authorize and audit every call as that user's. */
+/**
+ * The console's clients. Each user has their own, so that the nodes authorize and audit every call
+ * as that user's.
+ */
 
 import { ClusterAdmin } from "../client/admin/cluster-admin.ts";
 import type { EndpointStatus } from "../client/admin/status.ts";
@@ -11,13 +14,19 @@ import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credent
 /** How the console reaches the cluster. */
 export interface ConsoleTarget {
   readonly endpoints: readonly string[];
-  /** Null without TLS. A certificate is only ever used together with a caller's token, which limits it to the caller's role. */
+  /**
+   * Null without TLS. A certificate is only ever used together with a caller's token, which limits
+   * it to the caller's role.
+   */
   readonly tls: TlsOptions | null;
 }
 
 /** The deadline of a statement or an administrative call. */
 const DEADLINE_MS = 30_000;
-/** The deadline of the calls that the page repeats. As in `balsa status`, a node that takes longer is not responding. */
+/**
+ * The deadline of the calls that the page repeats. As in `balsa status`, a node that takes longer
+ * is not responding.
+ */
 const POLL_MS = 2_000;
 /** How long to wait for a node's status before using its previous response. */
 const PROMPT_MS = 250;
@@ -59,7 +68,10 @@ export class CallerClients {
     return this.#client.reserveSession(inDatabase(this.#options, database));
   }
 
-  /** Runs a write in a reserved session, so that it takes effect once even if several nodes receive the request. */
+  /**
+   * Runs a write in a reserved session, so that it takes effect once even if several nodes receive
+   * the request.
+   */
   async inSession<T>(
     session: number,
     database: string,
@@ -106,7 +118,8 @@ export class ClientPool {
   }
 
   lease(delegation: string | null): ClientLease {
-    // A caller without credentials connects without TLS. It must not use the certificate, which would make it an administrator.
+    // A caller without credentials connects without TLS. It must not use the certificate, which
+    // would make it an administrator.
     const tls = delegation === null ? null : (this.#credentials?.withToken(delegation) ?? null);
     const entry = this.#open.get(delegation) ?? {
       clients: new CallerClients(this.endpoints, tls),
@@ -131,7 +144,10 @@ export class ClientPool {
   }
 }
 
-/** Requests each node's status with its usage, and keeps a node that hangs from delaying the status of the others. */
+/**
+ * Requests each node's status with its usage, and keeps a node that hangs from delaying the status
+ * of the others.
+ */
 class PromptCalls extends NodeCalls {
   /** Both are keyed by route. */
   readonly #pending = new Map<string, Promise<EndpointStatus>>();
@@ -146,7 +162,8 @@ class PromptCalls extends NodeCalls {
     this.#pending.set(key, pending);
     const previous = this.#previous.get(key);
     if (previous === undefined) return pending;
-    // An old status would show a node as healthy although it may have failed long ago. A poll that is in progress ends sooner.
+    // An old status would show a node as healthy although it may have failed long ago. A poll that
+    // is in progress ends sooner.
     if (previous.answer.error === null && performance.now() - previous.atMs > 2 * POLL_MS)
       return pending;
     let timer: NodeJS.Timeout | undefined;

@@ -55,7 +55,10 @@ export function describeCluster(
   };
 }
 
-/** A client remembers every node that it has seen, but a new `balsa status` would not ask a node that has been removed. */
+/**
+ * A client remembers every node that it has seen, but a new `balsa status` would not ask a node
+ * that has been removed.
+ */
 function withoutFormerMembers(cluster: ClusterStatus, endpoints: readonly string[]): ClusterStatus {
   const leader = cluster.nodes.find(
     ({ status }) => status?.role === "leader" && status.id === cluster.leader?.id,
@@ -112,7 +115,10 @@ export async function activityOf(admin: ClusterAdmin): Promise<ConsoleActivity> 
   };
 }
 
-/** Makes a node list the archive, because only the nodes have its location and credentials. Null if there is no archive. */
+/**
+ * Makes a node list the archive, because only the nodes have its location and credentials. Null if
+ * there is no archive.
+ */
 async function listArchive(admin: ClusterAdmin) {
   const { nodes } = await admin.status();
   const statuses = nodes.flatMap(({ status }) => status ?? []);

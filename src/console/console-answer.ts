@@ -1,4 +1,6 @@
-/** The interface between the console's HTTP layer and its service, which may run in another thread. */
+/**
+ * The interface between the console's HTTP layer and its service, which may run in another thread.
+ */
 
 import { type Failure, isBalsaCode } from "../model/errors.ts";
 import type { Role } from "../model/users.ts";
@@ -9,7 +11,10 @@ export interface ConsoleCaller {
   /** ANONYMOUS if no credentials were needed. */
   readonly user: string;
   readonly role: Role;
-  /** The bearer token with which the console calls the nodes for this user, or null if no credentials were needed. */
+  /**
+   * The bearer token with which the console calls the nodes for this user, or null if no
+   * credentials were needed.
+   */
   readonly delegation: string | null;
   /** The browser's HOST:PORT. */
   readonly clientAddress?: string | undefined;
@@ -31,7 +36,10 @@ export interface AnswerPiece {
 }
 
 export interface ConsoleBackend {
-  /** Yields at least one piece, and computes each only when it is requested. Throws if the response breaks off. */
+  /**
+   * Yields at least one piece, and computes each only when it is requested. Throws if the response
+   * breaks off.
+   */
   answer(call: ConsoleCall, signal: AbortSignal): AsyncGenerator<AnswerPiece, void>;
   close(): Promise<void>;
 }

@@ -1,4 +1,7 @@
-/** The console's HTTP layer. It serves the page's files, keeps other websites out, and limits and authenticates API requests. */
+/**
+ * The console's HTTP layer. It serves the page's files, keeps other websites out, and limits and
+ * authenticates API requests.
+ */
 
 import { isUtf8 } from "node:buffer";
 import { once } from "node:events";
@@ -50,15 +53,23 @@ const COMMON_HEADERS = new Map([
 
 /** Twice the maximum size of a script, to allow for JSON's escapes. */
 const BODY_BYTES_MAX = 2 * 1024 * 1024;
-/** Maximum number of requests whose response has not been sent completely, shared among the users. */
+/**
+ * Maximum number of requests whose response has not been sent completely, shared among the users.
+ */
 const PENDING_MAX = 32;
-/** Streams have their own limit, because they stay open and hold on to results. A download counts as several. */
+/**
+ * Streams have their own limit, because they stay open and hold on to results. A download counts as
+ * several.
+ */
 const STREAMS_MAX = 32;
 const STREAM_WEIGHTS: ReadonlyMap<string, number> = new Map([
   ["watch", 2],
   ["csv", 4],
 ]);
-/** How long a client may take to send a request or to read a piece of a response. It exceeds the keep-alive timeout. */
+/**
+ * How long a client may take to send a request or to read a piece of a response. It exceeds the
+ * keep-alive timeout.
+ */
 const CLIENT_MS_MAX = 90_000;
 
 const NOT_FOUND = errorPiece(failure("REFUSED", "the console has no such file"), 404);
@@ -104,7 +115,8 @@ export class ConsoleHttp implements PageHandler {
     if (request.method !== "POST" || !path.startsWith(API)) return refuse(response, NOT_FOUND);
     if (!isFromOwnPage(request.headers)) return refuse(response, CROSS_SITE);
     if (request.httpVersion === "1.0" && path === `${API}csv`) return refuse(response, NO_CHUNKS);
-    // Browsers never pipeline requests, and a queued response would not emit "close" when its connection ends.
+    // Browsers never pipeline requests, and a queued response would not emit "close" when its
+    // connection ends.
     if (response.socket === null) return void request.socket.destroy();
     const closed = new AbortController();
     response.once("close", () => closed.abort());
@@ -130,7 +142,8 @@ export class ConsoleHttp implements PageHandler {
       if (typeof body !== "string") return refuse(response, errorPiece(body));
       await this.#send(this.#backend.answer({ name, body, caller }, signal), response, signal);
     } catch {
-      // The client has left, or the response broke off. Omitting the last chunk tells the client that it is incomplete.
+      // The client has left, or the response broke off. Omitting the last chunk tells the client
+      // that it is incomplete.
       response.destroy();
     }
   }
@@ -158,7 +171,8 @@ export class ConsoleHttp implements PageHandler {
   }
 
   async #sendFile(path: string, response: ServerResponse): Promise<void> {
-    // A node closes connections that have not sent an API request, which must not interrupt the next request.
+    // A node closes connections that have not sent an API request, which must not interrupt the
+    // next request.
     response.setHeader("Connection", "close");
     if (!path.startsWith(BASE)) return void response.writeHead(302, { Location: `.${BASE}` }).end();
     const name = path.slice(BASE.length) || "index.html";
@@ -175,7 +189,10 @@ export class ConsoleHttp implements PageHandler {
     writeHead(response, { status: 200, type }).end(content);
   }
 
-  /** Closes the connection unless the client acts in time. Node's own timeouts do not apply on a node's shared port. */
+  /**
+   * Closes the connection unless the client acts in time. Node's own timeouts do not apply on a
+   * node's shared port.
+   */
   #awaitClient(socket: Socket): void {
     if (socket.destroyed) return;
     const before = this.#deadlines.get(socket);
@@ -186,8 +203,9 @@ export class ConsoleHttp implements PageHandler {
 }
 
 /**
- * Detects requests from other origins, including other ports of the same host. Browsers send `Sec-Fetch-Site` to secure and
- * local addresses, and `Origin` everywhere. A browser that sends neither still needs a preflight to post JSON, which is refused.
+ * Detects requests from other origins, including other ports of the same host. Browsers send
+ * `Sec-Fetch-Site` to secure and local addresses, and `Origin` everywhere. A browser that sends
+ * neither still needs a preflight to post JSON, which is refused.
  */
 function isFromOwnPage(headers: IncomingHttpHeaders): boolean {
   const { origin, host, "sec-fetch-site": site, "content-type": type = "" } = headers;
@@ -217,9 +235,11 @@ async function receive(request: IncomingMessage): Promise<string | Failure> {
 }
 
 function refuse(response: ServerResponse, piece: AnswerPiece): void {
-  // Drain the body, because closing the connection with unread data could cause the response to be lost.
+  // Drain the body, because closing the connection with unread data could cause the response to be
+  // lost.
   response.req.resume();
-  // A node closes unauthenticated connections after a few seconds, so the browser must not reuse this one.
+  // A node closes unauthenticated connections after a few seconds, so the browser must not reuse
+  // this one.
   if (piece.status === 401) response.setHeader("Connection", "close");
   writeHead(response, piece).end(piece.text);
 }

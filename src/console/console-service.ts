@@ -1,4 +1,7 @@
-/** The console's endpoints: a JSON layer over the clients that the CLI uses. The nodes decide what each caller may do. */
+/**
+ * The console's endpoints: a JSON layer over the clients that the CLI uses. The nodes decide what
+ * each caller may do.
+ */
 
 import * as v from "valibot";
 import type { Database } from "../client/index.ts";
@@ -68,7 +71,10 @@ const ROWS = integer(1, 10_000);
 const TIME = integer(0, 8.64e15);
 const QUERY = { sql: STRING, consistency: v.optional(oneOf(CONSISTENCIES), "linearizable") };
 const SQL = { ...QUERY, maxRows: v.optional(ROWS, 1_000) };
-/** Limits how much of a response a node's main thread holds for a slow client. It never splits a character. */
+/**
+ * Limits how much of a response a node's main thread holds for a slow client. It never splits a
+ * character.
+ */
 const SLICE = /.{1,32768}/gsu;
 const FAULTS: readonly FaultAction[] = ["kill", "restart", "pause", "resume", "isolate", "heal"];
 
@@ -215,7 +221,9 @@ function inSession<T>(
   );
 }
 
-/** These are the only calls that no node can authorize, because they act on the nodes' processes. */
+/**
+ * These are the only calls that no node can authorize, because they act on the nodes' processes.
+ */
 function playgroundCalls(
   playground: PlaygroundControls,
   pool: ClientPool,

@@ -1,4 +1,7 @@
-/** The console that `balsa cluster` serves from its own process, so that it outlives the nodes. It has the failure buttons. */
+/**
+ * The console that `balsa cluster` serves from its own process, so that it outlives the nodes. It
+ * has the failure buttons.
+ */
 
 import { once } from "node:events";
 import { createServer, type IncomingMessage, type ServerResponse } from "node:http";
@@ -41,7 +44,10 @@ export class DevelopmentConsole {
   readonly #pool: ClientPool;
   readonly #http: ConsoleHttp;
   readonly #faults: FaultButtons;
-  /** The last known user of each token. It lets an administrator restart the nodes when none is left to check the token. */
+  /**
+   * The last known user of each token. It lets an administrator restart the nodes when none is left
+   * to check the token.
+   */
   readonly #callers = new Map<string, ConsoleCaller>();
   /** Forgets revoked tokens while a node can still report them, even if they are not used. */
   readonly #rechecks = setInterval(() => void this.#recheck(), RECHECK_MS).unref();
@@ -77,7 +83,10 @@ export class DevelopmentConsole {
     return `http://${formatAddress({ host, port })}/console/`;
   }
 
-  /** Stops serving, ends all faults, and removes the sample load's table if the cluster can still write. */
+  /**
+   * Stops serving, ends all faults, and removes the sample load's table if the cluster can still
+   * write.
+   */
   close(): Promise<void> {
     this.#closed ??= this.#close();
     return this.#closed;
@@ -114,7 +123,8 @@ export class DevelopmentConsole {
     if (!isToken(token)) return NO_TOKEN;
     if (!/^\/console\/api\/(fault|load)/.test(url))
       return this.#check(token, this.#callers.has(token) ? "poller" : "verifier");
-    // No node checks the token again for a failure button, and the button may stop the last node that can check any token.
+    // No node checks the token again for a failure button, and the button may stop the last node
+    // that can check any token.
     const [caller] = await Promise.all([this.#check(token, "verifier"), this.#recheck()]);
     return caller;
   }
@@ -125,7 +135,9 @@ export class DevelopmentConsole {
     );
   }
 
-  /** Only the verifier's responses are remembered, because the poller's may predate a revocation. */
+  /**
+   * Only the verifier's responses are remembered, because the poller's may predate a revocation.
+   */
   async #check(token: string, through: "poller" | "verifier"): Promise<ConsoleCaller | Failure> {
     const { clients, release } = this.#pool.lease(token);
     try {
@@ -134,7 +146,8 @@ export class DevelopmentConsole {
         error?.code === "UNAUTHENTICATED" ? error : [],
       );
       const answers = nodes.flatMap(({ status }) => status ?? []);
-      // An isolated node has outdated users, so the majority decides, and the node with the latest data provides the role.
+      // An isolated node has outdated users, so the majority decides, and the node with the latest
+      // data provides the role.
       const [newest] = answers.sort((one, other) => other.appliedIndex - one.appliedIndex);
       const [refusal] = refusals;
       if (refusal !== undefined && refusals.length >= answers.length) {

@@ -1,50 +1,77 @@
 /**
- * The contract between the console's page and its server. It has only types and no imports, so browser code can use it.
- * It is private: the page and the server always come from the same build.
+ * The contract between the console's page and its server. It has only types and no imports, so
+ * browser code can use it. It is private: the page and the server always come from the same build.
  *
- * The server serves the files in `dist/console/web/` under `/console/`, and redirects a browser from `/` to there. The page uses
- * relative URLs only. Its content security policy allows scripts, styles, images and connections from its own origin, and `data:`
- * images. It forbids inline scripts, `style` attributes and `<style>` elements, but not `element.style` or adopted style sheets.
+ * The server serves the files in `dist/console/web/` under `/console/`, and redirects a browser
+ * from `/` to there. The page uses relative URLs only. Its content security policy allows scripts,
+ * styles, images and connections from its own origin, and `data:` images. It forbids inline
+ * scripts, `style` attributes and `<style>` elements, but not `element.style` or adopted style
+ * sheets.
  *
- * Each endpoint is `POST api/NAME` with `Content-Type: application/json` and a JSON body, which is `{}` if it has no fields.
- * Any body may have the field `database`, which selects the database for SQL, jobs and restores. The default is "main".
- * A token is sent as `Authorization: Bearer TOKEN`. There are no cookies. Aborting a request cancels its statement.
+ * Each endpoint is `POST api/NAME` with `Content-Type: application/json` and a JSON body, which is
+ * `{}` if it has no fields. Any body may have the field `database`, which selects the database for
+ * SQL, jobs and restores. The default is "main". A token is sent as `Authorization: Bearer TOKEN`.
+ * There are no cookies. Aborting a request cancels its statement.
  *
- * Status 200 carries the response. Any other status carries `{ error: ConsoleError }`: 401 means that the page must ask for a
- * token, and all other cases are told apart by `error.code`. Times are Unix milliseconds.
+ * Status 200 carries the response. Any other status carries `{ error: ConsoleError }`: 401 means
+ * that the page must ask for a token, and all other cases are told apart by `error.code`. Times are
+ * Unix milliseconds.
  */
 
 /** Endpoints that respond with one JSON value. */
 export interface ConsoleCalls {
-  /** Identifies the caller. Fails with status 401 if a token is needed and is missing or invalid. */
+  /**
+   * Identifies the caller. Fails with status 401 if a token is needed and is missing or invalid.
+   */
   session: { request: NoFields; response: ConsoleSession };
-  /** Poll this once per second. It responds within about 300 ms even if nodes are paused or down, and works without a leader. */
+  /**
+   * Poll this once per second. It responds within about 300 ms even if nodes are paused or down,
+   * and works without a leader.
+   */
   cluster: { request: NoFields; response: ConsoleCluster };
-  /** Transfers leadership. `to` is a node id, or 0 for the most up-to-date follower. Requires the `admin` role. */
+  /**
+   * Transfers leadership. `to` is a node id, or 0 for the most up-to-date follower. Requires the
+   * `admin` role.
+   */
   transfer: { request: { to: number }; response: { leader: number } };
 
   /** Lists the named databases. It reads from any node. */
   databases: { request: NoFields; response: { names: string[] } };
   /** Describes the cluster's databases, including main. It reads from any node. */
   "database-status": { request: NoFields; response: { databases: ConsoleDatabase[] } };
-  /** Runs one statement, or a script as one atomic write. Scripts and writes require the `write` role. */
+  /**
+   * Runs one statement, or a script as one atomic write. Scripts and writes require the `write`
+   * role.
+   */
   sql: { request: SqlRequest & { session?: number }; response: SqlResponse };
   /**
-   * Returns a new session for `sql` or `job`, unless the SQL only reads. Browsers resend a request if its connection breaks, and
-   * the session keeps that from repeating the write.
+   * Returns a new session for `sql` or `job`, unless the SQL only reads. Browsers resend a request
+   * if its connection breaks, and the session keeps that from repeating the write.
    */
   prepare: { request: { sql?: string }; response: { session?: number } };
   /** Returns the query plan of one statement without running it. */
   plan: { request: { sql: string }; response: { steps: PlanStep[] } };
-  /** Lists the tables and views by name. It reads from any node, and therefore works without a leader. */
+  /**
+   * Lists the tables and views by name. It reads from any node, and therefore works without a
+   * leader.
+   */
   schema: { request: NoFields; response: { tables: SchemaTable[] } };
-  /** Counts the rows of up to 200 tables, and stops at `max` for each. A count is null if it fails or time has run out. */
+  /**
+   * Counts the rows of up to 200 tables, and stops at `max` for each. A count is null if it fails
+   * or time has run out.
+   */
   counts: { request: { tables: string[]; max: number }; response: { counts: (number | null)[] } };
-  /** Returns a page of a table or view as one result, whose `truncated` says that there is a next page. */
+  /**
+   * Returns a page of a table or view as one result, whose `truncated` says that there is a next
+   * page.
+   */
   rows: { request: TableRowsRequest; response: SqlResponse };
 
   activity: { request: NoFields; response: ConsoleActivity };
-  /** Cancels a request listed by `activity`. Fails with REFUSED if it has finished. Others' requests require the `admin` role. */
+  /**
+   * Cancels a request listed by `activity`. Fails with REFUSED if it has finished. Others' requests
+   * require the `admin` role.
+   */
   cancel: { request: { id: string }; response: NoFields };
 
   jobs: { request: JobsRequest; response: ConsoleJobs };
@@ -56,26 +83,37 @@ export interface ConsoleCalls {
 
   /** Lists the archive, which can be slow, so do not poll it. Requires the `admin` role. */
   backups: { request: NoFields; response: ConsoleBackups };
-  /** Returns the shell command that restores a moment. Fails with REFUSED outside the ranges. Requires the `admin` role. */
+  /**
+   * Returns the shell command that restores a moment. Fails with REFUSED outside the ranges.
+   * Requires the `admin` role.
+   */
   "restore-command": { request: { atMs: number }; response: { command: string } };
 
   /** Only in `balsa cluster`; elsewhere the status is 404. Requires the `admin` role. */
   fault: { request: { node: number; action: FaultAction }; response: Playground };
-  /** Starts or stops the sample load. Only in `balsa cluster`; elsewhere the status is 404. Requires the `admin` role. */
+  /**
+   * Starts or stops the sample load. Only in `balsa cluster`; elsewhere the status is 404. Requires
+   * the `admin` role.
+   */
   load: { request: { running: boolean }; response: Playground };
 }
 
-/** Endpoints that stream their response. An error before the first byte is reported like that of any other endpoint. */
+/**
+ * Endpoints that stream their response. An error before the first byte is reported like that of any
+ * other endpoint.
+ */
 export interface ConsoleStreams {
   /**
-   * Watches one query. The response is `application/x-ndjson`: one event per line, each ending in "\n". It continues until
-   * the request is aborted or an `error` event is sent. If it ends in any other way, the connection was lost.
+   * Watches one query. The response is `application/x-ndjson`: one event per line, each ending in
+   * "\n". It continues until the request is aborted or an `error` event is sent. If it ends in any
+   * other way, the connection was lost.
    */
   watch: { request: SqlRequest; event: WatchEvent };
   /**
-   * Returns all rows of one query as `text/csv` with a header line, and without shortening any value. NULL is an empty field
-   * unless it is the only one, empty text is `""`, and a blob is hexadecimal. Text that is not UTF-8 is an error.
-   * After a later error the connection is reset, so that reading the body fails.
+   * Returns all rows of one query as `text/csv` with a header line, and without shortening any
+   * value. NULL is an empty field unless it is the only one, empty text is `""`, and a blob is
+   * hexadecimal. Text that is not UTF-8 is an error. After a later error the connection is reset,
+   * so that reading the body fails.
    */
   csv: { request: Pick<SqlRequest, "sql" | "consistency">; event: never };
 }
@@ -83,7 +121,10 @@ export interface ConsoleStreams {
 export type NoFields = Record<string, never>;
 
 export interface ConsoleError {
-  /** A code from docs/API.md, such as UNAUTHENTICATED, PERMISSION_DENIED or NO_LEADER, or SQLite's, such as SQLITE_ERROR. */
+  /**
+   * A code from docs/API.md, such as UNAUTHENTICATED, PERMISSION_DENIED or NO_LEADER, or SQLite's,
+   * such as SQLITE_ERROR.
+   */
   code: string;
   message: string;
   /** Whether a write took effect. The page must point out `unknown` and `applied`. */
@@ -110,7 +151,10 @@ export interface ConsoleCluster {
   /** The server's clock. */
   atMs: number;
   clusterId: string | null;
-  /** The leader with the highest term. An election has happened when this term differs from the last one that was seen. */
+  /**
+   * The leader with the highest term. An election has happened when this term differs from the last
+   * one that was seen.
+   */
   leader: { id: number; term: number } | null;
   /** How many more nodes can fail before writes stop. */
   canLose: number;
@@ -168,9 +212,9 @@ export interface ConsoleNodeState {
 }
 
 /**
- * Totals since the node started. Each request is counted on one node, so the cluster's rate is the sum of the nodes' rates.
- * A node's rate is the difference between two samples divided by the difference in `uptimeMs`. Skip the pair if `pid` differs or
- * `uptimeMs` has not increased.
+ * Totals since the node started. Each request is counted on one node, so the cluster's rate is the
+ * sum of the nodes' rates. A node's rate is the difference between two samples divided by the
+ * difference in `uptimeMs`. Skip the pair if `pid` differs or `uptimeMs` has not increased.
  */
 export interface NodeCounters {
   pid: number;
@@ -183,16 +227,20 @@ export interface NodeCounters {
 export interface RequestCounters {
   succeeded: number;
   failed: number;
-  /** A latency histogram with 17 counts, not cumulative. Bucket `i` ends at `0.25 * 2 ** i` ms, and the last one has no end. */
+  /**
+   * A latency histogram with 17 counts, not cumulative. Bucket `i` ends at `0.25 * 2 ** i` ms, and
+   * the last one has no end.
+   */
   buckets: number[];
 }
 
 // SQL
 
 /**
- * A SQLite value. A JSON string is always TEXT. Numbers are sent as text, which preserves 64-bit integers and distinguishes
- * `{ integer: "1" }` from `{ real: "1.0" }`. Infinite values are `{ real: "Inf" }` and `{ real: "-Inf" }`. A blob is hexadecimal.
- * Text and blobs over 8 KiB are shortened, and smaller ones in very wide rows.
+ * A SQLite value. A JSON string is always TEXT. Numbers are sent as text, which preserves 64-bit
+ * integers and distinguishes `{ integer: "1" }` from `{ real: "1.0" }`. Infinite values are
+ * `{ real: "Inf" }` and `{ real: "-Inf" }`. A blob is hexadecimal. Text and blobs over 8 KiB are
+ * shortened, and smaller ones in very wide rows.
  * `bytes` is the full size, and the CSV download has the full value.
  */
 export type ConsoleValue =
@@ -228,13 +276,19 @@ export interface SqlResult {
   /** Empty if the statement returns no rows. Names may repeat. `type` is the declared type. */
   columns: { name: string; type: string | null }[];
   rows: ConsoleValue[][];
-  /** Whether rows were left out, because of `maxRows` or because the response would exceed about 4 MiB. */
+  /**
+   * Whether rows were left out, because of `maxRows` or because the response would exceed about 4
+   * MiB.
+   */
   truncated: boolean;
   /** The number of rows that the statement changed. */
   changes: number;
 }
 
-/** `alive` is sent every 3 s, so that proxies keep the connection open and the page notices a server that hangs. */
+/**
+ * `alive` is sent every 3 s, so that proxies keep the connection open and the page notices a server
+ * that hangs.
+ */
 export type WatchEvent =
   | { kind: "result"; response: SqlResponse }
   | { kind: "alive" }
@@ -264,7 +318,10 @@ export interface SchemaTable {
   kind: "table" | "view";
   /** The CREATE statement. */
   sql: string;
-  /** Empty if the columns cannot be determined, as for a view of a dropped table. `type` is "" if none is declared. */
+  /**
+   * Empty if the columns cannot be determined, as for a view of a dropped table. `type` is "" if
+   * none is declared.
+   */
   columns: { name: string; type: string; notNull: boolean; primaryKey: boolean }[];
   /** The table's indexes and triggers, with their CREATE statements. */
   related: { kind: "index" | "trigger"; name: string; sql: string }[];
@@ -276,7 +333,10 @@ export interface TableRowsRequest {
   offset: number;
   /** From 1 to 10,000. */
   limit: number;
-  /** By default, rows are in the order in which SQLite scans the table. `column` is a position, starting at 0. */
+  /**
+   * By default, rows are in the order in which SQLite scans the table. `column` is a position,
+   * starting at 0.
+   */
   orderBy?: { column: number; descending: boolean };
 }
 
@@ -287,7 +347,9 @@ export interface ConsoleActivity {
   requests: ConsoleRequest[];
   /** The number of requests that are not listed. */
   omitted: number;
-  /** The 100 slowest statements since the nodes started, slowest first. Values are replaced by `?`. */
+  /**
+   * The 100 slowest statements since the nodes started, slowest first. Values are replaced by `?`.
+   */
   slow: {
     text: string;
     database: string;
@@ -314,7 +376,10 @@ export interface ConsoleRequest {
   /** The number of requests that are waiting for this one. */
   blocks: number;
   blockedBy: string | null;
-  /** Whether the request belongs to another user, so that the caller can neither see its details nor cancel it. */
+  /**
+   * Whether the request belongs to another user, so that the caller can neither see its details nor
+   * cancel it.
+   */
   hidden: boolean;
 }
 
@@ -337,7 +402,10 @@ export interface JobsRequest {
 }
 
 export interface ConsoleJobs {
-  /** One entry for each job name. Empty if the database has no jobs. Counting scans the jobs, so poll at most every 5 s. */
+  /**
+   * One entry for each job name. Empty if the database has no jobs. Counting scans the jobs, so
+   * poll at most every 5 s.
+   */
   counts: { name: string; states: Record<ConsoleJobState, number> }[];
   /** Up to 50 jobs, newest first. */
   jobs: ConsoleJob[];
@@ -370,7 +438,10 @@ export type ConsoleBackups =
       kind: "archive";
       /** The archive's location, without credentials. */
       url: string;
-      /** The periods that can be restored, oldest first. Empty until the first copy of the database is complete. */
+      /**
+       * The periods that can be restored, oldest first. Empty until the first copy of the database
+       * is complete.
+       */
       ranges: { fromMs: number; toMs: number; fromIndex: number; toIndex: number }[];
       /** The age of the oldest write that is not archived yet, or 0 if there is none. */
       lagMs: number;
@@ -381,8 +452,9 @@ export type ConsoleBackups =
 // The playground of `balsa cluster`
 
 /**
- * `kill` sends SIGKILL, and `restart` starts a node again, after stopping it if it is running. `pause` freezes the node until
- * `resume`. `isolate` cuts it off from the other nodes, but not from clients, until `heal`. All but `restart` are idempotent.
+ * `kill` sends SIGKILL, and `restart` starts a node again, after stopping it if it is running.
+ * `pause` freezes the node until `resume`. `isolate` cuts it off from the other nodes, but not from
+ * clients, until `heal`. All but `restart` are idempotent.
  */
 export type FaultAction = "kill" | "restart" | "pause" | "resume" | "isolate" | "heal";
 
@@ -391,7 +463,10 @@ export interface Playground {
   load: SampleLoad;
 }
 
-/** The sample load inserts rows into a table of its own, and checks that they stay. The counts restart with each run. */
+/**
+ * The sample load inserts rows into a table of its own, and checks that they stay. The counts
+ * restart with each run.
+ */
 export interface SampleLoad {
   running: boolean;
   /** The name of the table, which is dropped when the load stops. */
@@ -404,7 +479,10 @@ export interface SampleLoad {
   checked: number;
   /** Checked writes that were missing. */
   lost: number;
-  /** The longest wait for an acknowledgement in the last 30 s, including the current one. It shows how long a failover took. */
+  /**
+   * The longest wait for an acknowledgement in the last 30 s, including the current one. It shows
+   * how long a failover took.
+   */
   longestPauseMs: number;
   /** The most recent error, until a write succeeds again. */
   error: string | null;

@@ -1,4 +1,7 @@
-/** The sample load of `balsa cluster`: it inserts rows into its own table, and checks that no acknowledged row disappears. */
+/**
+ * The sample load of `balsa cluster`: it inserts rows into its own table, and checks that no
+ * acknowledged row disappears.
+ */
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Database } from "../client/index.ts";
@@ -7,7 +10,10 @@ import { messageOf } from "../std/error-message.ts";
 import type { SampleLoad } from "./protocol.ts";
 
 const TABLE = "db_console_load";
-/** The comment distinguishes this table, which a killed process may have left behind, from a user's table with the same name. */
+/**
+ * The comment distinguishes this table, which a killed process may have left behind, from a user's
+ * table with the same name.
+ */
 const CREATE = `CREATE TABLE ${TABLE} (id INTEGER PRIMARY KEY /* the console's sample load */)`;
 const WRITERS = 4;
 /** Each writer pauses this long between writes, which leaves the machine responsive. */
@@ -15,8 +21,9 @@ const PAUSE_MS = 15;
 const WRITE_DEADLINE_MS = 10_000;
 const CHECK_MS = 1_000;
 /**
- * Each check looks for this many of the latest rows, so a row is checked again after a failover. Older rows are deleted.
- * Writing this many takes longer than a write's deadline, so no row is deleted before it has been checked.
+ * Each check looks for this many of the latest rows, so a row is checked again after a failover.
+ * Older rows are deleted. Writing this many takes longer than a write's deadline, so no row is
+ * deleted before it has been checked.
  */
 const KEPT_ROWS = 10_000;
 /** How long a pause is remembered. */
@@ -46,7 +53,10 @@ export class LoadRun {
     this.ended = this.#run();
   }
 
-  /** @throws BalsaError REFUSED if the name of the table is taken; or the same errors as `db.transaction` */
+  /**
+   * @throws BalsaError REFUSED if the name of the table is taken; or the same errors as
+   *   `db.transaction`
+   */
   static async start(given: Database): Promise<LoadRun> {
     const db = given.with({ deadlineMs: WRITE_DEADLINE_MS });
     await replaceTable(db, CREATE);

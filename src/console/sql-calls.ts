@@ -1,4 +1,7 @@
-/** The console's endpoints that run SQL: the editor, live results, CSV downloads, the schema browser and the jobs. */
+/**
+ * The console's endpoints that run SQL: the editor, live results, CSV downloads, the schema browser
+ * and the jobs.
+ */
 
 import { isUtf8 } from "node:buffer";
 import type { Database } from "../client/index.ts";
@@ -96,7 +99,10 @@ function onlyStatement(sql: string, feature: string): string {
   throw new BalsaError("INVALID_ARGUMENT", `${feature} requires exactly one statement`);
 }
 
-/** Returns the only statement of `sql`, which must not write. @throws BalsaError INVALID_ARGUMENT */
+/**
+ * Returns the only statement of `sql`, which must not write.
+ * @throws BalsaError INVALID_ARGUMENT
+ */
 function onlyQuery(sql: string, feature: string): string {
   const text = onlyStatement(sql, feature);
   if (routeOf(text) === "read") return text;
@@ -112,7 +118,10 @@ export async function planOf(db: Database, sql: string): Promise<PlanStep[]> {
   return rows.map(({ id, parent, detail }) => ({ id, parent, detail }));
 }
 
-/** Yields the results of a live query. An error before the first result is thrown, and a later one is the last event. */
+/**
+ * Yields the results of a live query. An error before the first result is thrown, and a later one
+ * is the last event.
+ */
 export async function* watchSql(
   db: Database,
   request: SqlRequest,
@@ -169,7 +178,10 @@ export async function* csvOf(
   yield piece ?? csvLine(source.columns);
 }
 
-/** Reads a query's text again as bytes, because a string does not show whether U+FFFD has replaced invalid UTF-8. */
+/**
+ * Reads a query's text again as bytes, because a string does not show whether U+FFFD has replaced
+ * invalid UTF-8.
+ */
 async function checkUtf8(db: Database, query: string, width: number): Promise<void> {
   const names = Array.from({ length: width }, (_, at) => `c${at}`);
   const bytes = names.map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), NULL)`);

@@ -1,4 +1,7 @@
-/** Encodes SQLite values for the console, as JSON and as CSV. Integers must have been read as bigints. */
+/**
+ * Encodes SQLite values for the console, as JSON and as CSV. Integers must have been read as
+ * bigints.
+ */
 
 import { limitExceeded } from "../model/limits.ts";
 import type { Value } from "../model/value.ts";
@@ -53,7 +56,8 @@ function encodeValue(value: Value, bytesMax: number): ConsoleValue {
 }
 
 /**
- * Formats a row as CSV. Empty text is quoted to distinguish it from NULL. So is a single NULL, because readers drop blank lines.
+ * Formats a row as CSV. Empty text is quoted to distinguish it from NULL. So is a single NULL,
+ * because readers drop blank lines.
  *
  * @throws BalsaError LIMIT_EXCEEDED
  */
@@ -64,7 +68,10 @@ export function csvLine(row: readonly Value[]): string {
   return `${fields.map(quoted).join() || '""'}\n`;
 }
 
-/** Escapes in slices. csv-stringify needs more than the thread's heap for a field with millions of quotes. */
+/**
+ * Escapes in slices. csv-stringify needs more than the thread's heap for a field with millions of
+ * quotes.
+ */
 function quoted(field: string | null): string {
   if (field === null || !/^$|[",\r\n]/.test(field)) return field ?? "";
   return `"${field.replace(/.{1,32768}/gs, (slice) => slice.split('"').join('""'))}"`;

@@ -1,4 +1,6 @@
-/** Passes a node's console requests to a worker thread, which runs only while the console is in use. */
+/**
+ * Passes a node's console requests to a worker thread, which runs only while the console is in use.
+ */
 
 import { Worker } from "node:worker_threads";
 import { failure } from "../model/errors.ts";

@@ -1,4 +1,7 @@
-/** Entry point of a node's console thread, which keeps large results from delaying the node's heartbeats. */
+/**
+ * Entry point of a node's console thread, which keeps large results from delaying the node's
+ * heartbeats.
+ */
 
 import { parentPort, workerData } from "node:worker_threads";
 import { invariant } from "../std/invariant.ts";
@@ -11,7 +14,10 @@ export interface ConsoleThreadData extends ConsoleTarget {
   readonly node: number;
 }
 
-/** `start` and `next` each request one piece of a response. `end` is sent last, and cancels a call that is still running. */
+/**
+ * `start` and `next` each request one piece of a response. `end` is sent last, and cancels a call
+ * that is still running.
+ */
 export type ToConsoleThread =
   | { readonly kind: "start"; readonly id: number; readonly call: ConsoleCall }
   | { readonly kind: "next" | "end"; readonly id: number };

@@ -1,6 +1,6 @@
 /**
- * The client of an embedded node. Its writes resolve only once they are visible in the node's local database file.
- * See docs/decisions/reads.md#embedded-nodes.
+ * The client of an embedded node. Its writes resolve only once they are visible in the node's local
+ * database file. See docs/decisions/reads.md#embedded-nodes.
  */
 
 import { Client, type WriteResponse } from "../client/client.ts";
@@ -26,7 +26,10 @@ import type { LocalSnapshots } from "./local-snapshots.ts";
 type Limits = Pick<CallOptions, "deadlineMs" | "signal">;
 
 const DEADLINE_MS = 10_000;
-/** Minimum time to wait for a write, regardless of its deadline or signal, because a timeout makes all `local` reads fail. */
+/**
+ * Minimum time to wait for a write, regardless of its deadline or signal, because a timeout makes
+ * all `local` reads fail.
+ */
 const WAIT_MS_MIN = 1_000;
 /** The pause after the node has refused to wait, for example because it is replacing its files. */
 const RETRY_MS = 20;
@@ -49,7 +52,10 @@ export class Replica implements LocalNode {
   readonly #reads: LocalReads | null;
   /** A client that connects only to this node. */
   readonly #own: Database;
-  /** The first index that was not applied in time, or 0. Writes skip the wait until that index has been applied. */
+  /**
+   * The first index that was not applied in time, or 0. Writes skip the wait until that index has
+   * been applied.
+   */
   #overdue = 0;
 
   constructor({ id, snapshots, gate, reads }: ReplicaParts, options: ConnectOptions) {
@@ -61,7 +67,10 @@ export class Replica implements LocalNode {
     this.#own = new Database(new Client(client), { ...call, observed: UNPUBLISHED });
   }
 
-  /** Waits until all previously acknowledged writes are applied locally. @throws the errors of a linearizable read */
+  /**
+   * Waits until all previously acknowledged writes are applied locally.
+   * @throws the errors of a linearizable read
+   */
   async barrier(limits: Limits): Promise<void> {
     const { deadlineMs = DEADLINE_MS } = limits;
     const end = performance.now() + deadlineMs;
@@ -95,7 +104,8 @@ export class Replica implements LocalNode {
 
   /**
    * Waits until `index` is applied locally.
-   * Never rejects, because the write has already committed. On timeout, local reads fail until the node catches up.
+   * Never rejects, because the write has already committed. On timeout, local reads fail until the
+   * node catches up.
    */
   async waitForIndex(index: number, waitMs: number): Promise<void> {
     if (this.#overdue !== 0 && this.#snapshots.has(this.#overdue)) this.#overdue = 0;
@@ -121,7 +131,9 @@ export class Replica implements LocalNode {
   }
 }
 
-/** Streams would hold a snapshot for long, and live queries depend on the node that has served them. */
+/**
+ * Streams would hold a snapshot for long, and live queries depend on the node that has served them.
+ */
 function isPlainRead(call: Call): call is AllRowsCall | FirstRowCall {
   const isPlain = call.constructor === AllRowsCall || call.constructor === FirstRowCall;
   return isPlain && isDatabaseName(databaseNameOf(call));
@@ -160,7 +172,10 @@ class EmbeddedDatabase extends Database {
     this.#replica = client.local;
   }
 
-  /** Waits for the cluster. There is no default deadline, because other instances may be deployed much later. */
+  /**
+   * Waits for the cluster. There is no default deadline, because other instances may be deployed
+   * much later.
+   */
   override async ready(options: CallOptions = {}): Promise<void> {
     while (options?.deadlineMs === undefined && !this.#replica.isHalted) {
       try {

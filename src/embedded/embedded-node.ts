@@ -1,7 +1,7 @@
 /**
- * Runs a node inside an application, and provides a cluster client and synchronous reads of the local database file.
- * The node runs on a worker thread, so a busy application does not delay heartbeats. It installs no signal handlers and
- * never exits the process.
+ * Runs a node inside an application, and provides a cluster client and synchronous reads of the
+ * local database file. The node runs on a worker thread, so a busy application does not delay
+ * heartbeats. It installs no signal handlers and never exits the process.
  */
 
 import { resolve } from "node:path";
@@ -35,11 +35,11 @@ const CLOSE_MS_MAX = 12_000;
 
 /**
  * Starts a node in this process. Resolves once the node is listening and its files are open.
- * Use `await node.db.ready()` to wait for the other nodes. That call has no default deadline, and the node logs which
- * peers are missing.
+ * Use `await node.db.ready()` to wait for the other nodes. That call has no default deadline, and
+ * the node logs which peers are missing.
  *
- * @throws BalsaError INVALID_ARGUMENT for an invalid or unknown option; REFUSED for a non-loopback address without `tls`
- *   or `insecure`; UNAVAILABLE if the port or the directory cannot be used
+ * @throws BalsaError INVALID_ARGUMENT for an invalid or unknown option; REFUSED for a non-loopback
+ *   address without `tls` or `insecure`; UNAVAILABLE if the port or the directory cannot be used
  * @example
  * const peers = { 1: "127.0.0.1:4001", 2: "127.0.0.1:4002", 3: "127.0.0.1:4003" };
  * const node = await openNode({ id: 1, dir: "data", listen: peers[1], peers });
@@ -89,7 +89,10 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
   });
 }
 
-/** Answers the worker's credential requests on the application's thread, because functions cannot be sent to a worker. */
+/**
+ * Answers the worker's credential requests on the application's thread, because functions cannot be
+ * sent to a worker.
+ */
 function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials): void {
   const ask = async () => checkCredentials(await archiveCredentials());
   const answer = async (): Promise<void> => {
@@ -101,7 +104,10 @@ function passCredentials(thread: Worker, archiveCredentials: ArchiveCredentials)
   });
 }
 
-/** Waits for the node to open, and returns its port. @throws the error that the worker failed with */
+/**
+ * Waits for the node to open, and returns its port.
+ * @throws the error that the worker failed with
+ */
 function opened(thread: Worker): Promise<number> {
   return new Promise((resolve, reject) => {
     thread.on("message", (message: FromNodeThread) => {
@@ -132,19 +138,22 @@ export class EmbeddedNode {
   /** The HOST:PORT that this process can use to connect to the node. */
   readonly address: string;
   /**
-   * A cluster client that tries this node first. Its writes resolve once they are visible to `local`, and with the option
-   * `localReads`, its reads use this node's files. It is closed together with the node.
+   * A cluster client that tries this node first. Its writes resolve once they are visible to
+   * `local`, and with the option `localReads`, its reads use this node's files. It is closed
+   * together with the node.
    */
   readonly db: Database;
   /**
-   * Synchronous reads of this node's copy of `main`. Use `local.database(name)` for a named database.
-   * Reads see every completed write made through `db`, and fail with UNAVAILABLE if the node has been unable to apply such a
-   * write. Writes from other clients become visible shortly after they commit; use `await barrier()` to wait for them.
+   * Synchronous reads of this node's copy of `main`. Use `local.database(name)` for a named
+   * database.
+   * Reads see every completed write made through `db`, and fail with UNAVAILABLE if the node has
+   * been unable to apply such a write. Writes from other clients become visible shortly after they
+   * commit; use `await barrier()` to wait for them.
    */
   readonly local: LocalDatabase;
   /**
-   * Resolves with the error if the node halts, for example after a disk failure. The application should then close the
-   * node, and can carry on as a regular client.
+   * Resolves with the error if the node halts, for example after a disk failure. The application
+   * should then close the node, and can carry on as a regular client.
    */
   readonly halted: Promise<Error>;
   readonly #thread: Worker;
@@ -187,11 +196,11 @@ export class EmbeddedNode {
   }
 
   /**
-   * Waits until every write acknowledged to any client before this call is visible to `local`. Like a linearizable read, this
-   * costs one round trip to a majority.
+   * Waits until every write acknowledged to any client before this call is visible to `local`. Like
+   * a linearizable read, this costs one round trip to a majority.
    *
-   * @throws BalsaError DEADLINE_EXCEEDED if the node has not caught up within `deadlineMs` (default 10,000); CANCELLED if
-   *   `signal` is aborted; CLOSED after `close`
+   * @throws BalsaError DEADLINE_EXCEEDED if the node has not caught up within `deadlineMs` (default
+   *   10,000); CANCELLED if `signal` is aborted; CLOSED after `close`
    * @example
    * await node.barrier();
    * const cities = node.local.prepare<City>("SELECT * FROM city").all();
@@ -201,8 +210,8 @@ export class EmbeddedNode {
   }
 
   /**
-   * Shuts the node down gracefully, as `balsa serve` does on SIGTERM: transfers leadership, then closes all files and
-   * connections. This method is idempotent.
+   * Shuts the node down gracefully, as `balsa serve` does on SIGTERM: transfers leadership, then
+   * closes all files and connections. This method is idempotent.
    *
    * @example
    * process.once("SIGTERM", () => node.close());

@@ -14,21 +14,34 @@ export interface EmbeddedNodeOptions
   extends Omit<ArchivingNodeOptions, "advertise" | "peers" | "extensions" | "isReadLocally"> {
   /** The HOST:PORT to listen on for peers and clients. Port 0 requires `advertise`. */
   readonly listen: string;
-  /** The HOST:PORT at which others reach this node. Defaults to `listen`, or for 0.0.0.0 to its `peers` entry. */
+  /**
+   * The HOST:PORT at which others reach this node. Defaults to `listen`, or for 0.0.0.0 to its
+   * `peers` entry.
+   */
   readonly advertise?: string;
   /** This node's certificate, key and CA from `balsa cert`, each as a file path or PEM text. */
   readonly tls?: OwnTlsOptions;
-  /** Allows unencrypted connections, even from other hosts. Defaults to false, which still permits loopback without `tls`. */
+  /**
+   * Allows unencrypted connections, even from other hosts. Defaults to false, which still permits
+   * loopback without `tls`.
+   */
   readonly insecure?: boolean;
-  /** Additional host names that HTTP clients may use without TLS. `.example.com` matches all subdomains. */
+  /**
+   * Additional host names that HTTP clients may use without TLS. `.example.com` matches all
+   * subdomains.
+   */
   readonly allowedHosts?: readonly string[];
   /** The HOST:PORT of each initial member by id, including this node. Not needed with `join`. */
   readonly peers?: ReadonlyMap<number, string> | { readonly [id: number]: string };
-  /** SQLite extensions, which must be identical on all nodes. They are also loaded into this process for `local`. */
+  /**
+   * SQLite extensions, which must be identical on all nodes. They are also loaded into this process
+   * for `local`.
+   */
   readonly extensions?: readonly ExtensionOptions[];
   /**
-   * Runs the reads of `node.db`, and of every adapter on it, on this node's files. Each consistency level keeps its guarantee.
-   * Such a read blocks the event loop, as in better-sqlite3, and cannot be cancelled. Defaults to false.
+   * Runs the reads of `node.db`, and of every adapter on it, on this node's files. Each consistency
+   * level keeps its guarantee. Such a read blocks the event loop, as in better-sqlite3, and cannot
+   * be cancelled. Defaults to false.
    */
   readonly localReads?: boolean;
   /** The minimum level that the node logs to standard error. Defaults to `warn`. */
@@ -69,7 +82,10 @@ const OPTIONS = {
   logLevel: v.optional(oneOf(LOG_LEVELS)),
 } satisfies Record<keyof EmbeddedNodeOptions, unknown>;
 
-/** Validates the options of `openNode`. @throws BalsaError INVALID_ARGUMENT, with the option's name in `facts.option` */
+/**
+ * Validates the options of `openNode`.
+ * @throws BalsaError INVALID_ARGUMENT, with the option's name in `facts.option`
+ */
 export function checkEmbeddedOptions(options: EmbeddedNodeOptions): void {
   parseStrictOptions("openNode", OPTIONS, options);
 }

@@ -1,4 +1,7 @@
-/** Asks the node's thread how fresh its files are, and remembers the answers. The other end is node/read/local-gate.ts. */
+/**
+ * Asks the node's thread how fresh its files are, and remembers the answers. The other end is
+ * node/read/local-gate.ts.
+ */
 
 import type { Worker } from "node:worker_threads";
 import type { Failure } from "../model/errors.ts";
@@ -10,11 +13,17 @@ type Admitted = Extract<FromNodeThread, { kind: "admitted" }>;
 
 export const LATEST: Freshness = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 };
 
-/** What is known about the files in one epoch. It holds for every snapshot that has the entry `applied`. */
+/**
+ * What is known about the files in one epoch. It holds for every snapshot that has the entry
+ * `applied`.
+ */
 export class KnownFreshness {
   readonly epoch: number;
   applied = 0;
-  /** The last entry whose effects are visible. It exceeds `applied` if the entries in between have none. */
+  /**
+   * The last entry whose effects are visible. It exceeds `applied` if the entries in between have
+   * none.
+   */
   readable = 0;
   /** All writes that were acknowledged before this `performance.now()` are visible. */
   confirmedAtMs = Number.NEGATIVE_INFINITY;
@@ -49,7 +58,10 @@ export class GateClient {
     return Atomics.load(this.#epoch, 0) === this.#known.epoch ? this.#known : null;
   }
 
-  /** Waits until the files are fresh enough. Resolves to null if the node refuses, or after `timeoutMs`. */
+  /**
+   * Waits until the files are fresh enough. Resolves to null if the node refuses, or after
+   * `timeoutMs`.
+   */
   admit(freshness: Freshness, timeoutMs: number): Promise<KnownFreshness | null> {
     const [id, askedAtMs] = [++this.#lastId, performance.now()];
     this.#send({ kind: "admit", id, timeoutMs, ...freshness });

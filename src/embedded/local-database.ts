@@ -8,7 +8,10 @@ import { type SyncExecutor, SyncQuery, SyncStatement } from "../model/sync-state
 import type { TemplateValue } from "../model/template.ts";
 import type { Row } from "../model/value.ts";
 
-/** What `LocalSnapshots` provides. Naming that class would make our declarations depend on better-sqlite3's. */
+/**
+ * What `LocalSnapshots` provides. Naming that class would make our declarations depend on
+ * better-sqlite3's.
+ */
 interface LocalSource {
   executor(database: string, sql: string, shape: RowShape): SyncExecutor;
   appliedIndex(database: string): number;
@@ -32,8 +35,8 @@ export class LocalDatabase {
   /**
    * Returns a view of another database on this node.
    *
-   * Its reads fail with NO_SUCH_DATABASE if it does not exist; and with REFUSED if it is `untrusted`
-   * or has a token that can write, because a tenant's view could block the application.
+   * Its reads fail with NO_SUCH_DATABASE if it does not exist; and with REFUSED if it is
+   * `untrusted` or has a token that can write, because a tenant's view could block the application.
    *
    * @throws BalsaError INVALID_ARGUMENT if `name` is not a valid name
    * @example
@@ -46,8 +49,9 @@ export class LocalDatabase {
   /**
    * Prepares a read-only statement. Statements are cached by their SQL text.
    *
-   * Executing it fails with REFUSED if it writes; with UNAVAILABLE if the node has not caught up since it joined
-   * its cluster, or has not applied a write from `node.db`; and with CLOSED after the node is closed.
+   * Executing it fails with REFUSED if it writes; with UNAVAILABLE if the node has not caught up
+   * since it joined its cluster, or has not applied a write from `node.db`; and with CLOSED after
+   * the node is closed.
    *
    * @throws BalsaError INVALID_ARGUMENT if `sql` is not a string
    * @example
@@ -82,8 +86,8 @@ export class LocalDatabase {
 
   /**
    * The log index of the local data, or of the current transaction's snapshot.
-   * The data includes every write whose `RunResult.index` is at most this value. Pass it as `atLeast` to a session read to
-   * ensure that the read does not return older data.
+   * The data includes every write whose `RunResult.index` is at most this value. Pass it as
+   * `atLeast` to a session read to ensure that the read does not return older data.
    *
    * @throws BalsaError UNAVAILABLE or CLOSED, as for `prepare`
    */
@@ -94,8 +98,8 @@ export class LocalDatabase {
   /**
    * Runs a synchronous function against a single snapshot, without blocking writes.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the function is async or an iterator is open; any error that the function
-   * throws
+   * @throws BalsaError INVALID_ARGUMENT if the function is async or an iterator is open; any error
+   *   that the function throws
    * @example
    * const { city, streets } = node.local.transaction(() => ({
    *   city: node.local.sql<City>`SELECT * FROM city WHERE id = ${id}`.get(),

@@ -1,4 +1,7 @@
-/** Executes the statements of `node.local`. Its rows come straight from SQLite, without being encoded. */
+/**
+ * Executes the statements of `node.local`. Its rows come straight from SQLite, without being
+ * encoded.
+ */
 
 import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
 import type { ReadExecutor } from "../engine/reader/read-executor.ts";
@@ -71,7 +74,8 @@ export class LocalExecutor implements SyncExecutor {
     const failed = (error: unknown) => this.#fail(error, call);
     try {
       return this.#run((prepared, snapshot) => {
-        // Use a separate statement, so that the cached one can still run while the iterator is open.
+        // Use a separate statement, so that the cached one can still run while the iterator is
+        // open.
         const { database, source } = prepared.statement;
         const statement = database.prepare<unknown[], Value[]>(source).raw(true);
         const rows = statement.iterate(...this.#bind(prepared, args));

@@ -1,6 +1,7 @@
 /**
  * Runs the reads of `node.db` on the application's thread, with the same code as a reader process.
- * A read that cannot run here, or that fails, goes to the cluster. See docs/decisions/reads.md#local-reads.
+ * A read that cannot run here, or that fails, goes to the cluster. See
+ * docs/decisions/reads.md#local-reads.
  */
 
 import type { ReadCall } from "../client/connection/read-call.ts";
@@ -16,7 +17,10 @@ import { useUtc } from "./time-zone.ts";
 const AGE_MS_MAX = 3_000;
 /** How long a read waits for the node. */
 const WAIT_MS = 250;
-/** Consecutive reads share a snapshot for this long. They then yield, so that they cannot starve the event loop. */
+/**
+ * Consecutive reads share a snapshot for this long. They then yield, so that they cannot starve the
+ * event loop.
+ */
 const TURN_MS = 2;
 const SWEEP_MS = 1_000;
 const OPEN_MAX = 1_024;
@@ -50,7 +54,10 @@ export class LocalReads {
     this.#options = { ...options, openLimit, sharesProcess: true };
   }
 
-  /** Makes later session reads see the present, because the client has seen data without its log index. */
+  /**
+   * Makes later session reads see the present, because the client has seen data without its log
+   * index.
+   */
   requireLatest(): void {
     this.#sessionFromMs = performance.now();
   }
@@ -84,7 +91,8 @@ export class LocalReads {
     const isFresh = (known: KnownFreshness | null) =>
       known !== null && known.confirmedAtMs >= fromMs;
     let { known } = gate;
-    // The node confirms its freshness every second, which is often enough without a round of its own.
+    // The node confirms its freshness every second, which is often enough without a round of its
+    // own.
     if (
       call.consistency !== "linearizable" &&
       !(isFresh(known) && (known?.readable ?? 0) >= atLeast)
@@ -145,7 +153,10 @@ export class LocalReads {
     return "failed";
   }
 
-  /** Holds a snapshot of a database until the end of the turn. Returns null if its file lacks the entry `index`. */
+  /**
+   * Holds a snapshot of a database until the end of the turn. Returns null if its file lacks the
+   * entry `index`.
+   */
   #snapshot(known: KnownFreshness, database: string, index: number): DatabaseReaders | null {
     if (this.#open?.known !== known) this.#closeFiles();
     this.#open ??= { known, readers: new DatabaseReaders(this.#options) };

@@ -18,7 +18,9 @@ import { LocalExecutor } from "./local-executor.ts";
 /** How often reads check for replaced files and a quarantined main. A check costs several reads. */
 const CHECK_MS = 100;
 const SWEEP_MS = 1_000;
-/** Each open iterator or transaction occupies a set of connections. This many unused sets stay open. */
+/**
+ * Each open iterator or transaction occupies a set of connections. This many unused sets stay open.
+ */
 const IDLE_MAX = 2;
 /** The application needs file descriptors too. */
 const OPEN_LIMIT = { count: 64 };
@@ -31,7 +33,9 @@ interface Connections {
   checks: number;
 }
 
-/** A snapshot of one database. Queries share it while an iterator or a transaction keeps it open. */
+/**
+ * A snapshot of one database. Queries share it while an iterator or a transaction keeps it open.
+ */
 interface LocalSnapshot {
   readonly database: string;
   readonly connections: Connections;
@@ -132,7 +136,9 @@ export class LocalSnapshots {
     this.#putBack(snapshot.connections);
   }
 
-  /** Ensures that subsequent reads outside of a transaction see the current content of the files. */
+  /**
+   * Ensures that subsequent reads outside of a transaction see the current content of the files.
+   */
   refresh(): void {
     this.#checkAtMs = 0;
     for (const snapshot of this.#shared.values())
@@ -246,7 +252,9 @@ export class LocalSnapshots {
   }
 }
 
-/** Explains an error that means that the catalog does not exist, or lacks some of its tables yet. */
+/**
+ * Explains an error that means that the catalog does not exist, or lacks some of its tables yet.
+ */
 function catalogError(cause: unknown): unknown {
   if (!isSqliteError(cause) || !/^SQLITE_(CANTOPEN|ERROR)$/.test(cause.code)) return cause;
   const message = "this node has no database yet: await node.barrier()";
@@ -260,7 +268,10 @@ function openIterator(): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message);
 }
 
-/** Returns a file's inode without opening it, because closing a descriptor would release SQLite's POSIX locks. */
+/**
+ * Returns a file's inode without opening it, because closing a descriptor would release SQLite's
+ * POSIX locks.
+ */
 function inodeOf(path: string): bigint | undefined {
   return statSync(path, { bigint: true, throwIfNoEntry: false })?.ino;
 }

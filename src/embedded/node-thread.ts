@@ -1,6 +1,6 @@
 /**
- * The worker thread of an embedded node. It notifies the application's thread when the node opens, fails to open, or
- * halts.
+ * The worker thread of an embedded node. It notifies the application's thread when the node opens,
+ * fails to open, or halts.
  */
 
 import { parentPort, workerData } from "node:worker_threads";
@@ -43,7 +43,10 @@ export type FromNodeThread =
 
 /** Maximum time to wait for the log to be flushed on exit. */
 const FLUSH_MS_MAX = 1_000;
-/** How often to check for missing peers, and how many checks pass before an unchanged warning is repeated. */
+/**
+ * How often to check for missing peers, and how many checks pass before an unchanged warning is
+ * repeated.
+ */
 const WAITING_MS = 1_000;
 const WAITING_REPEAT = 30;
 
@@ -97,7 +100,10 @@ try {
   await end();
 }
 
-/** Logs which peers are missing. Otherwise an application that is waiting for its cluster would hang silently. */
+/**
+ * Logs which peers are missing. Otherwise an application that is waiting for its cluster would hang
+ * silently.
+ */
 function warnWhileWaiting(waitingFor: () => string | null): void {
   let last: string | null = null;
   let checks = 0;
@@ -110,7 +116,9 @@ function warnWhileWaiting(waitingFor: () => string | null): void {
   }, WAITING_MS);
 }
 
-/** Exits the thread explicitly, because handles may still be open after a shutdown has timed out. */
+/**
+ * Exits the thread explicitly, because handles may still be open after a shutdown has timed out.
+ */
 async function end(): Promise<void> {
   await writer.flush(FLUSH_MS_MAX);
   process.exit();

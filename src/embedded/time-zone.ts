@@ -5,7 +5,10 @@ import { Hooks, REAL_TIME } from "../engine/shared/sqlite/hooks.ts";
 
 let clock: Hooks | undefined;
 
-/** Makes UTC the local time zone, as in a reader process. Turn it off before the application's own code runs. */
+/**
+ * Makes UTC the local time zone, as in a reader process. Turn it off before the application's own
+ * code runs.
+ */
 export function useUtc(isOn: boolean): void {
   clock ??= new Hooks(new Database(":memory:"));
   clock.setClock(isOn ? REAL_TIME : null);

@@ -1,4 +1,7 @@
-/** Runs the role of a child process. All modules are loaded before the role is assigned, so that a spare starts quickly. */
+/**
+ * Runs the role of a child process. All modules are loaded before the role is assigned, so that a
+ * spare starts quickly.
+ */
 
 import { join } from "node:path";
 import { unreachable } from "../std/invariant.ts";

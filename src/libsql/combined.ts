@@ -1,4 +1,7 @@
-/** Batches the messages sent in one event loop turn, because waking another thread costs tens of microseconds. */
+/**
+ * Batches the messages sent in one event loop turn, because waking another thread costs tens of
+ * microseconds.
+ */
 
 import { setImmediate } from "../std/timers.ts";
 

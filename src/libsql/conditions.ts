@@ -1,4 +1,6 @@
-/** Evaluates the conditions of batch steps, and recognizes batches that form a single transaction. */
+/**
+ * Evaluates the conditions of batch steps, and recognizes batches that form a single transaction.
+ */
 
 import { controlOf } from "../model/control-statement.ts";
 import type { Condition, StatementRequest, Step } from "./protocol.ts";
@@ -27,15 +29,19 @@ export function holds(
   }
 }
 
-/** A run of steps that forms a complete transaction: BEGIN, statements, COMMIT, and ROLLBACK on failure. */
+/**
+ * A run of steps that forms a complete transaction: BEGIN, statements, COMMIT, and ROLLBACK on
+ * failure.
+ */
 export interface CompleteTransaction {
   readonly isReadOnly: boolean;
   readonly statements: readonly StatementRequest[];
 }
 
 /**
- * Recognizes a complete transaction starting at step `first`. It can run as one request, because each step depends on the
- * success of the previous one. Returns null if the steps must run individually.
+ * Recognizes a complete transaction starting at step `first`. It can run as one request, because
+ * each step depends on the success of the previous one. Returns null if the steps must run
+ * individually.
  */
 export function completeTransaction(
   steps: readonly Step[],
@@ -70,7 +76,10 @@ function needs(condition: Condition | null, step: number): boolean {
   return condition?.type === "and" && condition.conds.some((one) => needs(one, step));
 }
 
-/** Returns whether the step is a ROLLBACK that runs if and only if the preceding COMMIT did not succeed. */
+/**
+ * Returns whether the step is a ROLLBACK that runs if and only if the preceding COMMIT did not
+ * succeed.
+ */
 function isRollbackOnFailure(step: Step | undefined, before: readonly BatchStepOutcome[]): boolean {
   if (step === undefined || controlOf(step.statement.sql).kind !== "rollback") return false;
   const { condition } = step;

@@ -6,7 +6,10 @@ import { onlyStatement, wordOf } from "../model/tokenizer.ts";
 import { parameterNames } from "./parameters.ts";
 import type { Result } from "./protocol.ts";
 
-/** Returns the result of a `describe` request. @throws BalsaError or SqlError if the statement is invalid */
+/**
+ * Returns the result of a `describe` request.
+ * @throws BalsaError or SqlError if the statement is invalid
+ */
 export async function describeStatement(
   query: (sql: string) => Promise<Pick<Result, "rows">>,
   sql: string,

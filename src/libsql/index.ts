@@ -12,9 +12,10 @@ export interface ClusterFetch {
 }
 
 /**
- * Returns a `fetch` that executes libSQL requests in this process through Balsa's own client. Requests can therefore use any
- * node, and each write takes effect exactly once even if the leader fails. The host in a request's URL is ignored. The path
- * `/db/NAME/` selects a database, which by default is that of `cluster`.
+ * Returns a `fetch` that executes libSQL requests in this process through Balsa's own client.
+ * Requests can therefore use any node, and each write takes effect exactly once even if the leader
+ * fails. The host in a request's URL is ignored. The path `/db/NAME/` selects a database, which by
+ * default is that of `cluster`.
  *
  * @param cluster a URL or options, as for `connect`
  * @throws BalsaError INVALID_ARGUMENT for an invalid URL, or an invalid or misspelled option

@@ -35,12 +35,21 @@ import { SqlStream } from "./sql-stream.ts";
 /** Maximum result size per statement. Clients should page through larger results. */
 const RESULT_BYTES_MAX = 16 * 1024 * 1024;
 
-/** Idle clients are closed after this long, since their token may have been revoked. No request takes nearly this long. */
+/**
+ * Idle clients are closed after this long, since their token may have been revoked. No request
+ * takes nearly this long.
+ */
 const CLIENT_IDLE_MS = 3_600_000;
-/** Beyond this many, the least recently used clients are closed, unless a request or an open stream needs them. */
+/**
+ * Beyond this many, the least recently used clients are closed, unless a request or an open stream
+ * needs them.
+ */
 const CLIENTS_MAX = 256;
 
-/** Clients resolve `v2/pipeline` relative to their URL, which drops the name unless a slash follows it. */
+/**
+ * Clients resolve `v2/pipeline` relative to their URL, which drops the name unless a slash follows
+ * it.
+ */
 const WRONG_PATH =
   "the URL must have no path, or the path /db/NAME/ for a named database; the final slash is required";
 
@@ -81,7 +90,10 @@ export class LibsqlService {
   readonly #node: number;
   readonly #streams: OpenStreams;
   readonly #results = new PendingResults();
-  /** Clients keyed by `Caller.delegation`, in order of use. Each has its own session, and every node checks its credentials. */
+  /**
+   * Clients keyed by `Caller.delegation`, in order of use. Each has its own session, and every node
+   * checks its credentials.
+   */
   readonly #clients = new Map<string | null, CachedClient>();
   readonly #options: ClientOptions;
   readonly #credentials: TlsCredentials | null;
@@ -150,7 +162,10 @@ export class LibsqlService {
     await Promise.all([...this.#clients.values()].map(({ client }) => client.close()));
   }
 
-  /** Executes all requests of a pipeline, continuing after failures. @throws if the stream cannot continue */
+  /**
+   * Executes all requests of a pipeline, continuing after failures.
+   * @throws if the stream cannot continue
+   */
   async #pipeline(
     stream: SqlStream,
     body: JsonObject,

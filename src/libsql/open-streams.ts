@@ -1,4 +1,7 @@
-/** Idle streams awaiting their next request, keyed by the baton (continuation token) issued to the client. */
+/**
+ * Idle streams awaiting their next request, keyed by the baton (continuation token) issued to the
+ * client.
+ */
 
 import { randomBytes } from "node:crypto";
 import { CALL_DEFAULTS } from "../client/options.ts";
@@ -11,9 +14,15 @@ import { UserLimit } from "../std/user-limit.ts";
 import type { SqlStream } from "./sql-stream.ts";
 
 const STREAMS_MAX = 1_000;
-/** How long a stream outlasts a transaction's idle timeout, so that the client can learn why its transaction ended. */
+/**
+ * How long a stream outlasts a transaction's idle timeout, so that the client can learn why its
+ * transaction ended.
+ */
 const GRACE_MS = 5_000;
-/** Prefix of a baton that encodes the stream's entire state, so that any node can continue the stream. */
+/**
+ * Prefix of a baton that encodes the stream's entire state, so that any node can continue the
+ * stream.
+ */
 const FRESH = "new.";
 /** Baton prefix for a stream whose only server-side state is stored SQL. */
 const TEXTS = "sql.";
@@ -31,7 +40,9 @@ export function stateOf(baton: string | null): ConnectionState | undefined {
   };
 }
 
-/** Returns the id of the node that holds a baton's stream, or 0 if the stream is not tied to a node. */
+/**
+ * Returns the id of the node that holds a baton's stream, or 0 if the stream is not tied to a node.
+ */
 export function nodeOf(baton: string | null): number {
   return Number(/@(\d{1,15})$/.exec(baton ?? "")?.[1] ?? 0);
 }
@@ -62,9 +73,13 @@ export class OpenStreams {
     this.#node = node;
   }
 
-  /** Redeems a single-use baton. Returns null if the caller should open a new stream. @throws if the stream no longer exists */
+  /**
+   * Redeems a single-use baton. Returns null if the caller should open a new stream.
+   * @throws if the stream no longer exists
+   */
   take(baton: string | null, { delegation, role }: Caller, database: string): SqlStream | null {
-    // A stream is stored under its whole baton, so changing the name in a baton cannot move the stream to another database.
+    // A stream is stored under its whole baton, so changing the name in a baton cannot move the
+    // stream to another database.
     if (baton !== null && databaseOf(baton) !== database) {
       const message =
         "the baton belongs to another database: send all requests of a stream to the same URL";
@@ -100,7 +115,8 @@ export class OpenStreams {
     }
     const secret = `${stream.hasOnlyTexts ? TEXTS : ""}${id}@${this.#node}`;
     if (this.#shares.isExceeded(caller.user, 1)) {
-      // Fail the next request instead. An error now would hide this request's results and cause its writes to be retried.
+      // Fail the next request instead. An error now would hide this request's results and cause its
+      // writes to be retried.
       void stream.close();
       return secret;
     }

@@ -1,9 +1,15 @@
 /** The paths of libSQL's protocol. Those of a named database begin with `/db/NAME`. */
 
 export interface LibsqlPath {
-  /** Null for the default database. It is empty if the path has any other prefix than `/db/NAME`, and has not been validated. */
+  /**
+   * Null for the default database. It is empty if the path has any other prefix than `/db/NAME`,
+   * and has not been validated.
+   */
   readonly database: string | null;
-  /** Null for a path such as `/v2`, which clients request only to learn whether the version is supported. */
+  /**
+   * Null for a path such as `/v2`, which clients request only to learn whether the version is
+   * supported.
+   */
   readonly endpoint: "execute" | "batch" | "pipeline" | "cursor" | null;
 }
 

@@ -1,6 +1,6 @@
 /**
- * Limits the total size of the results held by in-flight requests. The thread's heap limit does not cover large strings and
- * blobs.
+ * Limits the total size of the results held by in-flight requests. The thread's heap limit does not
+ * cover large strings and blobs.
  */
 
 import type { BalsaError } from "../model/errors.ts";

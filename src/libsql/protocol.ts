@@ -1,4 +1,7 @@
-/** The JSON encoding of the libSQL protocol (Hrana 1 to 3 over HTTP): parses requests and encodes results and errors. */
+/**
+ * The JSON encoding of the libSQL protocol (Hrana 1 to 3 over HTTP): parses requests and encodes
+ * results and errors.
+ */
 
 import * as v from "valibot";
 import { BalsaError, toFailure } from "../model/errors.ts";
@@ -92,7 +95,10 @@ const REQUEST = v.variant("type", [
 
 const STEP = v.object({ stmt: STATEMENT, condition: v.nullish(OBJECT, null) });
 
-/** One level of a condition. `readCondition` does the recursion, because valibot cannot limit the depth. */
+/**
+ * One level of a condition. `readCondition` does the recursion, because valibot cannot limit the
+ * depth.
+ */
 const CONDITION = v.variant("type", [
   v.object({ type: v.picklist(["ok", "error"]), step: v.number() }),
   v.object({ type: v.literal("not"), cond: OBJECT }),
@@ -111,7 +117,9 @@ const CONFIG: v.Config<v.BaseIssue<unknown>> = {
   },
 };
 
-/** Validates one part of a request. `name` is the start of the field's path in the error message. */
+/**
+ * Validates one part of a request. `name` is the start of the field's path in the error message.
+ */
 function parse<T>(schema: v.GenericSchema<unknown, T>, value: unknown, name: string): T {
   const result = v.safeParse(schema, value, CONFIG);
   if (result.success) return result.output;
@@ -125,7 +133,10 @@ const EXAMPLES = {
   steps: '{"steps": [{"stmt": {"sql": "SELECT 1"}}]}',
 };
 
-/** Returns a list of requests or steps. Its length is limited because other clients wait while it is validated. */
+/**
+ * Returns a list of requests or steps. Its length is limited because other clients wait while it is
+ * validated.
+ */
 function tasksIn(from: JsonObject, name: keyof typeof EXAMPLES): readonly JsonObject[] {
   const tasks = from[name];
   if (tasks === undefined) throw invalid(`${name} is missing, as in ${EXAMPLES[name]}`);
@@ -233,7 +244,9 @@ export function encodeResult(result: Result, statement: StatementRequest): strin
   return `{"cols":${encodeColumns(result)},"rows":[${rows}],${encodeChanges(result, statement)}}`;
 }
 
-/** Encodes a result as cursor entries, one per line. A null result means that the step was skipped. */
+/**
+ * Encodes a result as cursor entries, one per line. A null result means that the step was skipped.
+ */
 export function encodeEntries(
   step: number,
   result: Result | null,
@@ -273,7 +286,10 @@ function inserts(sql: string): boolean {
   return /into/i.test(sql) && tokenize(sql).some((token) => wordOf(sql, token) === "into");
 }
 
-/** Encodes JSON and also escapes Unicode line separators, at which some clients would split cursor entries. */
+/**
+ * Encodes JSON and also escapes Unicode line separators, at which some clients would split cursor
+ * entries.
+ */
 function encodeJson(value: unknown): string {
   return JSON.stringify(value).replace(/[\u0085\u2028\u2029]/g, (character) => {
     return `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`;
@@ -309,7 +325,8 @@ function encodeBlob(value: Uint8Array): string {
 function encodeReal(value: number): string {
   // JSON has no infinity. Parsers either read an overflowing number as infinity or fail.
   if (!Number.isFinite(value)) return value > 0 ? "9e999" : "-9e999";
-  // Without a fraction, parsers in other languages would read an integer, and also lose negative zero.
+  // Without a fraction, parsers in other languages would read an integer, and also lose negative
+  // zero.
   const text = Object.is(value, -0) ? "-0" : `${value}`;
   return /[.e]/.test(text) ? text : `${text}.0`;
 }

@@ -1,4 +1,7 @@
-/** A libSQL stream, which behaves like a SQLite connection and executes statements through Balsa's client. */
+/**
+ * A libSQL stream, which behaves like a SQLite connection and executes statements through Balsa's
+ * client.
+ */
 
 import { ConnectionTracker } from "../client/connection-tracker.ts";
 import type { Database } from "../client/index.ts";
@@ -33,8 +36,8 @@ import {
 } from "./protocol.ts";
 
 /**
- * Maximum total characters of SQL that a stream may save with `store_sql`. libSQL clients store up to 30 statements of under
- * 5,000 characters each, and there can be 1,000 streams.
+ * Maximum total characters of SQL that a stream may save with `store_sql`. libSQL clients store up
+ * to 30 statements of under 5,000 characters each, and there can be 1,000 streams.
  */
 const STORED_MAX = 150_000;
 /** One HTTP request may refer to as much stored SQL as would fit into its body. */
@@ -202,7 +205,10 @@ export class SqlStream {
     for (const sql of texts) await this.#query({ sql, args: [] });
   }
 
-  /** Runs a script as a single request. Its last `PRAGMA foreign_keys` stays in effect for the stream. */
+  /**
+   * Runs a script as a single request. Its last `PRAGMA foreign_keys` stays in effect for the
+   * stream.
+   */
   async #runAsOneRequest(texts: string[]): Promise<void> {
     this.#connection.checkIssued(this.#issued);
     const before = controlOf(texts[0] ?? "").kind === "keys" ? texts.splice(0, 1) : [];
@@ -214,7 +220,10 @@ export class SqlStream {
     await this.#query({ sql: `PRAGMA foreign_keys = ${keys.isOff ? "OFF" : "ON"}`, args: [] });
   }
 
-  /** Executes one statement. `isRestored` means that a later statement in the request resets `PRAGMA foreign_keys`. */
+  /**
+   * Executes one statement. `isRestored` means that a later statement in the request resets
+   * `PRAGMA foreign_keys`.
+   */
   async #query(
     { sql, args }: Pick<StatementRequest, "sql" | "args">,
     isRestored = false,
@@ -228,8 +237,8 @@ export class SqlStream {
   }
 
   /**
-   * Reports the user's last `PRAGMA foreign_keys` value if the pragma has not been set on this stream, so that callers can save
-   * and restore it.
+   * Reports the user's last `PRAGMA foreign_keys` value if the pragma has not been set on this
+   * stream, so that callers can save and restore it.
    */
   async #withUsersKeys(sql: string, result: Result): Promise<Result> {
     if (!readsKeys(sql) || this.state.keys !== "unknown") return result;
@@ -321,7 +330,10 @@ export class SqlStream {
     );
   }
 
-  /** Runs a complete transaction as one request, which is atomic and takes effect exactly once even if the leader fails. */
+  /**
+   * Runs a complete transaction as one request, which is atomic and takes effect exactly once even
+   * if the leader fails.
+   */
   async #runTransaction({
     isReadOnly,
     statements,
@@ -357,8 +369,8 @@ export class SqlStream {
 }
 
 /**
- * Creates the error for a SAVEPOINT on a closing stream. Some clients do not treat SAVEPOINT as starting a transaction, so later
- * writes would autocommit on new streams.
+ * Creates the error for a SAVEPOINT on a closing stream. Some clients do not treat SAVEPOINT as
+ * starting a transaction, so later writes would autocommit on new streams.
  */
 function lostSavepoint(): BalsaError {
   const message =

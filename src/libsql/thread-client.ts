@@ -1,4 +1,6 @@
-/** Dispatches libSQL requests to per-user worker threads, each started on the user's first request. */
+/**
+ * Dispatches libSQL requests to per-user worker threads, each started on the user's first request.
+ */
 
 import { Worker } from "node:worker_threads";
 import type { HttpAnswer, HttpHandler, HttpRequest } from "../rpc/http/http-handler.ts";
@@ -20,7 +22,10 @@ const CLOSE_MS_MAX = 2_000;
 /** Matches a request whose baton names the node that holds its stream. */
 const CONTINUES_STREAM = /"baton"\s*:\s*"[^"]*@\d+"/;
 
-/** Isolates users in separate threads, so that one user exhausting a thread's memory does not affect other users' requests. */
+/**
+ * Isolates users in separate threads, so that one user exhausting a thread's memory does not affect
+ * other users' requests.
+ */
 export class LibsqlThreads implements HttpHandler {
   readonly #data: LibsqlThreadData;
   readonly #threads: LibsqlThread[] = [];
@@ -50,7 +55,10 @@ export class LibsqlThreads implements HttpHandler {
     return this.#threadOf(request.caller.user).answer(request);
   }
 
-  /** Refuses new streams. @returns a function that tells whether every request and stream has ended */
+  /**
+   * Refuses new streams.
+   * @returns a function that tells whether every request and stream has ended
+   */
   drain(): () => boolean {
     this.#isDraining = true;
     return () => !this.#threads.some(({ isBusy }) => isBusy);

@@ -1,4 +1,7 @@
-/** Entry point of a libSQL worker thread, which keeps large requests from delaying the node's heartbeats. */
+/**
+ * Entry point of a libSQL worker thread, which keeps large requests from delaying the node's
+ * heartbeats.
+ */
 
 import { parentPort, workerData } from "node:worker_threads";
 import type { ConnectOptions } from "../client/index.ts";

@@ -1,10 +1,10 @@
 /**
  * Group commit for the log: writes batches durably, one at a time.
  *
- * While one batch is being written, the next one collects all new records so that they share one sync. The next segment
- * is preallocated. After a failed write or sync, nothing more is written, because the kernel may have marked the pages
- * clean and a second sync would succeed without storing them (trap F2). If there is no space for the next segment, the
- * writer waits and retries.
+ * While one batch is being written, the next one collects all new records so that they share one
+ * sync. The next segment is preallocated. After a failed write or sync, nothing more is written,
+ * because the kernel may have marked the pages clean and a second sync would succeed without
+ * storing them (trap F2). If there is no space for the next segment, the writer waits and retries.
  */
 
 import type { Entry, EntryId, HardState } from "../raft/entry.ts";
@@ -67,11 +67,14 @@ export interface BatchWriterEvents {
   /** The first batch of a segment is being written. */
   begun(segment: Segment): void;
   /**
-   * Called when a write to this segment completes. @returns false if the write must not be acknowledged because the writer
-   * has failed
+   * Called when a write to this segment completes. @returns false if the write must not be
+   * acknowledged because the writer has failed
    */
   confirm(segment: Segment): boolean;
-  /** Called when the batch is durable, before its callbacks run. Entry i is at offset `at` + entryOffsets[i] in the segment. */
+  /**
+   * Called when the batch is durable, before its callbacks run. Entry i is at offset `at` +
+   * entryOffsets[i] in the segment.
+   */
   durable(batch: Batch, segment: Segment, at: number): void;
   /** Whether the disk has no space for the next segment. */
   full(isFull: boolean): void;
@@ -119,7 +122,10 @@ export class BatchWriter {
   /** The batch that is collecting new records. */
   #gathering: Batch | null = null;
   #writing: Batch | null = null;
-  /** Callbacks for flushes that had nothing to write. They are deferred, because callbacks must never run synchronously. */
+  /**
+   * Callbacks for flushes that had nothing to write. They are deferred, because callbacks must
+   * never run synchronously.
+   */
   readonly #idleCallbacks: (() => void)[] = [];
   #state: "open" | "failed" | "closing" | "closed" = "open";
   #onClosed: (() => void) | null = null;
@@ -216,7 +222,10 @@ export class BatchWriter {
     this.#writeNext();
   }
 
-  /** Closes the writer. `done` runs once no operation is pending, and either everything is durable or writing has failed. */
+  /**
+   * Closes the writer. `done` runs once no operation is pending, and either everything is durable
+   * or writing has failed.
+   */
   close(done: () => void): void {
     invariant(this.#state === "open" || this.#state === "failed", "the log was closed twice");
     this.#onClosed = done;
@@ -404,7 +413,9 @@ export class BatchWriter {
     });
   }
 
-  /** Returns the segment size to retry with, which is larger if a larger batch has arrived since. */
+  /**
+   * Returns the segment size to retry with, which is larger if a larger batch has arrived since.
+   */
   #bytesWanted(bytes: number): number {
     const waiting = this.#full[0] ?? this.#gathering;
     if (waiting === null) return bytes;
@@ -431,7 +442,8 @@ export class BatchWriter {
 /**
  * Masks the payloads if a sector would otherwise consist almost entirely of zeros (see torn.ts).
  *
- * @returns the same bytes if no mask is needed, or else a copy, because recent entries refer to the original
+ * @returns the same bytes if no mask is needed, or else a copy, because recent entries refer to the
+ *   original
  */
 function masked(
   bytes: Buffer,

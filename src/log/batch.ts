@@ -20,7 +20,10 @@ const CHUNK_BYTES = 1024 * 1024;
 /** Maximum number of free chunks that are kept for reuse. */
 const SPARES_MAX = 2;
 
-/** A reference-counted buffer. Batches and recent entries hold references, and the arena reuses it once none remain. */
+/**
+ * A reference-counted buffer. Batches and recent entries hold references, and the arena reuses it
+ * once none remain.
+ */
 export class PooledBuffer {
   readonly bytes: Buffer;
   readonly #arena: Arena | null;
@@ -46,8 +49,9 @@ export class PooledBuffer {
 }
 
 /**
- * Allocates contiguous memory for batches, and reuses it. Allocating a new buffer for each batch produced megabytes of
- * garbage that lived for a second, which made V8 run a full collection every other second.
+ * Allocates contiguous memory for batches, and reuses it. Allocating a new buffer for each batch
+ * produced megabytes of garbage that lived for a second, which made V8 run a full collection every
+ * other second.
  */
 export class Arena {
   #chunk = new PooledBuffer(Buffer.alloc(0));
@@ -55,8 +59,9 @@ export class Arena {
   readonly #spares: PooledBuffer[] = [];
 
   /**
-   * Grows the region of `keep` bytes at `start` in `from` by `bytes`, moving it if there is no room after it. If the region
-   * moves to another chunk, the new chunk is held and the old one is released.
+   * Grows the region of `keep` bytes at `start` in `from` by `bytes`, moving it if there is no room
+   * after it. If the region moves to another chunk, the new chunk is held and the old one is
+   * released.
    *
    * @returns the chunk that contains the region, which starts at `reservedAt`
    */
@@ -76,7 +81,9 @@ export class Arena {
     return chunk;
   }
 
-  /** The second result of `reserve`. Returning an object instead would double its per-entry cost. */
+  /**
+   * The second result of `reserve`. Returning an object instead would double its per-entry cost.
+   */
   reservedAt = 0;
 
   #next(bytes: number): PooledBuffer {
@@ -131,8 +138,8 @@ export class Batch {
   }
 
   /**
-   * Pads the batch, after which no more records may be added. @returns space for the header, followed by the records and
-   * padding
+   * Pads the batch, after which no more records may be added. @returns space for the header,
+   * followed by the records and padding
    */
   close(): Buffer {
     const filling = this.length - (this.#end - this.#start);
@@ -190,7 +197,10 @@ export class Batch {
     return payloadAt;
   }
 
-  /** Extends the batch, moving it to another chunk if necessary. @returns the offset of the new bytes in the chunk */
+  /**
+   * Extends the batch, moving it to another chunk if necessary.
+   * @returns the offset of the new bytes in the chunk
+   */
   #grow(bytes: number): number {
     const used = this.#end - this.#start;
     this.#chunk = this.#arena.reserve(bytes, this.#chunk, this.#start, used);

@@ -1,8 +1,8 @@
 /**
  * Verifies the CRC chain that links segment and batch headers.
  *
- * recovery.ts applies these rules when a log is opened. ChainCheck reads whole segments incrementally, for the scrub and
- * `balsa log`.
+ * recovery.ts applies these rules when a log is opened. ChainCheck reads whole segments
+ * incrementally, for the scrub and `balsa log`.
  */
 
 import { checksum } from "../std/crc.ts";
@@ -83,7 +83,10 @@ export class ChainCheck {
   #left = 0;
   #crc = 0;
 
-  /** Starts checking a segment. Its link to the previous segment is verified if their numbers are consecutive. */
+  /**
+   * Starts checking a segment. Its link to the previous segment is verified if their numbers are
+   * consecutive.
+   */
   begin(segment: CheckedSegment): void {
     const follows = segment.number === this.#segment.number + 1 && this.#segment.number > 0;
     if (!follows) {
@@ -97,7 +100,8 @@ export class ChainCheck {
   }
 
   /**
-   * Checks the next piece of the segment. Its length must be a multiple of 64, so that no header is split.
+   * Checks the next piece of the segment. Its length must be a multiple of 64, so that no header is
+   * split.
    *
    * @returns true once the end of the written data has been reached
    * @throws LogCorruptionError

@@ -1,8 +1,9 @@
 /**
  * The file operations that the log needs. The simulator implements them too.
  *
- * Methods whose names end in `Now` block, and throw on errors. They are used to open a log, and to read and check it while
- * it is open. The other methods call `done` exactly once, and never synchronously.
+ * Methods whose names end in `Now` block, and throw on errors. They are used to open a log, and to
+ * read and check it while it is open. The other methods call `done` exactly once, and never
+ * synchronously.
  */
 
 export type DiskCallback = (error: Error | null) => void;
@@ -11,13 +12,21 @@ export interface DiskFile {
   readonly path: string;
   /** Returns the file size in bytes. */
   size(): number;
-  /** Reads from `offset`. @returns the number of bytes read, which is less than requested only at the end of the file */
+  /**
+   * Reads from `offset`.
+   * @returns the number of bytes read, which is less than requested only at the end of the file
+   */
   readNow(target: Uint8Array, offset: number): number;
   writeNow(bytes: Uint8Array, offset: number): void;
-  /** Makes the content and size durable, but not the directory entry (see Disk.syncDirectoryNow). */
+  /**
+   * Makes the content and size durable, but not the directory entry (see Disk.syncDirectoryNow).
+   */
   syncNow(): void;
   closeNow(): void;
-  /** Whether `path` still refers to this file, and no other program has truncated it or undone its last durable writes. */
+  /**
+   * Whether `path` still refers to this file, and no other program has truncated it or undone its
+   * last durable writes.
+   */
   isInPlaceNow(): boolean;
 
   /** The asynchronous version of `readNow`. */
@@ -28,18 +37,26 @@ export interface DiskFile {
   ): void;
   /** Writes without syncing. The bytes must not be modified until `done` runs. */
   write(bytes: Uint8Array, offset: number, done: DiskCallback): void;
-  /** Writes and syncs, without growing the file. The bytes must not be modified until `done` runs. */
+  /**
+   * Writes and syncs, without growing the file. The bytes must not be modified until `done` runs.
+   */
   writeDurably(bytes: Uint8Array, offset: number, done: DiskCallback): void;
   sync(done: DiskCallback): void;
   close(done: DiskCallback): void;
 }
 
 export interface Disk {
-  /** Creates a directory and any missing parents. @throws LogOpenError NOT_A_DIRECTORY or UNUSABLE_DIRECTORY */
+  /**
+   * Creates a directory and any missing parents.
+   * @throws LogOpenError NOT_A_DIRECTORY or UNUSABLE_DIRECTORY
+   */
   makeDirectoryNow(directory: string): void;
   /** Returns the names of the files in a directory, in any order. */
   listNow(directory: string): string[];
-  /** Returns a value that changes when the directory is moved or its entries change. It may miss changes in quick succession. */
+  /**
+   * Returns a value that changes when the directory is moved or its entries change. It may miss
+   * changes in quick succession.
+   */
   directoryVersionNow(directory: string): number;
   /** Creates or truncates a file. */
   createNow(path: string): DiskFile;
@@ -59,7 +76,10 @@ export interface Disk {
   after(delayMs: number, run: () => void): void;
   /** Returns milliseconds since 1970. This is used only in human-readable messages. */
   wallMs(): number;
-  /** Returns an id that changes on each reboot (when the page cache is lost), or null if no such id is available. */
+  /**
+   * Returns an id that changes on each reboot (when the page cache is lost), or null if no such id
+   * is available.
+   */
   bootIdNow(): string | null;
 }
 

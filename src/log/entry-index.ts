@@ -40,7 +40,10 @@ export class EntryIndex {
     return this.#last;
   }
 
-  /** Adds an entry, replacing any entries from its index onward. `place` sets its position once it has been written. */
+  /**
+   * Adds an entry, replacing any entries from its index onward. `place` sets its position once it
+   * has been written.
+   */
   put(index: number, term: number, payloadBytes: number): void {
     invariant(index > this.#base.index, "an entry at or below the log's base");
     invariant(index <= this.#last + 1, "an entry beyond the end of the log");
@@ -83,7 +86,10 @@ export class EntryIndex {
     return this.#block(index).offsets[index % BLOCK_ENTRIES] as number;
   }
 
-  /** Returns the first index of the longest suffix of the log that fits within both the entry limit and the byte limit. */
+  /**
+   * Returns the first index of the longest suffix of the log that fits within both the entry limit
+   * and the byte limit.
+   */
   tailFrom(entries: number, bytes: number): number {
     const lowest = Math.max(this.#base.index + 1, this.#last + 1 - Math.floor(entries));
     let from = this.#last + 1;

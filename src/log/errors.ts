@@ -3,8 +3,8 @@
 import { isError } from "../std/error-message.ts";
 
 /**
- * The log may be missing acknowledged entries, so voting with it could lose committed data (traps F2, F3). The next
- * startup sets the log aside, and the cluster readmits the node.
+ * The log may be missing acknowledged entries, so voting with it could lose committed data (traps
+ * F2, F3). The next startup sets the log aside, and the cluster readmits the node.
  */
 export abstract class LogUntrustedError extends Error {
   abstract readonly code: "LOG_CORRUPTED" | "LOG_POISONED" | "LOG_COPIED";
@@ -16,7 +16,9 @@ export abstract class LogUntrustedError extends Error {
   }
 }
 
-/** Acknowledged bytes are missing or have changed. This is never repaired by truncation (trap F3). */
+/**
+ * Acknowledged bytes are missing or have changed. This is never repaired by truncation (trap F3).
+ */
 export class LogCorruptionError extends LogUntrustedError {
   override readonly name = "LogCorruptionError";
   readonly code = "LOG_CORRUPTED";
@@ -38,8 +40,8 @@ export class LogCorruptionError extends LogUntrustedError {
 }
 
 /**
- * A write or sync failed. It is never retried, because until the machine restarts, reads may return cached data that is
- * not on the disk (trap F2).
+ * A write or sync failed. It is never retried, because until the machine restarts, reads may return
+ * cached data that is not on the disk (trap F2).
  */
 export class LogPoisonedError extends LogUntrustedError {
   override readonly name = "LogPoisonedError";
@@ -59,8 +61,8 @@ export class LogPoisonedError extends LogUntrustedError {
 }
 
 /**
- * The log is a copy, and the original node is either still running or has acknowledged entries or cast votes that the copy
- * lacks.
+ * The log is a copy, and the original node is either still running or has acknowledged entries or
+ * cast votes that the copy lacks.
  */
 export class LogCopiedError extends LogUntrustedError {
   override readonly name = "LogCopiedError";
@@ -72,8 +74,8 @@ export class LogCopiedError extends LogUntrustedError {
 }
 
 /**
- * One of the open log's files was deleted, moved or replaced. No marker is written, because the next startup checks the
- * remaining files.
+ * One of the open log's files was deleted, moved or replaced. No marker is written, because the
+ * next startup checks the remaining files.
  */
 export class LogMissingError extends Error {
   override readonly name = "LogMissingError";
@@ -105,7 +107,9 @@ export class LogOpenError extends Error {
   }
 }
 
-/** Converts an I/O error from a read into a corruption error. Other errors are returned unchanged. */
+/**
+ * Converts an I/O error from a read into a corruption error. Other errors are returned unchanged.
+ */
 export function unreadable(error: unknown, file: string, offset: number): unknown {
   if (codeOf(error) !== "EIO") return error;
   return new LogCorruptionError(file, offset, "the disk cannot read it (EIO)", error);
@@ -121,7 +125,10 @@ export function isOutOfSpace(error: unknown): boolean {
 /** System calls that write no data, so the log can still be trusted after they fail. */
 const HARMLESS_CALLS = new Set(["open", "rename", "unlink", "close", "mkdir", "scandir"]);
 
-/** Classifies an error in a running log. Returns LogPoisonedError if a write may have been lost, or else the same error. */
+/**
+ * Classifies an error in a running log. Returns LogPoisonedError if a write may have been lost, or
+ * else the same error.
+ */
 export function classifyFailure(error: Error, directory: string): Error {
   if (error instanceof LogUntrustedError || error instanceof LogMissingError) return error;
   const { syscall } = error as NodeJS.ErrnoException;

@@ -1,14 +1,16 @@
 /**
- * The format of a log segment. Numbers are little-endian, 64-bit numbers are safe integers, and CRCs are CRC-32 (IEEE).
+ * The format of a log segment. Numbers are little-endian, 64-bit numbers are safe integers, and
+ * CRCs are CRC-32 (IEEE).
  *
- * A segment is a fixed-size file. It is filled with zeros before it is renamed into place, and each byte is written once:
+ * A segment is a fixed-size file. It is filled with zeros before it is renamed into place, and each
+ * byte is written once:
  *
  *   | segment header 64 | batch | batch | … | zeros to the end |
  *
  * Segment header, written together with the first batch:
  *
  *    0  8  "BALSALOG"
- *    8  2  version, 1                         (magic, version and CRC have the same place in all versions)
+ *    8  2  version, 1   (magic, version and CRC have the same place in all versions)
  *   10  2  zero
  *   12  4  number of the segment, from 1, as in the file's name
  *   16  8  segment id, random: distinguishes its batches from those of any other segment
@@ -20,7 +22,8 @@
  *   56  4  zero
  *   60  4  CRC of bytes 0..60
  *
- * A batch is written and synced as a unit. It is aligned to 64 bytes, so that its header never spans two sectors:
+ * A batch is written and synced as a unit. It is aligned to 64 bytes, so that its header never
+ * spans two sectors:
  *
  *   | batch header 64 | record | record | … | 0xA5 up to a multiple of 64 |
  *
@@ -33,7 +36,8 @@
  *   32  8  index of the last entry of the log after this batch
  *   40  4  length of the batch in bytes, with header and padding
  *   44  4  number of records
- *   48  4  CRC of the previous header (of a batch, or of the segment before its first batch): a chain
+ *   48  4  CRC of the previous header (of a batch, or of the segment before its first batch): a
+ *          chain
  *   52  4  CRC of the rest of the batch
  *   56  4  zero
  *   60  4  CRC of bytes 0..60
@@ -47,17 +51,17 @@
  *    5  1  Entry: 1 command, 2 noop, 3 configuration; else 0
  *    6  1  mask: 0, or number of the mask with which the payload is XORed (see torn.ts)
  *    7  1  0xB5
- *    8  8  index:   Entry: its index.  HardState: commitIndex.   Base, Restart: the last index that was dropped
- *   16  8  term:    Entry: its term.   HardState: currentTerm.   Base, Restart: the term of that index
+ *    8  8  index   Entry: its index. HardState: commitIndex. Base, Restart: the last dropped one
+ *   16  8  term    Entry: its term. HardState: currentTerm. Base, Restart: that of the index
  *   24  4  CRC of the payload as stored
  *   28  4  CRC of bytes 0..28, so that the header can be checked without the payload
  *   32  n  payload. HardState: votedFor, 8 bytes. Base, Restart: none.
  *       …  0xA5 up to a multiple of 8
  *
- * An Entry replaces all entries from its index onward, but durable bytes are never overwritten. A Base drops the entries
- * up to its index (compaction). A Restart drops all entries, and the next entry follows its index (snapshot installation).
- * The first batch of a segment begins with copies of the latest HardState and Base, so that older segments can be
- * deleted.
+ * An Entry replaces all entries from its index onward, but durable bytes are never overwritten. A
+ * Base drops the entries up to its index (compaction). A Restart drops all entries, and the next
+ * entry follows its index (snapshot installation). The first batch of a segment begins with copies
+ * of the latest HardState and Base, so that older segments can be deleted.
  */
 
 import type { EntryId, EntryKind, HardState } from "../raft/entry.ts";
@@ -210,7 +214,10 @@ function isSealed(source: Buffer, at: number): boolean {
   return headerCrc(source, at) === checksum(source, at, at + HEADER_CRC_AT);
 }
 
-/** Writes the header and padding around a payload that is already in place. @returns the end of the record */
+/**
+ * Writes the header and padding around a payload that is already in place.
+ * @returns the end of the record
+ */
 function finishRecord(
   target: Buffer,
   at: number,
@@ -236,7 +243,10 @@ function recordWord(type: number, kind: number, mask: number): number {
   return (type | (kind << 8) | (mask << 16) | (RECORD_MARK << 24)) >>> 0;
 }
 
-/** Encodes an Entry whose payload is already at `at` + RECORD_HEADER_BYTES. @returns the record's end */
+/**
+ * Encodes an Entry whose payload is already at `at` + RECORD_HEADER_BYTES.
+ * @returns the record's end
+ */
 export function encodeEntry(
   target: Buffer,
   at: number,

@@ -9,7 +9,10 @@ import { LogOpenError } from "./errors.ts";
 
 export class FsDisk implements Disk {
   readonly #flags: number;
-  /** True if files are opened with O_DSYNC, so that a durable write needs one system call instead of two. */
+  /**
+   * True if files are opened with O_DSYNC, so that a durable write needs one system call instead of
+   * two.
+   */
   readonly #isDsync: boolean;
 
   /** The durations of durable writes. */
@@ -17,7 +20,8 @@ export class FsDisk implements Disk {
 
   constructor(options: { readonly readOnly?: boolean } = {}) {
     const { O_RDONLY, O_RDWR, O_DSYNC } = fs.constants;
-    // On macOS O_DSYNC leaves the bytes in the drive's cache, which fdatasync flushes. Windows has no O_DSYNC.
+    // On macOS O_DSYNC leaves the bytes in the drive's cache, which fdatasync flushes. Windows has
+    // no O_DSYNC.
     this.#isDsync = O_DSYNC !== undefined && process.platform !== "darwin";
     this.#flags = options.readOnly === true ? O_RDONLY : O_RDWR | (this.#isDsync ? O_DSYNC : 0);
   }
@@ -124,8 +128,8 @@ export class FsDisk implements Disk {
 }
 
 /**
- * Creates a directory and its parents, and syncs each directory entry. It syncs them even if the directory exists, because
- * an earlier process may have been killed before doing so.
+ * Creates a directory and its parents, and syncs each directory entry. It syncs them even if the
+ * directory exists, because an earlier process may have been killed before doing so.
  */
 export function makeDirectoryDurably(directory: string): void {
   makeWithParents(directory);
@@ -134,7 +138,10 @@ export function makeDirectoryDurably(directory: string): void {
   }
 }
 
-/** Avoids mkdirSync with `recursive`, which never returns if a parent fails with ENOENT, as happens in /proc. */
+/**
+ * Avoids mkdirSync with `recursive`, which never returns if a parent fails with ENOENT, as happens
+ * in /proc.
+ */
 function makeWithParents(directory: string): void {
   try {
     fs.mkdirSync(directory, PRIVATE_DIRECTORY);
@@ -163,7 +170,10 @@ function syncNames(directory: string): void {
   }
 }
 
-/** The first bytes of a durable write. They are read back to detect whether another program has overwritten the file. */
+/**
+ * The first bytes of a durable write. They are read back to detect whether another program has
+ * overwritten the file.
+ */
 interface WriteMark {
   readonly offset: number;
   readonly bytes: Buffer;
@@ -180,7 +190,10 @@ class NodeFile implements DiskFile {
   /** The absolute path, which is unaffected by later changes of the working directory. */
   readonly #absolutePath: string;
   readonly #opened: fs.Stats;
-  /** The last two durable writes. Two are needed because the last one may have happened after the file was overwritten. */
+  /**
+   * The last two durable writes. Two are needed because the last one may have happened after the
+   * file was overwritten.
+   */
   #marks: readonly WriteMark[] = [];
 
   constructor(path: string, fd: number, isDsync: boolean, syncs: Histogram) {

@@ -1,11 +1,12 @@
 /**
  * The node's identity, stored in two single-sector files, `meta.a` and `meta.b`.
  *
- * A change is written and synced to one file, then to the other, and only then acknowledged. If either file is lost or
- * damaged, the other therefore still contains the last acknowledged identity.
+ * A change is written and synced to one file, then to the other, and only then acknowledged. If
+ * either file is lost or damaged, the other therefore still contains the last acknowledged
+ * identity.
  *
  *    0   8  "BALSAMET"
- *    8   2  version, 4                        (magic, version and CRC have the same place in all versions)
+ *    8   2  version, 4   (magic, version and CRC have the same place in all versions)
  *   10   2  zero
  *   12   4  number of members, at most 49
  *   16   8  sequence, from 1: the file with the higher one wins
@@ -39,7 +40,10 @@ const SEED_BYTES = 32;
 const SEED_AT = VOTES_FROM_AT - SEED_BYTES;
 const MEMBERS_MAX = Math.floor((SEED_AT - MEMBERS_AT) / 8);
 const MAGIC = Buffer.from("BALSAMET", "latin1");
-/** Also the version of the data directory as a whole, because it is checked before any file is changed. */
+/**
+ * Also the version of the data directory as a whole, because it is checked before any file is
+ * changed.
+ */
 const VERSION = 4;
 /** This version has the same identity files, but its directory must be converted. */
 const PREVIOUS_VERSION = 3;
@@ -80,7 +84,11 @@ export interface StoredIdentity {
   readonly sequence: number;
 }
 
-/** Decodes an identity file. @returns null if it is damaged. @throws LogOpenError UNKNOWN_VERSION */
+/**
+ * Decodes an identity file.
+ * @returns null if it is damaged.
+ * @throws LogOpenError UNKNOWN_VERSION
+ */
 export function decodeIdentity(bytes: Buffer, path: string): StoredIdentity | null {
   if (bytes.length !== META_BYTES || !bytes.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   if (bytes.readUInt32LE(CRC_AT) !== checksum(bytes, 0, CRC_AT)) return null;
@@ -129,7 +137,10 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
   return newest;
 }
 
-/** Checks a data directory's format without changing or locking it. @throws LogOpenError UNKNOWN_VERSION */
+/**
+ * Checks a data directory's format without changing or locking it.
+ * @throws LogOpenError UNKNOWN_VERSION
+ */
 export function checkDirectoryVersion(dataDir: string): void {
   try {
     loadIdentity(new FsDisk(), join(dataDir, "log"));
@@ -157,7 +168,10 @@ export function raiseVersion(dataDir: string): void {
   for (const file of IdentityStore.openNow(disk, directory, stored).files) file.closeNow();
 }
 
-/** Checks one of the two identity files. @returns a description of the fault, or null if the file is intact */
+/**
+ * Checks one of the two identity files.
+ * @returns a description of the fault, or null if the file is intact
+ */
 export function faultOfIdentityFile(disk: Disk, path: string): string | null {
   const bytes = readFileNow(disk, path, META_BYTES + 1);
   if (isZero(bytes, 0, bytes.length)) return "it is empty or contains only zeros";
@@ -204,7 +218,9 @@ export class IdentityStore {
     return new IdentityStore(files, stored.sequence);
   }
 
-  /** Stores a new identity. After an error, nothing more is written and no further callbacks run. */
+  /**
+   * Stores a new identity. After an error, nothing more is written and no further callbacks run.
+   */
   set(identity: Identity, done: (error: Error | null) => void): void {
     this.#sequence += 1;
     this.#waiting.push({ bytes: encodeIdentity(identity, this.#sequence), done });

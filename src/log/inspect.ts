@@ -1,7 +1,9 @@
 /**
- * Reads the log of a stopped node for `balsa log`, and reports its files, its entries, and whether the node would start.
+ * Reads the log of a stopped node for `balsa log`, and reports its files, its entries, and whether
+ * the node would start.
  *
- * Nothing is modified. Each segment is read separately, so that damage in one does not hide the others.
+ * Nothing is modified. Each segment is read separately, so that damage in one does not hide the
+ * others.
  */
 
 import { join } from "node:path";
@@ -30,7 +32,10 @@ import { recover } from "./recovery.ts";
 import { segmentName, segmentNumber } from "./segment.ts";
 import { applyMask, isZero, maskOf } from "./torn.ts";
 
-/** A `torn` segment ends in an incomplete write that was never acknowledged. A `prepared` segment has not been used yet. */
+/**
+ * A `torn` segment ends in an incomplete write that was never acknowledged. A `prepared` segment
+ * has not been used yet.
+ */
 export type SegmentState = "sealed" | "active" | "prepared" | "torn" | "damaged";
 
 export interface Damage {
@@ -47,7 +52,10 @@ export interface SegmentReport {
   readonly bytes: number;
   readonly usedBytes: number;
   readonly batches: number;
-  /** The index range of the segment's entries, including any that were later replaced. Both fields are 0 for an empty segment. */
+  /**
+   * The index range of the segment's entries, including any that were later replaced. Both fields
+   * are 0 for an empty segment.
+   */
   readonly firstIndex: number;
   readonly lastIndex: number;
   readonly firstTerm: number;
@@ -73,7 +81,10 @@ export type StartReport =
       readonly commitIndex: number;
       /** The size of the incomplete writes that startup would remove, in bytes. */
       readonly cutBytes: number;
-      /** True if startup would remove the marker of a failed write, because the machine has restarted since. */
+      /**
+       * True if startup would remove the marker of a failed write, because the machine has
+       * restarted since.
+       */
       readonly removesMarker: boolean;
     }
   | { readonly kind: "refuses"; readonly reason: string };
@@ -83,7 +94,10 @@ interface Scan {
   readonly damage: Damage | null;
 }
 
-/** Inspects a log. Damage is included in the report rather than thrown. @throws any file system error */
+/**
+ * Inspects a log. Damage is included in the report rather than thrown.
+ * @throws any file system error
+ */
 export function inspectLog(
   directory: string,
   disk: Disk = new FsDisk({ readOnly: true }),
@@ -241,7 +255,10 @@ interface Loaded {
   readonly segmentId: number;
 }
 
-/** Yields the current entries from `from` to `to` in order, omitting any that follow damage in their segment. */
+/**
+ * Yields the current entries from `from` to `to` in order, omitting any that follow damage in their
+ * segment.
+ */
 export function* readEntries(
   directory: string,
   from: number,

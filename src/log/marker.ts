@@ -1,8 +1,9 @@
 /**
- * The marker for a failed log, stored as `poisoned.json` next to the segments. Startup reads it before anything else.
+ * The marker for a failed log, stored as `poisoned.json` next to the segments. Startup reads it
+ * before anything else.
  *
- *   failed    a write or sync failed. The page cache may contain data that the disk lacks, so the log is not trusted
- *             until the machine has restarted (another boot id).
+ *   failed    a write or sync failed. The page cache may contain data that the disk lacks, so the
+ *             log is not trusted until the machine has restarted (another boot id).
  *   damaged   acknowledged bytes have changed, or the log is a copy. It is never trusted again.
  */
 
@@ -19,7 +20,10 @@ interface Marker {
   readonly reason: string;
   /** An ISO 8601 timestamp, used only in messages. */
   readonly time: string;
-  /** The boot id when the marker was written, or null if it was unavailable. The file stores null as an empty string. */
+  /**
+   * The boot id when the marker was written, or null if it was unavailable. The file stores null as
+   * an empty string.
+   */
   readonly bootId: string | null;
   /** Position of the damage, if known. */
   readonly file?: string;
@@ -40,8 +44,8 @@ function encodeMarker(disk: Disk, error: LogUntrustedError): Buffer {
 }
 
 /**
- * Writes the marker. `done` runs once the write is durable or has failed. A failure is likely, because the disk has just
- * failed.
+ * Writes the marker. `done` runs once the write is durable or has failed. A failure is likely,
+ * because the disk has just failed.
  */
 export function writeMarker(
   disk: Disk,
@@ -73,7 +77,10 @@ export function writeMarkerNow(disk: Disk, directory: string, error: LogUntruste
   }
 }
 
-/** Reads the marker, or returns null if there is none. `isPast` is true if the machine has restarted since it was written. */
+/**
+ * Reads the marker, or returns null if there is none. `isPast` is true if the machine has restarted
+ * since it was written.
+ */
 export function readMarkerNow(
   disk: Disk,
   directory: string,
@@ -95,7 +102,10 @@ export function readMarkerNow(
   return { error: new LogPoisonedError(directory, `${reason} (${time})`), isPast };
 }
 
-/** Removes a marker from before the last reboot. @throws LogUntrustedError if the marker still applies */
+/**
+ * Removes a marker from before the last reboot.
+ * @throws LogUntrustedError if the marker still applies
+ */
 export function checkMarkerNow(disk: Disk, directory: string): void {
   const found = readMarkerNow(disk, directory);
   if (found === null) return;

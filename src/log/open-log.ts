@@ -1,4 +1,7 @@
-/** Synchronously opens or creates the log in a directory, and discards the last write if it is incomplete. */
+/**
+ * Synchronously opens or creates the log in a directory, and discards the last write if it is
+ * incomplete.
+ */
 
 import { randomBytes } from "node:crypto";
 import { join } from "node:path";
@@ -22,7 +25,10 @@ import {
 import { SegmentedLog } from "./segmented-log.ts";
 
 export interface OpenLogOptions {
-  /** The log directory, which is created if it is missing. The caller must hold the directory's lock. */
+  /**
+   * The log directory, which is created if it is missing. The caller must hold the directory's
+   * lock.
+   */
   readonly dir: string;
   readonly nodeId: NodeId;
   /** The disk implementation. Defaults to FsDisk. */
@@ -30,13 +36,18 @@ export interface OpenLogOptions {
   /** Returns a number with 0 ≤ n < 1, for generating ids. Defaults to the system's random bytes. */
   readonly random?: () => number;
   /**
-   * The segment size, which must be a multiple of 64 between 1 KiB and 1 GiB. Defaults to 16 MiB, which takes 20 to 40 ms
-   * to fill with zeros when a node first starts.
+   * The segment size, which must be a multiple of 64 between 1 KiB and 1 GiB. Defaults to 16 MiB,
+   * which takes 20 to 40 ms to fill with zeros when a node first starts.
    */
   readonly segmentBytes?: number;
-  /** The cache size for the newest entries. Defaults to 8 MiB, which is about one second of writes at peak throughput. */
+  /**
+   * The cache size for the newest entries. Defaults to 8 MiB, which is about one second of writes
+   * at peak throughput.
+   */
   readonly cacheBytes?: number;
-  /** The pause between scrubs in milliseconds, up to a day. Defaults to 0, which disables scrubbing. */
+  /**
+   * The pause between scrubs in milliseconds, up to a day. Defaults to 0, which disables scrubbing.
+   */
   readonly scrubIntervalMs?: number;
   /** The maximum size of a write, unless a single entry is larger. Defaults to 4 MiB. */
   readonly batchBytesMax?: number;
@@ -50,7 +61,8 @@ export function openLog(options: OpenLogOptions): SegmentedLog {
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     if (!(error instanceof Error) || code !== "EIO") throw error;
-    // A retried sync would succeed without storing anything, so the next startup must not trust the log.
+    // A retried sync would succeed without storing anything, so the next startup must not trust the
+    // log.
     const poisoned = new LogPoisonedError(dir, error.message, error);
     writeMarkerNow(disk, dir, poisoned);
     throw poisoned;
@@ -83,13 +95,15 @@ function open(options: OpenLogOptions, disk: Disk): SegmentedLog {
   }
   for (const name of disk.listNow(dir)) if (isUnfinished(name)) disk.removeNow(join(dir, name));
   for (const cut of recovered.cuts) cutNow(disk, dir, cut);
-  // If the process was killed, the last write may exist only in the page cache. Sync it, since it will be treated as durable.
+  // If the process was killed, the last write may exist only in the page cache. Sync it, since it
+  // will be treated as durable.
   segments.at(-1)?.file.syncNow();
   disk.syncDirectoryNow(dir);
   const stored: StoredIdentity = found ?? { identity: newIdentity(nodeId, random), sequence: 1 };
   for (const unneeded of spares.slice(1)) unneeded.file.closeNow();
   let spare: Segment | null = spares[0] ?? null;
-  // Create the first segment before writing the identity, because an identity without segments indicates data loss.
+  // Create the first segment before writing the identity, because an identity without segments
+  // indicates data loss.
   if (spare === null && segments.length === 0) {
     spare = prepareSegmentNow(disk, dir, 1, segmentBytes);
   }

@@ -1,8 +1,9 @@
 /**
  * A cache of the newest entries, which serves followers that are lagging slightly.
  *
- * Payloads stay in the memory of the batches that wrote them. The cache avoids allocating an object per entry, because
- * tens of thousands of objects that lived for seconds dominated V8's garbage collection time.
+ * Payloads stay in the memory of the batches that wrote them. The cache avoids allocating an object
+ * per entry, because tens of thousands of objects that lived for seconds dominated V8's garbage
+ * collection time.
  */
 
 import type { Entry, EntryKind } from "../raft/entry.ts";
@@ -11,10 +12,16 @@ import type { PooledBuffer } from "./batch.ts";
 /** The approximate memory used by an entry in addition to its payload. */
 const ENTRY_OVERHEAD_BYTES = 96;
 const BLOCK_ENTRIES = 1024;
-/** Payloads are copied in one operation if at most this many bytes, such as headers and padding, lie between them. */
+/**
+ * Payloads are copied in one operation if at most this many bytes, such as headers and padding, lie
+ * between them.
+ */
 const GAP_BYTES_MAX = 512;
 
-/** Consecutive entries in columnar form. A block has a fixed size, because growing arrays produces garbage. */
+/**
+ * Consecutive entries in columnar form. A block has a fixed size, because growing arrays produces
+ * garbage.
+ */
 class Block {
   readonly chunks: (PooledBuffer | null)[] = new Array(BLOCK_ENTRIES).fill(null);
   readonly kinds: EntryKind[] = new Array(BLOCK_ENTRIES).fill("noop");
@@ -53,7 +60,10 @@ export class RecentEntries {
     for (let index = from; index < to; ) index = this.#readRun(index, to, found);
   }
 
-  /** Copies entries that are adjacent in one chunk. @returns the index that follows the last copied entry */
+  /**
+   * Copies entries that are adjacent in one chunk.
+   * @returns the index that follows the last copied entry
+   */
   #readRun(from: number, to: number, found: Entry[]): number {
     const first = this.#head + from - this.#first;
     const chunk = this.#blockOf(first).chunks[first % BLOCK_ENTRIES] as PooledBuffer;
@@ -66,7 +76,8 @@ export class RecentEntries {
       if (!isNext || gap > GAP_BYTES_MAX) break;
       end = this.#offset(at) + this.#length(at);
     }
-    // Allocate at least one byte, because Node's crc32() ignores its initial value for a view of an empty buffer.
+    // Allocate at least one byte, because Node's crc32() ignores its initial value for a view of an
+    // empty buffer.
     const copy = Buffer.allocUnsafeSlow(Math.max(1, end - start));
     chunk.bytes.copy(copy, 0, start, end);
     for (let place = first; place < at; place += 1) {
@@ -91,7 +102,10 @@ export class RecentEntries {
     return this.#blockOf(at).lengths[at % BLOCK_ENTRIES] as number;
   }
 
-  /** Adds an entry whose payload is at `offset` in `chunk`, replacing any entries from its index onward. */
+  /**
+   * Adds an entry whose payload is at `offset` in `chunk`, replacing any entries from its index
+   * onward.
+   */
   put(entry: Entry, chunk: PooledBuffer, offset: number): void {
     if (entry.index < this.#first) this.clear(entry.index);
     while (this.#count > entry.index - this.#first) this.#pop();
@@ -126,8 +140,8 @@ export class RecentEntries {
   }
 
   /**
-   * Evicts the oldest entries until the cache is within its limit. Entries from `pinnedFrom` onward are kept, because they
-   * may not be stored yet.
+   * Evicts the oldest entries until the cache is within its limit. Entries from `pinnedFrom` onward
+   * are kept, because they may not be stored yet.
    */
   evict(pinnedFrom: number): void {
     while (this.#bytes > this.#bytesMax && this.#first < pinnedFrom && this.#count > 0) {

@@ -1,7 +1,8 @@
 /**
  * Reads and checks all segments when a log is opened.
  *
- * Recovery finds the position of each entry, and distinguishes a torn last write from corruption (torn.ts). It never writes.
+ * Recovery finds the position of each entry, and distinguishes a torn last write from corruption
+ * (torn.ts). It never writes.
  */
 
 import { join } from "node:path";
@@ -34,7 +35,10 @@ import {
 import { type Segment, segmentName, segmentNumber } from "./segment.ts";
 import { hasZeroSector, isZero, lastNonZero } from "./torn.ts";
 
-/** The remains of a torn write, in bytes [from .. to) of a segment, which must be overwritten with zeros. */
+/**
+ * The remains of a torn write, in bytes [from .. to) of a segment, which must be overwritten with
+ * zeros.
+ */
 export interface Cut {
   readonly segment: Segment;
   readonly from: number;
@@ -61,7 +65,10 @@ export interface LogOwner {
   readonly incarnation: string;
 }
 
-/** Recovers a log. `owner` is null if it has no identity. @throws LogCorruptionError, LogOpenError, or a disk error */
+/**
+ * Recovers a log. `owner` is null if it has no identity.
+ * @throws LogCorruptionError, LogOpenError, or a disk error
+ */
 export function recover(disk: Disk, directory: string, owner: LogOwner | null): Recovered {
   const numbers = disk
     .listNow(directory)
@@ -77,8 +84,8 @@ interface SegmentEnd {
 }
 
 /**
- * A segment is read in this many pieces. A buffer for all of it would stay allocated until the next full garbage collection,
- * which an idle node never runs.
+ * A segment is read in this many pieces. A buffer for all of it would stay allocated until the next
+ * full garbage collection, which an idle node never runs.
  */
 const PIECES = 32;
 
@@ -121,7 +128,8 @@ class Recovery {
       }
       cuts.push(...this.#cutsAfter(segment, end, spares));
       if (end.torn && end.at === SEGMENT_HEADER_BYTES) {
-        // Its first batch is torn, so the segment counts as unused, and its header is not part of the chain.
+        // Its first batch is torn, so the segment counts as unused, and its header is not part of
+        // the chain.
         used.pop();
         spares.unshift(segment);
         position = before.at;
@@ -177,7 +185,10 @@ class Recovery {
     return this.#buffer.subarray(from - this.#from, to - this.#from);
   }
 
-  /** Returns the offset just after the segment's last nonzero byte, or `from` if it has only zeros from there on. */
+  /**
+   * Returns the offset just after the segment's last nonzero byte, or `from` if it has only zeros
+   * from there on.
+   */
   #lastNonZero(segment: Segment, from: number): number {
     const step = Math.ceil(segment.bytes / PIECES);
     let last = from;
@@ -260,14 +271,19 @@ class Recovery {
     if (fault !== null) this.#corrupt(at, fault);
   }
 
-  /** Verifies that a batch with an intact header and a damaged body is the result of a torn write. */
+  /**
+   * Verifies that a batch with an intact header and a damaged body is the result of a torn write.
+   */
   #checkIsTorn(segment: Segment, at: number, header: BatchHeader, batch: Buffer): void {
     const torn = hasZeroSector(batch, 0, batch.length, at);
     this.#check(torn, at, "the batch's bytes do not match its checksum");
     this.#checkNoLater(segment, at + batch.length, header.segmentId, header.sequence);
   }
 
-  /** Checks that no batch after `from` has a higher `sequence`, which would prove that the bytes at `from` were durable. */
+  /**
+   * Checks that no batch after `from` has a higher `sequence`, which would prove that the bytes at
+   * `from` were durable.
+   */
   #checkNoLater(segment: Segment, from: number, segmentId: number | null, sequence: number): void {
     const to = this.#lastNonZero(segment, from);
     for (
@@ -296,7 +312,10 @@ class Recovery {
     return cuts;
   }
 
-  /** Finds the ranges to zero in a headerless segment, which either is empty or contains the remains of a torn first batch. */
+  /**
+   * Finds the ranges to zero in a headerless segment, which either is empty or contains the remains
+   * of a torn first batch.
+   */
   #cutsOfUnused(spare: Segment, before: readonly Cut[]): Cut[] {
     const to = this.#lastNonZero(spare, 0);
     if (to === 0) return [];
@@ -309,7 +328,9 @@ class Recovery {
     return [{ segment: spare, from: 0, to }];
   }
 
-  /** Finds stray bytes to zero after the end of a segment that has become the last segment again. */
+  /**
+   * Finds stray bytes to zero after the end of a segment that has become the last segment again.
+   */
   #leftovers(segment: Segment | undefined, end: number): Cut[] {
     if (segment === undefined) return [];
     const to = this.#lastNonZero(segment, end);

@@ -1,7 +1,9 @@
 /**
- * The background scrub, which periodically rereads the log's sealed segments at a low rate to detect corruption.
+ * The background scrub, which periodically rereads the log's sealed segments at a low rate to
+ * detect corruption.
  *
- * It reads through the page cache, so damage on the disk is found only once the affected pages have been evicted.
+ * It reads through the page cache, so damage on the disk is found only once the affected pages have
+ * been evicted.
  */
 
 import { ChainCheck } from "./chain.ts";
@@ -61,7 +63,10 @@ export class Scrub {
     });
   }
 
-  /** Stops reading a segment. `done` runs, possibly synchronously, once the segment is no longer being read. */
+  /**
+   * Stops reading a segment. `done` runs, possibly synchronously, once the segment is no longer
+   * being read.
+   */
   release(number: number, done: () => void): void {
     if (this.#reading?.segment.number !== number) return done();
     this.#reading = null;

@@ -1,7 +1,8 @@
 /**
  * Creates the log for an imported database.
  *
- * The log is empty and starts after the entry that represents the import, so a node without the file needs a snapshot.
+ * The log is empty and starts after the entry that represents the import, so a node without the
+ * file needs a snapshot.
  */
 
 import { join } from "node:path";

@@ -26,7 +26,9 @@ export function segmentNumber(name: string): number | null {
   return match === null ? null : Number.parseInt(match[1] as string, 16);
 }
 
-/** Returns the number of the segment whose torn write a file preserves, or null for any other file. */
+/**
+ * Returns the number of the segment whose torn write a file preserves, or null for any other file.
+ */
 export function brokenSegment(name: string): number | null {
   return name.endsWith(".broken") ? Number.parseInt(name, 16) : null;
 }
@@ -63,7 +65,10 @@ export function prepareSegmentNow(
   return { number, file: disk.openNow(path), bytes, segmentId: 0 };
 }
 
-/** Prepares a segment asynchronously. On failure the file is removed, so that the caller can retry if the disk was full. */
+/**
+ * Prepares a segment asynchronously. On failure the file is removed, so that the caller can retry
+ * if the disk was full.
+ */
 export function prepareSegment(
   disk: Disk,
   directory: string,

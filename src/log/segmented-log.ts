@@ -1,8 +1,10 @@
 /**
- * The log of a running node. It reads recent entries from memory and older entries from their segments.
+ * The log of a running node. It reads recent entries from memory and older entries from their
+ * segments.
  *
- * After a damaged entry or a failed write, the log fails and leaves a marker so that the next startup does not trust it.
- * It also fails if one of its files is no longer on disk, because writes to a deleted file succeed but store nothing.
+ * After a damaged entry or a failed write, the log fails and leaves a marker so that the next
+ * startup does not trust it. It also fails if one of its files is no longer on disk, because writes
+ * to a deleted file succeed but store nothing.
  */
 
 import { dirname, join } from "node:path";
@@ -197,7 +199,10 @@ export class SegmentedLog implements Log {
     this.#writer.flush(done);
   }
 
-  /** Drops the entries up to `index`. Segments that hold no later entries are deleted in the background. */
+  /**
+   * Drops the entries up to `index`. Segments that hold no later entries are deleted in the
+   * background.
+   */
   compactTo(index: number, done: () => void): void {
     invariant(this.#closing === null, "compaction of a closed log");
     invariant(index >= this.#index.base.index, `entries up to ${index} were dropped before`);
@@ -283,8 +288,8 @@ export class SegmentedLog implements Log {
   }
 
   /**
-   * Checks that a written segment is still on disk. To keep syncs cheap, the other files are checked only if the directory
-   * has changed.
+   * Checks that a written segment is still on disk. To keep syncs cheap, the other files are
+   * checked only if the directory has changed.
    */
   #confirm({ file }: Segment): boolean {
     const isUnchanged = this.#disk.directoryVersionNow(this.#directory) === this.#directoryVersion;
@@ -311,7 +316,10 @@ export class SegmentedLog implements Log {
     });
   }
 
-  /** Deletes unneeded segments, oldest first. Each deletion is synced, so that a power cut cannot leave a gap. */
+  /**
+   * Deletes unneeded segments, oldest first. Each deletion is synced, so that a power cut cannot
+   * leave a gap.
+   */
   #dropSegments(): void {
     if (this.#isDropping || this.#failed || this.#closing !== null) return;
     const oldest = this.#segments.values().next().value;
@@ -344,7 +352,9 @@ export class SegmentedLog implements Log {
     else this.#scrub.release(oldest.number, remove);
   }
 
-  /** Returns the oldest segment that is still needed. Earlier segments contain only dropped entries. */
+  /**
+   * Returns the oldest segment that is still needed. Earlier segments contain only dropped entries.
+   */
   #oldestNeeded(): number {
     const { base, last } = this.#index;
     if (base.index === last) return this.#writer.segmentNumber;
@@ -378,7 +388,8 @@ export class SegmentedLog implements Log {
   /** Reports the failure immediately, and writes the marker in the background. */
   #fail(reason: Error): void {
     this.#failed = true;
-    // Missing files cause other errors too, and a marker must not be written into a directory that has replaced this one.
+    // Missing files cause other errors too, and a marker must not be written into a directory that
+    // has replaced this one.
     const error = this.#findMissing() ?? classifyFailure(reason, this.#directory);
     if (error instanceof LogMissingError) this.missingFile = error.file;
     this.#disk.defer(() => this.onFailure(error));
@@ -390,7 +401,10 @@ export class SegmentedLog implements Log {
     });
   }
 
-  /** Returns the end of the range of entries that fit in maxBytes. The first entry is always included. */
+  /**
+   * Returns the end of the range of entries that fit in maxBytes. The first entry is always
+   * included.
+   */
   #fitting(from: number, to: number, maxBytes: number): number {
     let bytes = 0;
     for (let index = from; index < to; index += 1) {
@@ -400,7 +414,10 @@ export class SegmentedLog implements Log {
     return to;
   }
 
-  /** Reads consecutive entries from one segment. @returns the index that follows the last entry read */
+  /**
+   * Reads consecutive entries from one segment.
+   * @returns the index that follows the last entry read
+   */
   #readSpan(from: number, to: number, found: Entry[]): number {
     const number = this.#index.segment(from);
     const start = this.#index.offset(from);
@@ -454,7 +471,10 @@ function corrupt(file: DiskFile, offset: number, reason: string): LogCorruptionE
   return new LogCorruptionError(file.path, offset, reason);
 }
 
-/** Closes the files, ignoring errors because everything that must be durable has already been synced. */
+/**
+ * Closes the files, ignoring errors because everything that must be durable has already been
+ * synced.
+ */
 function closeAll(files: readonly DiskFile[], done: () => void): void {
   let open = files.length;
   for (const file of files) {

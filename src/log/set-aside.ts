@@ -1,7 +1,8 @@
 /**
  * Sets aside a log that can no longer be trusted (docs/decisions/consensus.md#lost-disks).
  *
- * The node renames the old log, and starts with a new log and a new incarnation, keeping only the cluster id.
+ * The node renames the old log, and starts with a new log and a new incarnation, keeping only the
+ * cluster id.
  * Nothing is deleted.
  */
 
@@ -40,8 +41,8 @@ function asideNumbers(dataDir: string): number[] {
 }
 
 /**
- * Creates a directory for setting aside a database whose log is gone, since the node's past votes are then unknown. Call this
- * before creating a new log.
+ * Creates a directory for setting aside a database whose log is gone, since the node's past votes
+ * are then unknown. Call this before creating a new log.
  *
  * @returns the directory, or null if there is no such database
  */
@@ -50,7 +51,8 @@ export function setLoneDatabaseAside(dataDir: string): string | null {
   const hasLog = existsSync(log) && readdirSync(log).length > 0;
   if (hasLog || !hasDatabase(dataDir)) return null;
   const newest = Math.max(0, ...asideNumbers(dataDir));
-  // If the node crashed between moving the log and moving the database, `rememberCluster` finishes the job.
+  // If the node crashed between moving the log and moving the database, `rememberCluster` finishes
+  // the job.
   if (newest > 0 && !hasDatabase(join(dataDir, `log.damaged-${newest}`))) return null;
   const to = join(dataDir, `log.damaged-${newest + 1}`);
   mkdirSync(to, PRIVATE_DIRECTORY);
@@ -59,8 +61,9 @@ export function setLoneDatabaseAside(dataDir: string): string | null {
 }
 
 /**
- * Copies the cluster id from a log that was set aside into the new log, so that this node does not form another cluster.
- * The database is first moved next to its old log. Calling this again after a crash completes the operation.
+ * Copies the cluster id from a log that was set aside into the new log, so that this node does not
+ * form another cluster. The database is first moved next to its old log. Calling this again after a
+ * crash completes the operation.
  */
 export async function rememberCluster(dataDir: string, log: Log): Promise<void> {
   const [newest] = asideNumbers(dataDir).sort((a, b) => b - a);
@@ -81,7 +84,10 @@ function clusterOf(directory: string): string | null {
   }
 }
 
-/** Moves the database and its WAL aside, so that an operator can recover the data if no leader is left. */
+/**
+ * Moves the database and its WAL aside, so that an operator can recover the data if no leader is
+ * left.
+ */
 async function setDatabaseAside(dataDir: string, aside: string): Promise<void> {
   const kept = join(aside, "main.db");
   const named = join(dataDir, "databases");

@@ -1,15 +1,18 @@
 /**
  * Distinguishes a torn write from corruption.
  *
- * A batch is written in one operation, over zeros. After a power cut, any subset of its 512-byte sectors may be stored, and
- * the others are still zero. Such a batch was never acknowledged and is removed. An acknowledged batch must never be
- * removed, no matter which of its bits have flipped. The two cases can be distinguished for these reasons:
+ * A batch is written in one operation, over zeros. After a power cut, any subset of its 512-byte
+ * sectors may be stored, and the others are still zero. Such a batch was never acknowledged and is
+ * removed. An acknowledged batch must never be removed, no matter which of its bits have flipped.
+ * The two cases can be distinguished for these reasons:
  *
- *   1. Segments are filled with zeros before use, and each byte is written once. The remains of a torn write are durably
- *      overwritten with zeros before anything else is written there.
- *   2. The batch header lies in one sector, so it is intact or all zero. It contains the length of the batch.
- *   3. Each sector of a batch contains at least LEAST_NON_ZERO nonzero bytes. If the payloads would leave fewer (as with
- *      a blob of zeros), they are XORed with a mask derived from the segment's random id, which no client can predict.
+ *   1. Segments are filled with zeros before use, and each byte is written once. The remains of a
+ *      torn write are durably overwritten with zeros before anything else is written there.
+ *   2. The batch header lies in one sector, so it is intact or all zero. It contains the length of
+ *      the batch.
+ *   3. Each sector of a batch contains at least LEAST_NON_ZERO nonzero bytes. If the payloads would
+ *      leave fewer (as with a blob of zeros), they are XORed with a mask derived from the segment's
+ *      random id, which no client can predict.
  *   4. A batch is written after the previous one is durable, and is chained to it.
  *
  * What may follow the last valid batch:
@@ -24,13 +27,16 @@
  *   intact       one is all zero       wrong      yes                      corruption (4)
  *   intact       none is all zero      wrong                               corruption (2, 3)
  *
- * Limitations: if a disk loses whole sectors of the last acknowledged batch, and they read as zeros, the batch looks torn. A
- * sector with neither its old nor its new bytes after a power cut looks like corruption. A complete last batch is kept
- * even if it was never acknowledged.
+ * Limitations: if a disk loses whole sectors of the last acknowledged batch, and they read as
+ * zeros, the batch looks torn. A sector with neither its old nor its new bytes after a power cut
+ * looks like corruption. A complete last batch is kept even if it was never acknowledged.
  */
 
 const SECTOR_BYTES = 512;
-/** With this many nonzero bytes, a flipped bit or even three lost bytes cannot make a sector look unwritten. */
+/**
+ * With this many nonzero bytes, a flipped bit or even three lost bytes cannot make a sector look
+ * unwritten.
+ */
 const LEAST_NON_ZERO = 4;
 
 const ZEROS = Buffer.alloc(64 * 1024);
@@ -43,7 +49,10 @@ export function isZero(bytes: Buffer, from: number, to: number): boolean {
   return true;
 }
 
-/** Returns the offset just after the last nonzero byte in bytes[from .. to), or `from` if all of them are zero. */
+/**
+ * Returns the offset just after the last nonzero byte in bytes[from .. to), or `from` if all of
+ * them are zero.
+ */
 export function lastNonZero(bytes: Buffer, from: number, to: number): number {
   let end = to;
   for (const step of [ZEROS.length, SECTOR_BYTES, 1]) {
@@ -52,7 +61,10 @@ export function lastNonZero(bytes: Buffer, from: number, to: number): number {
   return end;
 }
 
-/** Whether `visit` returns true for any sector's slice of bytes[from .. to), which starts at `fileOffset` in the file. */
+/**
+ * Whether `visit` returns true for any sector's slice of bytes[from .. to), which starts at
+ * `fileOffset` in the file.
+ */
 function someSector(
   from: number,
   to: number,

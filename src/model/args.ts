@@ -4,21 +4,33 @@ import { BalsaError } from "./errors.ts";
 import { tokenize } from "./tokenizer.ts";
 import type { Args, BindValue } from "./value.ts";
 
-/** The arguments of a statement method: positional values, a single array of values, or an object of named values. */
+/**
+ * The arguments of a statement method: positional values, a single array of values, or an object of
+ * named values.
+ */
 export type Given<N = never> = readonly (BindValue | Args | (N & Named<N>))[];
 
-/** Named parameters typed as an interface. An interface has no index signature, so it is not assignable to `Args`. */
+/**
+ * Named parameters typed as an interface. An interface has no index signature, so it is not
+ * assignable to `Args`.
+ */
 type Named<N> = object & { readonly [name in keyof N]: BindValue };
 
 const MAY_BE_NUMBERED = /[$:@]\d/;
 const NUMBERED = /^[$:@]\d+$/;
 
-/** Completes "parameter 1 …". No text format compares correctly with both `datetime()` and ISO 8601, so none is the default. */
+/**
+ * Completes "parameter 1 …". No text format compares correctly with both `datetime()` and ISO 8601,
+ * so none is the default.
+ */
 export const DATE_PROBLEM =
   "is a Date, and SQLite has no type for dates: pass it in the format of its column, such as date.toISOString() or " +
   "date.getTime(). To match datetime() and CURRENT_TIMESTAMP, write datetime(?) and pass date.toISOString()";
 
-/** Values in the order of SQLite's parameter indexes, where even `$2` is a name that gets the next free index. */
+/**
+ * Values in the order of SQLite's parameter indexes, where even `$2` is a name that gets the next
+ * free index.
+ */
 export class IndexedArgs extends Array<BindValue> {}
 
 export function toArgs(given: readonly unknown[]): Args {
@@ -29,7 +41,10 @@ export function toArgs(given: readonly unknown[]): Args {
   return given as readonly BindValue[];
 }
 
-/** Whether the value is a plain object from any realm (Jest has its own). Dates, blobs and other instances are not. */
+/**
+ * Whether the value is a plain object from any realm (Jest has its own). Dates, blobs and other
+ * instances are not.
+ */
 function isNamed(value: object): boolean {
   const prototype: unknown = Object.getPrototypeOf(value);
   return (
@@ -39,16 +54,20 @@ function isNamed(value: object): boolean {
   );
 }
 
-/** Whether a statement may contain a parameter such as `$1`. This is much faster than tokenizing it. */
+/**
+ * Whether a statement may contain a parameter such as `$1`. This is much faster than tokenizing it.
+ */
 export function mayBeNumbered(sql: string): boolean {
   return MAY_BE_NUMBERED.test(sql);
 }
 
 /**
- * Names the values of an array if the parameters are `$1`, `:1` or `@1`, which SQLite would bind in order of appearance.
- * The sender does this, so that a log entry has the same meaning in every version.
+ * Names the values of an array if the parameters are `$1`, `:1` or `@1`, which SQLite would bind in
+ * order of appearance. The sender does this, so that a log entry has the same meaning in every
+ * version.
  *
- * @throws BalsaError INVALID_ARGUMENT if the numbers do not match the values, or are mixed with other parameters
+ * @throws BalsaError INVALID_ARGUMENT if the numbers do not match the values, or are mixed with
+ *   other parameters
  */
 export function byNumber(sql: string, args: Args): Args {
   if (!Array.isArray(args) || !mayBeNumbered(sql) || args instanceof IndexedArgs) return args;
@@ -72,7 +91,10 @@ export function byNumber(sql: string, args: Args): Args {
   return named;
 }
 
-/** Creates the error for too few or too many values. @param given the number of values, or −1 if they are named */
+/**
+ * Creates the error for too few or too many values.
+ * @param given the number of values, or −1 if they are named
+ */
 export function wrongCount(count: number, given: number): BalsaError {
   const facts = { parameters: String(count), values: String(Math.max(given, 0)) };
   const has = count === 1 ? "1 parameter" : `${count} parameters`;
@@ -82,7 +104,10 @@ export function wrongCount(count: number, given: number): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message, { facts });
 }
 
-/** @throws BalsaError INVALID_ARGUMENT for a call such as better-sqlite3's `raw(false)`, which would have the opposite effect */
+/**
+ * @throws BalsaError INVALID_ARGUMENT for a call such as better-sqlite3's `raw(false)`, which would
+ *   have the opposite effect
+ */
 export function refuseOff(isOn: unknown): void {
   if (isOn === undefined || isOn === true) return;
   throw invalid(

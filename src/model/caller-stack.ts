@@ -1,8 +1,10 @@
 /**
- * Adds the caller to the stack of an error that was created elsewhere, such as in a timer or when a response arrived.
+ * Adds the caller to the stack of an error that was created elsewhere, such as in a timer or when a
+ * response arrived.
  *
- * In a rejection handler, V8 lists the async functions that await the promise. That costs nothing until a call fails, but works
- * only while each promise in the chain has a single handler. `Statement` avoids the extra promise with `answerOf`.
+ * In a rejection handler, V8 lists the async functions that await the promise. That costs nothing
+ * until a call fails, but works only while each promise in the chain has a single handler.
+ * `Statement` avoids the extra promise with `answerOf`.
  */
 
 import { BalsaError, SqlError } from "./errors.ts";

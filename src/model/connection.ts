@@ -8,7 +8,8 @@ import { BalsaError } from "./errors.ts";
 /**
  * A connection's `PRAGMA foreign_keys` state.
  * - `default`: the cluster's setting applies.
- * - `unknown`: a libSQL stream has not set the pragma, but its client may have turned foreign keys off on an earlier stream.
+ * - `unknown`: a libSQL stream has not set the pragma, but its client may have turned foreign keys
+ *   off on an earlier stream.
  */
 export type ConnectionKeys = "default" | "off" | "unknown";
 

@@ -1,4 +1,7 @@
-/** Recognizes BEGIN, COMMIT, ROLLBACK and PRAGMA foreign_keys, which SQLite drivers send as ordinary statements. */
+/**
+ * Recognizes BEGIN, COMMIT, ROLLBACK and PRAGMA foreign_keys, which SQLite drivers send as ordinary
+ * statements.
+ */
 
 import { SqlError } from "./errors.ts";
 import { type Pragma, parsePragma, switchValueOf } from "./pragma.ts";
@@ -21,7 +24,10 @@ const CANDIDATE = /^[\s;]*(?:begin|commit|end|rollback|pragma|--|\/\*)/i;
 const TRANSACTION =
   /^(?:begin(?: (deferred|immediate|exclusive|readonly))?|commit|end|rollback)(?: transaction(?: (?!to$)([^ ?]+))?)?$/;
 
-/** Classifies a statement. Malformed or multi-statement SQL is classified as `none` and left for the node to handle. */
+/**
+ * Classifies a statement. Malformed or multi-statement SQL is classified as `none` and left for the
+ * node to handle.
+ */
 export function controlOf(sql: string): Control {
   const statement = candidateOf(sql);
   if (statement === null) return NONE;
@@ -58,7 +64,10 @@ export function writableSchemaOf(sql: string): boolean | null {
     : null;
 }
 
-/** Tracks `PRAGMA foreign_keys` through a script. As in SQLite, the pragma has no effect inside a transaction. */
+/**
+ * Tracks `PRAGMA foreign_keys` through a script. As in SQLite, the pragma has no effect inside a
+ * transaction.
+ */
 export class ScriptKeys {
   /** Whether foreign keys are off, or null if no pragma has set them. */
   isOff: boolean | null = null;

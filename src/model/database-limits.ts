@@ -5,13 +5,20 @@ import { CATALOG, isDatabaseName, isStagingName, MAIN } from "./databases.ts";
 import { BalsaError } from "./errors.ts";
 import { checkNames } from "./option-names.ts";
 
-/** The limits of a database, or the cluster's defaults for named databases. A limit that is not set is absent. */
+/**
+ * The limits of a database, or the cluster's defaults for named databases. A limit that is not set
+ * is absent.
+ */
 export interface DatabaseLimits {
-  /** Maximum size of the pages in use. Without it, the database's tokens may fill a quarter of the available disk space. */
+  /**
+   * Maximum size of the pages in use. Without it, the database's tokens may fill a quarter of the
+   * available disk space.
+   */
   readonly maxBytes?: number;
   /**
-   * How long one write, or the statements of one transaction, may run. The cluster's default applies only to the database's
-   * tokens and to an untrusted database, and is 1,000 unless it is set.
+   * How long one write, or the statements of one transaction, may run. The cluster's default
+   * applies only to the database's tokens and to an untrusted database, and is 1,000 unless it is
+   * set.
    */
   readonly writeMs?: number;
   /** Whether SQL that writes is refused. */
@@ -19,8 +26,9 @@ export interface DatabaseLimits {
   /** Whether dropping the database and replacing its content are refused. */
   readonly protected?: boolean;
   /**
-   * Whether every user's requests get the limits of the database's tokens, because its triggers and views may be hostile.
-   * Unless it is set or has a default, it becomes true when such a token changes the schema. A fork inherits true.
+   * Whether every user's requests get the limits of the database's tokens, because its triggers and
+   * views may be hostile. Unless it is set or has a default, it becomes true when such a token
+   * changes the schema. A fork inherits true.
    */
   readonly untrusted?: boolean;
 }
@@ -33,13 +41,19 @@ export type DatabaseLimitsChange = {
 /** The size, state, limits and recent load of a database. */
 export interface DatabaseStatus {
   readonly name: string;
-  /** The size of its files on the node that responded. It includes the WAL and free pages, which `maxBytes` does not count. */
+  /**
+   * The size of its files on the node that responded. It includes the WAL and free pages, which
+   * `maxBytes` does not count.
+   */
   readonly bytes: number;
   /** It is `out-of-service` if the node that responded has quarantined its copy. */
   readonly state: "ok" | "read-only" | "moving" | "out-of-service";
   /** The limits that apply to all users, including the defaults. */
   readonly limits: DatabaseLimits;
-  /** The rates over the last 30 to 60 seconds, on all nodes that are reachable. A transaction counts once. */
+  /**
+   * The rates over the last 30 to 60 seconds, on all nodes that are reachable. A transaction counts
+   * once.
+   */
   readonly readsPerSecond: number;
   readonly writesPerSecond: number;
 }
@@ -57,7 +71,10 @@ export const REMOVE_LIMITS = {
 const NAMES = Object.keys(REMOVE_LIMITS) as (keyof DatabaseLimits)[];
 const MAXIMUMS = { maxBytes: Number.MAX_SAFE_INTEGER, writeMs: 86_400_000 };
 
-/** Applies a change. The keys of the result are in a fixed order. @throws BalsaError INVALID_ARGUMENT */
+/**
+ * Applies a change. The keys of the result are in a fixed order.
+ * @throws BalsaError INVALID_ARGUMENT
+ */
 export function withLimits(limits: DatabaseLimits, change: DatabaseLimitsChange): DatabaseLimits {
   checkNames("limits", change, NAMES);
   const entries = NAMES.flatMap((name) => {
@@ -77,7 +94,10 @@ export function withLimits(limits: DatabaseLimits, change: DatabaseLimitsChange)
   return Object.fromEntries(entries);
 }
 
-/** Returns the limits that apply to a user in a database or, with `isToken`, to the database's own tokens. */
+/**
+ * Returns the limits that apply to a user in a database or, with `isToken`, to the database's own
+ * tokens.
+ */
 export function limitsInEffect(
   name: string,
   own: DatabaseLimits,
@@ -92,7 +112,10 @@ export function limitsInEffect(
   return isToken || limits.untrusted === true ? { writeMs, ...limits } : limits;
 }
 
-/** The values of `untrusted` that have changed, by database or "*". Null means that a value was removed. */
+/**
+ * The values of `untrusted` that have changed, by database or "*". Null means that a value was
+ * removed.
+ */
 export interface TrustChanges {
   /** Whether these are all values. */
   readonly isComplete: boolean;

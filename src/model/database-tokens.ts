@@ -18,13 +18,19 @@ export interface DatabaseToken {
 
 /** Maximum number of tokens per database. */
 export const DATABASE_TOKENS_MAX = 8;
-/** How long a write or a transaction with such a token may hold the writer, which all databases share. */
+/**
+ * How long a write or a transaction with such a token may hold the writer, which all databases
+ * share.
+ */
 export const DATABASE_TOKEN_MS = 1_000;
 
 /** No user's name contains a colon. */
 const USER_PREFIX = "database:";
 
-/** Returns the user as which all tokens of a database act. They share its sessions and its part of each limit. */
+/**
+ * Returns the user as which all tokens of a database act. They share its sessions and its part of
+ * each limit.
+ */
 export function databaseUser(database: string): string {
   return USER_PREFIX + database;
 }
@@ -34,7 +40,10 @@ export function databaseOfUser(user: string): string | null {
   return user.startsWith(USER_PREFIX) ? user.slice(USER_PREFIX.length) : null;
 }
 
-/** Builds the failure for a request outside a token's database. It does not depend on what was requested. */
+/**
+ * Builds the failure for a request outside a token's database. It does not depend on what was
+ * requested.
+ */
 export function outsideDatabase(database: string): Failure {
   const advice = `connect to balsa://HOST/${database}, or use a user's token for other databases and for the cluster`;
   const message = `the token is limited to the database "${database}": ${advice}`;
@@ -44,7 +53,10 @@ export function outsideDatabase(database: string): Failure {
 const UNTRUSTED =
   ". The limit applies to all users because the database is untrusted, which --untrusted off changes";
 
-/** Builds the failure for a write, or the statements of a transaction, that have exceeded their time limit. */
+/**
+ * Builds the failure for a write, or the statements of a transaction, that have exceeded their time
+ * limit.
+ */
 export function writeTimeout(limitMs: number, isUntrusted = false): Failure {
   const limit = `a write or the statements of a transaction may run for ${limitMs} ms in this database (writeMs)`;
   const advice =

@@ -12,19 +12,30 @@ export const FIRST_NAMED_ID = 2 ** 20;
 export const CATALOG_ID = 0;
 /** The database of catalog changes and their sessions. No SQL runs on it. */
 export const CATALOG = "*";
-/** A named database, the id of its file, and an index at or after its last write, which is null while it is quarantined. */
+/**
+ * A named database, the id of its file, and an index at or after its last write, which is null
+ * while it is quarantined.
+ */
 export type DatabaseVersion = readonly [name: string, id: number, index: number | null];
 export const DATABASES_MAX = 10_000;
-/** Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes assemble it. */
+/**
+ * Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes
+ * assemble it.
+ */
 export const LOAD_BYTES_MAX = 1024 ** 3;
-/** A database with this prefix is hidden. It holds the parts of a file that is being loaded, in the table `STAGING_TABLE`. */
+/**
+ * A database with this prefix is hidden. It holds the parts of a file that is being loaded, in the
+ * table `STAGING_TABLE`.
+ */
 export const STAGING_PREFIX = "_";
 export const STAGING_TABLE = "part";
 /** Matches the tables and views that blobs, jobs, migrations and the console add to a database. */
 export const LIBRARY_TABLE =
   /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration|console_load)$/;
 
-/** SQLite's error if a foreign key references the blob tables before the client has created them. */
+/**
+ * SQLite's error if a foreign key references the blob tables before the client has created them.
+ */
 export const NO_BLOB_TABLES = "no such table: main.db_blob";
 
 const NAME = /^[a-z0-9][a-z0-9_-]{0,62}$/;
@@ -33,7 +44,10 @@ export function isDatabaseName(name: unknown): name is string {
   return typeof name === "string" && NAME.test(name);
 }
 
-/** @returns the name @throws BalsaError INVALID_ARGUMENT unless it is a valid name for a database */
+/**
+ * @returns the name
+ * @throws BalsaError INVALID_ARGUMENT unless it is a valid name for a database
+ */
 export function checkDatabaseName(name: unknown): string {
   if (isDatabaseName(name)) return name;
   throw invalidName(name);
@@ -51,7 +65,10 @@ export function isStagingName(name: string): boolean {
   return name.startsWith(STAGING_PREFIX) && isDatabaseName(name.slice(STAGING_PREFIX.length));
 }
 
-/** Checks the `database` field of a request on arrival, because no memory limit counts it. @returns null if it is valid */
+/**
+ * Checks the `database` field of a request on arrival, because no memory limit counts it.
+ * @returns null if it is valid
+ */
 export function nameFailure(name: string | undefined): Failure | null {
   const isValid =
     name === undefined || name === CATALOG || isStagingName(name) || isDatabaseName(name);
@@ -63,7 +80,9 @@ export function databaseExists(name: string): BalsaError {
   return new BalsaError("DATABASE_EXISTS", message, { facts: { database: name } });
 }
 
-/** Builds the error for a change that was meant for an earlier or later database with the same name. */
+/**
+ * Builds the error for a change that was meant for an earlier or later database with the same name.
+ */
 export function otherDatabase(name: string): BalsaError {
   const message =
     `the name "${name}" has been reused, and belongs to a different database on this cluster: ` +
@@ -87,14 +106,19 @@ export function databaseNameOf(options: {
   return options.writeOptions?.database ?? MAIN;
 }
 
-/** Builds the error for a name that is not in the catalog. @throws BalsaError INVALID_ARGUMENT if the name is invalid */
+/**
+ * Builds the error for a name that is not in the catalog.
+ * @throws BalsaError INVALID_ARGUMENT if the name is invalid
+ */
 export function noSuchDatabase(name: string): BalsaError {
   if (!isStagingName(name)) checkDatabaseName(name);
   const message = `there is no database "${name}": check the name, or ask an administrator to create it`;
   return new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
 }
 
-/** @throws BalsaError INVALID_ARGUMENT unless the transaction runs in the database that holds `what` */
+/**
+ * @throws BalsaError INVALID_ARGUMENT unless the transaction runs in the database that holds `what`
+ */
 export function checkSameDatabase(what: string, database: string, ofTransaction: string): void {
   if (ofTransaction === database) return;
   const message =
@@ -106,12 +130,18 @@ export function checkSameDatabase(what: string, database: string, ofTransaction:
 /** Takes the place of the name in the `tableKey` of a watch that covers all named databases. */
 export const ALL_DATABASES = "";
 
-/** Returns the key under which changes to a table of a named database are reported. Without a table, it stands for all. */
+/**
+ * Returns the key under which changes to a table of a named database are reported. Without a table,
+ * it stands for all.
+ */
 export function tableKey(database: string, table?: string): string {
   return table === undefined ? `${database}\0` : `${database}\0\0${table}`;
 }
 
-/** Splits a `tableKey` into its database and its key for `ALL_DATABASES`. Returns null for a table of main. */
+/**
+ * Splits a `tableKey` into its database and its key for `ALL_DATABASES`. Returns null for a table
+ * of main.
+ */
 export function splitTableKey(key: string): readonly [database: string, sharedKey: string] | null {
   const at = key.indexOf("\0");
   return at === -1 ? null : [key.slice(0, at), ALL_DATABASES + key.slice(at)];

@@ -1,11 +1,14 @@
 /**
- * Request errors. `SqlError` is an error from SQLite, and `BalsaError` means that the request could not be served. No
- * other error reaches a caller.
+ * Request errors. `SqlError` is an error from SQLite, and `BalsaError` means that the request could
+ * not be served. No other error reaches a caller.
  */
 
 import { messageOf } from "../std/error-message.ts";
 
-/** The outcome of a failed write. With `unknown`, it may have taken effect or may still do so: read before you write again. */
+/**
+ * The outcome of a failed write. With `unknown`, it may have taken effect or may still do so: read
+ * before you write again.
+ */
 export type Outcome = "applied" | "not-applied" | "unknown";
 
 /** Codes of `BalsaError` and their meanings. */
@@ -64,7 +67,9 @@ export const BALSA_CODES = {
 
 export type BalsaCode = keyof typeof BALSA_CODES;
 
-/** Details of a failure. All values are strings, so that they can be sent over the wire unchanged. */
+/**
+ * Details of a failure. All values are strings, so that they can be sent over the wire unchanged.
+ */
 export type Facts = { readonly [name: string]: string };
 
 export interface BalsaErrorOptions {
@@ -123,7 +128,10 @@ export class SqlError extends Error {
   readonly code: string;
   /** The zero-based position of the failed statement in the request. */
   readonly statementIndex: number;
-  /** The text of the failed statement, without parameter values. Undefined if the error occurred at commit. */
+  /**
+   * The text of the failed statement, without parameter values. Undefined if the error occurred at
+   * commit.
+   */
   readonly sql: string | undefined;
 
   readonly #facts: Facts;
@@ -137,18 +145,22 @@ export class SqlError extends Error {
     this.statementIndex = statementIndex;
   }
 
-  /** On a connection, the `lastInsertRowid` and `changes` after the failure, if the request set them. */
+  /**
+   * On a connection, the `lastInsertRowid` and `changes` after the failure, if the request set
+   * them.
+   */
   get facts(): Facts {
     return this.#facts;
   }
 }
 
 /**
- * Returns the `SqlError` or `BalsaError` that an error is or wraps, or null if there is none. Unlike `instanceof`, it also works
- * with Drizzle and TypeORM, which wrap the errors of queries.
+ * Returns the `SqlError` or `BalsaError` that an error is or wraps, or null if there is none.
+ * Unlike `instanceof`, it also works with Drizzle and TypeORM, which wrap the errors of queries.
  *
  * @example
- * const statusOf = (error: unknown) => (findDatabaseError(error)?.code === "SQLITE_CONSTRAINT_UNIQUE" ? 409 : 500);
+ * const statusOf = (error: unknown) =>
+ *   findDatabaseError(error)?.code === "SQLITE_CONSTRAINT_UNIQUE" ? 409 : 500;
  */
 export function findDatabaseError(error: unknown): SqlError | BalsaError | null {
   // A set also visits the values that are added during the loop, and ends a cycle.
@@ -161,7 +173,10 @@ export function findDatabaseError(error: unknown): SqlError | BalsaError | null 
   return null;
 }
 
-/** Makes room in the next stack for Balsa's own frames, which would crowd out the caller's. Returns the previous limit. */
+/**
+ * Makes room in the next stack for Balsa's own frames, which would crowd out the caller's. Returns
+ * the previous limit.
+ */
 function raiseStackLimit(): number {
   const limit = Error.stackTraceLimit;
   // Unlike an assignment, this does not throw if Error is frozen.
@@ -185,7 +200,10 @@ export interface Failure {
   readonly facts: Facts;
 }
 
-/** Creates a failure without an Error, because capturing a stack for each rejection would be too slow under overload. */
+/**
+ * Creates a failure without an Error, because capturing a stack for each rejection would be too
+ * slow under overload.
+ */
 export function failure(
   code: Failure["code"],
   message: string,
@@ -207,7 +225,10 @@ export function toError(failure: Failure): BalsaError | SqlError {
   return new SqlError(failure.code, failure.message, failure.statementIndex, failure.facts);
 }
 
-/** Converts any error to a failure. An error of any other class indicates a bug, and becomes INTERNAL. */
+/**
+ * Converts any error to a failure. An error of any other class indicates a bug, and becomes
+ * INTERNAL.
+ */
 export function toFailure(reason: unknown): Failure {
   if (reason instanceof BalsaError) {
     const { code, message, outcome, facts, statementIndex } = reason;

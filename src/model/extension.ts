@@ -1,4 +1,7 @@
-/** Loadable SQLite extensions. All nodes of a cluster use the same files (docs/decisions/execution.md#extensions). */
+/**
+ * Loadable SQLite extensions. All nodes of a cluster use the same files
+ * (docs/decisions/execution.md#extensions).
+ */
 
 /** An extension in a node's options. */
 export interface ExtensionOptions {
@@ -8,7 +11,10 @@ export interface ExtensionOptions {
   readonly sha256?: string;
   /** The name of the C entry point. By default, SQLite derives it from the file name. */
   readonly entry?: string;
-  /** Whether the extension's functions are deterministic across nodes. If they are not, they can only be used in reads. */
+  /**
+   * Whether the extension's functions are deterministic across nodes. If they are not, they can
+   * only be used in reads.
+   */
   readonly deterministic?: boolean;
 }
 

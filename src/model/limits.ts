@@ -3,7 +3,10 @@
 import { BalsaError, type BalsaErrorOptions } from "./errors.ts";
 
 export interface Limits {
-  /** Maximum total size of a request's statements and parameters, in bytes. It must be below the 8 MiB log entry limit. */
+  /**
+   * Maximum total size of a request's statements and parameters, in bytes. It must be below the 8
+   * MiB log entry limit.
+   */
   readonly requestBytes: number;
   /** Maximum size of a single text or blob value, in bytes. */
   readonly valueBytes: number;
@@ -11,9 +14,14 @@ export interface Limits {
   readonly statementBytes: number;
   /** Maximum number of statements in one batch or script. */
   readonly statements: number;
-  /** Maximum number of parameters in one statement. It cannot exceed SQLite's own limit of 32,766. */
+  /**
+   * Maximum number of parameters in one statement. It cannot exceed SQLite's own limit of 32,766.
+   */
   readonly parameters: number;
-  /** Maximum total size, in bytes, of the rows returned by one write or collected by one call to `all`. */
+  /**
+   * Maximum total size, in bytes, of the rows returned by one write or collected by one call to
+   * `all`.
+   */
   readonly resultBytes: number;
   /** Maximum number of pending writes on a node. Further writes fail with OVERLOADED. */
   readonly pendingWrites: number;
@@ -21,7 +29,10 @@ export interface Limits {
   readonly pendingReads: number;
   /** Maximum total size of a node's pending requests, in bytes. */
   readonly pendingBytes: number;
-  /** Maximum memory for a process while it executes a read, or a write on the leader. Applying an entry may add twice this. */
+  /**
+   * Maximum memory for a process while it executes a read, or a write on the leader. Applying an
+   * entry may add twice this.
+   */
   readonly memoryBytes: number;
 }
 
@@ -55,8 +66,8 @@ export const DEFAULT_LIMITS: Limits = {
 
 /**
  * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts.
- * `subject` names what is too large, with the measured size if it is known: "the request (9000 bytes)". Pass that number as
- * `size` too, to include it in the facts.
+ * `subject` names what is too large, with the measured size if it is known: "the request (9000
+ * bytes)". Pass that number as `size` too, to include it in the facts.
  */
 export function limitExceeded(
   limit: string,

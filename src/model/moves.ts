@@ -1,4 +1,7 @@
-/** The names, records and errors of databases that move between clusters (docs/decisions/databases.md#shards). */
+/**
+ * The names, records and errors of databases that move between clusters
+ * (docs/decisions/databases.md#shards).
+ */
 
 import type { MoveRoute } from "../wire/generated/messages.ts";
 import { BalsaError } from "./errors.ts";
@@ -16,8 +19,8 @@ export interface MoveRecord {
   readonly ticket: string;
   readonly name: string;
   /**
-   * The source owns a database that is `leaving`. The target does not own one that is `arriving`. `arrived` is a permanent
-   * receipt, without which the source keeps its copy.
+   * The source owns a database that is `leaving`. The target does not own one that is `arriving`.
+   * `arrived` is a permanent receipt, without which the source keeps its copy.
    */
   readonly state: "leaving" | "left" | "arriving" | "arrived";
   readonly route: MoveRoute;
@@ -29,7 +32,10 @@ export interface MoveRecord {
   readonly secret: string | null;
 }
 
-/** Returns the hidden name of a moving database's file: on the target before the move, and on the source after it. */
+/**
+ * Returns the hidden name of a moving database's file: on the target before the move, and on the
+ * source after it.
+ */
 export function copyName(ticket: string): string {
   return COPY_PREFIX + ticket;
 }

@@ -31,7 +31,10 @@ export function isNear(given: string, known: string): boolean {
   return Math.max(given.length, known.length) - from - back <= 2;
 }
 
-/** Lets optional members be explicitly undefined under `exactOptionalPropertyTypes`, as environment variables can be. */
+/**
+ * Lets optional members be explicitly undefined under `exactOptionalPropertyTypes`, as environment
+ * variables can be.
+ */
 export type OrUndefined<T> = {
   [name in keyof T]: undefined extends T[name] ? T[name] | undefined : T[name];
 };

@@ -43,7 +43,10 @@ export type OverloadLimit = keyof typeof LIMITS;
 
 export const OVERLOAD_LIMITS = Object.keys(LIMITS) as readonly OverloadLimit[];
 
-/** The limits that a node enforces. A request that exceeds a client's own limit never reaches a node. */
+/**
+ * The limits that a node enforces. A request that exceeds a client's own limit never reaches a
+ * node.
+ */
 export const NODE_OVERLOAD_LIMITS = OVERLOAD_LIMITS.filter((name) => !name.startsWith("client."));
 
 /** Creates an OVERLOADED failure with the limit's name and value in its message and its facts. */

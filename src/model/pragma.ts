@@ -9,11 +9,17 @@ export interface Pragma {
   readonly name: string;
   /** The value without quotes, in its original case. */
   readonly value: string | null;
-  /** Whether the value is a number: `integrity_check(5)` limits the errors, but `integrity_check('5')` names a table. */
+  /**
+   * Whether the value is a number: `integrity_check(5)` limits the errors, but
+   * `integrity_check('5')` names a table.
+   */
   readonly isNumber: boolean;
 }
 
-/** Parses the tokens after the word PRAGMA. @throws SqlError for a syntax error, with the same message as SQLite */
+/**
+ * Parses the tokens after the word PRAGMA.
+ * @throws SqlError for a syntax error, with the same message as SQLite
+ */
 export function parsePragma(text: string, tokens: readonly Token[]): Pragma {
   let at = 0;
   const fail = (): never => {

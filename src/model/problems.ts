@@ -1,8 +1,10 @@
 /**
- * The catalogue of operational problems. `balsa status`, its exit status, the metrics and the alerts are built from it.
+ * The catalogue of operational problems. `balsa status`, its exit status, the metrics and the
+ * alerts are built from it.
  *
- * Each component of a node reports its problems through a `problems()` method, which `Node.problems()` calls.
- * Problems are computed from the component's current state, so they disappear as soon as their cause is resolved.
+ * Each component of a node reports its problems through a `problems()` method, which
+ * `Node.problems()` calls. Problems are computed from the component's current state, so they
+ * disappear as soon as their cause is resolved.
  */
 
 import type { Problem } from "../wire/generated/messages.ts";
@@ -10,7 +12,10 @@ import type { Problem } from "../wire/generated/messages.ts";
 export type { Problem };
 
 interface ProblemKind {
-  /** `critical` means that requests or backups are failing, or will if another node fails. A `warning` is not urgent. */
+  /**
+   * `critical` means that requests or backups are failing, or will if another node fails. A
+   * `warning` is not urgent.
+   */
   readonly severity: Problem["severity"];
   /** The title of the alert, and the heading of the runbook in docs/operating/runbooks.md. */
   readonly title: string;
@@ -68,7 +73,8 @@ export const PROBLEMS = {
 export type ProblemCode = keyof typeof PROBLEMS;
 
 /**
- * @param message what is wrong, including the node and any figures, such as "the disk of node 2 has 12 MiB free"
+ * @param message what is wrong, including the node and any figures, such as "the disk of node 2 has
+ *   12 MiB free"
  * @param fix the command or step that resolves the problem, in one line
  */
 export function problem(code: ProblemCode, message: string, fix: string): Problem {

@@ -1,4 +1,7 @@
-/** Types for procedures, which run as transactions in the leader's writer (docs/guides/procedures.md). */
+/**
+ * Types for procedures, which run as transactions in the leader's writer
+ * (docs/guides/procedures.md).
+ */
 
 import type { StatementResult } from "./result.ts";
 import type { StatementInput } from "./statement.ts";
@@ -6,10 +9,14 @@ import type { SyncQuery, SyncStatement } from "./sync-statement.ts";
 import type { TemplateValue } from "./template.ts";
 import type { Row } from "./value.ts";
 
-/** The first argument of a procedure. It is a synchronous `Transaction`, and is valid only until the procedure returns. */
+/**
+ * The first argument of a procedure. It is a synchronous `Transaction`, and is valid only until the
+ * procedure returns.
+ */
 export interface ProcedureTransaction {
   /**
-   * Creates a statement. It is compiled and cached on first use, so syntax errors are reported on execution.
+   * Creates a statement. It is compiled and cached on first use, so syntax errors are reported on
+   * execution.
    *
    * @throws BalsaError INVALID_ARGUMENT if `sql` is not a string
    * @example
@@ -19,11 +26,13 @@ export interface ProcedureTransaction {
    */
   prepare<R = Row>(sql: string): SyncStatement<R>;
   /**
-   * Builds a query from a tagged template, like `db.sql`. Execute it with a method such as `run`, `get` or `all`.
+   * Builds a query from a tagged template, like `db.sql`. Execute it with a method such as `run`,
+   * `get` or `all`.
    *
    * @throws the same errors as `db.sql`
    * @example
-   * const find = (tx: ProcedureTransaction, id: number) => tx.sql<City>`SELECT * FROM city WHERE id = ${id}`.get();
+   * const find = (tx: ProcedureTransaction, id: number) =>
+   *   tx.sql<City>`SELECT * FROM city WHERE id = ${id}`.get();
    */
   sql<R = Row>(strings: TemplateStringsArray, ...values: readonly TemplateValue[]): SyncQuery<R>;
   /**
@@ -31,7 +40,8 @@ export interface ProcedureTransaction {
    *
    * @throws the same errors as `SyncStatement.run`
    * @example
-   * const clear = (tx: ProcedureTransaction) => tx.batch([tx.sql`DELETE FROM street`, tx.sql`DELETE FROM city`]);
+   * const clear = (tx: ProcedureTransaction) =>
+   *   tx.batch([tx.sql`DELETE FROM street`, tx.sql`DELETE FROM city`]);
    */
   batch(statements: readonly StatementInput[]): StatementResult[];
   /**
@@ -47,12 +57,16 @@ export interface ProcedureTransaction {
    *
    * @throws whatever the function throws, after undoing its changes
    * @example
-   * const clear = (tx: ProcedureTransaction) => tx.transaction(() => tx.prepare("DELETE FROM city").run().changes);
+   * const clear = (tx: ProcedureTransaction) =>
+   *   tx.transaction(() => tx.prepare("DELETE FROM city").run().changes);
    */
   transaction<T>(run: (tx: ProcedureTransaction) => T): T;
 }
 
-/** Whether JavaScript may call a method with this name implicitly, as `await` calls `then`. No procedure can have such a name. */
+/**
+ * Whether JavaScript may call a method with this name implicitly, as `await` calls `then`. No
+ * procedure can have such a name.
+ */
 export function isReservedName(name: string): boolean {
   return name === "then" || name === "toJSON" || name in Object.prototype;
 }

@@ -1,4 +1,7 @@
-/** Why a database is out of service on a node, and the errors that its callers get (docs/decisions/repair.md#quarantine). */
+/**
+ * Why a database is out of service on a node, and the errors that its callers get
+ * (docs/decisions/repair.md#quarantine).
+ */
 
 import { isStagingName, MAIN } from "./databases.ts";
 import { BalsaError } from "./errors.ts";
@@ -10,7 +13,8 @@ export interface Fault {
    * - `failed`: the file cannot be used, possibly only for a while, or it crashes the writer.
    * - `corrupt`: SQLite has found corruption.
    * - `changed`: another program has changed the file.
-   * - `diverged`: an entry had other effects here than on its leader. Either node may be the wrong one.
+   * - `diverged`: an entry had other effects here than on its leader. Either node may be the wrong
+   *   one.
    * - `outvoted`: the cluster has chosen the content of other nodes.
    */
   readonly cause: "failed" | "corrupt" | "changed" | "diverged" | "outvoted";
@@ -20,7 +24,10 @@ export interface Fault {
   readonly mismatch?:
     | { readonly index: number; readonly digest: number; readonly detail: string }
     | undefined;
-  /** With `outvoted`: the only nodes whose content may be taken. By default, it can come from any healthy node. */
+  /**
+   * With `outvoted`: the only nodes whose content may be taken. By default, it can come from any
+   * healthy node.
+   */
   readonly sources?: readonly number[] | undefined;
   /** With `outvoted`: whether the content was chosen without a majority. */
   readonly isDisputed?: boolean | undefined;
@@ -39,14 +46,20 @@ export interface Quarantine extends QuarantineRequest {
   readonly generation: number;
 }
 
-/** Builds the error of a node whose copy is out of service. With `fault`, it asks that node to quarantine the database. */
+/**
+ * Builds the error of a node whose copy is out of service. With `fault`, it asks that node to
+ * quarantine the database.
+ */
 export function databaseRepairing(name: string, fault?: QuarantineRequest): BalsaError {
   const message = `this node's copy of database "${name}" is out of service until it has been repaired; see balsa status`;
   const facts = { database: name, ...(fault && { fault: JSON.stringify(fault) }) };
   return new BalsaError("DATABASE_REPAIRING", message, { facts });
 }
 
-/** Builds the error for a database without a usable copy. It omits the fault's reason, which may quote another user's SQL. */
+/**
+ * Builds the error for a database without a usable copy. It omits the fault's reason, which may
+ * quote another user's SQL.
+ */
 export function databaseBroken(broken: Pick<Quarantine, "name" | "cause">): BalsaError {
   const { name, cause } = broken;
   const why =

@@ -13,10 +13,16 @@ export interface ClusterSettings {
   readonly recursiveTriggers: boolean;
   /** Whether writers may turn on `PRAGMA writable_schema`. It is absent until it has been set. */
   readonly allowWritableSchema?: boolean;
-  /** The engine version that a node must be running to become leader. If null, none has been set and any node may lead. */
+  /**
+   * The engine version that a node must be running to become leader. If null, none has been set and
+   * any node may lead.
+   */
   readonly engineVersion: string | null;
   readonly users: Users;
-  /** Users who last set `PRAGMA foreign_keys` to OFF through libSQL (docs/decisions/clients.md#foreign-keys). */
+  /**
+   * Users who last set `PRAGMA foreign_keys` to OFF through libSQL
+   * (docs/decisions/clients.md#foreign-keys).
+   */
   readonly libsqlKeysOff?: readonly string[];
 }
 
@@ -34,7 +40,10 @@ export type AutoVacuum = (typeof AUTO_VACUUM)[number];
 
 export const ALLOW_WRITABLE_SCHEMA = "allow_writable_schema";
 
-/** The on/off settings of a database. Each can be read as a pragma, and all but the last are pragmas of SQLite. */
+/**
+ * The on/off settings of a database. Each can be read as a pragma, and all but the last are pragmas
+ * of SQLite.
+ */
 export const SWITCHES = {
   foreign_keys: "foreignKeys",
   recursive_triggers: "recursiveTriggers",
@@ -45,7 +54,9 @@ export type SwitchName = keyof typeof SWITCHES;
 
 export const ENGINE_VERSION = "engine_version";
 
-/** A setting name prefix. It is followed by a user name, which is empty in a cluster without users. */
+/**
+ * A setting name prefix. It is followed by a user name, which is empty in a cluster without users.
+ */
 export const LIBSQL_KEYS = "libsql_foreign_keys.";
 
 /** Returns the name under which a SetSettingRequest changes one database's setting. */
@@ -87,7 +98,10 @@ export function combineSettings(
   return { ...database, engineVersion: catalog.engineVersion, users: catalog.users };
 }
 
-/** Changes one setting. @returns the new settings, or an error message if this build does not recognize the name or value */
+/**
+ * Changes one setting.
+ * @returns the new settings, or an error message if this build does not recognize the name or value
+ */
 export function withSetting(
   settings: ClusterSettings,
   { name, value }: Setting,

@@ -1,8 +1,12 @@
-/** Classifies SQLite's result codes as faults in one node's file or host, or as statement errors that every node would return. */
+/**
+ * Classifies SQLite's result codes as faults in one node's file or host, or as statement errors
+ * that every node would return.
+ */
 
 /**
- * Primary result codes that indicate a fault. All others are statement errors, including SQLITE_LOCKED: the connection has no
- * shared cache, so only the statement itself can cause it, for example by reading an R*Tree while a trigger writes to it.
+ * Primary result codes that indicate a fault. All others are statement errors, including
+ * SQLITE_LOCKED: the connection has no shared cache, so only the statement itself can cause it, for
+ * example by reading an R*Tree while a trigger writes to it.
  */
 const FAULTS: ReadonlyMap<string, number> = new Map([
   ["PERM", 3],
@@ -19,7 +23,10 @@ const FAULTS: ReadonlyMap<string, number> = new Map([
   ["NOLFS", 22],
   ["NOTADB", 26],
 ]);
-/** These codes are not faults, because a statement can cause them through the contents of a virtual table or sqlite_sequence. */
+/**
+ * These codes are not faults, because a statement can cause them through the contents of a virtual
+ * table or sqlite_sequence.
+ */
 const STATEMENT_ERRORS: ReadonlySet<string> = new Set([
   "SQLITE_CORRUPT_VTAB",
   "SQLITE_CORRUPT_SEQUENCE",

@@ -11,14 +11,19 @@ export interface StatementWithArgs {
 /** One statement in a batch. */
 export interface StatementInput {
   readonly sql: string;
-  /** The parameters. Any object is accepted for named parameters, because an interface is not assignable to `Args`. */
+  /**
+   * The parameters. Any object is accepted for named parameters, because an interface is not
+   * assignable to `Args`.
+   */
   readonly args?: Args | (object & { readonly [Symbol.iterator]?: never }) | undefined;
 }
 
 /**
  * Consistency of a read.
- * - `linearizable` (default): sees every write acknowledged before the read began, by any client (Raft thesis §6.4).
- * - `session`: sees every write that was acknowledged to this client, and everything that it has read.
+ * - `linearizable` (default): sees every write acknowledged before the read began, by any client
+ *   (Raft thesis §6.4).
+ * - `session`: sees every write that was acknowledged to this client, and everything that it has
+ *   read.
  * - `stale`: reads whatever the node has applied, subject to `maxStalenessMs`.
  */
 export type Consistency = "linearizable" | "session" | "stale";
@@ -26,8 +31,9 @@ export type Consistency = "linearizable" | "session" | "stale";
 export const CONSISTENCIES: readonly Consistency[] = ["linearizable", "session", "stale"];
 
 /**
- * What happens when a statement in a batch fails. With `stop` (the default), the batch fails without any effect. With
- * `continue`, only that statement is undone, and all the statements that succeed are committed together.
+ * What happens when a statement in a batch fails. With `stop` (the default), the batch fails
+ * without any effect. With `continue`, only that statement is undone, and all the statements that
+ * succeed are committed together.
  */
 export type OnError = "stop" | "continue";
 

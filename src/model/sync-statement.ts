@@ -1,4 +1,6 @@
-/** The synchronous form of the client's `Statement` and `Query`, for procedures and `node.local`. */
+/**
+ * The synchronous form of the client's `Statement` and `Query`, for procedures and `node.local`.
+ */
 
 import { checkSource, type Given, refuseOff, toArgs } from "./args.ts";
 import type { ColumnDefinition, RowShape, RunResult, StatementResult } from "./result.ts";
@@ -16,7 +18,10 @@ export interface SyncExecutor {
 
 const OBJECTS: RowShape = { mode: "object", integers: "auto" };
 
-/** A statement of a procedure or of `node.local`. It is compiled on first use. `R` is not checked at runtime. */
+/**
+ * A statement of a procedure or of `node.local`. It is compiled on first use. `R` is not checked at
+ * runtime.
+ */
 export class SyncStatement<R = Row> {
   /** The text of the statement. */
   readonly source: string;
@@ -36,11 +41,14 @@ export class SyncStatement<R = Row> {
   /**
    * Executes the statement and returns the number of changed rows and the last inserted rowid.
    *
-   * @throws SqlError if SQLite rejects the statement. A procedure can catch this error and continue.
-   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters; REFUSED for a schema change in a
-   *   procedure, or any write through `node.local`. A procedure fails even if it catches this error.
+   * @throws SqlError if SQLite rejects the statement. A procedure can catch this error and
+   *   continue.
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters; REFUSED for a
+   *   schema change in a procedure, or any write through `node.local`. A procedure fails even if it
+   *   catches this error.
    * @example
-   * const remove = (tx: ProcedureTransaction) => tx.prepare("DELETE FROM city WHERE id = ?").run(id).changes;
+   * const remove = (tx: ProcedureTransaction) =>
+   *   tx.prepare("DELETE FROM city WHERE id = ?").run(id).changes;
    */
   run<N>(...args: Given<N>): Omit<RunResult, "index"> {
     const { changes, lastInsertRowid } = this.#executor.query(toArgs(args));
@@ -81,11 +89,13 @@ export class SyncStatement<R = Row> {
   }
 
   /**
-   * Iterates over the rows. With `node.local`, always finish or close the iterator, because it holds a snapshot.
+   * Iterates over the rows. With `node.local`, always finish or close the iterator, because it
+   * holds a snapshot.
    *
    * @throws the same errors as `run`
    * @example
-   * for (const city of node.local.prepare<City>("SELECT * FROM city").iterate()) console.log(city.name);
+   * for (const city of node.local.prepare<City>("SELECT * FROM city").iterate())
+   *   console.log(city.name);
    */
   iterate<N>(...args: Given<N>): IterableIterator<R> {
     return this.#executor.iterate(toArgs(args)) as IterableIterator<R>;
@@ -103,10 +113,12 @@ export class SyncStatement<R = Row> {
   }
 
   /**
-   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with duplicate names.
+   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with
+   * duplicate names.
    *
    * @example
-   * const rows = node.local.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   * const rows = node.local.prepare("SELECT id, name FROM city").raw().all();
+   * // [[1, "Faro"], [2, "Porto"]]
    */
   raw<V = Value[]>(isOn?: true): SyncStatement<V> {
     refuseOff(isOn);
@@ -117,7 +129,8 @@ export class SyncStatement<R = Row> {
    * Returns a copy of the statement whose rows are the values of the first column.
    *
    * @example
-   * const names = node.local.prepare("SELECT name FROM city").pluck<string>().all(); // ["Faro", "Porto"]
+   * const names = node.local.prepare("SELECT name FROM city").pluck<string>().all();
+   * // ["Faro", "Porto"]
    */
   pluck<V = Value>(isOn?: true): SyncStatement<V> {
     refuseOff(isOn);
@@ -125,7 +138,8 @@ export class SyncStatement<R = Row> {
   }
 
   /**
-   * Returns a copy of the statement that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   * Returns a copy of the statement that returns every integer as a bigint. By default, only those
+   * beyond 2^53 are bigints.
    *
    * @example
    * const row = node.local.prepare("SELECT 1 AS n").safeIntegers().get(); // { n: 1n }
@@ -140,7 +154,10 @@ export class SyncStatement<R = Row> {
   }
 }
 
-/** A `SyncStatement` with bound values, as returned by the `sql` tag. It does nothing until you call a method such as `run`. */
+/**
+ * A `SyncStatement` with bound values, as returned by the `sql` tag. It does nothing until you call
+ * a method such as `run`.
+ */
 export class SyncQuery<R = Row> extends SqlFragment {
   readonly #prepare: (sql: string) => SyncStatement<R>;
 
@@ -159,7 +176,8 @@ export class SyncQuery<R = Row> extends SqlFragment {
    *
    * @throws the same errors as `SyncStatement.run`
    * @example
-   * const remove = (tx: ProcedureTransaction) => tx.sql`DELETE FROM city WHERE id = ${id}`.run().changes;
+   * const remove = (tx: ProcedureTransaction) =>
+   *   tx.sql`DELETE FROM city WHERE id = ${id}`.run().changes;
    */
   run(...none: readonly never[]): Omit<RunResult, "index"> {
     refuseArguments(none);
@@ -203,7 +221,8 @@ export class SyncQuery<R = Row> extends SqlFragment {
   }
 
   /**
-   * Iterates over the rows. With `node.local`, always finish or close the iterator, because it holds a snapshot.
+   * Iterates over the rows. With `node.local`, always finish or close the iterator, because it
+   * holds a snapshot.
    *
    * @throws the same errors as `SyncStatement.iterate`
    * @example
@@ -226,10 +245,12 @@ export class SyncQuery<R = Row> extends SqlFragment {
   }
 
   /**
-   * Returns a copy of the query whose rows are arrays of values, which preserves columns with duplicate names.
+   * Returns a copy of the query whose rows are arrays of values, which preserves columns with
+   * duplicate names.
    *
    * @example
-   * const rows = node.local.sql`SELECT id, name FROM city`.raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   * const rows = node.local.sql`SELECT id, name FROM city`.raw().all();
+   * // [[1, "Faro"], [2, "Porto"]]
    */
   raw<V = Value[]>(isOn?: true): SyncQuery<V> {
     refuseOff(isOn);
@@ -248,7 +269,8 @@ export class SyncQuery<R = Row> extends SqlFragment {
   }
 
   /**
-   * Returns a copy of the query that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   * Returns a copy of the query that returns every integer as a bigint. By default, only those
+   * beyond 2^53 are bigints.
    *
    * @example
    * const row = node.local.sql`SELECT 1 AS n`.safeIntegers().get(); // { n: 1n }

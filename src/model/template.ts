@@ -1,10 +1,15 @@
-/** Turns a tagged template into SQL text and parameters. Values are never inserted into the text. */
+/**
+ * Turns a tagged template into SQL text and parameters. Values are never inserted into the text.
+ */
 
 import { BalsaError } from "./errors.ts";
 import { tokenize } from "./tokenizer.ts";
 import type { BindValue } from "./value.ts";
 
-/** The text and parameters of a template. It can be passed to `batch`, or embedded in another template. */
+/**
+ * The text and parameters of a template. It can be passed to `batch`, or embedded in another
+ * template.
+ */
 export class SqlFragment {
   /** The text, with a `?` for each value. */
   readonly sql: string;
@@ -26,7 +31,10 @@ export class SqlFragment {
 /** The strings of a template that consists of one value, with which a query copies itself. */
 export const ONLY_VALUE: TemplateStringsArray = Object.freeze(Object.assign(["", ""], { raw: [] }));
 
-/** What `${…}` may contain: a value, a list after `IN`, rows after `VALUES`, another template, or a list of templates. */
+/**
+ * What `${…}` may contain: a value, a list after `IN`, rows after `VALUES`, another template, or a
+ * list of templates.
+ */
 export type TemplateValue =
   | BindValue
   | readonly BindValue[]
@@ -34,14 +42,19 @@ export type TemplateValue =
   | SqlFragment
   | readonly SqlFragment[];
 
-/** The position of a `${…}`: in `IN ${…}`, `IN (${…})` or `VALUES ${…}`, as a term of ORDER BY or GROUP BY, or elsewhere. */
+/**
+ * The position of a `${…}`: in `IN ${…}`, `IN (${…})` or `VALUES ${…}`, as a term of ORDER BY or
+ * GROUP BY, or elsewhere.
+ */
 type Place = "in" | "in-parentheses" | "values" | "term" | "expression";
 
 /** Words that end a list of terms. */
 const AFTER_TERMS = /^(?:;|LIMIT|HAVING|WINDOW|UNION|INTERSECT|EXCEPT|SELECT)$/;
 const AFTER_TERM = /^(?:[,)?]|ASC|DESC|COLLATE|NULLS|ORDER|ROWS|RANGE|GROUPS)$/;
 
-/** Caches each template's analysis. A template literal passes the same frozen array on every call. */
+/**
+ * Caches each template's analysis. A template literal passes the same frozen array on every call.
+ */
 const known = new WeakMap<TemplateStringsArray, readonly Place[]>();
 
 /** Appends the value to `args`, and returns the SQL text to insert in its place. */
@@ -146,7 +159,10 @@ function findPlaces(strings: readonly (string | undefined)[]): Place[] {
   return places;
 }
 
-/** Whether this word is an entire term in the list after a BY, ignoring parentheses and its sort direction. */
+/**
+ * Whether this word is an entire term in the list after a BY, ignoring parentheses and its sort
+ * direction.
+ */
 function isTerm(words: readonly string[], index: number): boolean {
   let [start, end] = [index - 1, index + 1];
   while (words[start] === "(" && words[end] === ")") [start, end] = [start - 1, end + 1];
@@ -170,7 +186,10 @@ function invalid(message: string): BalsaError {
   return new BalsaError("INVALID_ARGUMENT", message);
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if a query method was given arguments, which would have no effect */
+/**
+ * @throws BalsaError INVALID_ARGUMENT if a query method was given arguments, which would have no
+ *   effect
+ */
 export function refuseArguments(given: readonly unknown[]): void {
   if (given.length === 0) return;
   throw invalid(

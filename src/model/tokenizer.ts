@@ -39,7 +39,10 @@ function matchEnd(pattern: RegExp, text: string, at: number): number {
   return pattern.test(text) ? pattern.lastIndex : at;
 }
 
-/** Returns the position after any whitespace and comments at `at`. An unclosed comment extends to the end of the text. */
+/**
+ * Returns the position after any whitespace and comments at `at`. An unclosed comment extends to
+ * the end of the text.
+ */
 function skipTrivia(text: string, at: number): number {
   let position = at;
   for (;;) {
@@ -159,7 +162,10 @@ export function wordOf(text: string, token: Token | undefined): string | null {
   return token?.kind === "word" ? nameOf(text, token) : null;
 }
 
-/** Returns the name in a word, quoted identifier or string, or null for other tokens. SQLite accepts an empty name. */
+/**
+ * Returns the name in a word, quoted identifier or string, or null for other tokens. SQLite accepts
+ * an empty name.
+ */
 export function nameAt(text: string, token: Token | undefined): string | null {
   const isName = token?.kind === "word" || token?.kind === "quoted" || token?.kind === "string";
   return isName ? nameOf(text, token) : null;
@@ -185,7 +191,10 @@ export function splitStatements(text: string): SplitStatement[] {
   return [...placedStatements(text)];
 }
 
-/** Splits a script into statements. @throws BalsaError INVALID_ARGUMENT for a NUL character, at which SQLite would stop */
+/**
+ * Splits a script into statements.
+ * @throws BalsaError INVALID_ARGUMENT for a NUL character, at which SQLite would stop
+ */
 export function scriptStatements(text: string): SplitStatement[] {
   if (text.includes("\0")) {
     throw new BalsaError("INVALID_ARGUMENT", "the statement contains a NUL character");
@@ -209,11 +218,16 @@ export function onlyStatement(text: string): SplitStatement {
 export interface PlacedStatement extends SplitStatement {
   /** The position of the statement's first token in the script. */
   readonly start: number;
-  /** The position after the statement's semicolon, or null if it has none and may therefore be incomplete. */
+  /**
+   * The position after the statement's semicolon, or null if it has none and may therefore be
+   * incomplete.
+   */
   readonly end: number | null;
 }
 
-/** Splits a script at semicolons. CREATE TRIGGER ends only at the semicolon that follows `; END`. */
+/**
+ * Splits a script at semicolons. CREATE TRIGGER ends only at the semicolon that follows `; END`.
+ */
 export function* placedStatements(text: string): Generator<PlacedStatement, void> {
   let tokens: Token[] = [];
   for (const token of tokenize(text)) {

@@ -2,7 +2,10 @@
 
 import { BalsaError, type Failure, failure } from "./errors.ts";
 
-/** The `facts.reason` of a transaction that was rolled back because the leader's writer crashed or was replaced. */
+/**
+ * The `facts.reason` of a transaction that was rolled back because the leader's writer crashed or
+ * was replaced.
+ */
 export const WRITER_EXITED = "the writer process exited";
 
 export function totalTimeout(totalMs: number): BalsaError {
@@ -18,7 +21,10 @@ export function aborted(reason: string): Failure {
   return failure("TRANSACTION_ABORTED", message, "not-applied", { reason });
 }
 
-/** Builds the error for a transaction rolled back by a failed statement. Clients do not retry, since it would fail again. */
+/**
+ * Builds the error for a transaction rolled back by a failed statement. Clients do not retry, since
+ * it would fail again.
+ */
 export function rolledBackByStatement({ code, message, statementIndex }: Failure): Failure {
   const text = `the transaction was rolled back by a statement that failed: ${message}`;
   return failure("TRANSACTION_ABORTED", text, "not-applied", {

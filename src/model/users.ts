@@ -3,14 +3,22 @@
 import { type DatabaseToken, databaseOfUser, databaseUser } from "./database-tokens.ts";
 import { type Failure, failure } from "./errors.ts";
 
-/** The roles. Each includes the permissions of the roles before it, and applies to all databases. */
+/**
+ * The roles. Each includes the permissions of the roles before it, and applies to all databases.
+ */
 export const ROLES = ["read", "write", "admin"] as const;
 export type Role = (typeof ROLES)[number];
 
-/** The built-in administrator, which always exists. A new certificate for this user can be issued at any time with the CA key. */
+/**
+ * The built-in administrator, which always exists. A new certificate for this user can be issued at
+ * any time with the CA key.
+ */
 export const FIRST_ADMIN = "admin";
 
-/** The user of a node's own requests, and of callers that needed no credentials. It is stored, so it must not change. */
+/**
+ * The user of a node's own requests, and of callers that needed no credentials. It is stored, so it
+ * must not change.
+ */
 export const ANONYMOUS = "";
 
 export interface TokenRecord {
@@ -23,7 +31,10 @@ export interface Users {
   readonly roles: { readonly [user: string]: Role };
   /** Tokens keyed by their hex SHA-256. */
   readonly tokens: { readonly [sha256: string]: TokenRecord };
-  /** How many tokens of single databases have been revoked. It is absent until the first such token is added. */
+  /**
+   * How many tokens of single databases have been revoked. It is absent until the first such token
+   * is added.
+   */
   readonly revocations?: number;
 }
 
@@ -72,7 +83,10 @@ export function isExpired({ expiresMs }: Pick<TokenRecord, "expiresMs">, nowMs: 
   return expiresMs !== 0 && expiresMs <= nowMs;
 }
 
-/** Builds the setting change that adds a user or changes their role. A null role removes the user and their tokens. */
+/**
+ * Builds the setting change that adds a user or changes their role. A null role removes the user
+ * and their tokens.
+ */
 export function userSetting(user: string, role: Role | null) {
   return { name: USER_SETTING + user, value: role ?? "" };
 }
@@ -83,7 +97,9 @@ export function tokenSetting(sha256: string, token: TokenRecord | null) {
   return { name: TOKEN_SETTING + sha256, value };
 }
 
-/** Builds the setting change that adds a token for one database. It is removed like a user's token. */
+/**
+ * Builds the setting change that adds a token for one database. It is removed like a user's token.
+ */
 export function databaseTokenSetting({ sha256, database, role, expiresMs }: DatabaseToken) {
   return { name: TOKEN_SETTING + sha256, value: `${databaseUser(database)} ${expiresMs} ${role}` };
 }
@@ -97,7 +113,10 @@ export function isUsersSetting(name: string): boolean {
   return name.startsWith(USER_SETTING) || name.startsWith(TOKEN_SETTING);
 }
 
-/** Applies a user or token setting. @returns the new users, or an error message, which is never replicated */
+/**
+ * Applies a user or token setting.
+ * @returns the new users, or an error message, which is never replicated
+ */
 export function withUsersSetting(users: Users, name: string, value: string): Users | string {
   if (name.startsWith(USER_SETTING)) return withUser(users, name.slice(USER_SETTING.length), value);
   return withToken(users, name.slice(TOKEN_SETTING.length), value);

@@ -1,4 +1,7 @@
-/** Validates options against a valibot schema. The client must not import this file, because loading valibot takes 12 ms. */
+/**
+ * Validates options against a valibot schema. The client must not import this file, because loading
+ * valibot takes 12 ms.
+ */
 
 import * as v from "valibot";
 import { BalsaError } from "./errors.ts";
@@ -24,7 +27,10 @@ export function oneOf<T extends string>(choices: readonly T[]) {
   return v.picklist(choices, `must be one of ${choices.join(", ")}`);
 }
 
-/** Reports any violation of `schema`, however deeply nested, as a single message about the whole option. */
+/**
+ * Reports any violation of `schema`, however deeply nested, as a single message about the whole
+ * option.
+ */
 export function withMessage<T>(schema: v.GenericSchema<T>, message: string) {
   return v.custom<T>((value) => v.is(schema, value), message);
 }
@@ -47,7 +53,10 @@ export function parseOptions<T extends v.ObjectEntries>(entries: T, options: obj
   throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option } });
 }
 
-/** Like `parseOptions`, but also rejects unknown options and suggests the intended name. `caller` names the function. */
+/**
+ * Like `parseOptions`, but also rejects unknown options and suggests the intended name. `caller`
+ * names the function.
+ */
 export function parseStrictOptions<T extends v.ObjectEntries>(
   caller: string,
   entries: T,

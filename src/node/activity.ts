@@ -1,6 +1,7 @@
 /**
- * Lists and cancels a node's active requests. Requests are not registered when they arrive. Instead, the list is built on demand
- * from the queues that hold them (docs/decisions/operations.md#activity).
+ * Lists and cancels a node's active requests. Requests are not registered when they arrive.
+ * Instead, the list is built on demand from the queues that hold them
+ * (docs/decisions/operations.md#activity).
  */
 
 import { databaseOfUser } from "../model/database-tokens.ts";
@@ -19,7 +20,10 @@ import type { Proposals } from "./write/proposals.ts";
 import { describeHolder } from "./writer-driver/writer-holder.ts";
 import type { WriterLeader } from "./writer-driver/writer-leader.ts";
 
-/** A request that holds the writer for this long is reported as a problem. This is half of a client's default deadline. */
+/**
+ * A request that holds the writer for this long is reported as a problem. This is half of a
+ * client's default deadline.
+ */
 const BLOCKED_MS = 5_000;
 
 export interface NodeActivityParts {

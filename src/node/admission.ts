@@ -1,4 +1,6 @@
-/** Counts pending requests and rejects new ones from any user who exceeds their share of a limit. */
+/**
+ * Counts pending requests and rejects new ones from any user who exceeds their share of a limit.
+ */
 
 import { type Failure, toFailure } from "../model/errors.ts";
 import { type Limits, requestTooLarge } from "../model/limits.ts";
@@ -10,11 +12,17 @@ type Bound = "pendingWrites" | "pendingReads" | "pendingBytes";
 
 type Kind = "write" | "read";
 
-/** Enforces the limits on pending requests. Unauthenticated callers are ANONYMOUS and count as a single user. */
+/**
+ * Enforces the limits on pending requests. Unauthenticated callers are ANONYMOUS and count as a
+ * single user.
+ */
 export class AdmissionControl {
   readonly #limits: Limits;
   readonly #requests: { readonly [kind in Kind]: UserLimit };
-  /** Reads and writes have separate `pendingBytes` budgets, so that waiting reads cannot block writes. */
+  /**
+   * Reads and writes have separate `pendingBytes` budgets, so that waiting reads cannot block
+   * writes.
+   */
   readonly #bytes: { readonly [kind in Kind]: UserLimit };
   /** One shared failure object per limit, so that its encoding can be cached during an overload. */
   readonly #overloaded: { readonly [limit in Bound]: Failure };
@@ -39,7 +47,10 @@ export class AdmissionControl {
     };
   }
 
-  /** Returns the error that a new request would be rejected with, or null if it would be admitted. No counters change. */
+  /**
+   * Returns the error that a new request would be rejected with, or null if it would be admitted.
+   * No counters change.
+   */
   full(kind: Kind, user = ANONYMOUS): Failure | null {
     if (this.#bytes[kind].isExceeded(user, 1)) return this.#overloaded.pendingBytes;
     return this.#requests[kind].isExceeded(user, 1) ? this.#tooMany(kind) : null;

@@ -1,4 +1,7 @@
-/** Why a node is not serving. Each component sets only its own reason, so none can clear or hide another's by accident. */
+/**
+ * Why a node is not serving. Each component sets only its own reason, so none can clear or hide
+ * another's by accident.
+ */
 
 import type { Logger } from "../ports/environment.ts";
 
@@ -38,7 +41,10 @@ export class Availability {
     return this.#reasons.has(source);
   }
 
-  /** Whether the node rejects all requests. A removed leader still completes its writes, and formation needs no refusal. */
+  /**
+   * Whether the node rejects all requests. A removed leader still completes its writes, and
+   * formation needs no refusal.
+   */
   get isOutOfService(): boolean {
     return this.#reasons.size > Number(this.has("removed")) + Number(this.has("formation"));
   }

@@ -26,7 +26,10 @@ export interface NodeOptions {
   readonly dir: string;
   /** HOST:PORT of each founding voter, including this node. */
   readonly peers: ReadonlyMap<NodeId, string>;
-  /** Wait to be added to an existing cluster instead of forming a new one with `peers`. Default false. */
+  /**
+   * Wait to be added to an existing cluster instead of forming a new one with `peers`. Default
+   * false.
+   */
   readonly join?: boolean;
   /** HOST:PORT at which clients and peers reach this node. */
   readonly advertise: string;
@@ -36,8 +39,8 @@ export interface NodeOptions {
    */
   readonly heartbeatMs?: number;
   /**
-   * Election timeout, randomized between this value and twice this value. It is at least 2.5 times a given `heartbeatMs`,
-   * which also raises the default.
+   * Election timeout, randomized between this value and twice this value. It is at least 2.5 times
+   * a given `heartbeatMs`, which also raises the default.
    * Default 500, range 30 to 600,000.
    */
   readonly electionMs?: number;
@@ -51,23 +54,37 @@ export interface NodeOptions {
   readonly readersMax?: number;
   /** How long a streamed read may hold its snapshot. Default 60,000, range 100 to 86,400,000. */
   readonly snapshotMsMax?: number;
-  /** Maximum amount of WAL, in bytes, that streamed reads may pin. Default 256 MiB, range 1 MiB to 1 TiB. */
+  /**
+   * Maximum amount of WAL, in bytes, that streamed reads may pin. Default 256 MiB, range 1 MiB to 1
+   * TiB.
+   */
   readonly snapshotBytesMax?: number;
   /** Maximum execution time of a read. Default 10,000, range 1 to 86,400,000. */
   readonly readDeadlineMs?: number;
   /** Maximum execution time of a write on the leader. Default 30,000, range 1 to 86,400,000. */
   readonly writeDeadlineMs?: number;
-  /** Maximum execution time of a procedure call, during which all other writes wait. Default 2,000, range 1 to 86,400,000. */
+  /**
+   * Maximum execution time of a procedure call, during which all other writes wait. Default 2,000,
+   * range 1 to 86,400,000.
+   */
   readonly procedureDeadlineMs?: number;
   /** Maximum idle time of an interactive transaction. Default 30,000, range 1 to 86,400,000. */
   readonly transactionIdleMs?: number;
-  /** Maximum total duration of an interactive transaction. Default 120,000, range 1 to 86,400,000. */
+  /**
+   * Maximum total duration of an interactive transaction. Default 120,000, range 1 to 86,400,000.
+   */
   readonly transactionTotalMs?: number;
-  /** Number of log entries retained so that nodes can catch up after an outage. Default 100,000, range 1 to 10,000,000. */
+  /**
+   * Number of log entries retained so that nodes can catch up after an outage. Default 100,000,
+   * range 1 to 10,000,000.
+   */
   readonly logTailEntries?: number;
   /** Maximum payload size of the retained log entries. Default 64 MiB, range 4 KiB to 1 TiB. */
   readonly logTailBytes?: number;
-  /** Maximum log size, in bytes, that the leader retains for lagging followers. Default 1 GiB, range 4 KiB to 1 TiB. */
+  /**
+   * Maximum log size, in bytes, that the leader retains for lagging followers. Default 1 GiB, range
+   * 4 KiB to 1 TiB.
+   */
   readonly logHoldBytes?: number;
   /**
    * The time within which a write leaves the log's files, so that dropped data is erased.
@@ -84,18 +101,31 @@ export interface NodeOptions {
    * Default 24, range 0 to 8,760. 0 disables the checks.
    */
   readonly contentCheckHours?: number;
-  /** Whether the application reads this node's file directly, in which case entries are applied promptly. Default false. */
+  /**
+   * Whether the application reads this node's file directly, in which case entries are applied
+   * promptly. Default false.
+   */
   readonly isReadLocally?: boolean;
   /**
-   * Minimum free disk space. Below this threshold, the node rejects writes and becomes leader only if no other node can.
-   * Default 64 MiB, range 0 to 1 TiB. With 0, writes are rejected only when the disk is completely full.
+   * Minimum free disk space. Below this threshold, the node rejects writes and becomes leader only
+   * if no other node can. Default 64 MiB, range 0 to 1 TiB. With 0, writes are rejected only when
+   * the disk is completely full.
    */
   readonly minFreeBytes?: number;
-  /** Destination for continuous backups: `file:///DIR` or `s3://BUCKET/PREFIX`. Archiving is off by default. */
+  /**
+   * Destination for continuous backups: `file:///DIR` or `s3://BUCKET/PREFIX`. Archiving is off by
+   * default.
+   */
   readonly archive?: string;
-  /** Maximum delay before a write is uploaded to the archive. Default 10,000, range 100 to 86,400,000. */
+  /**
+   * Maximum delay before a write is uploaded to the archive. Default 10,000, range 100 to
+   * 86,400,000.
+   */
   readonly archiveIntervalMs?: number;
-  /** Maximum log size, in bytes, that is retained for the archive. Default 4 GiB, range 4 KiB to 1 TiB. */
+  /**
+   * Maximum log size, in bytes, that is retained for the archive. Default 4 GiB, range 4 KiB to 1
+   * TiB.
+   */
   readonly archiveHoldBytes?: number;
   /**
    * Point-in-time recovery window in days. Older archive data is deleted.
@@ -106,14 +136,20 @@ export interface NodeOptions {
   readonly extensions?: readonly Extension[];
   /** SQLite's auto_vacuum for a new database file. Default none. */
   readonly autoVacuum?: AutoVacuum;
-  /** On this start only, accept the files that another program has changed while the node was stopped. Default false. */
+  /**
+   * On this start only, accept the files that another program has changed while the node was
+   * stopped. Default false.
+   */
   readonly acceptChangedFile?: boolean;
   /** Overrides this build's engine version, for testing upgrades. */
   readonly engineVersion?: string;
 }
 
 export interface NodeConfig extends Required<Omit<NodeOptions, Converted>> {
-  /** The ids of `peers` in ascending order, or empty if the node is waiting to be added to a cluster. */
+  /**
+   * The ids of `peers` in ascending order, or empty if the node is waiting to be added to a
+   * cluster.
+   */
   readonly members: readonly NodeId[];
   readonly limits: Limits;
   readonly log: CompactionLimits;
@@ -189,7 +225,10 @@ export const NODE_OPTIONS = {
 /** A follower must not start an election because one heartbeat is late. */
 const ELECTION_HEARTBEATS_MIN = 2.5;
 
-/** Validates a node's options and fills in the defaults. @throws BalsaError INVALID_ARGUMENT naming the invalid option */
+/**
+ * Validates a node's options and fills in the defaults.
+ * @throws BalsaError INVALID_ARGUMENT naming the invalid option
+ */
 export function checkOptions(options: NodeOptions, ownEngineVersion: string): NodeConfig {
   const parsed = parseOptions(NODE_OPTIONS, options);
   const { id, readersMin, electionMs = 500 } = parsed;
@@ -245,11 +284,19 @@ export interface NodeParts {
   /** If omitted, the database cannot be compacted. */
   readonly compactor?: Compactor;
   readonly contentReader: ContentReader;
-  /** If omitted, a corrupt database that no other node can repair is tried again without a check. */
+  /**
+   * If omitted, a corrupt database that no other node can repair is tried again without a check.
+   */
   readonly checker?: DatabaseChecker;
-  /** Returns the log entries that the archive still needs, or null if there are none. Omitted if archiving is off. */
+  /**
+   * Returns the log entries that the archive still needs, or null if there are none. Omitted if
+   * archiving is off.
+   */
   readonly archiveHold?: () => LogHold | null;
-  /** Called during shutdown, after the node has stopped applying entries. The log stays readable until `done` is called. */
+  /**
+   * Called during shutdown, after the node has stopped applying entries. The log stays readable
+   * until `done` is called.
+   */
   readonly beforeLogCloses?: (done: () => void) => void;
   /** Returns problems reported by components outside the node, such as the archiver. */
   readonly problems?: () => Problem[];

@@ -1,4 +1,7 @@
-/** Counts the recent requests of each database. They are not Prometheus metrics, which would need 10,000 labels. */
+/**
+ * Counts the recent requests of each database. They are not Prometheus metrics, which would need
+ * 10,000 labels.
+ */
 
 import { DATABASES_MAX } from "../model/databases.ts";
 import type { DatabaseLoad } from "../wire/generated/messages.ts";

@@ -1,8 +1,9 @@
 /**
- * Handles a full, stalled or missing disk, and a writer process that cannot start (docs/decisions/nodes.md#full-disks).
- * The leader limits the database to what a majority can store. If its own disk is full, it transfers leadership to a follower
- * with free space. A follower with a full disk avoids starting elections. Voting, reads and deletions continue to work.
- * Normal operation resumes as soon as the cause is resolved.
+ * Handles a full, stalled or missing disk, and a writer process that cannot start
+ * (docs/decisions/nodes.md#full-disks). The leader limits the database to what a majority can
+ * store. If its own disk is full, it transfers leadership to a follower with free space. A follower
+ * with a full disk avoids starting elections. Voting, reads and deletions continue to work. Normal
+ * operation resumes as soon as the cause is resolved.
  */
 
 import type { Failure } from "../model/errors.ts";
@@ -23,7 +24,10 @@ import { noSpace } from "./unavailable-errors.ts";
 export interface DiskSpaceParts {
   readonly id: NodeId;
   readonly dir: string;
-  /** Free space that must remain after new data is written. With 0, only errors from the log and the writer are considered. */
+  /**
+   * Free space that must remain after new data is written. With 0, only errors from the log and the
+   * writer are considered.
+   */
   readonly minFreeBytes: number;
   /** The election timeout. Handover attempts are two election timeouts apart. */
   readonly electionMs: number;
@@ -47,16 +51,22 @@ const TIGHT_CHECK_MS = 100;
 /** Applies while space is ample and nothing has been written since the last check. */
 const IDLE_CHECK_MS = 1_000;
 /**
- * The disk is considered full from when usable space drops below the first multiple of the minimum until it reaches the
- * second.
+ * The disk is considered full from when usable space drops below the first multiple of the minimum
+ * until it reaches the second.
  */
 const FULL_FACTOR = 1.125;
 const RECOVERY_FACTOR = 1.25;
-/** Below this multiple, a warning is reported, since a write may be rejected just before a log segment is freed. */
+/**
+ * Below this multiple, a warning is reported, since a write may be rejected just before a log
+ * segment is freed.
+ */
 const WARNING_FACTOR = 1.5;
 /** When free space is below this multiple, log entries are no longer retained for the archive. */
 const NEARLY_LOW_FACTOR = 4;
-/** The capacity assigned to an unreachable voter. It is lower than any real capacity, so it never counts toward a majority. */
+/**
+ * The capacity assigned to an unreachable voter. It is lower than any real capacity, so it never
+ * counts toward a majority.
+ */
 const ABSENT = -1;
 const FIX = "DELETE rows or DROP tables, remove other files from the disk, or enlarge the disk";
 
@@ -87,12 +97,18 @@ export class DiskSpace {
     };
   }
 
-  /** Whether this node is low on space or its writer is down, in which case another node should be the leader. */
+  /**
+   * Whether this node is low on space or its writer is down, in which case another node should be
+   * the leader.
+   */
   get isLow(): boolean {
     return this.#isFull || this.#parts.log.isFull || this.#writerFailure !== null;
   }
 
-  /** Whether data retained only for backups should be dropped now, before writes have to be rejected. */
+  /**
+   * Whether data retained only for backups should be dropped now, before writes have to be
+   * rejected.
+   */
   get isNearlyLow(): boolean {
     const free = this.#usage?.freeBytes ?? Number.POSITIVE_INFINITY;
     return this.isLow || free < NEARLY_LOW_FACTOR * this.#parts.minFreeBytes;
@@ -132,13 +148,17 @@ export class DiskSpace {
         "check the disk or volume and any other processes that use it; the node resumes when its writes complete";
       problems.push(problem("DISK_STALLED", message, fix));
     }
-    // A writer that is out of space is reported as DISK_FULL instead, because the node still serves stale reads.
+    // A writer that is out of space is reported as DISK_FULL instead, because the node still serves
+    // stale reads.
     const why = this.#writerFailure;
     if (why !== null && why.code !== "NO_SPACE") problems.push(notServingProblem(id, why.message));
     return problems;
   }
 
-  /** Describes how to recover from a lost data directory. An empty node can only be readmitted by a majority of the voters. */
+  /**
+   * Describes how to recover from a lost data directory. An empty node can only be readmitted by a
+   * majority of the voters.
+   */
   #afterLoss(): string {
     const { id, raft } = this.#parts;
     const { configuration } = raft.status();
@@ -163,7 +183,10 @@ export class DiskSpace {
     return [problem("DISK_SPACE_LOW", message + largest, FIX)];
   }
 
-  /** Checks that the log is still on disk and measures free space, immediately and then periodically. */
+  /**
+   * Checks that the log is still on disk and measures free space, immediately and then
+   * periodically.
+   */
   start(): void {
     const { disk, log, raft, environment } = this.#parts;
     if (!log.checkFiles()) return;
@@ -203,7 +226,10 @@ export class DiskSpace {
     this.#usedBytes = bytes;
   }
 
-  /** Called with the reason when the writer process cannot run, and with null once it is running again. */
+  /**
+   * Called with the reason when the writer process cannot run, and with null once it is running
+   * again.
+   */
   writerPaused(why: Failure | null): void {
     this.#writerFailure = why;
     const refusal = this.refusal();
@@ -211,7 +237,10 @@ export class DiskSpace {
     this.#update();
   }
 
-  /** Returns the error with which to reject all writes, or null if the writer should decide case by case. */
+  /**
+   * Returns the error with which to reject all writes, or null if the writer should decide case by
+   * case.
+   */
   refusal(): Failure | null {
     const why = this.#writerFailure;
     if (why?.code !== "NO_SPACE") return why;
@@ -219,8 +248,9 @@ export class DiskSpace {
   }
 
   /**
-   * Whether this node may start an election after the leader `dead` has died. A node with a full disk defers to any voter that
-   * may have space. Elections triggered by the timeout skip this check, because any leader is better than none.
+   * Whether this node may start an election after the leader `dead` has died. A node with a full
+   * disk defers to any voter that may have space. Elections triggered by the timeout skip this
+   * check, because any leader is better than none.
    */
   mayLead(dead: NodeId): boolean {
     if (!this.isLow) return true;
@@ -233,14 +263,20 @@ export class DiskSpace {
       );
   }
 
-  /** Whether the usable space, including the database's free pages, is below this multiple of the minimum. */
+  /**
+   * Whether the usable space, including the database's free pages, is below this multiple of the
+   * minimum.
+   */
   #isBelow(factor: number): boolean {
     if (this.#usage === null) return false;
     const { freeBytes, missingBytes } = this.#usage;
     return freeBytes - missingBytes + this.#freePageBytes() < factor * this.#parts.minFreeBytes;
   }
 
-  /** Returns the total size of the file's free pages. The result is negative while the WAL has pages that will grow the file. */
+  /**
+   * Returns the total size of the file's free pages. The result is negative while the WAL has pages
+   * that will grow the file.
+   */
   #freePageBytes(): number {
     const fileBytes = this.#usage?.fileBytes ?? 0;
     return fileBytes - (this.#usedBytes ?? fileBytes);
@@ -262,7 +298,8 @@ export class DiskSpace {
   /** Logs state changes and retries the leadership transfer if necessary. */
   #update(): void {
     const { logger, dir, disk } = this.#parts;
-    // The entry that the writer failed on may already be committed, and no data can be deleted until it has been applied.
+    // The entry that the writer failed on may already be committed, and no data can be deleted
+    // until it has been applied.
     if (this.#writerFailure?.code === "NO_SPACE") disk?.releaseReserve();
     this.#updateLimit();
     const isLow = this.isLow;
@@ -290,8 +327,8 @@ export class DiskSpace {
   }
 
   /**
-   * Returns the largest database size that a majority of the nodes can store. Followers also track this limit, so that it
-   * applies immediately if they become leader.
+   * Returns the largest database size that a majority of the nodes can store. Followers also track
+   * this limit, so that it applies immediately if they become leader.
    */
   #majorityLimit(): SpaceLimit {
     const { id, raft, isConnected } = this.#parts;

@@ -1,4 +1,7 @@
-/** Request counts and durations for monitoring. They are plain numbers because they are updated on every request. */
+/**
+ * Request counts and durations for monitoring. They are plain numbers because they are updated on
+ * every request.
+ */
 
 import { MAIN } from "../model/databases.ts";
 import type { Failure } from "../model/errors.ts";
@@ -18,7 +21,10 @@ export interface SlowRequest extends EncodedSql {
   readonly database: string;
 }
 
-/** The reasons for a writer restart, as shown in the metrics. `leadership` and `long_write` are part of normal operation. */
+/**
+ * The reasons for a writer restart, as shown in the metrics. `leadership` and `long_write` are part
+ * of normal operation.
+ */
 const WRITER_RESTARTS = [
   "leadership",
   "long_write",
@@ -41,7 +47,10 @@ const STOPPED: ReadonlySet<string> = new Set([
 ]);
 
 export class NodeMetrics {
-  /** Called for each request that took 10 ms or more and either succeeded, timed out or was cancelled. */
+  /**
+   * Called for each request that took 10 ms or more and either succeeded, timed out or was
+   * cancelled.
+   */
   onSlow: (request: SlowRequest) => void = () => {};
   /** Time from the arrival of a request to its response. */
   readonly durations: { readonly [of in Consistency | "write" | "transaction"]: Histogram } = {
@@ -63,9 +72,14 @@ export class NodeMetrics {
   readonly writerRestarts = new EventCounter(WRITER_RESTARTS);
   readonly loads = new DatabaseLoads();
   digestMismatches = 0;
-  /** The longest delay of Raft's timer since the monitor reset this. A separate timer would wake an idle node. */
+  /**
+   * The longest delay of Raft's timer since the monitor reset this. A separate timer would wake an
+   * idle node.
+   */
   eventLoopDelayMs = 0;
-  /** Reads that were rejected after waiting too long, so that their clients can try another node. */
+  /**
+   * Reads that were rejected after waiting too long, so that their clients can try another node.
+   */
   readsReturned = 0;
   readonly #clock: CachedClock;
 
@@ -138,6 +152,9 @@ export interface NodeGauges {
   readonly pending: AdmissionControl["pending"];
   /** Live queries that are waiting for a change. */
   readonly watches: number;
-  /** How far this node's clock is ahead of the majority's (or the leader's, on a follower), or NaN if unknown. */
+  /**
+   * How far this node's clock is ahead of the majority's (or the leader's, on a follower), or NaN
+   * if unknown.
+   */
   readonly clockOffsetMs: number;
 }

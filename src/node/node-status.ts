@@ -89,7 +89,8 @@ function membersOf({ config, raft, peers, progress, stuck, phase }: NodeState): 
       address: peers.addressOf(id) ?? undefined,
       role: isIn ? "voter" : isVoter(configuration, id) ? "leaving" : "learner",
       awaitsVote: records.find((record) => record.id === id)?.awaitsVote === true,
-      // While a new cluster is forming, count peers as connected even though they have not reached the `formed` phase.
+      // While a new cluster is forming, count peers as connected even though they have not reached
+      // the `formed` phase.
       connected:
         id === config.id || (phase === "waiting" ? peers.view(id) !== null : peers.isConnected(id)),
       matchIndex: peer?.matchIndex ?? 0,
@@ -131,7 +132,10 @@ const HEARTBEATS_COUNT_MS = 2 * CONFIRM_MS;
  */
 export class ReplicaLag {
   #caughtUpAtMs = Number.NEGATIVE_INFINITY;
-  /** The earliest reported leader commit index that this node has not applied yet, and when it was reported. */
+  /**
+   * The earliest reported leader commit index that this node has not applied yet, and when it was
+   * reported.
+   */
   #behind: { index: LogIndex; atMs: number } | null = null;
   /** The highest commit index that a leader has reported, and when one last reported it in full. */
   #commitIndex: LogIndex = 0;
@@ -165,8 +169,8 @@ export class ReplicaLag {
 const STUCK_MS = 5_000;
 
 /**
- * Detects followers that are missing entries and making no progress. Their lag does not reveal this, because heartbeats only
- * refer to entries that the follower already has.
+ * Detects followers that are missing entries and making no progress. Their lag does not reveal
+ * this, because heartbeats only refer to entries that the follower already has.
  */
 export class StuckFollowers {
   #waiting = new Map<NodeId, { readonly matchIndex: LogIndex; readonly sinceMs: number }>();

@@ -1,4 +1,7 @@
-/** A cluster node. It creates and connects the components described in README.md and implements `NodeService`. */
+/**
+ * A cluster node. It creates and connects the components described in README.md and implements
+ * `NodeService`.
+ */
 
 import { type Failure, failure } from "../model/errors.ts";
 import type { Problem } from "../model/problems.ts";
@@ -52,7 +55,10 @@ import { WriterDriver } from "./writer-driver/writer-driver.ts";
 const READS_POLL_MS = 5;
 
 export class Node implements NodeService {
-  /** Called when the node halts on a fatal error, such as a violated invariant or a disk failure. Set it before start(). */
+  /**
+   * Called when the node halts on a fatal error, such as a violated invariant or a disk failure.
+   * Set it before start().
+   */
   onHalt: (error: Error) => void = () => {};
   /** Takes a database out of service. */
   readonly quarantine: WriterDriver["quarantine"] = (request) => this.#driver.quarantine(request);
@@ -182,7 +188,7 @@ export class Node implements NodeService {
     this.#integrity = this.#createIntegrityMonitor();
   }
 
-  // --- components -------------------------------------------------------------------------------------------------
+  // --- components --------------------------------------------------------------------------------
 
   #createWriterDriver(): WriterDriver {
     const { log, engine, environment, logger } = this.#parts;
@@ -394,7 +400,7 @@ export class Node implements NodeService {
     });
   }
 
-  // --- starting ---------------------------------------------------------------------------------------------------
+  // --- starting ----------------------------------------------------------------------------------
 
   start(): void {
     const { transport, log } = this.#parts;
@@ -481,7 +487,7 @@ export class Node implements NodeService {
     this.#members.rollbacks.sweep();
   }
 
-  // --- Raft status changes ----------------------------------------------------------------------------------------
+  // --- Raft status changes -----------------------------------------------------------------------
 
   /** Called for each commit, and when the role, the term or the configuration changes. */
   #raftChanged(status: RaftStatus): void {
@@ -517,7 +523,7 @@ export class Node implements NodeService {
     this.#notify();
   }
 
-  // --- requests ---------------------------------------------------------------------------------------------------
+  // --- requests ----------------------------------------------------------------------------------
 
   readonly execute: NodeService["execute"] = (call, sink) => this.#writes.execute(call, sink);
   readonly begin: NodeService["begin"] = (call, sink) => this.#writes.begin(call, sink);
@@ -610,7 +616,7 @@ export class Node implements NodeService {
     return notLeader(this.#raft.status(), (id) => this.#peers.addressOf(id));
   }
 
-  // --- status -----------------------------------------------------------------------------------------------------
+  // --- status ------------------------------------------------------------------------------------
 
   status(): LocalStatus {
     const raft = this.#raft.status();
@@ -663,7 +669,10 @@ export class Node implements NodeService {
     return this.#members.membership.isRemoved;
   }
 
-  /** The log index at which this node last fetched a database from another node, or 0 if it never has. */
+  /**
+   * The log index at which this node last fetched a database from another node, or 0 if it never
+   * has.
+   */
   get originIndex(): number {
     return Math.max(this.#integrity.resync.originIndex, this.#integrity.databases.fetchedIndex);
   }
@@ -703,7 +712,7 @@ export class Node implements NodeService {
     for (const changed of this.#subscribers) changed(status);
   }
 
-  // --- stopping ---------------------------------------------------------------------------------------------------
+  // --- stopping ----------------------------------------------------------------------------------
 
   /** Fails all pending requests. */
   #refuseAll(why: Failure): void {
@@ -715,7 +724,10 @@ export class Node implements NodeService {
     this.#proposals.abandon(why.code === "CLOSED" ? "CLOSED" : "NOT_SERVING", why.message);
   }
 
-  /** Leaves Raft and stops serving. The process keeps running to report the reason, and the files are left untouched. */
+  /**
+   * Leaves Raft and stops serving. The process keeps running to report the reason, and the files
+   * are left untouched.
+   */
   readonly #withdraw = (reason: string): void => {
     if (this.#hasLeftRaft) return;
     this.#leadingTerm = null;
@@ -732,8 +744,8 @@ export class Node implements NodeService {
     this.#availability.set("halted", reason);
     this.#refuseAll(failure("NOT_SERVING", reason));
     if (this.#parts.log.missingFile !== null) {
-      // The process keeps running to report the problem. Kill the writer, because a clean shutdown would write to whatever file
-      // is now at the database path.
+      // The process keeps running to report the problem. Kill the writer, because a clean shutdown
+      // would write to whatever file is now at the database path.
       this.#driver.kill();
       this.#parts.transport.stop(() => {});
     }
@@ -780,7 +792,8 @@ export class Node implements NodeService {
       if (running === 0) beforeLogCloses(() => log.close(done));
     };
     transport.stop(() => {
-      // Close both concurrently, because the writer cannot checkpoint the entire WAL while a reader is open.
+      // Close both concurrently, because the writer cannot checkpoint the entire WAL while a reader
+      // is open.
       engine.readers.close(ended);
       this.#driver.stop(ended);
     });

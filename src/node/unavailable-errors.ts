@@ -57,7 +57,10 @@ export function notLeader(
   return failure("NOT_LEADER", message, "not-applied", facts);
 }
 
-/** Returns the reason why this node cannot be vacuumed, or null if it can. No entries are applied during a vacuum. */
+/**
+ * Returns the reason why this node cannot be vacuumed, or null if it can. No entries are applied
+ * during a vacuum.
+ */
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
     const remedy =

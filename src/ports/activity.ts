@@ -14,7 +14,10 @@ export interface ActiveRequest
   extends Pick<Activity, "kind" | "state" | "ageMs" | "blocks" | "database"> {
   /** Returns an id that is stable for the lifetime of the request and is never reused. */
   id(): string;
-  /** The id of the request that is blocking this one by holding the writer, or null if there is none. */
+  /**
+   * The id of the request that is blocking this one by holding the writer, or null if there is
+   * none.
+   */
   readonly blockedBy: string | null;
   /** The request's user, or ANONYMOUS if no credentials were needed. */
   readonly user: string;
@@ -22,6 +25,9 @@ export interface ActiveRequest
   readonly client: string | null;
   /** The request's SQL, or null if it has none. For a transaction, this is its latest statement. */
   readonly sql: EncodedSql | null;
-  /** Cancels the request so that it has no effect. Null if the request cannot be cancelled at this point. */
+  /**
+   * Cancels the request so that it has no effect. Null if the request cannot be cancelled at this
+   * point.
+   */
   readonly cancel: ((why: Failure) => void) | null;
 }

@@ -1,4 +1,7 @@
-/** A node's view of the replicated state machine: one writer process and the readers. Implemented in src/engine. */
+/**
+ * A node's view of the replicated state machine: one writer process and the readers. Implemented in
+ * src/engine.
+ */
 
 import type { Failure } from "../model/errors.ts";
 import type { Quarantine, QuarantineRequest } from "../model/quarantine.ts";
@@ -10,39 +13,65 @@ import type { CatalogChange, CatalogQuery, WriteContext } from "../wire/generate
 export interface ExecuteJob extends WriteContext {
   readonly id: number;
   readonly action: WriteAction;
-  /** Whether this step of a transaction may be returned with `needsCommit`, because earlier writes may be uncommitted. */
+  /**
+   * Whether this step of a transaction may be returned with `needsCommit`, because earlier writes
+   * may be uncommitted.
+   */
   readonly isEarly?: boolean;
 }
 
 export type ExecuteOutcome =
-  /** The request was executed in the open transaction, and `payload` (an encoded Command) must now be proposed. */
+  /**
+   * The request was executed in the open transaction, and `payload` (an encoded Command) must now
+   * be proposed.
+   */
   | {
       readonly kind: "proposal";
       readonly payload: Uint8Array;
       readonly result: Uint8Array;
       /** A warning for the node to log. */
       readonly warning?: string;
-      /** An encoded balsa.v1.Batch that the node should queue for the same database. It may be lost or fail. */
+      /**
+       * An encoded balsa.v1.Batch that the node should queue for the same database. It may be lost
+       * or fail.
+       */
       readonly followUp?: Uint8Array;
     }
-  /** There is nothing to log, because the request was read-only or was a duplicate write that receives its original result. */
+  /**
+   * There is nothing to log, because the request was read-only or was a duplicate write that
+   * receives its original result.
+   */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }
-  /** The result of an unfinished optimistic transaction. It may still change, so it does not wait for Raft. */
+  /**
+   * The result of an unfinished optimistic transaction. It may still change, so it does not wait
+   * for Raft.
+   */
   | { readonly kind: "provisional"; readonly result: Uint8Array }
-  /** The request was refused or failed without any effect. An SQLite error may depend on uncommitted data. */
+  /**
+   * The request was refused or failed without any effect. An SQLite error may depend on uncommitted
+   * data.
+   */
   | { readonly kind: "failure"; readonly failure: Failure }
   /**
-   * The request failed and rolled back its database's whole SQLite transaction (INSERT OR ROLLBACK). With the scope `database`,
-   * the writer has restored the earlier writes. Otherwise it must be replaced.
+   * The request failed and rolled back its database's whole SQLite transaction (INSERT OR
+   * ROLLBACK). With the scope `database`, the writer has restored the earlier writes. Otherwise it
+   * must be replaced.
    */
   | { readonly kind: "broken"; readonly failure: Failure; readonly scope?: "database" | "writer" }
-  /** The request was stopped by `Writer.interrupt`. It had no effect, and its interactive transaction has been rolled back. */
+  /**
+   * The request was stopped by `Writer.interrupt`. It had no effect, and its interactive
+   * transaction has been rolled back.
+   */
   | { readonly kind: "interrupted" }
   /** The step was not executed, and its interactive transaction has been rolled back. */
   | { readonly kind: "aborted"; readonly failure: Failure }
-  /** The batch was not executed, and must be resent between transactions with `foreignKeys: false`. */
+  /**
+   * The batch was not executed, and must be resent between transactions with `foreignKeys: false`.
+   */
   | { readonly kind: "needsOwnTransaction" }
-  /** The request was not executed, and must be resent once the earlier writes have been committed. */
+  /**
+   * The request was not executed, and must be resent once the earlier writes have been committed.
+   */
   | { readonly kind: "needsCommit" }
   /** Like `needsCommit`, because the database has used up its turn. */
   | { readonly kind: "turnOver" };
@@ -52,20 +81,26 @@ export interface EngineState {
   readonly appliedIndex: number;
   readonly appliedTerm: number;
   /**
-   * A power cut can take the entries after this index from the files of databases, so the log must keep them. It defaults
-   * to `appliedIndex`.
+   * A power cut can take the entries after this index from the files of databases, so the log must
+   * keep them. It defaults to `appliedIndex`.
    */
   readonly floor?: LogIndex;
   /** The highest log time so far. */
   readonly timeMs: number;
-  /** The configuration as of `appliedIndex` or a later committed entry, or null for the founding configuration. */
+  /**
+   * The configuration as of `appliedIndex` or a later committed entry, or null for the founding
+   * configuration.
+   */
   readonly configuration: Configuration | null;
   readonly settings: ClusterSettings;
-  /** The index at which the file was copied from another node. This node did not apply the earlier entries itself. */
+  /**
+   * The index at which the file was copied from another node. This node did not apply the earlier
+   * entries itself.
+   */
   readonly originIndex: LogIndex;
   /**
-   * Set if another program changed the file, in which case the writer leaves it alone. The other fields describe its prior
-   * state.
+   * Set if another program changed the file, in which case the writer leaves it alone. The other
+   * fields describe its prior state.
    */
   readonly changed?: string;
 }
@@ -105,9 +140,15 @@ export interface DigestMismatch {
   readonly isUnknown?: boolean;
 }
 
-/** An additional limit on how much the leader may store. The writer determines the local disk's limit itself. */
+/**
+ * An additional limit on how much the leader may store. The writer determines the local disk's
+ * limit itself.
+ */
 export interface SpaceLimit {
-  /** Maximum total size of the database pages in use, in bytes. If it is 0, only deletions are possible. */
+  /**
+   * Maximum total size of the database pages in use, in bytes. If it is 0, only deletions are
+   * possible.
+   */
   readonly bytes: number;
   /** The reason to give in the error, such as "the disk of node 2 is full". */
   readonly reason: string;
@@ -116,9 +157,15 @@ export interface SpaceLimit {
 /** The databases that need attention on this node (docs/decisions/repair.md#quarantine). */
 export interface DatabaseHealth {
   readonly quarantined: readonly (Quarantine & { readonly failedRepair?: FailedRepair })[];
-  /** The copies that this node gave up although they may have been the right ones, until an operator deletes them. */
+  /**
+   * The copies that this node gave up although they may have been the right ones, until an operator
+   * deletes them.
+   */
   readonly setAside: readonly { readonly name: string; readonly path: string }[];
-  /** The archive needs a base copy at or after this index, because a roll-forward might not reproduce a repair. */
+  /**
+   * The archive needs a base copy at or after this index, because a roll-forward might not
+   * reproduce a repair.
+   */
   readonly rebuiltIndex: LogIndex;
   /** The id of the database that this repair concerns, if there was one. */
   readonly rebuiltId?: number | undefined;
@@ -128,9 +175,15 @@ export interface DatabaseHealth {
 export interface RepairJob extends Pick<Quarantine, "id" | "generation"> {
   /** Identifies the job in a `FailedRepair`. */
   readonly attempt: number;
-  /** The path of a copy that first replaces the file. The node must have applied all entries that the copy contains. */
+  /**
+   * The path of a copy that first replaces the file. The node must have applied all entries that
+   * the copy contains.
+   */
   readonly copy?: string;
-  /** Whether the copy was chosen without a majority, so that the file is set aside instead of deleted. */
+  /**
+   * Whether the copy was chosen without a majority, so that the file is set aside instead of
+   * deleted.
+   */
   readonly isDisputed?: boolean;
 }
 
@@ -140,9 +193,15 @@ export interface FailedRepair {
 }
 
 export interface WriterEvents {
-  /** Called after the first `quarantine`, and after each change. A quarantine may be lost if the writer then exits. */
+  /**
+   * Called after the first `quarantine`, and after each change. A quarantine may be lost if the
+   * writer then exits.
+   */
   health?(health: DatabaseHealth): void;
-  /** After `trace`: the writer is about to use this database, or has finished using it if the id is 0. */
+  /**
+   * After `trace`: the writer is about to use this database, or has finished using it if the id
+   * is 0.
+   */
   using?(id: number): void;
   /** The entries of the next `applied` or `committed` event changed no other tables than these. */
   tablesWritten?(tables: readonly string[]): void;
@@ -151,56 +210,83 @@ export interface WriterEvents {
   /** Reports the outcome of a job. Outcomes arrive in the order of the `execute` calls. */
   executed(id: number, outcome: ExecuteOutcome): void;
   /**
-   * SQLite has committed the entries from one `apply` call, up to `last`. After a mismatch, only earlier entries are
-   * committed.
+   * SQLite has committed the entries from one `apply` call, up to `last`. After a mismatch, only
+   * earlier entries are committed.
    */
   applied(last: EntryId, mismatch: DigestMismatch | null): void;
   committed(last: EntryId): void;
-  /** Answers `recover` with the index of the next entry that is needed, or null if all databases are complete. */
+  /**
+   * Answers `recover` with the index of the next entry that is needed, or null if all databases are
+   * complete.
+   */
   recovered?(next: LogIndex | null): void;
   /** The settings have changed. Called before the commit that stores them. */
   settings(settings: ClusterSettings): void;
   /** All entries up to `index` are durable: in the catalog and in all databases. */
   checkpointed(index: LogIndex): void;
-  /** Another program wrote to the file. Pending requests were not executed, and later requests will not be executed either. */
+  /**
+   * Another program wrote to the file. Pending requests were not executed, and later requests will
+   * not be executed either.
+   */
   changed(what: string): void;
   /** Reports the process's memory use in bytes. Called periodically during a long request. */
   memoryUsed(bytes: number): void;
   /** Reports the total size of the database pages that hold data. Called about once a second. */
   spaceUsed(bytes: number): void;
-  /** The process has loaded its procedures or failed to, which it does just before its first call. */
+  /**
+   * The process has loaded its procedures or failed to, which it does just before its first call.
+   */
   proceduresLoaded?(error: string | null): void;
   /** The process has exited, and pending requests will get no response. This is the last event. */
   exited(reason: string): void;
 }
 
-/** A single writer process. It responds to calls in order, and is in follower mode until the first `execute`. */
+/**
+ * A single writer process. It responds to calls in order, and is in follower mode until the first
+ * `execute`.
+ */
 export interface Writer {
-  /** A lower bound on the CPU time, in milliseconds, that the writer has spent on the job that it is executing. */
+  /**
+   * A lower bound on the CPU time, in milliseconds, that the writer has spent on the job that it is
+   * executing.
+   */
   readonly busyMs: number;
-  /** The time limit of that job in its database, and what it and its transaction have used. It is known only for slow jobs. */
+  /**
+   * The time limit of that job in its database, and what it and its transaction have used. It is
+   * known only for slow jobs.
+   */
   readonly timeLimit?: { readonly limitMs: number; readonly usedMs: number } | undefined;
   /** Tries to stop a job if it is running. Its outcome is then `interrupted`. */
   interrupt?(id: number): void;
   /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
-  /** In follower mode, applies and commits entries as one transaction. Must not be called while a leader transaction is open. */
+  /**
+   * In follower mode, applies and commits entries as one transaction. Must not be called while a
+   * leader transaction is open.
+   */
   apply(entries: readonly Entry[]): void;
   /**
-   * In leader mode, commits the open transaction, which contains the log entries up to `last`. Interactive transactions stay
-   * open. One whose database has such entries is re-executed; its steps were all short.
+   * In leader mode, commits the open transaction, which contains the log entries up to `last`.
+   * Interactive transactions stay open. One whose database has such entries is re-executed; its
+   * steps were all short.
    */
   commit(last: EntryId): void;
-  /** Redoes entries that databases have lost. Start without entries, and continue as `recovered` asks. */
+  /**
+   * Redoes entries that databases have lost. Start without entries, and continue as `recovered`
+   * asks.
+   */
   recover?(entries: readonly Entry[]): void;
   /**
    * Takes databases out of service.
-   * @param lastIndex the end of the log, in the first call. A file with later entries belongs to another cluster.
+   * @param lastIndex the end of the log, in the first call. A file with later entries belongs to
+   *   another cluster.
    */
   quarantine?(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void;
   /** Starts a repair as soon as no transaction is open. A `health` event reports the result. */
   repair?(job: RepairJob): void;
-  /** Turns the `using` event on for a few seconds, so that a crash can be attributed to a database. */
+  /**
+   * Turns the `using` event on for a few seconds, so that a crash can be attributed to a database.
+   */
   trace?(): void;
   /** Stores the configuration with the next commit. */
   configure(configuration: Configuration): void;
@@ -210,12 +296,17 @@ export interface Writer {
   reportTables?(isOn: boolean): void;
   /** Kills the process with SIGKILL. An `exited` event follows. */
   kill(): void;
-  /** Rolls back the open transaction, checkpoints and closes the file. An `exited` event follows. */
+  /**
+   * Rolls back the open transaction, checkpoints and closes the file. An `exited` event follows.
+   */
   close(): void;
 }
 
 export interface QuerySink {
-  /** Receives an encoded balsa.v1.RowChunk. `index` is the last log entry in the snapshot that the rows come from. */
+  /**
+   * Receives an encoded balsa.v1.RowChunk. `index` is the last log entry in the snapshot that the
+   * rows come from.
+   */
   chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void;
   failed(failure: Failure): void;
 }
@@ -225,7 +316,10 @@ export interface RunningQuery {
   fetch(chunks: number): void;
   /** Runs an encoded balsa.v1.Batch in the query's snapshot. The response is a single chunk. */
   step?(batch: Uint8Array): void;
-  /** Applies or releases backpressure from the client's connection. A query does not start while backpressure is applied. */
+  /**
+   * Applies or releases backpressure from the client's connection. A query does not start while
+   * backpressure is applied.
+   */
   hold?(isHeld: boolean): void;
   /** Cancels the query. The sink is not called again. */
   cancel(): void;
@@ -270,14 +364,17 @@ export interface UnfinishedQuery {
 
 export interface Readers {
   /**
-   * Runs an encoded balsa.v1.Statement. An empty statement holds a snapshot until it is cancelled, and its first chunk
-   * confirms the snapshot. The sink is never called synchronously.
+   * Runs an encoded balsa.v1.Statement. An empty statement holds a snapshot until it is cancelled,
+   * and its first chunk confirms the snapshot. The sink is never called synchronously.
    */
   query(statement: Uint8Array, limits: ReaderLimits, sink: QuerySink): RunningQuery;
   /** Decodes the chunk that was sent in response to a step. */
   readStep?(bytes: Uint8Array): StepAnswer;
   queries?(): UnfinishedQuery[];
-  /** Starts another reader if that would shorten the wait. Returns whether a reader is starting or warming up. */
+  /**
+   * Starts another reader if that would shorten the wait. Returns whether a reader is starting or
+   * warming up.
+   */
   grow?(): boolean;
   /** Returns the total size of the database files and their WALs in bytes. */
   databaseBytes(): number;
@@ -298,9 +395,15 @@ export interface Engine {
   openWriter(events: WriterEvents, isAfterCrash?: boolean): Writer;
   /** The readers, which can be used once a writer has become ready. */
   readonly readers: Readers;
-  /** Durably replaces the database with the fetched snapshot. No writer may be open, and readers are blocked in the meantime. */
+  /**
+   * Durably replaces the database with the fetched snapshot. No writer may be open, and readers are
+   * blocked in the meantime.
+   */
   install(mark: EntryId, done: (error: Error | null) => void): void;
-  /** Like `install`, but keeps the log, in which this entry must be durable. After a crash, the swap is completed at startup. */
+  /**
+   * Like `install`, but keeps the log, in which this entry must be durable. After a crash, the swap
+   * is completed at startup.
+   */
   exchange(mark: EntryId, done: (error: Error | null) => void): void;
   /** Decodes a batch that changes the catalog. Returns null for any other. */
   readonly catalogChangeOf: (batch: Uint8Array) => CatalogChange | null;
@@ -316,7 +419,10 @@ export interface VerdictCodec {
   encode(verdict: Omit<Verdict, "at">, database: number): Uint8Array;
 }
 
-/** A step of a content check: either its start (`index` is 0), or the digests of the content before entry `index`. */
+/**
+ * A step of a content check: either its start (`index` is 0), or the digests of the content before
+ * entry `index`.
+ */
 export interface ContentStep {
   readonly index: LogIndex;
   /** A JSON object with a digest for each database by id, or empty at the start. */

@@ -14,7 +14,10 @@ export interface Environment {
   /** A cryptographically secure seed of SEED_BYTES bytes. */
   seed(): Uint8Array;
   after(delayMs: number, run: () => void): Timer;
-  /** Runs a callback at the end of the current event loop turn, which is the right time to flush batches. */
+  /**
+   * Runs a callback at the end of the current event loop turn, which is the right time to flush
+   * batches.
+   */
   defer(run: () => void): void;
 }
 
@@ -37,13 +40,19 @@ export interface DiskUsage {
   readonly fileBytes: number;
   /** The amount of reserved disk space that has been released or has not been allocated yet. */
   readonly missingBytes: number;
-  /** Maximum total size of the database pages in use, in bytes. If it is 0, only deletions are possible. */
+  /**
+   * Maximum total size of the database pages in use, in bytes. If it is 0, only deletions are
+   * possible.
+   */
   readonly capacityBytes: number;
   /** True if space is so low that the WAL and the log must be kept short. */
   readonly isTight: boolean;
 }
 
-/** The disk that holds a data directory, with space reserved for deletions (docs/decisions/nodes.md#full-disks). */
+/**
+ * The disk that holds a data directory, with space reserved for deletions
+ * (docs/decisions/nodes.md#full-disks).
+ */
 export interface DataDisk {
   /** Measures disk usage. @returns null if usage is unknown or the check is disabled */
   measure(): DiskUsage | null;

@@ -22,7 +22,9 @@ import type {
 import type { ActiveRequest } from "./activity.ts";
 import type { RunningQuery, TokenQuery } from "./engine.ts";
 
-/** The sender of a write. The writer checks the user and the token again when it executes the write. */
+/**
+ * The sender of a write. The writer checks the user and the token again when it executes the write.
+ */
 export interface Sender {
   /** The user, or ANONYMOUS if no credentials were needed. */
   readonly user: string;
@@ -33,7 +35,10 @@ export interface Sender {
 }
 
 export interface ExecuteCall extends Sender {
-  /** Callers send `batch`, `openSession` and `resolveTransaction`. The other actions are internal to the node. */
+  /**
+   * Callers send `batch`, `openSession` and `resolveTransaction`. The other actions are internal to
+   * the node.
+   */
   readonly action: WriteAction;
   /** The session id, or 0 if there is no session. */
   readonly session: number;
@@ -55,7 +60,10 @@ export interface QueryCall extends QueryRequest {
   /** The user, as in `Sender`. It is absent for the node's own reads. */
   readonly user?: string;
   readonly clientAddress?: string | undefined;
-  /** The hash of the caller's token if that is limited to the database. The reader checks that it has not been revoked. */
+  /**
+   * The hash of the caller's token if that is limited to the database. The reader checks that it
+   * has not been revoked.
+   */
   readonly databaseToken?: string | undefined;
   /** Reads tokens from the catalog instead of running a statement. Only the node itself sets it. */
   readonly tokens?: TokenQuery;
@@ -67,15 +75,18 @@ export interface QueryCall extends QueryRequest {
 export type ForwardRead = (call: QueryCall, sink: QueryCallSink) => RunningQuery | null;
 
 export interface ExecuteSink {
-  /** `result` is an encoded balsa.v1.BatchResult, or an encoded OpenSessionResponse for openSession. */
+  /**
+   * `result` is an encoded balsa.v1.BatchResult, or an encoded OpenSessionResponse for openSession.
+   */
   done(result: Uint8Array, index: number): void;
   failed(failure: Failure): void;
 }
 
 export interface BeginSink {
   /**
-   * The transaction has acquired the writer or its snapshot. `result` is the encoded balsa.v1.BatchResult of its first step.
-   * It is empty if that step failed or was not executed, in which case the step must be sent separately.
+   * The transaction has acquired the writer or its snapshot. `result` is the encoded
+   * balsa.v1.BatchResult of its first step. It is empty if that step failed or was not executed, in
+   * which case the step must be sent separately.
    */
   opened(served: ServedBy, result: Uint8Array): void;
   /** The transaction was refused or aborted. This is not called after `cancel` or a commit. */
@@ -85,7 +96,10 @@ export interface BeginSink {
 export type StepCall = Omit<StepRequest, "transaction">;
 
 export interface RunningTransaction {
-  /** Runs steps in order. A step that is cancelled or times out ends the transaction, but a failed step does not. */
+  /**
+   * Runs steps in order. A step that is cancelled or times out ends the transaction, but a failed
+   * step does not.
+   */
   step(call: StepCall, sink: ExecuteSink): { cancel(): void };
   /** Restarts the idle timeout if it is running. */
   keepAlive(): void;
@@ -113,7 +127,10 @@ interface AdminSink<Result extends unknown[]> {
 }
 
 export interface ChangeSink extends AdminSink<[configurationIndex: number]> {
-  /** Returns why the caller may no longer change the members, or null. A change can wait a long time for its new node. */
+  /**
+   * Returns why the caller may no longer change the members, or null. A change can wait a long time
+   * for its new node.
+   */
   denial?(): Failure | null;
 }
 /** Receives the entry that has begun a round of a content check. */
@@ -121,14 +138,20 @@ export type BeginCheckSink = AdminSink<[at: EntryId]>;
 export type TransferSink = AdminSink<[leader: NodeId]>;
 /** Receives the size of the database in bytes, before and after the vacuum. */
 export type VacuumSink = AdminSink<[before: number, after: number, skipped: readonly string[]]>;
-/** Receives the cluster's new and previous engine versions. `before` is undefined if no version was set. */
+/**
+ * Receives the cluster's new and previous engine versions. `before` is undefined if no version was
+ * set.
+ */
 export type UpgradeSink = AdminSink<[version: string, before: string | undefined]>;
 
 export interface UpgradeCall extends UpgradeEngineRequest, Sender {}
 
 export interface SetCall extends SetSettingRequest, Sender {}
 
-/** The part of the status that the node itself provides. A negative `lagMs` means that the lag is unknown. */
+/**
+ * The part of the status that the node itself provides. A negative `lagMs` means that the lag is
+ * unknown.
+ */
 export type LocalStatus = Omit<
   StatusResponse,
   "version" | "pid" | "problems" | "archiveProblem" | "archive"
@@ -142,40 +165,58 @@ export interface WatchCall extends Watch {
 export interface WatchSink {
   /**
    * A watched table may have changed, at or before `served.index`.
-   * @param databases for a watch with `allDatabases`, the databases in which it may have; empty if they are unknown
+   * @param databases for a watch with `allDatabases`, the databases in which it may have; empty if
+   *   they are unknown
    */
   changed(served: ServedBy, databases: readonly string[]): void;
   failed(failure: Failure): void;
 }
 
-/** A running node. Sinks are always called asynchronously and only once, except for `chunk`, which is called for each chunk. */
+/**
+ * A running node. Sinks are always called asynchronously and only once, except for `chunk`, which
+ * is called for each chunk.
+ */
 export interface NodeService {
-  /** Executes a write. `cancel` withdraws a write that has not started; otherwise the write completes without a response. */
+  /**
+   * Executes a write. `cancel` withdraws a write that has not started; otherwise the write
+   * completes without a response.
+   */
   execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
   /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;
-  /** Waits for the tables of a live query to change. The sink is called at most once, and never synchronously. */
+  /**
+   * Waits for the tables of a live query to change. The sink is called at most once, and never
+   * synchronously.
+   */
   awaitChange(call: WatchCall, sink: WatchSink): { cancel(): void };
   /**
-   * Returns the failure that a new request would receive if too many are pending, or null if the node is not overloaded.
-   * This check is cheap, and returns the same object for as long as the overload lasts.
+   * Returns the failure that a new request would receive if too many are pending, or null if the
+   * node is not overloaded. This check is cheap, and returns the same object for as long as the
+   * overload lasts.
    */
   overloaded(kind: "write" | "read", user: string): Failure | null;
   /**
-   * Returns the leader's HOST:PORT if this node would refuse a write with NOT_LEADER, or null otherwise. This check is cheap.
+   * Returns the leader's HOST:PORT if this node would refuse a write with NOT_LEADER, or null
+   * otherwise. This check is cheap.
    */
   leaderElsewhere(): string | null;
   /** Returns an error if this node has not reached the cluster's state since it joined. */
   refuseIncomplete(): Failure | null;
   status(): LocalStatus;
-  /** The requests that this node is processing. `find` returns null if the request does not exist or has finished. */
+  /**
+   * The requests that this node is processing. `find` returns null if the request does not exist or
+   * has finished.
+   */
   readonly activity: { list(): ActiveRequest[]; find(id: string): ActiveRequest | null };
   /** Returns this node's current problems. */
   problems(): Problem[];
   /** Returns the users as of this node's applied index, or null if it has no database yet. */
   users(): Users | null;
-  /** Whether `id` is in this node's configuration. This node counts itself as a member until it learns of its removal. */
+  /**
+   * Whether `id` is in this node's configuration. This node counts itself as a member until it
+   * learns of its removal.
+   */
   isMember(id: NodeId): boolean;
   readonly isRemoved: boolean;
   /** Adds, promotes or removes members. Only the leader accepts this call. */
@@ -188,11 +229,17 @@ export interface NodeService {
   upgrade(call: UpgradeCall, sink: UpgradeSink): void;
   /** Changes a cluster-wide setting. */
   set(call: SetCall, sink: ExecuteSink): void;
-  /** Releases the free space in this node's database back to the file system. The leader refuses this call. */
+  /**
+   * Releases the free space in this node's database back to the file system. The leader refuses
+   * this call.
+   */
   vacuum(sink: VacuumSink): void;
   /** Begins a round of a content check. Only the leader can do this. */
   beginCheck(request: BeginCheckRequest, sink: BeginCheckSink): void;
   checkResult(at: EntryId): CheckResultResponse;
-  /** Calls `changed` whenever the leader or `unavailableReason` changes. @returns a function that unsubscribes */
+  /**
+   * Calls `changed` whenever the leader or `unavailableReason` changes.
+   * @returns a function that unsubscribes
+   */
   watch(changed: (status: LocalStatus) => void): () => void;
 }

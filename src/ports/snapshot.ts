@@ -3,7 +3,9 @@
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
 import type { LocalStatus } from "./node-service.ts";
 
-/** Describes a pack of all databases as of a given log entry, including a checksum for each chunk. */
+/**
+ * Describes a pack of all databases as of a given log entry, including a checksum for each chunk.
+ */
 export interface SnapshotManifest extends EntryId {
   /** The hex SHA-256 of all the other fields. */
   readonly id: string;
@@ -17,7 +19,10 @@ export interface SnapshotManifest extends EntryId {
   readonly timeMs?: number;
   /** Set only for this node's own copies, and only if a database is ahead of the catalog. */
   readonly through?: PackEnd;
-  /** Set only for this node's own copy of one database, if the file was unusable and has been copied as it is. */
+  /**
+   * Set only for this node's own copy of one database, if the file was unusable and has been copied
+   * as it is.
+   */
   readonly problem?: string;
 }
 
@@ -35,16 +40,25 @@ export interface OutgoingSnapshot {
   read(offset: number, bytes: number, done: Completion<Uint8Array>): void;
   /** Concatenated hashes of the pages of a chunk. */
   pageHashes(chunk: number, done: Completion<Uint8Array>): void;
-  /** Must be called exactly once. The copy is kept for a while, so that an interrupted transfer can resume. */
+  /**
+   * Must be called exactly once. The copy is kept for a while, so that an interrupted transfer can
+   * resume.
+   */
   release(): void;
 }
 
-/** A snapshot that is being fetched. It starts out with the data from an earlier attempt, or with this node's own pages. */
+/**
+ * A snapshot that is being fetched. It starts out with the data from an earlier attempt, or with
+ * this node's own pages.
+ */
 export interface IncomingSnapshot {
   /** Reads the current data. At the end of the file, it returns fewer bytes than requested. */
   read(offset: number, bytes: number, done: Completion<Uint8Array>): void;
   write(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void;
-  /** Verifies the file and makes it durable, so that it can be installed. Discards any parts that fail verification. */
+  /**
+   * Verifies the file and makes it durable, so that it can be installed. Discards any parts that
+   * fail verification.
+   */
   finish(done: (error: Error | null) => void): void;
   /** Ends the attempt, but keeps the stored data for the next one. */
   abandon(): void;
@@ -52,7 +66,10 @@ export interface IncomingSnapshot {
 
 /** Hex SHA-256 digests of a database's entire contents. */
 export interface ContentDigests {
-  /** The digest of the user data, which is the same for a plain copy of the file. Null if some of the data is unreadable. */
+  /**
+   * The digest of the user data, which is the same for a plain copy of the file. Null if some of
+   * the data is unreadable.
+   */
   readonly content: string | null;
   /** A digest that also covers shadow tables and sessions, which are identical on all nodes. */
   readonly all: string;
@@ -119,13 +136,22 @@ export interface RunningDigest {
 }
 
 export interface SnapshotFiles {
-  /** Provides the copy with this id if it still exists. Otherwise creates a new copy at `atLeast` or later, which may be slow. */
+  /**
+   * Provides the copy with this id if it still exists. Otherwise creates a new copy at `atLeast` or
+   * later, which may be slow.
+   */
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
   /** Like `offer`, for the file of one database instead of a pack. */
   offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
-  /** Provides a new copy of a database for a repair. It fails if the database is quarantined, or is found damaged. */
+  /**
+   * Provides a new copy of a database for a repair. It fails if the database is quarantined, or is
+   * found damaged.
+   */
   offerChecked(id: number, done: Completion<OutgoingSnapshot>): void;
-  /** Like `receive`, for such a copy. It replaces the previous one. @returns the path of its file */
+  /**
+   * Like `receive`, for such a copy. It replaces the previous one.
+   * @returns the path of its file
+   */
   receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string;
   /** Returns the id of a partially fetched snapshot, or null if there is none. */
   begun(): string | null;
@@ -169,13 +195,17 @@ export interface DamagedDatabase {
   readonly id: number;
   readonly name: string;
   readonly reason: string;
-  /** The generation of the file that was checked. A report is obsolete if the file has been repaired since. */
+  /**
+   * The generation of the file that was checked. A report is obsolete if the file has been repaired
+   * since.
+   */
   readonly generation?: number;
 }
 
 export interface DamageReporter {
   /**
-   * Sets the listener for the damage that base copies and vacuums find in databases that are not quarantined.
+   * Sets the listener for the damage that base copies and vacuums find in databases that are not
+   * quarantined.
    * A check takes time, so the database may have been dropped or repaired since.
    */
   onDamage(listener: (database: DamagedDatabase) => void): void;
@@ -211,19 +241,28 @@ export interface FetchEvents {
 export interface DatabaseFetchEvents {
   /** The source has checked its copy, and the transfer begins. */
   offered(): void;
-  /** The file at the path `copy` is complete and durable. It has all of the database's entries up to `index`, and no others. */
+  /**
+   * The file at the path `copy` is complete and durable. It has all of the database's entries up to
+   * `index`, and no others.
+   */
   ready(index: LogIndex, copy: string): void;
   failed(reason: string): void;
 }
 
 export interface DatabaseChecker {
-  /** Checks this node's file of a database. It fails if the file is damaged, but not if the check is too costly. */
+  /**
+   * Checks this node's file of a database. It fails if the file is damaged, but not if the check is
+   * too costly.
+   */
   checkDatabase(id: number, done: (error: Error | null) => void): void;
 }
 
 /** Fetches snapshots from other nodes, one at a time. */
 export interface SnapshotFetcher {
-  /** Fetches a snapshot as of `atLeast` or later. Exactly one event follows, unless the fetch is cancelled. */
+  /**
+   * Fetches a snapshot as of `atLeast` or later. Exactly one event follows, unless the fetch is
+   * cancelled.
+   */
   fetch(from: NodeId, atLeast: LogIndex, events: FetchEvents): { cancel(): void };
   /** Like `fetch`, for one database. It can run at the same time. */
   fetchDatabase?(

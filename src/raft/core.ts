@@ -1,4 +1,7 @@
-/** The consensus state of one node, shared by all roles. See raft.ts for this folder's public interface. */
+/**
+ * The consensus state of one node, shared by all roles. See raft.ts for this folder's public
+ * interface.
+ */
 
 import { invariant } from "../std/invariant.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
@@ -28,8 +31,9 @@ export interface Stored {
   /** The last entry that the state machine has applied. */
   readonly appliedIndex: LogIndex;
   /**
-   * A node that replaces a voter with the same id does not know which votes its predecessor cast. It stays a learner up
-   * to this entry, and votes only after committing it (docs/decisions/consensus.md#lost-disks). Defaults to 0.
+   * A node that replaces a voter with the same id does not know which votes its predecessor cast.
+   * It stays a learner up to this entry, and votes only after committing it
+   * (docs/decisions/consensus.md#lost-disks). Defaults to 0.
    */
   readonly votesFrom?: LogIndex;
 }
@@ -45,7 +49,10 @@ export class Core {
   role: RaftRole = "follower";
   /** The known leader. Only followLeader may change it. */
   leader: NodeId = NO_NODE;
-  /** The node known to have won the current term. Unlike `leader`, it is kept after an election timeout. */
+  /**
+   * The node known to have won the current term. Unlike `leader`, it is kept after an election
+   * timeout.
+   */
   termLeader: NodeId = NO_NODE;
   commitIndex: LogIndex;
   /** The last entry that has been passed to the state machine. */
@@ -53,7 +60,9 @@ export class Core {
   appliedIndex: LogIndex;
   configuration: Configuration;
   readonly votesFrom: LogIndex;
-  /** True while a disk write has been pending for so long that this node should not lead (trap D1). */
+  /**
+   * True while a disk write has been pending for so long that this node should not lead (trap D1).
+   */
   isStalled = false;
   /** Whether this node may campaign, according to its last `eligible` input. */
   isEligible = true;
@@ -66,7 +75,10 @@ export class Core {
   leadership: Leadership | null = null;
 
   ticks = 0;
-  /** Ticks since the last message from the leader or the last role change. On a leader, ticks since the last quorum check. */
+  /**
+   * Ticks since the last message from the leader or the last role change. On a leader, ticks since
+   * the last quorum check.
+   */
   electionElapsed = 0;
   heartbeatElapsed = 0;
   electionTimeout = 0;
@@ -102,7 +114,8 @@ export class Core {
       isEmpty || this.log.lastTerm <= this.currentTerm,
       `the log's last term ${this.log.lastTerm} is above currentTerm ${this.currentTerm}`,
     );
-    // Start at a random value, so that a late response to a read from before a restart cannot match a new read.
+    // Start at a random value, so that a late response to a read from before a restart cannot match
+    // a new read.
     const firstWireContext = 1 + Math.floor(options.random() * 2 ** 52);
     this.activateChanges();
     this.forwarded = new ForwardedReads(options.maxPendingReads, firstWireContext);
@@ -115,7 +128,10 @@ export class Core {
     return isVoter(this.configuration, this.id) && this.mayVote;
   }
 
-  /** False while a vote cast by this node's predecessor may still count. The configuration is not considered (trap A10). */
+  /**
+   * False while a vote cast by this node's predecessor may still count. The configuration is not
+   * considered (trap A10).
+   */
   get mayVote(): boolean {
     return this.commitIndex >= this.votesFrom;
   }
@@ -157,7 +173,10 @@ export class Core {
     for (const context of this.forwarded.takeAll()) this.readsDropped.push(context);
   }
 
-  /** Advances the commit index. @returns true if this committed a configuration change, which is now in effect */
+  /**
+   * Advances the commit index.
+   * @returns true if this committed a configuration change, which is now in effect
+   */
   commitTo(index: LogIndex): boolean {
     if (index <= this.commitIndex) return false;
     // A violation means that the disk has lost entries that this node acknowledged (trap A12).
@@ -176,7 +195,8 @@ export class Core {
       // The stored configuration may be newer than the stored commit index.
       if (index <= this.configuration.index) continue;
       const change = decodeChange(payload);
-      // Skipping the change would leave this node with a different membership from the rest of the cluster.
+      // Skipping the change would leave this node with a different membership from the rest of the
+      // cluster.
       if (change === null) {
         throw new Error(
           `cannot apply log entry ${index}: ${upgradeAdvice("an unknown membership change")}`,
@@ -200,8 +220,9 @@ export class Core {
   }
 
   /**
-   * Sends a vote or an acknowledgement once all earlier writes are durable (trap A1). Consecutive acknowledgements to
-   * the same leader are coalesced into the latest one, because the matching prefix only grows within a term (trap D8).
+   * Sends a vote or an acknowledgement once all earlier writes are durable (trap A1). Consecutive
+   * acknowledgements to the same leader are coalesced into the latest one, because the matching
+   * prefix only grows within a term (trap D8).
    */
   sendWhenStored(message: AppendEntriesResult | RequestVoteResult): void {
     const previous = this.thenSend[this.thenSend.length - 1];

@@ -3,7 +3,9 @@
 import type { Configuration, Entry, EntryId, HardState, LogIndex, NodeId, Term } from "./entry.ts";
 import type { Message } from "./message.ts";
 
-/** All inputs except proposals and reads, which have their own methods because they return a result. */
+/**
+ * All inputs except proposals and reads, which have their own methods because they return a result.
+ */
 export type Input =
   /** One unit of time has passed. */
   | { readonly kind: "tick" }
@@ -20,28 +22,39 @@ export type Input =
   /** Start an election now, with a pre-vote. */
   | { readonly kind: "campaign" }
   /**
-   * Sets whether this node may campaign (initially true). An ineligible node still votes, and keeps leading if it is the
-   * leader.
+   * Sets whether this node may campaign (initially true). An ineligible node still votes, and keeps
+   * leading if it is the leader.
    */
   | { readonly kind: "eligible"; readonly mayLead: boolean }
   /**
-   * Sets whether the state machine prevents this node from leading. A leader steps down, but the node still votes and
-   * appends.
+   * Sets whether the state machine prevents this node from leading. A leader steps down, but the
+   * node still votes and appends.
    */
   | { readonly kind: "abstain"; readonly isAbstaining: boolean }
   /** The leader is known to be down, so grant pre-votes to other nodes immediately. */
   | { readonly kind: "forgetLeader" }
-  /** Part of a large message from this peer has arrived, so its heartbeats are delayed rather than missing. */
+  /**
+   * Part of a large message from this peer has arrived, so its heartbeats are delayed rather than
+   * missing.
+   */
   | { readonly kind: "receiving"; readonly peer: NodeId }
   /** Messages to this peer were lost, so switch to probing it. */
   | { readonly kind: "unreachable"; readonly peer: NodeId }
-  /** This peer was replaced by another node with the same id, so discard its progress (trap A12). */
+  /**
+   * This peer was replaced by another node with the same id, so discard its progress (trap A12).
+   */
   | { readonly kind: "peerReset"; readonly peer: NodeId }
   /** Transfer leadership to this voter. Passing the leader's own id cancels a transfer. */
   | { readonly kind: "transferLeadership"; readonly to: NodeId }
-  /** Send the commit index to followers that have not received it with an entry (`delayCommitBroadcast`). */
+  /**
+   * Send the commit index to followers that have not received it with an entry
+   * (`delayCommitBroadcast`).
+   */
   | { readonly kind: "broadcastCommit" }
-  /** The snapshot that `fetchSnapshot` requested, or a newer one, has been received and verified, but not installed. */
+  /**
+   * The snapshot that `fetchSnapshot` requested, or a newer one, has been received and verified,
+   * but not installed.
+   */
   | { readonly kind: "snapshotReady"; readonly snapshot: SnapshotMark }
   /** A peer has finished fetching the snapshot that this leader offered, successfully or not. */
   | {
@@ -51,8 +64,9 @@ export type Input =
     };
 
 /**
- * One write to the log. Writes are stored in order. When a write is durable, send `thenSend`, then call step() with `persisted`
- * and the write's `seq`, `last` and `term`. Votes and acknowledgements are sent only in this way (trap A1).
+ * One write to the log. Writes are stored in order. When a write is durable, send `thenSend`, then
+ * call step() with `persisted` and the write's `seq`, `last` and `term`. Votes and acknowledgements
+ * are sent only in this way (trap A1).
  */
 export interface Persist {
   readonly seq: number;
@@ -69,7 +83,10 @@ export interface Persist {
   readonly thenSend: readonly Message[];
 }
 
-/** A read that may be served once the state machine has applied `index`. The caller chooses `context`. */
+/**
+ * A read that may be served once the state machine has applied `index`. The caller chooses
+ * `context`.
+ */
 export interface ReadState {
   readonly context: number;
   readonly index: LogIndex;
@@ -94,9 +111,14 @@ export interface Effects {
   /** Entries to apply, in order. They are committed and durable on this node (trap D10). */
   readonly apply: readonly Entry[];
   readonly readStates: readonly ReadState[];
-  /** Contexts of reads that failed because no leader is known, or because this leader was deposed. */
+  /**
+   * Contexts of reads that failed because no leader is known, or because this leader was deposed.
+   */
   readonly readsDropped: readonly number[];
-  /** A snapshot to fetch. The request is repeated for as long as the leader offers the snapshot. Respond with `snapshotReady`. */
+  /**
+   * A snapshot to fetch. The request is repeated for as long as the leader offers the snapshot.
+   * Respond with `snapshotReady`.
+   */
   readonly fetchSnapshot: SnapshotRequest | null;
   /** Set when the term, role, leader, commit index or configuration has changed. */
   readonly changed: RaftStatus | null;
@@ -114,24 +136,33 @@ export interface RaftStatus {
   readonly lastIndex: LogIndex;
   readonly lastTerm: Term;
   readonly configuration: Configuration;
-  /** True while a disk write has been pending for so long that this node should not lead (trap D1). */
+  /**
+   * True while a disk write has been pending for so long that this node should not lead (trap D1).
+   */
   readonly isStalled: boolean;
 }
 
-/** Synchronous read access to the stored log. Every entry from firstIndex to lastIndex is readable. */
+/**
+ * Synchronous read access to the stored log. Every entry from firstIndex to lastIndex is readable.
+ */
 export interface LogReader {
   /** Returns 1 if the log has never been compacted, in which case index 0 has term 0. */
   firstIndex(): LogIndex;
   lastIndex(): LogIndex;
   /** Term at `index`, for firstIndex − 1 ≤ index ≤ lastIndex. */
   term(index: LogIndex): Term;
-  /** Returns the entries with from ≤ index < to: at least one, and as many as fit in maxBytes of payload. */
+  /**
+   * Returns the entries with from ≤ index < to: at least one, and as many as fit in maxBytes of
+   * payload.
+   */
   entries(from: LogIndex, to: LogIndex, maxBytes: number): readonly Entry[];
 }
 
 export interface RaftOptions {
   readonly id: NodeId;
-  /** The election timeout is chosen randomly between one and two times this number of ticks (§5.2). */
+  /**
+   * The election timeout is chosen randomly between one and two times this number of ticks (§5.2).
+   */
   readonly electionTicks: number;
   readonly heartbeatTicks: number;
   /** Maximum payload bytes in one AppendEntries message. */
@@ -140,7 +171,9 @@ export interface RaftOptions {
   readonly maxInflightMessages: number;
   /** Maximum unacknowledged payload bytes per follower. */
   readonly maxInflightBytes: number;
-  /** Maximum payload bytes that are proposed but not yet committed. Further proposals are refused. */
+  /**
+   * Maximum payload bytes that are proposed but not yet committed. Further proposals are refused.
+   */
   readonly maxUncommittedBytes: number;
   /** Maximum payload bytes that have been passed to the state machine but not yet applied. */
   readonly maxApplyBytes: number;
@@ -149,8 +182,9 @@ export interface RaftOptions {
   readonly preVote: boolean;
   readonly checkQuorum: boolean;
   /**
-   * Piggyback the commit index on the next entries, and send it separately only on `broadcastCommit`. The caller must
-   * then pass that input to step() soon after needsCommitBroadcast() returns true. Defaults to false.
+   * Piggyback the commit index on the next entries, and send it separately only on
+   * `broadcastCommit`. The caller must then pass that input to step() soon after
+   * needsCommitBroadcast() returns true. Defaults to false.
    */
   readonly delayCommitBroadcast?: boolean;
   /** Asks the leader to exempt this follower from `delayCommitBroadcast`. Defaults to false. */

@@ -16,7 +16,10 @@ export function campaign(core: Core, kind: CampaignKind): void {
   if (core.role !== "leader" && core.isPromotable) requestVotes(core, kind);
 }
 
-/** Sets whether this node may campaign. Votes that it has already cast remain valid, and a leader does not step down. */
+/**
+ * Sets whether this node may campaign. Votes that it has already cast remain valid, and a leader
+ * does not step down.
+ */
 export function setEligible(core: Core, mayLead: boolean): void {
   core.isEligible = mayLead;
   const isCampaigning = core.role === "preCandidate" || core.role === "candidate";
@@ -27,7 +30,8 @@ function requestVotes(core: Core, kind: CampaignKind): void {
   const preVote = kind === "preVote";
   if (preVote) {
     becomePreCandidate(core);
-    // The node's own pre-vote counts immediately, but its real vote counts only once it is stored (trap A1).
+    // The node's own pre-vote counts immediately, but its real vote counts only once it is stored
+    // (trap A1).
     core.votes?.record(core.id, true);
     if (core.votes?.tally(core.configuration) === "won") {
       requestVotes(core, "election");
@@ -53,9 +57,13 @@ function requestVotes(core: Core, kind: CampaignKind): void {
   }
 }
 
-/** Handles a vote request in any role. Ignores this node's configuration, because refusing could cause a deadlock (trap A10). */
+/**
+ * Handles a vote request in any role. Ignores this node's configuration, because refusing could
+ * cause a deadlock (trap A10).
+ */
 export function onRequestVote(core: Core, message: RequestVote): void {
-  // Do not respond at all, because a rejection would count as a vote against the candidate (trap A12).
+  // Do not respond at all, because a rejection would count as a vote against the candidate (trap
+  // A12).
   if (!core.mayVote) return;
   const { from, preVote, term } = message;
   const isFree =
@@ -91,8 +99,8 @@ function answerVote(
     term: answer.term,
     preVote: message.preVote,
     rejected: answer.rejected,
-    // The candidate may not know that the configuration has changed. Without the commit index, a removed leader with
-    // the longest log would block the remaining voter forever (traps C4, C5).
+    // The candidate may not know that the configuration has changed. Without the commit index, a
+    // removed leader with the longest log would block the remaining voter forever (traps C4, C5).
     commitIndex: core.commitIndex,
     commitTerm: core.log.term(core.commitIndex),
   });
@@ -108,7 +116,10 @@ export function onRequestVoteResult(core: Core, message: RequestVoteResult): voi
   countVotes(core);
 }
 
-/** Adopts a voter's commit index if this log has the same entry at that index. This is safe in any term. */
+/**
+ * Adopts a voter's commit index if this log has the same entry at that index. This is safe in any
+ * term.
+ */
 export function learnCommit(core: Core, message: RequestVoteResult): void {
   const { commitIndex, commitTerm } = message;
   if (core.role === "leader") return;
@@ -136,8 +147,9 @@ function countVotes(core: Core): void {
       return;
     case "won":
       if (core.role === "preCandidate") requestVotes(core, "election");
-      // A candidate needs its own vote too. Otherwise it could lead a term that is not on its disk, crash, campaign in
-      // the same term again, and write different entries with the same index and term.
+      // A candidate needs its own vote too. Otherwise it could lead a term that is not on its disk,
+      // crash, campaign in the same term again, and write different entries with the same index and
+      // term.
       else if (votes.hasGranted(core.id)) becomeLeader(core);
       return;
     default:

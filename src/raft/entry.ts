@@ -1,8 +1,14 @@
 /** Basic types for terms, log entries and a node's persistent state. */
 
-/** An election term, as a safe integer. Terms start at 1, and 0 means that there has been no election. */
+/**
+ * An election term, as a safe integer. Terms start at 1, and 0 means that there has been no
+ * election.
+ */
 export type Term = number & { readonly __brand?: "Term" };
-/** A position in the log, as a safe integer. Indexes start at 1, and 0 is the position before the first entry. */
+/**
+ * A position in the log, as a safe integer. Indexes start at 1, and 0 is the position before the
+ * first entry.
+ */
 export type LogIndex = number & { readonly __brand?: "LogIndex" };
 /** A node id. Ids start at 1. */
 export type NodeId = number & { readonly __brand?: "NodeId" };
@@ -15,7 +21,10 @@ export interface EntryId {
   readonly term: Term;
 }
 
-/** A `noop` is a new leader's first entry (§5.4.2). The payload of a `configuration` entry is an encoded membership change. */
+/**
+ * A `noop` is a new leader's first entry (§5.4.2). The payload of a `configuration` entry is an
+ * encoded membership change.
+ */
 export type EntryKind = "command" | "noop" | "configuration";
 
 export interface Entry extends EntryId {
@@ -24,7 +33,10 @@ export interface Entry extends EntryId {
   readonly payload: Uint8Array;
 }
 
-/** The state that must be durable before a vote or an acknowledgement is sent (Figure 2, "persistent state"). */
+/**
+ * The state that must be durable before a vote or an acknowledgement is sent (Figure 2, "persistent
+ * state").
+ */
 export interface HardState {
   readonly currentTerm: Term;
   /** The candidate that this node voted for in currentTerm, or NO_NODE if it has not voted. */
@@ -38,7 +50,10 @@ export interface MemberRecord {
   readonly id: NodeId;
   /** HOST:PORT for peers and clients. */
   readonly address: string;
-  /** Identifies the member's directory, or is null if unknown. A different incarnation means a different node (trap A12). */
+  /**
+   * Identifies the member's directory, or is null if unknown. A different incarnation means a
+   * different node (trap A12).
+   */
   readonly incarnation: string | null;
   /** True for a learner that becomes a voter once it has caught up. */
   readonly awaitsVote: boolean;
@@ -53,7 +68,10 @@ export interface Configuration {
   readonly autoLeave: boolean;
   /** Member records, sorted by id. Founding members have no record until a change adds one. */
   readonly records: readonly MemberRecord[];
-  /** Former members, sorted by id. Raft only maintains the list; the node uses it to reject their certificates. */
+  /**
+   * Former members, sorted by id. Raft only maintains the list; the node uses it to reject their
+   * certificates.
+   */
   readonly removed: readonly NodeId[];
   /** The index of the last change, or 0 for the founding configuration. */
   readonly index: LogIndex;

@@ -10,12 +10,14 @@ export function onAppendEntries(core: Core, message: AppendEntries): void {
   const { log } = core;
   const { from, prevLogIndex, prevLogTerm, entries } = message;
   if (prevLogIndex < core.commitIndex) {
-    // This message is stale. All committed entries already match, so leave the log unchanged (trap D6).
+    // This message is stale. All committed entries already match, so leave the log unchanged (trap
+    // D6).
     acknowledge(core, from, core.commitIndex);
     return;
   }
   if (!log.matches(prevLogIndex, prevLogTerm)) {
-    // The hint is the last entry at which the logs may still agree, which lets the leader skip whole terms (trap D5).
+    // The hint is the last entry at which the logs may still agree, which lets the leader skip
+    // whole terms (trap D5).
     const start = Math.min(prevLogIndex, log.lastIndex);
     answerAppend(core, from, prevLogIndex, log.findConflictByTerm(start, prevLogTerm));
     return;
@@ -50,7 +52,8 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
   // A deposed leader may still be relying on the log of this node's predecessor (trap A12).
   const isForPredecessor = !core.mayVote && message.leaderCommit > core.log.lastIndex;
   if (!isForPredecessor) core.commitTo(message.leaderCommit);
-  // This node cannot store entries right now. Responding could prop up a leader that is unable to commit (trap D1).
+  // This node cannot store entries right now. Responding could prop up a leader that is unable to
+  // commit (trap D1).
   if (core.isStalled) return;
   core.send.push({
     kind: "HeartbeatResult",
@@ -61,7 +64,10 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
   });
 }
 
-/** Treats part of a message from the leader as a heartbeat that commits no entry and confirms no read. */
+/**
+ * Treats part of a message from the leader as a heartbeat that commits no entry and confirms no
+ * read.
+ */
 export function onReceiving(core: Core, from: NodeId): void {
   if (core.leadership !== null || core.termLeader !== from) return;
   // A lost packet may have stalled the message for longer than the election timeout.
@@ -78,7 +84,10 @@ export function onReceiving(core: Core, from: NodeId): void {
   });
 }
 
-/** Requests a read index from the leader. Refuses if no leader is known or too many reads are pending. */
+/**
+ * Requests a read index from the leader. Refuses if no leader is known or too many reads are
+ * pending.
+ */
 export function forwardRead(core: Core, context: number): "accepted" | "refused" {
   const { leader, forwarded, options } = core;
   if (leader === NO_NODE || forwarded.isFull) return "refused";

@@ -1,4 +1,7 @@
-/** How a leader handles responses: it commits entries, checks its quorum and confirms reads (§5.3, §5.4.2; thesis §6). */
+/**
+ * How a leader handles responses: it commits entries, checks its quorum and confirms reads (§5.3,
+ * §5.4.2; thesis §6).
+ */
 
 import { unreachable } from "../std/invariant.ts";
 import type { Core } from "./core.ts";
@@ -23,7 +26,8 @@ export function onAppendEntriesResult(
   peer.awaitsCommit = message.awaitsCommit === true;
   if (message.rejected) {
     const { hintIndex, hintTerm } = message;
-    // The leader's own log may show that the two logs can only agree at an even earlier entry (trap D5).
+    // The leader's own log may show that the two logs can only agree at an even earlier entry (trap
+    // D5).
     const hint = hintTerm > 0 ? core.log.findConflictByTerm(hintIndex, hintTerm).index : hintIndex;
     if (!peer.retreat(message.index, hint)) return;
     if (peer.state === "replicate") peer.becomeProbe();
@@ -41,7 +45,8 @@ export function onAppendEntriesResult(
       peer.becomeReplicate();
       break;
     case "snapshot":
-      // Accept any response from which this log can continue, even if its index is lower than the offered snapshot's (trap E3).
+      // Accept any response from which this log can continue, even if its index is lower than the
+      // offered snapshot's (trap E3).
       if (peer.matchIndex + 1 >= core.log.firstIndex) {
         peer.becomeProbe();
         peer.becomeReplicate();
@@ -69,8 +74,8 @@ export function onOwnEntriesStored(core: Core, leadership: Leadership): void {
 }
 
 /**
- * Commits the entries that a quorum has stored. Only entries from the current term are committed by counting replicas;
- * earlier entries are committed along with them (§5.4.2).
+ * Commits the entries that a quorum has stored. Only entries from the current term are committed by
+ * counting replicas; earlier entries are committed along with them (§5.4.2).
  *
  * @returns true if the commit index has changed
  */
@@ -98,7 +103,8 @@ export function onHeartbeatResult(
   if (peer === undefined) return;
   peer.isActive = true;
   if (message.isReceiving === true) peer.receivingAtTick = core.ticks;
-  // An append that is still arriving, or has only just arrived, is not lost. Another copy would only occupy the link.
+  // An append that is still arriving, or has only just arrived, is not lost. Another copy would
+  // only occupy the link.
   if (core.ticks - peer.receivingAtTick >= core.options.electionTicks) {
     peer.resume();
     if (peer.matchIndex < core.log.lastIndex || peer.state === "probe")
@@ -122,7 +128,8 @@ export function requestRead(
   read: ReadRequest,
 ): "accepted" | "refused" {
   if (leadership.reads.isFull) return "refused";
-  // Until an entry from this term is committed, this leader's commit index may lag behind its predecessor's (trap B1).
+  // Until an entry from this term is committed, this leader's commit index may lag behind its
+  // predecessor's (trap B1).
   if (core.commitIndex < leadership.noop.index) leadership.reads.defer(read);
   else admitRead(core, leadership, read);
   return "accepted";
@@ -141,7 +148,10 @@ function answerRead(core: Core, { from, context }: ReadRequest, index: number): 
   core.send.push({ kind: "ReadIndexResult", from: core.id, to: from, term: 0, context, index });
 }
 
-/** Steps down if a quorum is no longer active, so that clients do not keep waiting for a leader that cannot commit (trap A8). */
+/**
+ * Steps down if a quorum is no longer active, so that clients do not keep waiting for a leader that
+ * cannot commit (trap A8).
+ */
 export function checkQuorum(core: Core, leadership: Leadership): void {
   const active = new Map(leadership.peers.map((peer) => [peer.id, peer.isActive]));
   if (quorumTally(core.configuration, active) !== "won") {

@@ -16,8 +16,8 @@ export class Leadership {
   /** The last entry that may be an uncommitted configuration change. */
   pendingChange: LogIndex;
   /**
-   * True after a configuration change, until a later entry is proposed that makes a majority durably record the change as
-   * committed.
+   * True after a configuration change, until a later entry is proposed that makes a majority
+   * durably record the change as committed.
    */
   hasUnconfirmedChange = false;
   /** The target of a leadership transfer, or NO_NODE if there is none. */
@@ -41,8 +41,8 @@ export class Leadership {
   }
 
   /**
-   * Adopts the members of a configuration. Existing members keep their progress. New members, and members with a new
-   * incarnation, start in the probe state at `nextIndex` (traps C9, A12).
+   * Adopts the members of a configuration. Existing members keep their progress. New members, and
+   * members with a new incarnation, start in the probe state at `nextIndex` (traps C9, A12).
    *
    * @param start.isActive whether new members count as active until the next quorum check
    */

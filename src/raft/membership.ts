@@ -1,8 +1,9 @@
 /**
- * Applies configuration changes and encodes them for the log (thesis §4; similar to etcd's ConfChangeV2).
+ * Applies configuration changes and encodes them for the log (thesis §4; similar to etcd's
+ * ConfChangeV2).
  *
- * A simple change adds or removes at most one voter. During a joint change, decisions need a majority of both the old
- * and the new voters.
+ * A simple change adds or removes at most one voter. During a joint change, decisions need a
+ * majority of both the old and the new voters.
  */
 
 import type { Configuration, MemberRecord, NodeId } from "./entry.ts";
@@ -19,8 +20,9 @@ export interface ChangeStep {
 }
 
 /**
- * With `implicit`, the change is joint and the leader ends it automatically. With `explicit`, it stays joint until
- * LEAVE_JOINT is proposed. With `auto`, a single step is a simple change, and several steps behave like `implicit`.
+ * With `implicit`, the change is joint and the leader ends it automatically. With `explicit`, it
+ * stays joint until LEAVE_JOINT is proposed. With `auto`, a single step is a simple change, and
+ * several steps behave like `implicit`.
  */
 export type Transition = "auto" | "implicit" | "explicit";
 
@@ -75,7 +77,9 @@ function leaveJoint(configuration: Configuration): ChangeResult {
   return draft.finish(false);
 }
 
-/** Applies a change without a joint configuration. Its steps may add or remove one voter in total. */
+/**
+ * Applies a change without a joint configuration. Its steps may add or remove one voter in total.
+ */
 export function changeSimply(
   configuration: Configuration,
   change: ConfigurationChange,
@@ -165,7 +169,7 @@ function ascending(ids: Iterable<NodeId>): NodeId[] {
   return [...ids].sort((a, b) => a - b);
 }
 
-// --- encoding --------------------------------------------------------------------------------------------------
+// --- encoding ------------------------------------------------------------------------------------
 
 /*
  * An entry of kind `configuration`:
@@ -175,8 +179,10 @@ function ascending(ids: Iterable<NodeId>): NodeId[] {
  *   then for each step
  *     byte 0                   kind: 0 addVoter, 1 addLearner, 2 remove, 3 update
  *     bytes 1 to 8             id, little-endian
- *     byte 9                   0: no record; 1: a record; 3: a record of a member that awaits its vote
- *     with a record            u16 length and bytes of the address, u16 length and bytes of the incarnation, ASCII
+ *     byte 9                   0: no record; 1: a record; 3: a record of a member that awaits its
+ *                              vote
+ *     with a record            u16 length and bytes of the address, u16 length and bytes of the
+ *                              incarnation, ASCII
  */
 const VERSION = 2;
 const HEADER_BYTES = 2;

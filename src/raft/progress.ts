@@ -1,9 +1,12 @@
 /**
  * A leader's view of one follower, which determines what the leader may send next.
  *
- * - `probe`: the point at which the logs agree is unknown, so the leader sends one append at a time.
- * - `replicate`: that point is known, so the leader keeps a window of unacknowledged appends in flight.
- * - `snapshot`: the entries that the follower needs have been compacted, so the leader sends no appends.
+ * - `probe`: the point at which the logs agree is unknown, so the leader sends one append at a
+ *   time.
+ * - `replicate`: that point is known, so the leader keeps a window of unacknowledged appends in
+ *   flight.
+ * - `snapshot`: the entries that the follower needs have been compacted, so the leader sends no
+ *   appends.
  */
 
 import { invariant } from "../std/invariant.ts";
@@ -14,8 +17,9 @@ import { PendingBytes } from "./pending-bytes.ts";
 export type ProgressState = "probe" | "replicate" | "snapshot";
 
 /**
- * When to send the next append. `ifEntries` sends an append only if there are entries. `commit` is similar, but the commit
- * index must follow soon. `always` sends one immediately, even without entries.
+ * When to send the next append. `ifEntries` sends an append only if there are entries. `commit` is
+ * similar, but the commit index must follow soon. `always` sends one immediately, even without
+ * entries.
  */
 export type PendingAppend = "none" | "ifEntries" | "commit" | "always";
 
@@ -70,7 +74,10 @@ export class Progress {
   /** Unacknowledged appends. */
   readonly inflights = new PendingBytes();
   readonly #options: RaftOptions;
-  /** The log's last index and the tick at the start of the current catch-up round, or 0 before the first round. */
+  /**
+   * The log's last index and the tick at the start of the current catch-up round, or 0 before the
+   * first round.
+   */
   #roundTarget: LogIndex = 0;
   #roundSinceTick = 0;
   /** True if appends are paused until the next response, which may be a heartbeat response. */
@@ -128,7 +135,10 @@ export class Progress {
     this.#sentCommit = index;
   }
 
-  /** Records that the follower has stored everything up to `index`. @returns false if that was already known */
+  /**
+   * Records that the follower has stored everything up to `index`.
+   * @returns false if that was already known
+   */
   advance(index: LogIndex): boolean {
     if (index <= this.matchIndex) return false;
     this.matchIndex = index;
@@ -138,8 +148,9 @@ export class Progress {
   }
 
   /**
-   * Updates `isCaughtUp` using rounds, as in §4.2.1 of the thesis. In each round, the follower receives the entries that
-   * the log held when the round began. It has caught up if a round takes at most `ticksMax`, an election timeout.
+   * Updates `isCaughtUp` using rounds, as in §4.2.1 of the thesis. In each round, the follower
+   * receives the entries that the log held when the round began. It has caught up if a round takes
+   * at most `ticksMax`, an election timeout.
    */
   measureRound(nowTick: number, lastIndex: LogIndex, ticksMax: number): void {
     if (this.matchIndex < this.#roundTarget) return;
@@ -150,7 +161,8 @@ export class Progress {
   }
 
   /**
-   * Handles the rejection of an append whose prevLogIndex was `rejected`. The logs may agree up to `hint`.
+   * Handles the rejection of an append whose prevLogIndex was `rejected`. The logs may agree up to
+   * `hint`.
    *
    * @returns false if the rejection is out of date (trap D7)
    */

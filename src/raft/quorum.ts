@@ -5,8 +5,8 @@ import type { Configuration, NodeId } from "./entry.ts";
 export type Tally = "won" | "lost" | "pending";
 
 /**
- * The largest value that a majority of `voters` has reached. Returns Infinity if there are no voters, so that an empty half
- * of a configuration has no effect.
+ * The largest value that a majority of `voters` has reached. Returns Infinity if there are no
+ * voters, so that an empty half of a configuration has no effect.
  */
 export function majorityValue(
   voters: readonly NodeId[],
@@ -35,7 +35,10 @@ export function quorumValue(
   );
 }
 
-/** Counts votes. With no voters the result is "won", so that an empty half of a configuration has no effect. */
+/**
+ * Counts votes. With no voters the result is "won", so that an empty half of a configuration has no
+ * effect.
+ */
 export function majorityTally(
   voters: readonly NodeId[],
   votes: ReadonlyMap<NodeId, boolean>,
@@ -52,7 +55,10 @@ export function majorityTally(
   return granted + missing >= needed ? "pending" : "lost";
 }
 
-/** Counts votes in a configuration. An election is won only if it is won in both halves, and lost if it is lost in either. */
+/**
+ * Counts votes in a configuration. An election is won only if it is won in both halves, and lost if
+ * it is lost in either.
+ */
 export function quorumTally(
   configuration: Configuration,
   votes: ReadonlyMap<NodeId, boolean>,
@@ -93,7 +99,10 @@ export function voterIds(configuration: Configuration): NodeId[] {
   return [...new Set([...configuration.voters, ...configuration.outgoing])].sort((a, b) => a - b);
 }
 
-/** The votes of one election or pre-vote. An instance is never reused for the next phase (traps A3, A7). */
+/**
+ * The votes of one election or pre-vote. An instance is never reused for the next phase (traps A3,
+ * A7).
+ */
 export class Votes {
   readonly #votes = new Map<NodeId, boolean>();
 

@@ -1,17 +1,23 @@
 /**
  * The core's view of the log, which combines the stored log with an in-memory tail.
  *
- * The tail holds the entries that may not be stored yet. It takes precedence, because an incomplete append may or may
- * not be visible in the stored log.
+ * The tail holds the entries that may not be stored yet. It takes precedence, because an incomplete
+ * append may or may not be visible in the stored log.
  */
 
 import { invariant } from "../std/invariant.ts";
 import type { LogReader, SnapshotMark } from "./effect.ts";
 import type { Entry, EntryId, LogIndex, Term } from "./entry.ts";
 
-/** Maximum number of entries per message or apply batch. The byte limits alone would allow any number of empty entries. */
+/**
+ * Maximum number of entries per message or apply batch. The byte limits alone would allow any
+ * number of empty entries.
+ */
 const MAX_ENTRIES_AT_ONCE = 4096;
-/** Size limits for the tail. Stored entries stay in the tail until they are applied, to avoid reading them from disk. */
+/**
+ * Size limits for the tail. Stored entries stay in the tail until they are applied, to avoid
+ * reading them from disk.
+ */
 const KEPT_ENTRIES = 4096;
 const KEPT_BYTES = 16 * 1024 * 1024;
 /** Releasing fewer entries than this is not worth the cost of copying the tail. */
@@ -19,7 +25,10 @@ const RELEASE_AT_LEAST = 256;
 
 export class RaftLog {
   readonly #stored: LogReader;
-  /** Entries from #offset onward. Those up to #stableIndex are already stored, and are only cached here. */
+  /**
+   * Entries from #offset onward. Those up to #stableIndex are already stored, and are only cached
+   * here.
+   */
   #tail: Entry[] = [];
   #tailBytes = 0;
   #offset: LogIndex;
@@ -30,7 +39,9 @@ export class RaftLog {
   /** A snapshot that replaces the stored log but has not been stored yet. */
   #snapshot: SnapshotMark | null = null;
   #isSnapshotHandedOut = false;
-  /** The indexes of all configuration changes above the commit index, in ascending order (trap C3). */
+  /**
+   * The indexes of all configuration changes above the commit index, in ascending order (trap C3).
+   */
   #changes: LogIndex[] = [];
 
   constructor(stored: LogReader) {
@@ -40,7 +51,9 @@ export class RaftLog {
     this.#offset = this.#stableIndex + 1;
   }
 
-  /** The first entry that can be sent. A follower that needs earlier entries must fetch a snapshot. */
+  /**
+   * The first entry that can be sent. A follower that needs earlier entries must fetch a snapshot.
+   */
   get firstIndex(): LogIndex {
     return this.#snapshot === null ? this.#stored.firstIndex() : this.#snapshot.index + 1;
   }
@@ -71,21 +84,27 @@ export class RaftLog {
     return this.#stored.term(index);
   }
 
-  /** Whether the log contains this entry. Returns false if the index is beyond the end or has been compacted. */
+  /**
+   * Whether the log contains this entry. Returns false if the index is beyond the end or has been
+   * compacted.
+   */
   matches(index: LogIndex, term: Term): boolean {
     if (index > this.lastIndex || index < this.firstIndex - 1) return false;
     return this.term(index) === term;
   }
 
-  /** Whether a candidate's log that ends with this entry is at least as up to date as this log (§5.4.1). */
+  /**
+   * Whether a candidate's log that ends with this entry is at least as up to date as this log
+   * (§5.4.1).
+   */
   isUpToDate(index: LogIndex, term: Term): boolean {
     const lastTerm = this.lastTerm;
     return term > lastTerm || (term === lastTerm && index >= this.lastIndex);
   }
 
   /**
-   * Finds the largest index ≤ `index` whose term is ≤ `term`. The two logs cannot agree beyond that index (trap D5). The
-   * returned term is 0 if the entry has been compacted.
+   * Finds the largest index ≤ `index` whose term is ≤ `term`. The two logs cannot agree beyond that
+   * index (trap D5). The returned term is 0 if the entry has been compacted.
    */
   findConflictByTerm(index: LogIndex, term: Term): EntryId {
     const floor = this.firstIndex - 1;
@@ -97,7 +116,10 @@ export class RaftLog {
     return { index: 0, term: 0 };
   }
 
-  /** Returns as many entries from `from` to `through` as fit, but at least one. The result is empty if `from` is past the end. */
+  /**
+   * Returns as many entries from `from` to `through` as fit, but at least one. The result is empty
+   * if `from` is past the end.
+   */
   slice(from: LogIndex, through: LogIndex, maxBytes: number): readonly Entry[] {
     const last = Math.min(through, this.lastIndex, from + MAX_ENTRIES_AT_ONCE - 1);
     if (from > last) return [];
@@ -132,8 +154,8 @@ export class RaftLog {
   }
 
   /**
-   * Appends a leader's entries, which must follow a matching entry. Only conflicting entries are removed, because a
-   * reordered or duplicate message must not shorten the log (§5.3, trap D6).
+   * Appends a leader's entries, which must follow a matching entry. Only conflicting entries are
+   * removed, because a reordered or duplicate message must not shorten the log (§5.3, trap D6).
    */
   merge(entries: readonly Entry[], commitIndex: LogIndex): void {
     let at = 0;
@@ -177,8 +199,8 @@ export class RaftLog {
   }
 
   /**
-   * Records that a write ending with `last` is durable. Does nothing if that entry has since been replaced, because its
-   * replacement is not durable yet (trap D9).
+   * Records that a write ending with `last` is durable. Does nothing if that entry has since been
+   * replaced, because its replacement is not durable yet (trap D9).
    */
   stableTo(last: EntryId): void {
     if (last.index <= this.#stableIndex || last.index > this.lastIndex) return;
@@ -214,7 +236,10 @@ export class RaftLog {
     return this.#snapshot !== null && !this.#isSnapshotHandedOut;
   }
 
-  /** Finds the configuration changes after `index`. This scans the log, so it is only used at startup. */
+  /**
+   * Finds the configuration changes after `index`. This scans the log, so it is only used at
+   * startup.
+   */
   findChanges(index: LogIndex): void {
     const last = this.lastIndex;
     let at = Math.max(index + 1, this.firstIndex);
@@ -239,7 +264,10 @@ export class RaftLog {
     return entries;
   }
 
-  /** Evicts stored entries from memory once they have been passed to the state machine, or if the tail exceeds its limits. */
+  /**
+   * Evicts stored entries from memory once they have been passed to the state machine, or if the
+   * tail exceeds its limits.
+   */
   release(applyingIndex: LogIndex): void {
     const tooMany = this.#tailBytes > KEPT_BYTES || this.#tail.length > KEPT_ENTRIES;
     const through = tooMany ? this.#stableIndex : Math.min(this.#stableIndex, applyingIndex);

@@ -1,8 +1,9 @@
 /**
  * The consensus core's interface: inputs go in, effects come out.
  *
- * The core has no I/O, no clock, and no source of randomness other than the one passed in. The caller supplies inputs, then
- * performs the effects that takeEffects() returns. After an InvariantViolation, the node must halt.
+ * The core has no I/O, no clock, and no source of randomness other than the one passed in. The
+ * caller supplies inputs, then performs the effects that takeEffects() returns. After an
+ * InvariantViolation, the node must halt.
  */
 
 import { invariant, unreachable } from "../std/invariant.ts";
@@ -130,14 +131,17 @@ export class Raft {
     }
   }
 
-  /** Proposes one or more commands. Either all of them are accepted, with consecutive indexes, or none are. */
+  /**
+   * Proposes one or more commands. Either all of them are accepted, with consecutive indexes, or
+   * none are.
+   */
   propose(payloads: readonly Uint8Array[]): ProposalResult {
     return propose(this.#core, "command", payloads);
   }
 
   /**
-   * Proposes a membership change. Only one change may be in progress. It takes effect once its entry is committed, and is
-   * complete once the configuration is no longer joint.
+   * Proposes a membership change. Only one change may be in progress. It takes effect once its
+   * entry is committed, and is complete once the configuration is no longer joint.
    *
    * @param expected if given, the change is refused unless the current configuration has this index
    */
@@ -146,8 +150,9 @@ export class Raft {
   }
 
   /**
-   * Requests an index at which a read is linearizable. If accepted, `readStates` or `readsDropped` will contain the
-   * context. The request is refused if no leader is known or too many reads are pending.
+   * Requests an index at which a read is linearizable. If accepted, `readStates` or `readsDropped`
+   * will contain the context. The request is refused if no leader is known or too many reads are
+   * pending.
    */
   readIndex(context: number): "accepted" | "refused" {
     const core = this.#core;
@@ -157,7 +162,10 @@ export class Raft {
       : requestRead(core, leadership, { from: core.id, context });
   }
 
-  /** Returns the number of ticks until the next heartbeat or election: at least one, and at most a heartbeat interval. */
+  /**
+   * Returns the number of ticks until the next heartbeat or election: at least one, and at most a
+   * heartbeat interval.
+   */
   ticksUntilDue(): number {
     const { leadership, options, heartbeatElapsed, electionTimeout, electionElapsed } = this.#core;
     const left =
@@ -189,7 +197,10 @@ export class Raft {
     return this.#core.leadership?.transferee ?? NO_NODE;
   }
 
-  /** Whether any followers have yet to be sent the commit index. If so, pass `broadcastCommit` to step() soon. */
+  /**
+   * Whether any followers have yet to be sent the commit index. If so, pass `broadcastCommit` to
+   * step() soon.
+   */
   needsCommitBroadcast(): boolean {
     const core = this.#core;
     return core.leadership !== null && needsCommitBroadcast(core, core.leadership);
@@ -200,12 +211,18 @@ export class Raft {
     return this.#core.log.stableIndex;
   }
 
-  /** Returns the replication progress of all members, sorted by id. The list is empty unless this node is the leader. */
+  /**
+   * Returns the replication progress of all members, sorted by id. The list is empty unless this
+   * node is the leader.
+   */
   progress(): readonly ProgressView[] {
     return this.#core.leadership?.peers.map((peer) => peer.view()) ?? [];
   }
 
-  /** Returns all effects since the last call, or null if there are none. Call this after each batch of inputs. */
+  /**
+   * Returns all effects since the last call, or null if there are none. Call this after each batch
+   * of inputs.
+   */
   takeEffects(): Effects | null {
     const core = this.#core;
     if (core.leadership !== null) flush(core, core.leadership);
@@ -241,8 +258,8 @@ export class Raft {
     const { leadership, options } = core;
     if (leadership === null) {
       if (core.electionElapsed < core.electionTimeout) return;
-      // Clear the known leader even if this node may not campaign, because other components track how long there has been no
-      // leader.
+      // Clear the known leader even if this node may not campaign, because other components track
+      // how long there has been no leader.
       if (!core.isEligible || core.isAbstaining) core.followLeader(NO_NODE);
       campaign(core, options.preVote ? "preVote" : "election");
       return;
@@ -290,8 +307,9 @@ export class Raft {
   }
 
   /**
-   * Steps down if a write has been pending for two election timeouts. Heartbeats do not touch the disk, so they would
-   * otherwise keep the other nodes from electing a leader that can commit (trap D1).
+   * Steps down if a write has been pending for two election timeouts. Heartbeats do not touch the
+   * disk, so they would otherwise keep the other nodes from electing a leader that can commit (trap
+   * D1).
    */
   #watchDisk(): void {
     const core = this.#core;
@@ -307,8 +325,9 @@ export class Raft {
     invariant(term <= core.currentTerm, `persist ${seq} completed in a later term`);
     this.#requestedAtTicks.splice(0, seq - this.#persistedSeq);
     this.#persistedSeq = seq;
-    // Entries written in an earlier term may have been replaced since. Ignoring them is safe, because the new term needs
-    // its own write, and every write reports the end of the log (trap D9).
+    // Entries written in an earlier term may have been replaced since. Ignoring them is safe,
+    // because the new term needs its own write, and every write reports the end of the log (trap
+    // D9).
     if (term !== core.currentTerm) return;
     core.log.stableTo(last);
     // The first write of a candidate's term contains its vote.

@@ -1,14 +1,17 @@
 /**
  * Tracks linearizable reads that are waiting for a read index (thesis §6.4).
  *
- * A quorum confirms positions assigned by the leader, rather than the callers' contexts. A late response to an earlier
- * round of heartbeats therefore never confirms a later read (traps B2, B3).
+ * A quorum confirms positions assigned by the leader, rather than the callers' contexts. A late
+ * response to an earlier round of heartbeats therefore never confirms a later read (traps B2, B3).
  */
 
 import { invariant } from "../std/invariant.ts";
 import type { LogIndex, NodeId } from "./entry.ts";
 
-/** A read request. `from` is either this node or a follower that forwarded the read with its own context. */
+/**
+ * A read request. `from` is either this node or a follower that forwarded the read with its own
+ * context.
+ */
 export interface ReadRequest {
   readonly from: NodeId;
   readonly context: number;
@@ -66,7 +69,10 @@ export class LeaderReads {
     this.#waiting.push({ from, context, position: this.#assigned, index: commitIndex });
   }
 
-  /** Starts a round. @returns the position that its heartbeats carry, or 0 if no reads are pending */
+  /**
+   * Starts a round.
+   * @returns the position that its heartbeats carry, or 0 if no reads are pending
+   */
   announce(): number {
     if (this.#waiting.length === 0) return 0;
     this.#announced = this.#assigned;

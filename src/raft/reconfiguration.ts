@@ -1,4 +1,7 @@
-/** How a leader proposes and completes configuration changes. core.ts applies them once they are committed. */
+/**
+ * How a leader proposes and completes configuration changes. core.ts applies them once they are
+ * committed.
+ */
 
 import type { Core } from "./core.ts";
 import type { ProposalResult } from "./effect.ts";
@@ -16,7 +19,10 @@ import { isVoter, memberIds } from "./quorum.ts";
 import { broadcastCommit, flush, propose, requestAppends } from "./replication.ts";
 import { abortTransfer, stepDown } from "./transfer.ts";
 
-/** Proposes a change. If `expected` is given, the change is refused unless the current configuration has that index (trap C7). */
+/**
+ * Proposes a change. If `expected` is given, the change is refused unless the current configuration
+ * has that index (trap C7).
+ */
 export function proposeChange(
   core: Core,
   change: ConfigurationChange,
@@ -27,8 +33,8 @@ export function proposeChange(
   if (expected !== undefined && expected !== configuration.index) {
     return { kind: "refused", reason: "configurationMoved" };
   }
-  // Allow only one change at a time (trap C2). Until an entry from this term is committed, an earlier leader may have
-  // committed a change that this leader is not aware of (trap C1).
+  // Allow only one change at a time (trap C2). Until an entry from this term is committed, an
+  // earlier leader may have committed a change that this leader is not aware of (trap C1).
   if (core.commitIndex < Math.max(leadership.noop.index, leadership.pendingChange)) {
     return { kind: "refused", reason: "changePending" };
   }
@@ -71,8 +77,9 @@ export function completeChange(core: Core, leadership: Leadership): void {
 }
 
 /**
- * Proposes an entry that makes a majority durably record the change as committed. Otherwise, after a power cut and the
- * loss of this node, the others would need a quorum of the old configuration (trap C4).
+ * Proposes an entry that makes a majority durably record the change as committed. Otherwise, after
+ * a power cut and the loss of this node, the others would need a quorum of the old configuration
+ * (trap C4).
  */
 function confirmChange(core: Core, leadership: Leadership): void {
   if (!leadership.hasUnconfirmedChange) return;

@@ -1,4 +1,7 @@
-/** How a leader appends proposals and sends entries and heartbeats (§5.3; thesis §10.2.1). leader.ts handles the responses. */
+/**
+ * How a leader appends proposals and sends entries and heartbeats (§5.3; thesis §10.2.1). leader.ts
+ * handles the responses.
+ */
 
 import { invariant } from "../std/invariant.ts";
 import type { Core } from "./core.ts";

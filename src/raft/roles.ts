@@ -16,7 +16,9 @@ export function becomeFollower(core: Core, term: Term, leader: NodeId): void {
   core.followLeader(leader);
 }
 
-/** Becomes a pre-candidate, without entering a new term or recording a vote (thesis §9.6; trap A3). */
+/**
+ * Becomes a pre-candidate, without entering a new term or recording a vote (thesis §9.6; trap A3).
+ */
 export function becomePreCandidate(core: Core): void {
   invariant(core.role !== "leader", "a leader does not campaign");
   leaveRole(core);

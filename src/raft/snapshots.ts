@@ -1,6 +1,7 @@
 /**
- * Offers and installs snapshots (§7). The node fetches the data outside the core. Until the snapshot has been received and
- * verified, the core keeps its log, and continues to vote and follow the leader.
+ * Offers and installs snapshots (§7). The node fetches the data outside the core. Until the
+ * snapshot has been received and verified, the core keeps its log, and continues to vote and follow
+ * the leader.
  */
 
 import type { Core } from "./core.ts";
@@ -16,8 +17,8 @@ import type { Progress } from "./progress.ts";
 export function offerSnapshot(core: Core, peer: Progress): boolean {
   // An unreachable peer would stay in the snapshot state and receive no entries later (trap E4).
   if (!peer.isActive) return false;
-  // Offer the oldest index from which the log can continue. The leader's database may never reach a later index, because it
-  // stores only committed entries, and committing may require this peer.
+  // Offer the oldest index from which the log can continue. The leader's database may never reach a
+  // later index, because it stores only committed entries, and committing may require this peer.
   const index = core.log.firstIndex - 1;
   if (peer.matchIndex >= index) return false;
   core.send.push({
@@ -49,7 +50,10 @@ export function onInstallSnapshot(core: Core, message: InstallSnapshot): void {
   }
 }
 
-/** Whether a snapshot is needed. If the log already has the snapshot's last entry, commits that entry instead (trap E1). */
+/**
+ * Whether a snapshot is needed. If the log already has the snapshot's last entry, commits that
+ * entry instead (trap E1).
+ */
 function needsSnapshot(core: Core, index: LogIndex, term: number): boolean {
   if (index <= core.commitIndex) return false;
   if (!core.log.matches(index, term)) return true;
@@ -67,7 +71,10 @@ export function onSnapshotReady(core: Core, mark: SnapshotMark): void {
   if (core.leader !== NO_NODE) acknowledge(core, core.leader, core.commitIndex);
 }
 
-/** Handles the end of a peer's snapshot transfer, successful or not, by probing the peer after its next response. */
+/**
+ * Handles the end of a peer's snapshot transfer, successful or not, by probing the peer after its
+ * next response.
+ */
 export function onSnapshotEnded(
   leadership: Leadership,
   { peer: id, outcome }: { readonly peer: NodeId; readonly outcome: "taken" | "failed" },

@@ -24,7 +24,10 @@ export function onMessage(core: Core, message: Message): void {
   dispatch(core, message);
 }
 
-/** Whether a message is a response from a removed member. Such responses, including their term, are ignored (trap A9). */
+/**
+ * Whether a message is a response from a removed member. Such responses, including their term, are
+ * ignored (trap A9).
+ */
 function isFromRemovedMember(core: Core, message: Message): boolean {
   switch (message.kind) {
     case "AppendEntriesResult":
@@ -53,7 +56,8 @@ function compareTerm(core: Core, message: Message): boolean {
       if (!message.preVote) becomeFollower(core, message.term, NO_NODE);
       return true;
     case "RequestVoteResult":
-      // A granted pre-vote echoes the requested term, which this node has not entered yet (trap A4).
+      // A granted pre-vote echoes the requested term, which this node has not entered yet (trap
+      // A4).
       if (message.preVote && !message.rejected) return true;
       becomeFollower(core, message.term, NO_NODE);
       return true;
@@ -69,8 +73,9 @@ function compareTerm(core: Core, message: Message): boolean {
 }
 
 /**
- * Whether this node has heard from a leader recently, and therefore must not vote for another node (thesis §4.2.3). A vote
- * request from the known leader itself means that it has stepped down (trap A6).
+ * Whether this node has heard from a leader recently, and therefore must not vote for another node
+ * (thesis §4.2.3). A vote request from the known leader itself means that it has stepped down (trap
+ * A6).
  */
 function isLeased(core: Core, message: RequestVote): boolean {
   const { checkQuorum, electionTicks } = core.options;
@@ -87,8 +92,8 @@ function onLowerTerm(core: Core, message: Message): void {
   switch (message.kind) {
     case "AppendEntries":
     case "Heartbeat":
-      // Reply with this node's term. Otherwise a node that rejoins with a higher term could neither follow the leader nor
-      // win an election against it (trap A5).
+      // Reply with this node's term. Otherwise a node that rejoins with a higher term could neither
+      // follow the leader nor win an election against it (trap A5).
       if (checkQuorum || preVote) acknowledge(core, message.from, 0);
       return;
     case "RequestVote":
@@ -96,8 +101,8 @@ function onLowerTerm(core: Core, message: Message): void {
       if (message.preVote) rejectVote(core, message);
       return;
     case "RequestVoteResult":
-      // A removed node may stay in an older term and reject every request. It may also be the only node that knows about
-      // the configuration in which its vote is no longer needed (trap C5).
+      // A removed node may stay in an older term and reject every request. It may also be the only
+      // node that knows about the configuration in which its vote is no longer needed (trap C5).
       learnCommit(core, message);
       return;
     default:

@@ -9,7 +9,10 @@ import { isVoter } from "./quorum.ts";
 import { flush } from "./replication.ts";
 import { becomeFollower } from "./roles.ts";
 
-/** Starts a transfer, replacing any earlier transfer to another node. The transfer is aborted after one election timeout. */
+/**
+ * Starts a transfer, replacing any earlier transfer to another node. The transfer is aborted after
+ * one election timeout.
+ */
 export function startTransfer(core: Core, leadership: Leadership, to: NodeId): void {
   const peer = leadership.progressOf(to);
   if (peer === undefined || !isVoter(core.configuration, to)) return;
@@ -36,7 +39,10 @@ function sendTimeoutNow(core: Core, to: NodeId): void {
   core.send.push({ kind: "TimeoutNow", from: core.id, to, term: core.currentTerm });
 }
 
-/** Steps down to follower, after sending the commit index and asking the voter with the longest log to take over. */
+/**
+ * Steps down to follower, after sending the commit index and asking the voter with the longest log
+ * to take over.
+ */
 export function stepDown(core: Core, leadership: Leadership): void {
   flush(core, leadership);
   let best = null;

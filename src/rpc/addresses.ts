@@ -1,4 +1,7 @@
-/** Parses and formats HOST:PORT addresses, and checks whether they are reachable from other machines. */
+/**
+ * Parses and formats HOST:PORT addresses, and checks whether they are reachable from other
+ * machines.
+ */
 
 import { BalsaError } from "../model/errors.ts";
 
@@ -35,7 +38,10 @@ export function formatAddress({ host, port }: Address): string {
   return host.includes(":") ? `[${host}]:${port}` : `${host}:${port}`;
 }
 
-/** Whether the host is reachable only from this machine. The only name accepted is `localhost`; others may resolve anywhere. */
+/**
+ * Whether the host is reachable only from this machine. The only name accepted is `localhost`;
+ * others may resolve anywhere.
+ */
 export function isLoopback(host: string): boolean {
   if (host.toLowerCase() === "localhost" || host === "::1") return true;
   return /^(::ffff:)?127(\.[0-9]{1,3}){3}$/i.test(host);

@@ -1,6 +1,7 @@
 /**
- * Tracks open gRPC client connections and closes those that have stopped responding. gRPC pings every client and ends the
- * session if there is no reply, but with TLS, Node.js may leave the socket open forever.
+ * Tracks open gRPC client connections and closes those that have stopped responding. gRPC pings
+ * every client and ends the session if there is no reply, but with TLS, Node.js may leave the
+ * socket open forever.
  */
 
 /** Interval between pings to a client. */

@@ -1,4 +1,7 @@
-/** Logs connection failures. Each reason is logged at most once every ten seconds, so that a flood cannot fill the disk. */
+/**
+ * Logs connection failures. Each reason is logged at most once every ten seconds, so that a flood
+ * cannot fill the disk.
+ */
 
 import type { Logger } from "../ports/environment.ts";
 

@@ -70,14 +70,18 @@ function report(socket: Socket, event: "connect" | "secureConnect", events: Dial
     isOver = true;
     events.connected(socket);
   });
-  // This listener is never removed, because the connection's owner does not attach its own listener until later.
+  // This listener is never removed, because the connection's owner does not attach its own listener
+  // until later.
   socket.on("error", (error) => {
     if (!isOver) events.failed(error);
     isOver = true;
   });
 }
 
-/** Returns the reason why the remote process cannot be the expected node, or null if its certificate matches. */
+/**
+ * Returns the reason why the remote process cannot be the expected node, or null if its certificate
+ * matches.
+ */
 function problemOf(socket: Socket, to: NodeId): string | null {
   const identity = identityOf(socket);
   if (identity.kind === "node") return mismatchOf(identity, to);

@@ -15,7 +15,9 @@ export interface FrameConnectionEvents<Frame> {
   frame(frame: Frame): void;
   /** Called repeatedly while a frame is arriving slowly. */
   receiving?(): void;
-  /** Called once if the connection ends other than through `finish` or `destroy`. No events follow. */
+  /**
+   * Called once if the connection ends other than through `finish` or `destroy`. No events follow.
+   */
   ended(reason: string): void;
 }
 
@@ -50,7 +52,10 @@ export class FrameConnection<Frame> {
     );
   }
 
-  /** @param silenceMs closes the connection if nothing is received for this long; 0 disables the timeout */
+  /**
+   * @param silenceMs closes the connection if nothing is received for this long; 0 disables the
+   *   timeout
+   */
   start(silenceMs = 0): void {
     const socket = this.#socket;
     socket.setNoDelay(true);
@@ -78,7 +83,10 @@ export class FrameConnection<Frame> {
     if (!this.#over) this.#socket.write(frame, taken && ((error) => error || taken()));
   }
 
-  /** Writes a frame that the other side has caused. It is dropped if that side keeps sending without reading. */
+  /**
+   * Writes a frame that the other side has caused. It is dropped if that side keeps sending without
+   * reading.
+   */
   reply(frame: Buffer): void {
     if (this.#replies >= REPLIES_MAX) return;
     this.#replies += 1;
@@ -88,8 +96,8 @@ export class FrameConnection<Frame> {
   }
 
   /**
-   * Flushes pending writes, closes the connection and calls `done`. The socket is destroyed if it is still open after
-   * `graceMs`.
+   * Flushes pending writes, closes the connection and calls `done`. The socket is destroyed if it
+   * is still open after `graceMs`.
    */
   finish(graceMs: number, done: () => void = () => undefined): void {
     this.#over = true;
@@ -111,7 +119,10 @@ export class FrameConnection<Frame> {
     this.#socket.destroy();
   }
 
-  /** Decodes all frames before delivering any, so that an error thrown by a handler is not blamed on the other node. */
+  /**
+   * Decodes all frames before delivering any, so that an error thrown by a handler is not blamed on
+   * the other node.
+   */
   #receive(chunk: Buffer): void {
     if (this.#over) return;
     let broken: string | null = null;

@@ -9,7 +9,10 @@ import type { LocalStatus } from "../ports/node-service.ts";
 import type { Method } from "../wire/codec.ts";
 import { same, toGrpc } from "../wire/status.ts";
 
-/** Defines a grpc-js service whose messages are raw bytes. Handlers do their own decoding so they can reject malformed input. */
+/**
+ * Defines a grpc-js service whose messages are raw bytes. Handlers do their own decoding so they
+ * can reject malformed input.
+ */
 export function serviceOf(methods: {
   readonly [name: string]: Omit<Method<unknown, unknown>, "request" | "response">;
 }): ServiceDefinition {
@@ -30,8 +33,9 @@ export function serviceOf(methods: {
 export const PREFIX_BYTES = 5;
 
 /**
- * Makes a paused stream buffer one message instead of 16, since each may be 8 MiB. grpc-js has no option for this, so an
- * internal field is set. If the field is missing, the only effect is a looser bound.
+ * Makes a paused stream buffer one message instead of 16, since each may be 8 MiB. grpc-js has no
+ * option for this, so an internal field is set. If the field is missing, the only effect is a
+ * looser bound.
  */
 export function holdOneMessage(stream: Readable): void {
   const state: unknown = Reflect.get(stream, "_readableState");
@@ -40,7 +44,10 @@ export function holdOneMessage(stream: Readable): void {
   }
 }
 
-/** Reports the parts of a call's messages as they move. grpc-js reports only whole messages, so its HTTP/2 stream is observed. */
+/**
+ * Reports the parts of a call's messages as they move. grpc-js reports only whole messages, so its
+ * HTTP/2 stream is observed.
+ */
 export function observeTraffic(call: object, moved: TrafficListener): void {
   type Layer = { readonly stream?: Http2Stream; readonly nextCall?: Layer } | undefined;
   let layer: Layer = Reflect.get(call, "call");
@@ -75,8 +82,8 @@ function isFailure(reason: unknown): reason is Failure {
 }
 
 /**
- * Returns the timeout of a call, which is the smaller of the request's timeout and the time until its gRPC deadline. Returns 0
- * if neither is set, or null if the deadline has passed.
+ * Returns the timeout of a call, which is the smaller of the request's timeout and the time until
+ * its gRPC deadline. Returns 0 if neither is set, or null if the deadline has passed.
  */
 export function remainingMs(timeoutMs: number, deadline: Date | number): number | null {
   const untilMs = typeof deadline === "number" ? deadline : deadline.getTime();
@@ -86,7 +93,10 @@ export function remainingMs(timeoutMs: number, deadline: Date | number): number 
   return timeoutMs === 0 ? leftMs : Math.min(timeoutMs, leftMs);
 }
 
-/** Builds the failure for a call that this node can neither serve nor relay. `facts.relay` marks it as retryable elsewhere. */
+/**
+ * Builds the failure for a call that this node can neither serve nor relay. `facts.relay` marks it
+ * as retryable elsewhere.
+ */
 export function notRelayed(
   { id, address }: Pick<LocalStatus, "id" | "address">,
   message: string,

@@ -22,7 +22,10 @@ import { same } from "../wire/status.ts";
 import { isServing } from "./http/health-checks.ts";
 
 const SERVICES = ["", "balsa.v1.Sql", "balsa.v1.Cluster"];
-/** Health is also polled because some problems, such as an expired certificate, arise without an event. */
+/**
+ * Health is also polled because some problems, such as an expired certificate, arise without an
+ * event.
+ */
 const REFRESH_MS = 1_000;
 
 function method(name: string, responseStream: boolean) {

@@ -10,10 +10,15 @@ import type { Logger } from "../ports/environment.ts";
 import { messageOf } from "../std/error-message.ts";
 import { packageFile } from "../std/package-files.ts";
 
-/** Adds the service unless the server has it. A failure is logged, and the next call tries again. */
+/**
+ * Adds the service unless the server has it. A failure is logged, and the next call tries again.
+ */
 export type AddReflection = () => Promise<void>;
 
-/** Reflection is loaded on first use, because that takes a quarter of the time that a node needs to start. */
+/**
+ * Reflection is loaded on first use, because that takes a quarter of the time that a node needs to
+ * start.
+ */
 export function lazyReflection(grpc: Server, logger: Logger): AddReflection {
   let added: Promise<void> | null = null;
   return () => {
@@ -49,8 +54,9 @@ async function addReflection(grpc: Server): Promise<void> {
 }
 
 /**
- * Corrects what Go's protobuf rejects in the descriptors of protobufjs. The entry type of a map called `named` must be
- * `NamedEntry` instead of `Named`, and a reserved range must exclude its end.
+ * Corrects what Go's protobuf rejects in the descriptors of protobufjs. The entry type of a map
+ * called `named` must be `NamedEntry` instead of `Named`, and a reserved range must exclude its
+ * end.
  */
 function corrected(descriptor: typeof Descriptor, bytes: Buffer): Buffer {
   const file = descriptor.FileDescriptorProto.decode(bytes);

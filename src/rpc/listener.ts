@@ -1,7 +1,8 @@
 /**
- * Listens on the node's single port and detects each connection's protocol from its first bytes, with or without TLS. HTTP/2
- * goes to gRPC, HTTP/1 goes to the HTTP service, and magic numbers identify peer and snapshot connections. Any other connection
- * receives a one-line plain text reply.
+ * Listens on the node's single port and detects each connection's protocol from its first bytes,
+ * with or without TLS. HTTP/2 goes to gRPC, HTTP/1 goes to the HTTP service, and magic numbers
+ * identify peer and snapshot connections. Any other connection receives a one-line plain text
+ * reply.
  */
 
 import { createServer, type Server, type Socket } from "node:net";
@@ -20,11 +21,15 @@ import { refuseConnection, turnAway } from "./refuse-connection.ts";
 const HTTP2_PREFACE = Buffer.from("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", "latin1");
 /** The first byte of a TLS connection. */
 const TLS_HANDSHAKE = 0x16;
-/** Matches the start of an HTTP/1 request. `PRI` is excluded because it starts the HTTP/2 preface. */
+/**
+ * Matches the start of an HTTP/1 request. `PRI` is excluded because it starts the HTTP/2 preface.
+ */
 const HTTP1_START = /^(?!PRI )[A-Z]{3,7} /;
 const HTTP1_PART = /^[A-Z]{1,7}$/;
 const GREETING = "This is a Balsa node: it speaks gRPC (HTTP/2) and the Balsa peer protocol.\n";
-/** Extra connections allowed beyond the client limit, so that peers can still identify themselves. */
+/**
+ * Extra connections allowed beyond the client limit, so that peers can still identify themselves.
+ */
 const UNDECIDED_SPARE = 64;
 const UNTRUSTED =
   "a TLS connection ended before its first request: the client may not accept this node's certificate";
@@ -34,25 +39,34 @@ export interface ListenerOptions {
   readonly logger: Logger;
   /** Time a connection has to send enough bytes to identify its protocol. Defaults to 10,000. */
   readonly silenceMs?: number;
-  /** Maximum number of connected clients, excluding peers. Defaults to the open file limit minus a reserve. */
+  /**
+   * Maximum number of connected clients, excluding peers. Defaults to the open file limit minus a
+   * reserve.
+   */
   readonly clientsMax?: number;
   /** If absent, connections are not encrypted. */
   readonly tls?: NodeTls | null;
 }
 
-/** Connection handlers. Each receives a paused socket with the bytes read so far pushed back, except for the magic number. */
+/**
+ * Connection handlers. Each receives a paused socket with the bytes read so far pushed back, except
+ * for the magic number.
+ */
 export interface ConnectionHandlers {
   http2(socket: Socket): void;
   peer(socket: Socket): void;
   /** Handles a node that is fetching a snapshot. If absent, such connections are closed. */
   snapshot?(socket: Socket): void;
   /**
-   * Handles an HTTP/1 connection. If absent, such connections are closed. The connection does not count as a client until
-   * `admit` is called, so that monitoring still works at the client limit. `admit` returns false if it closed the connection
-   * because of that limit.
+   * Handles an HTTP/1 connection. If absent, such connections are closed. The connection does not
+   * count as a client until `admit` is called, so that monitoring still works at the client limit.
+   * `admit` returns false if it closed the connection because of that limit.
    */
   http1?(socket: Socket, admit: () => boolean): void;
-  /** Called when the client limit is reached. @returns whether a less important connection was closed */
+  /**
+   * Called when the client limit is reached.
+   * @returns whether a less important connection was closed
+   */
   makeRoom?(): boolean;
 }
 
@@ -85,8 +99,9 @@ export class Listener {
 
   /**
    * Binds the port. Connections that arrive before `open` is called are closed.
-   * @throws BalsaError UNAVAILABLE if the port is in use, REFUSED if binding is not permitted, or INVALID_ARGUMENT if the host
-   * is not local. The facts include the address and the system error code.
+   * @throws BalsaError UNAVAILABLE if the port is in use, REFUSED if binding is not permitted, or
+   *   INVALID_ARGUMENT if the host is not local. The facts include the address and the system error
+   *   code.
    */
   static bind(options: ListenerOptions): Promise<Listener> {
     const { host, port } = options.listen;
@@ -134,7 +149,8 @@ export class Listener {
       return;
     }
     if (this.#clients + this.#undecided.size >= this.#clientsMax + UNDECIDED_SPARE) {
-      // Drop the oldest unidentified connection. It is unlikely to be a peer, since peers identify themselves immediately.
+      // Drop the oldest unidentified connection. It is unlikely to be a peer, since peers identify
+      // themselves immediately.
       const [oldest] = this.#undecided;
       oldest?.destroy();
     }
@@ -156,7 +172,10 @@ export class Listener {
     this.#detect(socket, decided);
   }
 
-  /** Reads until the protocol is known. For a TLS connection, detection is repeated on the decrypted stream. */
+  /**
+   * Reads until the protocol is known. For a TLS connection, detection is repeated on the decrypted
+   * stream.
+   */
   #detect(socket: Socket, decided: () => void): void {
     const { tls } = this.#options;
     let seen: Buffer = Buffer.alloc(0);
@@ -190,7 +209,10 @@ export class Listener {
     });
   }
 
-  /** Counts the socket as a client, or closes it if the limit is reached. A rejected client retries or uses another node. */
+  /**
+   * Counts the socket as a client, or closes it if the limit is reached. A rejected client retries
+   * or uses another node.
+   */
   #admit(socket: Socket): boolean {
     if (this.#clients < this.#clientsMax || this.#handlers?.makeRoom?.() === true) {
       this.#clients += 1;

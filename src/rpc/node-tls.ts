@@ -1,4 +1,7 @@
-/** A node's TLS state. It encrypts incoming connections and reloads the certificates when they change. */
+/**
+ * A node's TLS state. It encrypts incoming connections and reloads the certificates when they
+ * change.
+ */
 
 import { X509Certificate } from "node:crypto";
 import type { Socket } from "node:net";
@@ -14,9 +17,15 @@ import { ConnectionLog } from "./connection-log.ts";
 export interface NodeTlsOptions {
   readonly id: number;
   readonly files: TlsOptions;
-  /** The host name or IP address at which this node is reached. If absent, the certificate's host is not checked. */
+  /**
+   * The host name or IP address at which this node is reached. If absent, the certificate's host is
+   * not checked.
+   */
   readonly host?: string;
-  /** Whether to also accept plaintext connections and connect to nodes without TLS. Used while a cluster migrates to TLS. */
+  /**
+   * Whether to also accept plaintext connections and connect to nodes without TLS. Used while a
+   * cluster migrates to TLS.
+   */
   readonly allowsPlain: boolean;
   readonly logger: Logger;
 }
@@ -36,14 +45,19 @@ export class NodeTls {
   readonly #host: string | null;
   readonly #logger: Logger;
   readonly #server: Server;
-  /** Pending handshakes, keyed by the client's address and port because a TLS socket does not expose its underlying socket. */
+  /**
+   * Pending handshakes, keyed by the client's address and port because a TLS socket does not expose
+   * its underlying socket.
+   */
   readonly #handshakes = new Map<string, (secure: TLSSocket) => void>();
   /** Connections whose remote end presented a certificate. */
   readonly #certified = new Map<TLSSocket, X509Certificate>();
   readonly #checkedPerCall = new WeakSet<Socket>();
   /** The secure context that the server is currently using. */
   #served: SecureContext;
-  /** Days remaining at the time of the last expiry warning, or null if there has been no warning. */
+  /**
+   * Days remaining at the time of the last expiry warning, or null if there has been no warning.
+   */
   #warnedDays: number | null = null;
   #reloadError: string | null = null;
 
@@ -60,7 +74,8 @@ export class NodeTls {
       // Clients may connect without a certificate; identity.ts decides whether they are allowed in.
       requestCert: true,
       rejectUnauthorized: false,
-      // HTTP/1.1 is preferred because HTTP clients such as Prometheus offer both protocols, and h2 serves only gRPC.
+      // HTTP/1.1 is preferred because HTTP clients such as Prometheus offer both protocols, and h2
+      // serves only gRPC.
       ALPNProtocols: ["http/1.1", "h2"],
       handshakeTimeout: HANDSHAKE_MS_MAX,
     });
@@ -116,19 +131,24 @@ export class NodeTls {
     this.#server.emit("connection", socket);
   }
 
-  /** Returns the credentials for connecting to the node at this address, or null to connect without TLS. */
+  /**
+   * Returns the credentials for connecting to the node at this address, or null to connect without
+   * TLS.
+   */
   credentialsFor(address: string): TlsCredentials | null {
     return this.allowsPlain && this.plainNodes.has(address) ? null : this.credentials;
   }
 
   /**
-   * Tracks a connection so that it can be closed if the CA that signed the remote certificate is removed.
+   * Tracks a connection so that it can be closed if the CA that signed the remote certificate is
+   * removed.
    *
    * @param context the secure context that the handshake started with
    * @returns false if the CA was removed during the handshake
    */
   track(secure: TLSSocket, context: SecureContext): boolean {
-    // On an outgoing connection, `getPeerX509Certificate` works only once, and `identityOf` needs it.
+    // On an outgoing connection, `getPeerX509Certificate` works only once, and `identityOf` needs
+    // it.
     const raw: Buffer | undefined = secure.getPeerCertificate()?.raw;
     if (raw === undefined) return true;
     const certificate = new X509Certificate(raw);
@@ -142,14 +162,17 @@ export class NodeTls {
   }
 
   /**
-   * Exempts a gRPC connection from `closeNode`, because it may be relaying the response to that node's own removal. Access
-   * control refuses any further calls on the connection and closes it later.
+   * Exempts a gRPC connection from `closeNode`, because it may be relaying the response to that
+   * node's own removal. Access control refuses any further calls on the connection and closes it
+   * later.
    */
   checksEachCall(socket: Socket): void {
     this.#checkedPerCall.add(socket);
   }
 
-  /** Closes all non-exempt incoming and outgoing connections that use the given node's certificate. */
+  /**
+   * Closes all non-exempt incoming and outgoing connections that use the given node's certificate.
+   */
   closeNode(id: number): void {
     for (const [secure, { subjectAltName }] of this.#certified) {
       if (this.#checkedPerCall.has(secure)) continue;
@@ -159,8 +182,8 @@ export class NodeTls {
   }
 
   /**
-   * Closes connections whose CA is no longer trusted. Connections that use an intermediate CA are also closed, and are
-   * verified again when they reconnect.
+   * Closes connections whose CA is no longer trusted. Connections that use an intermediate CA are
+   * also closed, and are verified again when they reconnect.
    */
   #closeUntrusted(): void {
     for (const [secure, certificate] of this.#certified) {

@@ -4,7 +4,10 @@ import type { ServerInterceptingCall, ServerInterceptor } from "@grpc/grpc-js";
 import type { Monitor } from "../ports/monitor.ts";
 import { sentFailure } from "../wire/status.ts";
 
-/** Reports the failure that ends a gRPC call. The stream and HTTP handlers report per-request failures themselves. */
+/**
+ * Reports the failure that ends a gRPC call. The stream and HTTP handlers report per-request
+ * failures themselves.
+ */
 export function reportFailures(monitor: Pick<Monitor, "sent">): ServerInterceptor {
   return (_method, call) => {
     const sendStatus = call.sendStatus.bind(call);

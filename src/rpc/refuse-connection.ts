@@ -1,4 +1,7 @@
-/** Refuses a connection and sends the reason in the client's own protocol, so that the client can display it. */
+/**
+ * Refuses a connection and sends the reason in the client's own protocol, so that the client can
+ * display it.
+ */
 
 import { performServerHandshake } from "node:http2";
 import type { Socket } from "node:net";
@@ -55,7 +58,10 @@ function badRequest(text: string): string {
   return `HTTP/1.1 400 Bad Request\r\n${headers}\r\n\r\n${text}`;
 }
 
-/** Sends `answer` and closes the socket. Further input is drained, because closing with unread bytes would lose the response. */
+/**
+ * Sends `answer` and closes the socket. Further input is drained, because closing with unread bytes
+ * would lose the response.
+ */
 export function turnAway(socket: Socket, answer: string | Buffer): void {
   closeAfter(socket, GRACE_MS);
   socket.on("data", () => {});

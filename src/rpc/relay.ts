@@ -1,7 +1,8 @@
 /**
- * Relays a gRPC call to the node specified in its `balsa-node` header, for clients that cannot connect to a particular node. A
- * call is refused if its `balsa-cluster-id` header specifies another cluster. Messages are relayed without being decoded. The
- * target node checks the caller's credentials and limits, and the call ends when either side closes it.
+ * Relays a gRPC call to the node specified in its `balsa-node` header, for clients that cannot
+ * connect to a particular node. A call is refused if its `balsa-cluster-id` header specifies
+ * another cluster. Messages are relayed without being decoded. The target node checks the caller's
+ * credentials and limits, and the call ends when either side closes it.
  */
 
 import type { SecureContext } from "node:tls";
@@ -45,9 +46,15 @@ import {
 } from "./grpc-calls.ts";
 import type { NodeTls } from "./node-tls.ts";
 
-/** A route is `leader`, a node id, or two ids, in which case the call goes through the first node to the second. */
+/**
+ * A route is `leader`, a node id, or two ids, in which case the call goes through the first node to
+ * the second.
+ */
 const ROUTE = /^(?:leader|[1-9]\d{0,14}(?:,[1-9]\d{0,14})?)$/;
-/** The default HTTP/2 window size, which limits how much the other node can send while the client is not reading. */
+/**
+ * The default HTTP/2 window size, which limits how much the other node can send while the client is
+ * not reading.
+ */
 const WINDOW_BYTES = 64 * 1024;
 /** How long an idle channel stays open. */
 const IDLE_MS = 5_000;
@@ -87,7 +94,10 @@ export interface RelayParts {
 
 export class Relay {
   readonly #parts: RelayParts;
-  /** Keyed by address and credentials, so that the other node can charge each connection to a single user. */
+  /**
+   * Keyed by address and credentials, so that the other node can charge each connection to a single
+   * user.
+   */
   readonly #channels = new Map<string, Channel>();
   /** One function per open stream, which aborts that stream. */
   readonly #streams = new Set<() => void>();
@@ -117,7 +127,10 @@ export class Relay {
     return Object.fromEntries(entries);
   }
 
-  /** Ends all streams, so that their clients connect to another node. Unary calls are allowed to finish. */
+  /**
+   * Ends all streams, so that their clients connect to another node. Unary calls are allowed to
+   * finish.
+   */
   close(): void {
     this.#isClosed = true;
     for (const stop of this.#streams) stop();
@@ -155,21 +168,26 @@ export class Relay {
     if (member?.address === undefined) {
       return notRelayed(own, `node ${own.id} has no address for node ${to}`);
     }
-    // Status calls are always relayed, because a node that has halted or not yet joined can still report its status.
+    // Status calls are always relayed, because a node that has halted or not yet joined can still
+    // report its status.
     if (!member.connected && path !== CLUSTER_METHODS.status.path) {
       return notRelayed(own, `node ${to} is not connected to node ${own.id}`);
     }
     return { from: own.id, to, address: member.address, route: route.join(",") };
   }
 
-  /** Refuses a call meant for another cluster. A node that has no cluster yet has no data to protect, so it skips the check. */
+  /**
+   * Refuses a call meant for another cluster. A node that has no cluster yet has no data to
+   * protect, so it skips the check.
+   */
   #refuseForeign(metadata: Metadata): Failure | null {
     const [meant] = metadata.get(CLUSTER_ID_KEY);
     if (meant === undefined) return null;
     const own = this.#parts.node.status();
     if (own.clusterId === undefined || own.clusterId === meant) return null;
     const message = `node ${own.id} at ${own.address} belongs to cluster ${own.clusterId}, not to ${meant}`;
-    // This node has taken over a member's address, so the client's endpoints are not necessarily wrong.
+    // This node has taken over a member's address, so the client's endpoints are not necessarily
+    // wrong.
     if (metadata.get(RELAYED_FOR_KEY).length > 0) return failure("UNAVAILABLE", message);
     const facts = { cluster: own.clusterId, address: own.address };
     const advice = "all nodes behind an endpoint must belong to the same cluster";
@@ -188,7 +206,10 @@ export class Relay {
     next.end(call.request);
   }
 
-  /** Relays a streaming call. Only one message is buffered in each direction, so that backpressure propagates. */
+  /**
+   * Relays a streaming call. Only one message is buffered in each direction, so that backpressure
+   * propagates.
+   */
   #stream(method: AnyMethod, hop: Hop, call: StreamCall & UnaryCall): void {
     const charge = this.#parts.access.chargeOf(call);
     const end = (why: Failure | null) => {
@@ -200,7 +221,8 @@ export class Relay {
       end(STOPPING);
       next.cancel();
     };
-    // The next node sees nothing of a request until this node has all of it, and cannot be heard while sending is blocked.
+    // The next node sees nothing of a request until this node has all of it, and cannot be heard
+    // while sending is blocked.
     const signOfLife = () => {
       const isOpen = method.requestStream && this.#streams.has(stop) && !call.cancelled;
       if (isOpen && isGreeted && call.writableLength === 0) call.write(EMPTY_FRAME);
@@ -250,7 +272,9 @@ export class Relay {
     call.on("end", () => next.end());
   }
 
-  /** Starts the call on the next node. `ended` is called once, after all responses have been read. */
+  /**
+   * Starts the call on the next node. `ended` is called once, after all responses have been read.
+   */
   #open(
     { path }: AnyMethod,
     hop: Hop,
@@ -272,7 +296,8 @@ export class Relay {
     next.on("error", () => {});
     next.on("status", (result: StatusObject) => {
       const isLost = result.code === status.UNAVAILABLE && sentFailure(result) === null;
-      // gRPC never gives up on a handshake, so clients that keep retrying would wait on the same one forever.
+      // gRPC never gives up on a handshake, so clients that keep retrying would wait on the same
+      // one forever.
       release(
         isLost || client.getChannel().getConnectivityState(false) !== connectivityState.READY,
       );
@@ -287,8 +312,8 @@ export class Relay {
   }
 
   /**
-   * Acquires a channel, which the caller must `release`. A channel is not reused if its certificates have been replaced, or if
-   * it is broken, which avoids gRPC's reconnect backoff.
+   * Acquires a channel, which the caller must `release`. A channel is not reused if its
+   * certificates have been replaced, or if it is broken, which avoids gRPC's reconnect backoff.
    */
   #channelTo(
     address: string,

@@ -1,6 +1,6 @@
 /**
- * The node's server, which serves gRPC (SQL, cluster, health, reflection), HTTP/1, peers and snapshots on a single port. The
- * node itself is started and stopped separately.
+ * The node's server, which serves gRPC (SQL, cluster, health, reflection), HTTP/1, peers and
+ * snapshots on a single port. The node itself is started and stopped separately.
  */
 
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
@@ -35,7 +35,10 @@ import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
 import { WriteGate } from "./sql/write-gate.ts";
 
-/** gRPC itself rejects messages above this size, which exceeds the largest configurable request limit (8 MiB). */
+/**
+ * gRPC itself rejects messages above this size, which exceeds the largest configurable request
+ * limit (8 MiB).
+ */
 const RECEIVE_BYTES_MAX = 9 * 1024 * 1024;
 
 const GRPC_OPTIONS = {
@@ -48,7 +51,10 @@ const GRPC_OPTIONS = {
   "grpc-node.flow_control_window": 1024 * 1024,
 };
 
-/** Compression is refused because a few kilobytes could expand to megabytes before any limit is applied. */
+/**
+ * Compression is refused because a few kilobytes could expand to megabytes before any limit is
+ * applied.
+ */
 const NO_COMPRESSION = {
   ":status": 200,
   "content-type": "application/grpc",
@@ -66,7 +72,10 @@ const SMALL_CALLS = [
 ];
 
 export interface ServerOptions {
-  /** The address to listen on, or a listener that is already bound (so that the port is known before the node is created). */
+  /**
+   * The address to listen on, or a listener that is already bound (so that the port is known before
+   * the node is created).
+   */
   readonly listen: Address | Listener;
   readonly node: NodeService;
   readonly monitor: Monitor;
@@ -74,7 +83,9 @@ export interface ServerOptions {
   readonly archiver?: ServedArchiver | null;
   /** Takes over peer connections. If null, they are refused. */
   readonly peers: { accept(socket: Socket): void } | null;
-  /** Takes over connections from nodes that are fetching a snapshot. If absent, they are refused. */
+  /**
+   * Takes over connections from nodes that are fetching a snapshot. If absent, they are refused.
+   */
   readonly snapshots?: { accept(socket: Socket): void; readonly files: SnapshotFiles | null };
   readonly logger: Logger;
   /** An optional handler for an additional protocol over HTTP/1. */
@@ -83,13 +94,18 @@ export interface ServerOptions {
   readonly pages?: PageHandler;
   /** Host names that plaintext HTTP requests may use in addition to IP addresses and localhost. */
   readonly allowedHosts?: readonly string[];
-  /** Used for incoming connections (unless `listen` is a listener) and for forwarding writes to the leader. */
+  /**
+   * Used for incoming connections (unless `listen` is a listener) and for forwarding writes to the
+   * leader.
+   */
   readonly tls?: NodeTls | null;
   readonly limits?: Partial<Limits>;
   readonly bounds?: Partial<StreamBounds>;
   /** Memory limit for gRPC calls, shared among all users. Defaults to 256 MiB. */
   readonly callMemoryBytes?: number;
-  /** Timeout for forwarded writes that do not specify one. Defaults to 30,000, as for local writes. */
+  /**
+   * Timeout for forwarded writes that do not specify one. Defaults to 30,000, as for local writes.
+   */
   readonly writeTimeoutMs?: number;
 }
 
@@ -99,8 +115,9 @@ export interface RunningServer {
   /** Returns the number of open client and peer connections. */
   connections(): number;
   /**
-   * Refuses new requests, gives pending ones `graceMs` (default 2,000) to finish, and then closes all connections. Peer
-   * connections are closed last. Stop the transport first so that it can send its goodbye messages.
+   * Refuses new requests, gives pending ones `graceMs` (default 2,000) to finish, and then closes
+   * all connections. Peer connections are closed last. Stop the transport first so that it can send
+   * its goodbye messages.
    */
   stop(graceMs?: number): Promise<void>;
 }
@@ -184,9 +201,10 @@ type StreamHandler = (
 ) => void;
 
 /**
- * Screens incoming streams before grpc-js sees them. grpc-js responds to unknown methods even if the client has already reset
- * the stream, which throws and would crash the process. It has no option to prevent that, to refuse compression or to set
- * per-method size limits, so an internal method is patched.
+ * Screens incoming streams before grpc-js sees them. grpc-js responds to unknown methods even if
+ * the client has already reset the stream, which throws and would crash the process. It has no
+ * option to prevent that, to refuse compression or to set per-method size limits, so an internal
+ * method is patched.
  */
 function screenStreams(grpc: Server, strangers: Strangers, addReflection: AddReflection): void {
   const handle: StreamHandler = Reflect.get(grpc, "_streamHandler");
@@ -222,7 +240,10 @@ function refuseOldVerify(grpc: Server): void {
   grpc.register("/balsa.v1.Cluster/Digest", refuse, same, same, "bidi");
 }
 
-/** Applies a smaller size limit to health and reflection calls, since gRPC's single limit must allow the largest write. */
+/**
+ * Applies a smaller size limit to health and reflection calls, since gRPC's single limit must allow
+ * the largest write.
+ */
 function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
   let left = SMALL_CALLS.find(({ prefix }) => path.startsWith(prefix))?.bytesMax ?? 0;
   if (left === 0) return;
@@ -233,8 +254,8 @@ function limitSmallCall(stream: ServerHttp2Stream, path: string): void {
 }
 
 /**
- * Lets pending calls finish and then closes the remaining connections. It waits for the sockets because, as of Node 24, gRPC
- * reports that shutdown is complete before its sessions have ended.
+ * Lets pending calls finish and then closes the remaining connections. It waits for the sockets
+ * because, as of Node 24, gRPC reports that shutdown is complete before its sessions have ended.
  */
 function shutdown(grpc: Server, clients: ClientSockets, graceMs: number): Promise<void> {
   return new Promise((resolve) => {

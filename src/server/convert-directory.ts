@@ -1,5 +1,6 @@
 /**
- * Converts a data directory of version 3 (Balsa 0.2.0), in which main.db is the file of main itself.
+ * Converts a data directory of version 3 (Balsa 0.2.0), in which main.db is the file of main
+ * itself.
  *
  * Files are only renamed, and each step can be repeated. The new version is written first, because
  * the earlier build would delete the moved file. A marker makes the next start finish the rest.
@@ -79,7 +80,9 @@ function needsConversion(dir: string): boolean {
   return hasPreviousVersion(dir) || existsSync(join(dir, MARKER));
 }
 
-/** Returns undefined without a usable catalog. A snapshot replaces that, and main.db is set aside. */
+/**
+ * Returns undefined without a usable catalog. A snapshot replaces that, and main.db is set aside.
+ */
 function readMain(mainPath: string): CatalogRow | undefined {
   try {
     return existsSync(catalogPath(mainPath)) ? catalogOf(mainPath, true)[0] : undefined;
@@ -117,7 +120,9 @@ function moveFiles(mainPath: string, path: string): void {
   sync();
 }
 
-/** Gives the stamp of main.db its new name, so that changes since the shutdown are still detected. */
+/**
+ * Gives the stamp of main.db its new name, so that changes since the shutdown are still detected.
+ */
 function renameStamp(sealPath: string, name: string): void {
   if (!existsSync(sealPath)) return;
   const text = readFileSync(sealPath, "utf8");

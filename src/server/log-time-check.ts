@@ -1,13 +1,22 @@
-/** Detects when log time is ahead of the nodes' clocks. Log time never decreases, so it stalls after a clock is set back. */
+/**
+ * Detects when log time is ahead of the nodes' clocks. Log time never decreases, so it stalls after
+ * a clock is set back.
+ */
 
 import { type Problem, problem } from "../model/problems.ts";
 import type { LocalStatus } from "../ports/node-service.ts";
 import type { LogReader } from "../raft/effect.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
 
-/** The reporting threshold, which is several times the normal skew between log time and the majority's clocks. */
+/**
+ * The reporting threshold, which is several times the normal skew between log time and the
+ * majority's clocks.
+ */
 const AHEAD_MS_MAX = 5_000;
-/** Maximum number of trailing entries to skip because they have no timestamp, such as election no-ops. */
+/**
+ * Maximum number of trailing entries to skip because they have no timestamp, such as election
+ * no-ops.
+ */
 const SKIPPED_MAX = 16;
 
 interface CheckedNode {

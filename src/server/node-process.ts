@@ -16,9 +16,11 @@ const MAIN = fileURLToPath(packageFile("dist/cli/main.js"));
 const NO_TLS = { BALSA_TLS_CA: undefined, BALSA_TLS_CERT: undefined, BALSA_TLS_KEY: undefined };
 
 const V8_FLAGS = [
-  // Several nodes share one host, where parallel garbage collection in one node would slow down the others.
+  // Several nodes share one host, where parallel garbage collection in one node would slow down the
+  // others.
   "--single-threaded-gc",
-  // Skips the full collections that V8 runs soon after startup, which free only about 3 MiB per node.
+  // Skips the full collections that V8 runs soon after startup, which free only about 3 MiB per
+  // node.
   "--no-memory-reducer-for-small-heaps",
 ];
 
@@ -34,7 +36,10 @@ export interface NodeProcessOptions {
   readonly peers: ReadonlyMap<number, string> | null;
   /** Additional flags for `balsa serve`. */
   readonly args: readonly string[];
-  /** Additional environment variables. The node inherits this process's environment, except for NODE_OPTIONS. */
+  /**
+   * Additional environment variables. The node inherits this process's environment, except for
+   * NODE_OPTIONS.
+   */
   readonly env?: NodeJS.ProcessEnv;
 }
 
@@ -80,7 +85,10 @@ export class NodeProcess {
     return this.#child?.pid ?? null;
   }
 
-  /** Resolves with the exit status or signal once the node exits. Keeps the parent process alive until then. */
+  /**
+   * Resolves with the exit status or signal once the node exits. Keeps the parent process alive
+   * until then.
+   */
   get exited(): Promise<string> {
     this.#child?.ref();
     return this.#exited;
@@ -98,7 +106,8 @@ export class NodeProcess {
   }
 
   /**
-   * Starts the node unless it is already running. Returns without waiting for it; `exited` reports a failure to start.
+   * Starts the node unless it is already running. Returns without waiting for it; `exited` reports
+   * a failure to start.
    *
    * @param more additional flags for this run only
    * @throws Error if the log file cannot be opened
@@ -113,7 +122,8 @@ export class NodeProcess {
     const output = typeof log === "string" ? openSync(log, "a", PRIVATE_FILE) : "pipe";
     const child = spawn(
       process.execPath,
-      // With --until-eof, the node stops when its standard input closes, even if the parent is killed.
+      // With --until-eof, the node stops when its standard input closes, even if the parent is
+      // killed.
       [...V8_FLAGS, MAIN, ...serveCommand(this.options), "--until-eof", ...more],
       {
         stdio: ["pipe", "ignore", output],
@@ -173,7 +183,8 @@ export class NodeProcess {
   }
 
   /**
-   * Returns the last lines of the node's log file (default 10), or an empty string if there is no such file.
+   * Returns the last lines of the node's log file (default 10), or an empty string if there is no
+   * such file.
    *
    * @example
    * console.error(cluster.node(2).logTail(50));

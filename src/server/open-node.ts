@@ -44,11 +44,20 @@ import { ProcedureFile } from "./procedure-file.ts";
 const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
 
 export interface ArchivingNodeOptions extends NodeOptions {
-  /** Provides the credentials for an S3 archive. Defaults to the AWS SDK's provider chain, which supports IAM roles. */
+  /**
+   * Provides the credentials for an S3 archive. Defaults to the AWS SDK's provider chain, which
+   * supports IAM roles.
+   */
   readonly archiveCredentials?: ArchiveCredentials;
-  /** The path of the key file that encrypts the archive (docs/operating/reference.md#encryption). There is none by default. */
+  /**
+   * The path of the key file that encrypts the archive (docs/operating/reference.md#encryption).
+   * There is none by default.
+   */
   readonly archiveKey?: string;
-  /** The path of the module whose exported functions clients can call (docs/guides/procedures.md). There is none by default. */
+  /**
+   * The path of the module whose exported functions clients can call (docs/guides/procedures.md).
+   * There is none by default.
+   */
   readonly procedures?: string;
   /** Whether to reload the procedures when their files change, for development. Default false. */
   readonly watchProcedures?: boolean;
@@ -78,9 +87,11 @@ interface NetworkParts {
 }
 
 /**
- * Opens `options.dir` and starts the node. Resolves once the files are open, possibly before any peer has connected.
+ * Opens `options.dir` and starts the node. Resolves once the files are open, possibly before any
+ * peer has connected.
  *
- * @throws BalsaError INVALID_ARGUMENT for an invalid option or extension; UNAVAILABLE if the directory cannot be used
+ * @throws BalsaError INVALID_ARGUMENT for an invalid option or extension; UNAVAILABLE if the
+ *   directory cannot be used
  */
 export async function openNode(
   options: ArchivingNodeOptions,
@@ -198,7 +209,9 @@ function storeOf({ archive, archiveCredentials, archiveKey }: ArchivingNodeOptio
   throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "archiveKey" } });
 }
 
-/** Returns the hooks that make the node retain its log for the archiver, including during shutdown. */
+/**
+ * Returns the hooks that make the node retain its log for the archiver, including during shutdown.
+ */
 function hooksOf(archiver: Archiver | null) {
   if (archiver === null) return {};
   const beforeLogCloses = (done: () => void) => void archiver.close().then(done);
@@ -242,8 +255,8 @@ function createArchiver(
 }
 
 /**
- * Opens the log. A corrupt log is moved aside so that the cluster can readmit the node; a single-node cluster fails to
- * start instead.
+ * Opens the log. A corrupt log is moved aside so that the cluster can readmit the node; a
+ * single-node cluster fails to start instead.
  * @throws LogUntrustedError, LogOpenError
  */
 async function openTrustedLog(
@@ -276,12 +289,18 @@ async function openTrustedLog(
   return log;
 }
 
-/** Returns 40 % of the host's or cgroup's memory. The writer gets one such share, all readers another, and the node the rest. */
+/**
+ * Returns 40 % of the host's or cgroup's memory. The writer gets one such share, all readers
+ * another, and the node the rest.
+ */
 function memoryShare(): number {
   return 0.4 * hostMemoryBytes();
 }
 
-/** Returns the memory limit of a process that executes requests, which is reduced on small hosts and cgroups. */
+/**
+ * Returns the memory limit of a process that executes requests, which is reduced on small hosts and
+ * cgroups.
+ */
 function defaultMemoryBytes(): number {
   return Math.round(
     Math.min(DEFAULT_LIMITS.memoryBytes, Math.max(MEMORY_BYTES_MIN, memoryShare())),

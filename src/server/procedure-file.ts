@@ -1,4 +1,7 @@
-/** A node's procedure module: its code as it was when the node loaded it, its version, and reloading. */
+/**
+ * A node's procedure module: its code as it was when the node loaded it, its version, and
+ * reloading.
+ */
 
 import { hash } from "node:crypto";
 import { readFile } from "node:fs/promises";
@@ -15,7 +18,10 @@ import { type Problem, problem } from "../model/problems.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { NodeEvent } from "./logging/log-line.ts";
 
-/** How often a watched module is compared with its files, and how often a broken module is imported again. */
+/**
+ * How often a watched module is compared with its files, and how often a broken module is imported
+ * again.
+ */
 const WATCH_MS = 250;
 const RETRY_MS = 1_000;
 const RETRY_MS_MAX = 8_000;
@@ -43,12 +49,17 @@ export class ProcedureFile {
     return this.#code;
   }
 
-  /** A hash of the module and all the files that it imports, or null if it has never been loaded. */
+  /**
+   * A hash of the module and all the files that it imports, or null if it has never been loaded.
+   */
   get version(): string | null {
     return this.#version;
   }
 
-  /** Imports the module, and keeps the previous code if that fails. @returns whether the code has changed */
+  /**
+   * Imports the module, and keeps the previous code if that fails.
+   * @returns whether the code has changed
+   */
   async load(): Promise<boolean> {
     const url = pathToFileURL(this.#path).href;
     const code = await checkProcedures({ kind: "unread", url }, this.#logger);
@@ -80,8 +91,8 @@ export class ProcedureFile {
   }
 
   /**
-   * Calls `reload` whenever the writer needs to be replaced, until `close` is called: when a failed import works again, and,
-   * if `isWatched`, when a file outside node_modules has changed.
+   * Calls `reload` whenever the writer needs to be replaced, until `close` is called: when a failed
+   * import works again, and, if `isWatched`, when a file outside node_modules has changed.
    */
   async maintain(isWatched: boolean, reload: () => void): Promise<void> {
     for (let retryMs = RETRY_MS; !this.#isClosed; ) {
@@ -94,7 +105,9 @@ export class ProcedureFile {
     }
   }
 
-  /** Retries a writer's failed import in a separate process, so that other writes are not disturbed. */
+  /**
+   * Retries a writer's failed import in a separate process, so that other writes are not disturbed.
+   */
   async #hasRecovered(): Promise<boolean> {
     if (this.#writerError === null) return false;
     if ((await checkProcedures(this.#code, this.#logger)).kind === "missing") return false;

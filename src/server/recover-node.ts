@@ -1,6 +1,8 @@
 /**
- * Recovers from the permanent loss of a majority by making a stopped node the only member of a new cluster.
- * The node keeps its data, and the new cluster id locks out the old members (see docs/decisions/operations.md#health).
+ * Recovers from the permanent loss of a majority by making a stopped node the only member of a new
+ * cluster.
+ * The node keeps its data, and the new cluster id locks out the old members (see
+ * docs/decisions/operations.md#health).
  */
 
 import { randomBytes } from "node:crypto";
@@ -33,10 +35,12 @@ export interface RecoveredNode {
 }
 
 /**
- * Turns the data directory of a stopped node into a single-node cluster. Writes that never reached this node are lost.
+ * Turns the data directory of a stopped node into a single-node cluster. Writes that never reached
+ * this node are lost.
  *
- * @throws BalsaError INVALID_ARGUMENT if `dir` is not a data directory or the node never joined a cluster; FILE_CHANGED if
- * the database was modified externally and `acceptChangedFile` is false; any error from opening the log or database
+ * @throws BalsaError INVALID_ARGUMENT if `dir` is not a data directory or the node never joined a
+ *   cluster; FILE_CHANGED if the database was modified externally and `acceptChangedFile` is false;
+ *   any error from opening the log or database
  */
 export async function recoverNode(dir: string, acceptChangedFile = false): Promise<RecoveredNode> {
   checkDirectoryVersion(dir);
@@ -62,7 +66,8 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
       const message = `node ${id} has no cluster data to recover: its state is ${phase}`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }
-    // Finish any interrupted snapshot installation, or the next start would overwrite the new configuration.
+    // Finish any interrupted snapshot installation, or the next start would overwrite the new
+    // configuration.
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
     await new SnapshotDirectory(dir).recover({ index: dropped, term: log.term(dropped) }, holds);
@@ -79,7 +84,8 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     if (acceptChangedFile) acceptFiles(path);
     const stamps = acceptChangedFile ? null : seal.sealedStamps();
     seal.forget();
-    // Update the database before the log, so that the command can be rerun after a crash between the two.
+    // Update the database before the log, so that the command can be rerun after a crash between
+    // the two.
     const engine = new StateMachine({ path, takeStamps: () => stamps });
     try {
       demandMatchingLog(log, engine.state);

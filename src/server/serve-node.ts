@@ -1,6 +1,7 @@
 /**
- * Runs a node together with its listener, peer transport and RPC server, and starts and stops them in the right order.
- * `balsa serve` calls this on the main thread; an embedded node calls it on a worker thread.
+ * Runs a node together with its listener, peer transport and RPC server, and starts and stops them
+ * in the right order. `balsa serve` calls this on the main thread; an embedded node calls it on a
+ * worker thread.
  */
 
 import { statfs } from "node:fs/promises";
@@ -59,7 +60,10 @@ export interface ServedNode {
 /** The timeout for a graceful shutdown. */
 const STOP_MS_MAX = 8_000;
 
-/** Validates the network options and applies their defaults. @throws BalsaError INVALID_ARGUMENT or REFUSED */
+/**
+ * Validates the network options and applies their defaults.
+ * @throws BalsaError INVALID_ARGUMENT or REFUSED
+ */
 export function checkNetwork(options: NetworkOptions): NetworkConfig {
   const { tls, insecure } = options;
   const listen = parseAddress(options.listen);
@@ -83,7 +87,8 @@ function isWildcard({ host }: Address): boolean {
 
 /**
  * Starts a node and its server.
- * @throws BalsaError if the port cannot be bound, an option is invalid, or the directory cannot be used
+ * @throws BalsaError if the port cannot be bound, an option is invalid, or the directory cannot be
+ *   used
  */
 export async function serveNode(
   options: Omit<ArchivingNodeOptions, "advertise">,
@@ -163,7 +168,10 @@ export async function serveNode(
   return { node, address, stop: () => stopInOrder(http, served, server, logger) };
 }
 
-/** Logs leader changes, role changes and recovery from unavailability. The node itself logs why it was unavailable. */
+/**
+ * Logs leader changes, role changes and recovery from unavailability. The node itself logs why it
+ * was unavailable.
+ */
 function logChanges(node: RunningNode, logger: Logger): void {
   let leadership: string | null = null;
   let wasServing = true;

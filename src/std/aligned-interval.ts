@@ -1,9 +1,12 @@
 /**
- * Periodic timers that fire at multiples of their interval on the wall clock. Work with the same interval then shares one
- * wake-up, which costs an idle process much less than several.
+ * Periodic timers that fire at multiples of their interval on the wall clock. Work with the same
+ * interval then shares one wake-up, which costs an idle process much less than several.
  */
 
-/** Returns the delay until the next multiple of the interval, but at least a tenth of it, because a timer may fire early. */
+/**
+ * Returns the delay until the next multiple of the interval, but at least a tenth of it, because a
+ * timer may fire early.
+ */
 export function alignedDelayMs(wallMs: number, intervalMs: number): number {
   const minMs = intervalMs / 10;
   return minMs + intervalMs - ((wallMs + minMs) % intervalMs);

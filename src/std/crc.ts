@@ -1,6 +1,6 @@
 /**
- * CRC-32 (IEEE). Short inputs are processed in JavaScript, because a native call costs more than checksumming a few
- * hundred bytes.
+ * CRC-32 (IEEE). Short inputs are processed in JavaScript, because a native call costs more than
+ * checksumming a few hundred bytes.
  */
 
 import { crc32 } from "node:zlib";
@@ -26,7 +26,9 @@ for (let byte = 0; byte < 256; byte += 1) {
   }
 }
 
-/** Returns the unsigned 32-bit checksum of bytes[from .. to), continuing from the checksum `before`. */
+/**
+ * Returns the unsigned 32-bit checksum of bytes[from .. to), continuing from the checksum `before`.
+ */
 export function checksum(bytes: Uint8Array, from: number, to: number, before = 0): number {
   if (to - from >= NATIVE_FROM_BYTES) return crc32(bytes.subarray(from, to), before);
   const at = from + ((to - from) & ~7);

@@ -60,7 +60,10 @@ export class Deque<T> {
   }
 }
 
-/** A queue with amortized constant-time cancellation. It is compacted when more than half of its items are cancelled. */
+/**
+ * A queue with amortized constant-time cancellation. It is compacted when more than half of its
+ * items are cancelled.
+ */
 export class CancellableQueue<T> extends Deque<T> {
   readonly #isCancelled: (item: T) => boolean;
   #cancelled = 0;

@@ -1,4 +1,7 @@
-/** Error helpers that work across realms. Under Jest, errors from Node's built-in modules fail `instanceof Error`. */
+/**
+ * Error helpers that work across realms. Under Jest, errors from Node's built-in modules fail
+ * `instanceof Error`.
+ */
 
 import { types } from "node:util";
 

@@ -7,7 +7,10 @@ import { type FileHandle, open } from "node:fs/promises";
 export const PRIVATE_FILE = 0o600;
 export const PRIVATE_DIRECTORY = 0o700;
 
-/** Replaces a file with an empty, private one. SQLite would create it world-readable, but preserves an existing mode. */
+/**
+ * Replaces a file with an empty, private one. SQLite would create it world-readable, but preserves
+ * an existing mode.
+ */
 export function createPrivateFile(path: string): void {
   rmSync(path, { force: true });
   closeSync(openSync(path, "wx", PRIVATE_FILE));
@@ -48,7 +51,10 @@ export function syncPathNow(path: string): void {
 
 const REMOVALS_MAX = 20;
 
-/** Removes a directory in which exiting processes may still create files. `maxRetries` alone does not handle that case. */
+/**
+ * Removes a directory in which exiting processes may still create files. `maxRetries` alone does
+ * not handle that case.
+ */
 export function removeDirectory(path: string): void {
   for (let attempt = 1; ; attempt += 1) {
     try {

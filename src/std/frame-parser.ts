@@ -7,7 +7,10 @@ export interface FrameFormat {
   readonly headerBytes: number;
   /** Reads the payload length from a header. @throws Error if the payload is too large */
   payloadBytes(header: Buffer, offset: number): number;
-  /** Receives a frame. `payload` is a view into the chunk if the chunk contains the whole frame, and a copy otherwise. */
+  /**
+   * Receives a frame. `payload` is a view into the chunk if the chunk contains the whole frame, and
+   * a copy otherwise.
+   */
   frame(payload: Buffer, header: Buffer, offset: number): void;
 }
 
@@ -37,7 +40,10 @@ export class FrameParser {
     if (offset < chunk.length) this.#keep(chunk, offset);
   }
 
-  /** Buffers part of a frame that spans several chunks. @returns the offset after the consumed bytes */
+  /**
+   * Buffers part of a frame that spans several chunks.
+   * @returns the offset after the consumed bytes
+   */
   #keep(chunk: Buffer, from: number): number {
     const header = this.#header;
     let offset = from;

@@ -1,8 +1,10 @@
 /**
- * Resolves host names for all of Balsa's connections, so that slow DNS delays only the first connection to a host.
+ * Resolves host names for all of Balsa's connections, so that slow DNS delays only the first
+ * connection to a host.
  *
- * The system resolver cannot be cancelled, and Node runs only two lookups at a time. If each connection attempt started its own,
- * the lookups of one unresponsive name would pile up ahead of all others. See docs/decisions/network.md#slow-networks.
+ * The system resolver cannot be cancelled, and Node runs only two lookups at a time. If each
+ * connection attempt started its own, the lookups of one unresponsive name would pile up ahead of
+ * all others. See docs/decisions/network.md#slow-networks.
  */
 
 import dns, { type LookupAddress } from "node:dns";
@@ -17,7 +19,10 @@ export const SLOW_LOOKUP = "DNS has not answered";
 type Addresses = readonly [LookupAddress, ...LookupAddress[]];
 
 interface Host {
-  /** The result of the last successful lookup, or null if there was none or the name has since been deleted. */
+  /**
+   * The result of the last successful lookup, or null if there was none or the name has since been
+   * deleted.
+   */
   addresses: Addresses | null;
   /** The result of the lookup in progress, or the previous addresses if that lookup is slow. */
   pending: Promise<Addresses> | null;
@@ -26,10 +31,16 @@ interface Host {
 }
 
 const hosts = new Map<string, Host>();
-/** Unanswered names are retried one at a time, which leaves one of Node's two lookups for other names. */
+/**
+ * Unanswered names are retried one at a time, which leaves one of Node's two lookups for other
+ * names.
+ */
 let retries: Promise<unknown> = Promise.resolve();
 
-/** Returns a host's addresses. Concurrent calls share a lookup, and its result is kept even if the callers have given up. */
+/**
+ * Returns a host's addresses. Concurrent calls share a lookup, and its result is kept even if the
+ * callers have given up.
+ */
 export function resolveHost(name: string): Promise<Addresses> {
   const family = isIP(name);
   if (family !== 0) return Promise.resolve([{ address: name, family }]);
@@ -70,7 +81,10 @@ export const lookup: LookupFunction = (name, { all }, done) => {
   );
 };
 
-/** Explains why connecting to HOST:PORT timed out if it is still waiting for DNS, and returns null otherwise. */
+/**
+ * Explains why connecting to HOST:PORT timed out if it is still waiting for DNS, and returns null
+ * otherwise.
+ */
 export function explainSlowLookup(address: string): string | null {
   const name = hostOf(address);
   const host = hosts.get(name);

@@ -1,11 +1,15 @@
 /**
  * An open-addressing hash table of items, keyed by id.
- * Use it instead of a Map when entries are added and removed constantly. A Map's discarded backing stores keep newer
- * entries alive through minor garbage collections, which took a quarter of the client's CPU time.
+ * Use it instead of a Map when entries are added and removed constantly. A Map's discarded backing
+ * stores keep newer entries alive through minor garbage collections, which took a quarter of the
+ * client's CPU time.
  */
 
 const SLOTS_MIN = 64;
-/** Spreads ids that share their low bits (Knuth's multiplicative hashing: 2^32 divided by the golden ratio). */
+/**
+ * Spreads ids that share their low bits (Knuth's multiplicative hashing: 2^32 divided by the golden
+ * ratio).
+ */
 const SPREAD = 0x9e3779b1;
 
 export class IdTable<T extends { readonly id: number }> {

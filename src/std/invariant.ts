@@ -1,12 +1,16 @@
-/** Assertions for internal invariants. Do not use them to validate data from disk, the network or callers. */
+/**
+ * Assertions for internal invariants. Do not use them to validate data from disk, the network or
+ * callers.
+ */
 
 import { appendFileSync } from "node:fs";
 
 /**
  * Indicates a bug in Balsa. The node must halt.
  *
- * A child process that throws it is replaced, which can hide the bug. If the variable `DEBUG_BALSA_INVARIANTS` names a file,
- * every process therefore appends its violations to that file, as lines of JSON.
+ * A child process that throws it is replaced, which can hide the bug. If the variable
+ * `DEBUG_BALSA_INVARIANTS` names a file, every process therefore appends its violations to that
+ * file, as lines of JSON.
  */
 export class InvariantViolation extends Error {
   override readonly name = "InvariantViolation";

@@ -11,7 +11,10 @@ const LONGEST_MS = 0.25 * 2 ** (BUCKETS - 1);
 
 /** A histogram of durations. */
 export class Histogram {
-  /** The non-cumulative count for each bucket. The last bucket counts durations above the highest bound. */
+  /**
+   * The non-cumulative count for each bucket. The last bucket counts durations above the highest
+   * bound.
+   */
   readonly counts: Float64Array = new Float64Array(BUCKETS + 1);
   sumMs = 0;
 
@@ -32,7 +35,10 @@ function bucketOf(durationMs: number): number {
 export class EventCounter {
   readonly #counts: Map<string, number>;
 
-  /** @param kinds kinds to report as zero initially, so that monitoring sees their first event as an increase */
+  /**
+   * @param kinds kinds to report as zero initially, so that monitoring sees their first event as an
+   *   increase
+   */
   constructor(kinds: readonly string[] = []) {
     this.#counts = new Map(kinds.map((kind) => [kind, 0]));
   }

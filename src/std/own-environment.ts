@@ -1,4 +1,7 @@
-/** Prevents Balsa's threads and child processes from inheriting the Node.js options of an application or test runner. */
+/**
+ * Prevents Balsa's threads and child processes from inheriting the Node.js options of an
+ * application or test runner.
+ */
 
 import type { WorkerOptions } from "node:worker_threads";
 
@@ -18,7 +21,10 @@ export function ownEnvironment(): NodeJS.ProcessEnv {
   return env;
 }
 
-/** Returns the worker options for `entry`. A TypeScript entry point needs the parent's loader, so it inherits everything. */
+/**
+ * Returns the worker options for `entry`. A TypeScript entry point needs the parent's loader, so it
+ * inherits everything.
+ */
 export function threadOptions(entry: URL): Pick<WorkerOptions, "env" | "execArgv"> {
   return entry.pathname.endsWith(".ts") ? {} : { env: ownEnvironment(), execArgv: [] };
 }

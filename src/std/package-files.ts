@@ -1,4 +1,7 @@
-/** Locates the files of this package. All paths start from this module, because bundling moves the others. */
+/**
+ * Locates the files of this package. All paths start from this module, because bundling moves the
+ * others.
+ */
 
 import { createRequire } from "node:module";
 
@@ -7,7 +10,10 @@ export function packageFile(path: string): URL {
   return new URL(`../../${path}`, import.meta.url);
 }
 
-/** Returns the entry point of a thread, such as `libsql/thread-main`: its source if Balsa runs from source, or its build. */
+/**
+ * Returns the entry point of a thread, such as `libsql/thread-main`: its source if Balsa runs from
+ * source, or its build.
+ */
 export function threadEntry(name: string): URL {
   return packageFile(import.meta.url.endsWith(".ts") ? `src/${name}.ts` : `dist/${name}.js`);
 }

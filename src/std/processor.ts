@@ -1,4 +1,7 @@
-/** Identifies the processor and the C library, which determine how floating-point results are rounded. */
+/**
+ * Identifies the processor and the C library, which determine how floating-point results are
+ * rounded.
+ */
 
 let own: string | null = null;
 

@@ -1,7 +1,10 @@
 /** Redacts tokens, passwords and keys in messages that quote user input. */
 
 const TOKEN = /balsa_[\w-]{40,}/g;
-/** Matches `NAME:PASSWORD@`, or anything between `//` and `@`. The length limits keep matching fast on long messages. */
+/**
+ * Matches `NAME:PASSWORD@`, or anything between `//` and `@`. The length limits keep matching fast
+ * on long messages.
+ */
 const USER_INFO = /(?<=:\/\/)(?!\/)\S{0,500}@|(?<![^\s'"=])[^\s'"=:/]*:(?!\/\/)\S{0,500}@/g;
 const QUERY = /(balsa\w*:\/\/[^\s?]{0,2000}\?)[^\s'"]*/gi;
 /** Matches a word, number or address. Tokens and keys are longer or contain other characters. */

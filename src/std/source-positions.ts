@@ -1,4 +1,7 @@
-/** Translates the positions in a stack trace from the bundle to the source, such as `src/node/node.ts:12:5`. */
+/**
+ * Translates the positions in a stack trace from the bundle to the source, such as
+ * `src/node/node.ts:12:5`.
+ */
 
 import { readFileSync } from "node:fs";
 import { SourceMap } from "node:module";
@@ -6,8 +9,8 @@ import { posix } from "node:path";
 import { packageFile } from "./package-files.ts";
 
 /**
- * Returns the text with every position in dist/ replaced. Unlike `--enable-source-maps`, this reads a source map only when a
- * stack trace needs it, so it costs nothing at startup.
+ * Returns the text with every position in dist/ replaced. Unlike `--enable-source-maps`, this reads
+ * a source map only when a stack trace needs it, so it costs nothing at startup.
  */
 export function withSourcePositions(text: string): string {
   const [first = "", ...frames] = text.split(packageFile("dist/").href);

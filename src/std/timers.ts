@@ -1,6 +1,7 @@
 /**
  * Node's real timers and clock, for code that runs in the user's process.
- * Test runners can replace the global timers with fakes, which would stall every call. See docs/decisions/clients.md#fake-timers.
+ * Test runners can replace the global timers with fakes, which would stall every call. See
+ * docs/decisions/clients.md#fake-timers.
  */
 
 import timers from "node:timers";
@@ -9,23 +10,35 @@ import { runInThisContext } from "node:vm";
 
 export { performance } from "node:perf_hooks";
 
-/** The real global object. Under Jest, `globalThis` is a sandbox, and only the sandbox's timers are faked. */
+/**
+ * The real global object. Under Jest, `globalThis` is a sandbox, and only the sandbox's timers are
+ * faked.
+ */
 const main: typeof globalThis = runInThisContext("globalThis");
 
-/** Detects the fake timers of Jest, Vitest, Sinon and node:test. Tracing wrappers do not count as fakes. */
+/**
+ * Detects the fake timers of Jest, Vitest, Sinon and node:test. Tracing wrappers do not count as
+ * fakes.
+ */
 function areFake(owner: { readonly [name in "setTimeout" | "setImmediate"]: { name: string } }) {
   const isFake = (timer: { name: string }) => "clock" in timer || timer.name.startsWith("bound #");
   return isFake(owner.setTimeout) || isFake(owner.setImmediate);
 }
 
-/** Whether the global timers may be fake. Always true under Jest, where fakes also stall connections opened earlier. */
+/**
+ * Whether the global timers may be fake. Always true under Jest, where fakes also stall connections
+ * opened earlier.
+ */
 export function mayBeFaked(): boolean {
   return main !== globalThis || areFake(main);
 }
 
 const areReal = !areFake(timers);
 
-/** A fallback timer, used if fake timers were installed before this file was loaded. No fake patches `scheduler`'s prototype. */
+/**
+ * A fallback timer, used if fake timers were installed before this file was loaded. No fake patches
+ * `scheduler`'s prototype.
+ */
 class SchedulerTimer {
   readonly #run: () => void;
   readonly #delayMs: number;

@@ -3,8 +3,8 @@ const PRUNE_USERS = 1_024;
 
 /**
  * A resource limit shared between users.
- * A single user may consume the entire limit. Once it is reached, users who are using at most an eighth of the limit are
- * still admitted, until the total reaches twice the limit.
+ * A single user may consume the entire limit. Once it is reached, users who are using at most an
+ * eighth of the limit are still admitted, until the total reaches twice the limit.
  */
 export class UserLimit {
   readonly #limit: number;

@@ -1,4 +1,7 @@
-/** Strict UTF-8 decoding for files and input. Node's default decoding silently replaces invalid bytes with U+FFFD. */
+/**
+ * Strict UTF-8 decoding for files and input. Node's default decoding silently replaces invalid
+ * bytes with U+FFFD.
+ */
 
 import { isUtf8 } from "node:buffer";
 
@@ -14,7 +17,8 @@ export function decodeUtf8(bytes: Buffer, name: string, firstLine = 1): string {
 }
 
 /**
- * Yields lines without the trailing line feed. Carriage returns are kept, because they may be part of a string.
+ * Yields lines without the trailing line feed. Carriage returns are kept, because they may be part
+ * of a string.
  * @throws the same error as `decodeUtf8`
  */
 export async function* utf8Lines(

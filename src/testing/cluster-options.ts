@@ -22,18 +22,21 @@ export interface TestClusterOptions {
   /** Encrypts all connections, with certificates in the subdirectory `certs`. Default false. */
   readonly tls?: boolean | undefined;
   /**
-   * Connects the nodes directly, for benchmarks. This bypasses the proxies that `partition`, `cut` and `slow` need. Default
-   * false.
+   * Connects the nodes directly, for benchmarks. This bypasses the proxies that `partition`, `cut`
+   * and `slow` need. Default false.
    */
   readonly directConnections?: boolean | undefined;
-  /** Directory for the cluster's files. Defaults to a new temporary directory, which `stop()` removes. */
+  /**
+   * Directory for the cluster's files. Defaults to a new temporary directory, which `stop()`
+   * removes.
+   */
   readonly dir?: string | undefined;
 }
 
 export interface TestConnectOptions extends Partial<ConnectOptions> {
   /**
-   * If a transaction has `retries`, runs its function twice and discards the first run as if it had conflicted. This
-   * exposes functions with side effects. Default false.
+   * If a transaction has `retries`, runs its function twice and discards the first run as if it had
+   * conflicted. This exposes functions with side effects. Default false.
    */
   readonly repeatTransactions?: boolean | undefined;
 }
@@ -53,8 +56,8 @@ export interface SlowOptions extends LinkOptions {
   /** Added latency in milliseconds, from 0 to 60,000. Default 0. */
   readonly delayMs?: number | undefined;
   /**
-   * Probability that a packet is lost, from 0 to 1. TCP retransmits lost packets, so each loss stalls the connection for 200
-   * ms. Default 0.
+   * Probability that a packet is lost, from 0 to 1. TCP retransmits lost packets, so each loss
+   * stalls the connection for 200 ms. Default 0.
    */
   readonly stallChance?: number | undefined;
 }

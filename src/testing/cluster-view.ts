@@ -1,4 +1,7 @@
-/** The conditions that a test cluster waits for. They ignore nodes that the test has stopped, paused or partitioned. */
+/**
+ * The conditions that a test cluster waits for. They ignore nodes that the test has stopped, paused
+ * or partitioned.
+ */
 
 import type { ClusterStatus, NodeStatus } from "../client/index.ts";
 import type { NodeProcess } from "../server/node-process.ts";
@@ -7,7 +10,10 @@ import { hasFailed, isUp } from "./test-node.ts";
 
 export class ClusterView {
   readonly status: ClusterStatus;
-  /** The leader, or null. A node that has been removed or cut off from the majority but has not noticed yet does not count. */
+  /**
+   * The leader, or null. A node that has been removed or cut off from the majority but has not
+   * noticed yet does not count.
+   */
   readonly leader: NodeStatus | null = null;
   /** The members that are not cut off from the leader. */
   readonly #members: readonly NodeProcess[] = [];
@@ -57,7 +63,8 @@ export class ClusterView {
 }
 
 /**
- * Returns the node with the highest term among those that report being the leader. Returns null if there is none.
+ * Returns the node with the highest term among those that report being the leader. Returns null if
+ * there is none.
  *
  * @example
  * const term = leaderOf(await cluster.status())?.term;

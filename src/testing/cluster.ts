@@ -1,8 +1,8 @@
 /**
  * A cluster of real node processes for tests.
  *
- * The nodes use free loopback ports and a temporary directory. They do not keep the test process alive, and they stop when it
- * exits.
+ * The nodes use free loopback ports and a temporary directory. They do not keep the test process
+ * alive, and they stop when it exits.
  */
 
 import { mkdtempSync } from "node:fs";
@@ -112,7 +112,8 @@ export class TestCluster {
    * await using cluster = await TestCluster.start({ nodes: 3 });
    * await cluster.connect().exec("CREATE TABLE city (name TEXT)");
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
-   * @throws Error with the nodes' logs if a node cannot start or startup takes over 60 s. The cluster is then stopped.
+   * @throws Error with the nodes' logs if a node cannot start or startup takes over 60 s. The
+   *   cluster is then stopped.
    */
   static async start(options: TestClusterOptions = {}): Promise<TestCluster> {
     const count = checkStart(options);
@@ -139,7 +140,10 @@ export class TestCluster {
     return cluster;
   }
 
-  /** Waits for the cluster to form. All nodes are required, so this fails immediately if a node exits or rejects its peers. */
+  /**
+   * Waits for the cluster to form. All nodes are required, so this fails immediately if a node
+   * exits or rejects its peers.
+   */
   async #formed(): Promise<void> {
     const failure = await this.until("no leader was elected", START_MS_MAX, async () => {
       const ended = this.nodes.find(({ pid }) => pid === null);
@@ -157,11 +161,14 @@ export class TestCluster {
   }
 
   /**
-   * Gives the next test an empty database on a healthy cluster, much faster than starting a new one. Clients remain usable.
+   * Gives the next test an empty database on a healthy cluster, much faster than starting a new
+   * one. Clients remain usable.
    *
    * - Heals the network, resumes and restarts nodes, and restores the original membership.
-   * - Cancels open transactions. Other calls in progress get one second to finish, and then fail with CANCELLED.
-   * - Drops all tables and views, including blobs and the migration history. Removes users, tokens and settings.
+   * - Cancels open transactions. Other calls in progress get one second to finish, and then fail
+   *   with CANCELLED.
+   * - Drops all tables and views, including blobs and the migration history. Removes users, tokens
+   *   and settings.
    * - Drops all named databases, and removes all limits.
    *
    * @example
@@ -169,7 +176,8 @@ export class TestCluster {
    *   await cluster.reset();
    *   await migrate(db, "migrations");
    * });
-   * @throws Error after 30 s if the nodes cannot recover, for example because a majority has lost its files
+   * @throws Error after 30 s if the nodes cannot recover, for example because a majority has lost
+   *   its files
    */
   reset(): Promise<void> {
     return this.#inTurn(async () => {
@@ -283,7 +291,10 @@ export class TestCluster {
     });
   }
 
-  /** Changes the membership once the leader is connected to a majority, which may depend on a node that is still starting. */
+  /**
+   * Changes the membership once the leader is connected to a majority, which may depend on a node
+   * that is still starting.
+   */
   async #changeMembers(step: MemberChange["steps"][number]): Promise<void> {
     await this.until("no leader was elected", READY_MS_MAX, async () => {
       return (await this.#view()).connectedLeader;
@@ -369,14 +380,16 @@ export class TestCluster {
    *
    * @throws RangeError if there is no such node
    * @example
-   * const cities = await cluster.connectTo(2).with({ consistency: "stale" }).sql`SELECT * FROM city`.all();
+   * const cities = await cluster.connectTo(2).with({ consistency: "stale" })
+   *   .sql`SELECT * FROM city`.all();
    */
   connectTo(id: number): Database {
     return this.connect({ endpoints: [this.node(id).endpoint], discover: false });
   }
 
   /**
-   * Returns the status of every node, like `db.status`. Nodes that do not respond within 2 s are listed with their error.
+   * Returns the status of every node, like `db.status`. Nodes that do not respond within 2 s are
+   * listed with their error.
    *
    * @throws Error if the cluster is stopped
    * @example
@@ -396,9 +409,11 @@ export class TestCluster {
   }
 
   /**
-   * Waits until all running members that can reach the leader are following it, and returns the leader.
+   * Waits until all running members that can reach the leader are following it, and returns the
+   * leader.
    *
-   * @throws Error with the nodes' logs after `limitMs` (default 30,000), or immediately if no node could start
+   * @throws Error with the nodes' logs after `limitMs` (default 30,000), or immediately if no node
+   *   could start
    * @example
    * await cluster.killLeader();
    * const leader = await cluster.ready();
@@ -421,7 +436,9 @@ export class TestCluster {
     return this.node(id);
   }
 
-  /** Waits for a leader. Fails immediately if all nodes are down and one of them failed to start. */
+  /**
+   * Waits for a leader. Fails immediately if all nodes are down and one of them failed to start.
+   */
   async #untilLeader(
     failure: string,
     limitMs: number,
@@ -439,7 +456,10 @@ export class TestCluster {
     return new ClusterView(await this.status(), this.#present, this.#setup.network);
   }
 
-  /** Waits until each of the given nodes is serving reads and has applied all previously acknowledged writes. */
+  /**
+   * Waits until each of the given nodes is serving reads and has applied all previously
+   * acknowledged writes.
+   */
   async #served(nodes: readonly NodeProcess[]): Promise<void> {
     const serves = async ({ id, endpoint }: NodeProcess) => {
       const probe = this.#ownClient([endpoint]).prepare("SELECT 1");
@@ -452,9 +472,10 @@ export class TestCluster {
   }
 
   /**
-   * Cuts all connections between nodes in different groups. For example, `[[1], [2, 3]]` isolates node 1. Unlisted nodes form
-   * an additional group, and the partition replaces any earlier cuts. As with an unplugged cable, traffic stops but connections
-   * do not fail. Clients can still reach every node.
+   * Cuts all connections between nodes in different groups. For example, `[[1], [2, 3]]` isolates
+   * node 1. Unlisted nodes form an additional group, and the partition replaces any earlier cuts.
+   * As with an unplugged cable, traffic stops but connections do not fail. Clients can still reach
+   * every node.
    *
    * @throws RangeError if an ID is unknown or appears twice
    * @throws TypeError if `groups` is not an array of arrays
@@ -488,8 +509,8 @@ export class TestCluster {
   }
 
   /**
-   * Cuts the connections that one node opens to another. Messages from `from` no longer arrive, but `to` can still reach
-   * `from`.
+   * Cuts the connections that one node opens to another. Messages from `from` no longer arrive, but
+   * `to` can still reach `from`.
    *
    * @throws RangeError if there is no such node
    * @throws BalsaError INVALID_ARGUMENT for an unknown option
@@ -564,7 +585,8 @@ export class TestCluster {
   }
 
   /**
-   * Waits until all members have applied the whole log, except those that the test has stopped, paused or cut off.
+   * Waits until all members have applied the whole log, except those that the test has stopped,
+   * paused or cut off.
    *
    * @throws Error with the nodes' logs after `limitMs` (default 30,000)
    * @example
@@ -578,8 +600,8 @@ export class TestCluster {
   }
 
   /**
-   * Asserts that all members have identical content at the same log index, even while clients are writing. Waits for nodes that
-   * are starting. A database that differs is then repaired.
+   * Asserts that all members have identical content at the same log index, even while clients are
+   * writing. Waits for nodes that are starting. A database that differs is then repaired.
    *
    * @throws Error listing the tables that differ, or if a member is stopped, paused or partitioned
    * @example
@@ -605,7 +627,8 @@ export class TestCluster {
   }
 
   /**
-   * Polls until `ask` resolves with a value other than null, and returns that value. Rejections count as null.
+   * Polls until `ask` resolves with a value other than null, and returns that value. Rejections
+   * count as null.
    *
    * @param failure the start of the error message
    * @throws Error with the nodes' logs after `limitMs`

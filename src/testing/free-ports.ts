@@ -3,16 +3,21 @@
 import { createServer } from "node:net";
 import { threadId } from "node:worker_threads";
 
-/** The range stays below the ephemeral ports, which start at 32,768 on Linux and 49,152 on macOS. */
+/**
+ * The range stays below the ephemeral ports, which start at 32,768 on Linux and 49,152 on macOS.
+ */
 const FIRST = 10_000;
 const COUNT = 22_000;
 
-/** Concurrent test files start at different ports, because another process could claim a port before the node binds it. */
+/**
+ * Concurrent test files start at different ports, because another process could claim a port before
+ * the node binds it.
+ */
 let next = process.pid * 64 + threadId * 8;
 
 /**
- * Returns the first of `count` consecutive free ports. No port is returned again before all others have had their turn, so a
- * stopped node keeps its port.
+ * Returns the first of `count` consecutive free ports. No port is returned again before all others
+ * have had their turn, so a stopped node keeps its port.
  *
  * @throws Error if there is no such range
  */

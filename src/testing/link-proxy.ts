@@ -1,20 +1,26 @@
 /**
  * A TCP proxy between two processes that can be cut, slowed down or reset.
  *
- * Bytes held back during a cut are delivered when the link is healed, like retransmitted packets, unless the connection is reset.
+ * Bytes held back during a cut are delivered when the link is healed, like retransmitted packets,
+ * unless the connection is reset.
  */
 
 import { once } from "node:events";
 import { createServer, type Server, Socket } from "node:net";
 import { setTimeout as pause } from "node:timers/promises";
 
-/** TCP's minimum retransmission timeout on Linux, which is the shortest delay that a lost packet causes. */
+/**
+ * TCP's minimum retransmission timeout on Linux, which is the shortest delay that a lost packet
+ * causes.
+ */
 const STALL_MS = 200;
 /** Maximum attempts to rebind a port, and the interval between them. */
 const TRIES_MAX = 1_000;
 const RETRY_MS = 10;
 
-/** Proxies the connections that one process opens to another, carrying traffic in both directions. */
+/**
+ * Proxies the connections that one process opens to another, carrying traffic in both directions.
+ */
 export class LinkProxy {
   readonly #server: Server;
   /** The port to connect to instead of the target. */
@@ -53,13 +59,18 @@ export class LinkProxy {
     return this.#isCut;
   }
 
-  /** Holds back all bytes in both directions, without an error. New connections are accepted and stay silent. */
+  /**
+   * Holds back all bytes in both directions, without an error. New connections are accepted and
+   * stay silent.
+   */
   cut(): void {
     this.#isCut = true;
     for (const connection of this.#connections) connection.update();
   }
 
-  /** Delivers everything that was held back, including delayed bytes if the link is no longer slow. */
+  /**
+   * Delivers everything that was held back, including delayed bytes if the link is no longer slow.
+   */
   heal(): void {
     this.#isCut = false;
     for (const connection of this.#connections) connection.update();
@@ -141,7 +152,10 @@ class Connection {
     far.connect(this.#link.target, "127.0.0.1");
   }
 
-  /** Forwards data, end-of-stream and resets in order, so that the other side notices a killed process. */
+  /**
+   * Forwards data, end-of-stream and resets in order, so that the other side notices a killed
+   * process.
+   */
   #carry(source: Socket, sink: Socket): void {
     const late: { readonly dueAt: number; readonly deliver: () => void }[] = [];
     let timer: NodeJS.Timeout | undefined;
@@ -191,7 +205,8 @@ class Connection {
 
 function reset(socket: Socket): void {
   if (socket.destroyed) return;
-  // Node cannot reset a socket that is connecting or shutting down. A reset during shutdown would hang and keep the thread alive.
+  // Node cannot reset a socket that is connecting or shutting down. A reset during shutdown would
+  // hang and keep the thread alive.
   if (socket.connecting || (socket.writableEnded && !socket.writableFinished)) socket.destroy();
   else socket.resetAndDestroy();
 }

@@ -1,4 +1,7 @@
-/** A node process that reaches the other nodes through a `Network`, for test clusters and `balsa cluster`. */
+/**
+ * A node process that reaches the other nodes through a `Network`, for test clusters and
+ * `balsa cluster`.
+ */
 
 import { NodeProcess, type NodeProcessOptions } from "../server/node-process.ts";
 import type { Network } from "./network.ts";

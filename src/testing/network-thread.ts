@@ -1,4 +1,7 @@
-/** The worker thread of a test cluster's network. It owns the links between nodes and changes them on request. */
+/**
+ * The worker thread of a test cluster's network. It owns the links between nodes and changes them
+ * on request.
+ */
 
 import { parentPort } from "node:worker_threads";
 import { LinkProxy } from "./link-proxy.ts";

@@ -1,9 +1,10 @@
 /**
- * The network of a test cluster: a proxy for each direction between two nodes, which can be cut and slowed down.
+ * The network of a test cluster: a proxy for each direction between two nodes, which can be cut and
+ * slowed down.
  *
- * The proxies run in a worker thread, so that a test that is busy or paused in a debugger does not trigger an election. Nodes
- * are configured with each other's real addresses, and node-preload.ts redirects them to the proxies. Clients connect to the
- * nodes directly.
+ * The proxies run in a worker thread, so that a test that is busy or paused in a debugger does not
+ * trigger an election. Nodes are configured with each other's real addresses, and node-preload.ts
+ * redirects them to the proxies. Clients connect to the nodes directly.
  */
 
 import { mkdtempSync, renameSync, writeFileSync } from "node:fs";
@@ -136,7 +137,10 @@ export class Network {
     await this.#request(links, { kind: "reset" });
   }
 
-  /** Accepts or refuses connections to a node. Refusing them simulates a host on which the process has exited. */
+  /**
+   * Accepts or refuses connections to a node. Refusing them simulates a host on which the process
+   * has exited.
+   */
   async listening(id: number, isListening: boolean): Promise<void> {
     const inward = this.links((_, to) => to === id);
     await this.#request(inward, { kind: isListening ? "accept" : "refuse" });

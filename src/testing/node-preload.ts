@@ -1,8 +1,9 @@
 /**
- * Preloaded into each node of a test cluster to route its connections to other nodes through the proxies.
+ * Preloaded into each node of a test cluster to route its connections to other nodes through the
+ * proxies.
  *
- * The node itself only sees the real addresses, and advertises those to its clients. If the test is killed, the node removes
- * the temporary files.
+ * The node itself only sees the real addresses, and advertises those to its clients. If the test is
+ * killed, the node removes the temporary files.
  */
 
 import { readFileSync } from "node:fs";

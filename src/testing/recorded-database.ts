@@ -1,8 +1,8 @@
 /**
  * A `Database` that records its operations for `assertNoStaleReads`.
  *
- * Each operation is recorded with its start and end times and the log index of the state that it read or wrote. Nodes return
- * this index with every result.
+ * Each operation is recorded with its start and end times and the log index of the state that it
+ * read or wrote. Nodes return this index with every result.
  */
 
 import { inspect } from "node:util";
@@ -14,7 +14,10 @@ import type { TransactionStatement } from "../client/transaction/transaction-sta
 import { type Given, toArgs } from "../model/args.ts";
 import { performance } from "../std/timers.ts";
 
-/** A successful operation. Failed operations are not recorded because they may or may not have taken effect. */
+/**
+ * A successful operation. Failed operations are not recorded because they may or may not have taken
+ * effect.
+ */
 export interface Operation {
   readonly kind: "read" | "write";
   /** A description for reports. */
@@ -53,8 +56,9 @@ export function recordingOf(db: Database): Recording | undefined {
 }
 
 /**
- * Wraps a client so that its operations are recorded for `assertNoStaleReads`. Pass the result to your service instead of `db`.
- * At most 500,000 operations are recorded, and blob operations and procedure calls are not included.
+ * Wraps a client so that its operations are recorded for `assertNoStaleReads`. Pass the result to
+ * your service instead of `db`. At most 500,000 operations are recorded, and blob operations and
+ * procedure calls are not included.
  *
  * @example
  * const db = record(cluster.connect());
@@ -238,7 +242,10 @@ function recordedStatement<R>(statement: Statement<R>, recording: Recording): St
   });
 }
 
-/** Overrides methods of an object through a proxy, because an instance with private fields cannot be copied. */
+/**
+ * Overrides methods of an object through a proxy, because an instance with private fields cannot be
+ * copied.
+ */
 function override<T extends object>(object: T, methods: object): T {
   return new Proxy(object, {
     get(target, name) {

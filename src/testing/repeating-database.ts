@@ -1,7 +1,8 @@
 /**
  * A client whose transactions with `retries` run their function twice.
  *
- * This way, a function with side effects fails in a service's tests rather than on its first conflict in production.
+ * This way, a function with side effects fails in a service's tests rather than on its first
+ * conflict in production.
  */
 
 import { Client } from "../client/client.ts";
@@ -60,7 +61,8 @@ class RepeatingDatabase extends Database {
       const message = "the transaction is being rerun because repeatTransactions is enabled";
       throw new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "conflict" } });
     };
-    // The extra run does not count against the service's retries, unless they are already at the maximum.
+    // The extra run does not count against the service's retries, unless they are already at the
+    // maximum.
     return super.transaction(runTwice, { ...options, retries: Math.min(retries + 1, 100) });
   }
 }

@@ -1,4 +1,7 @@
-/** The steps of `TestCluster.reset` that remove the requests, settings and data that a test left behind. */
+/**
+ * The steps of `TestCluster.reset` that remove the requests, settings and data that a test left
+ * behind.
+ */
 
 import { Client } from "../client/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
@@ -11,7 +14,10 @@ import { ANONYMOUS, FIRST_ADMIN } from "../model/users.ts";
 /** Cancels the calls and transactions of a cluster's clients. */
 export class Requests {
   readonly #admin: ClusterAdmin;
-  /** All of the cluster's clients in this process, including the service's. Pending retries are visible only in the client. */
+  /**
+   * All of the cluster's clients in this process, including the service's. Pending retries are
+   * visible only in the client.
+   */
   readonly #clients = new Set<Client>();
   readonly #observe: (client: Client) => void;
 
@@ -36,7 +42,8 @@ export class Requests {
     const wasIdle = isIdle();
     const requests = (await this.#admin.activity()).requests.filter(({ client }) => client);
     const isDone = wasIdle && isIdle() && requests.length === 0;
-    // Interrupt even when idle, because a transaction's function can be suspended with no request in flight.
+    // Interrupt even when idle, because a transaction's function can be suspended with no request
+    // in flight.
     if (isDone || isOverdue) for (const client of this.#clients) client.interrupt(INTERRUPTED);
     const cancelled = requests.filter(({ state }) => isOverdue || state === "idle");
     // A request may have finished in the meantime.
@@ -71,9 +78,9 @@ export async function resetSettings(
 }
 
 /**
- * Lists the objects to drop. Indexes and triggers are dropped with their tables. Virtual tables come first because dropping one
- * also drops its shadow tables. Child tables usually come before their parents, which is faster; DROP TABLE does not check
- * foreign keys.
+ * Lists the objects to drop. Indexes and triggers are dropped with their tables. Virtual tables
+ * come first because dropping one also drops its shadow tables. Child tables usually come before
+ * their parents, which is faster; DROP TABLE does not check foreign keys.
  */
 const OBJECTS = `SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'view')
   ORDER BY sql LIKE 'CREATE VIRTUAL %' DESC, rowid DESC`;

@@ -7,18 +7,23 @@ import { type Operation, recordingOf } from "./recorded-database.ts";
 /** Maximum number of violations described in the error message. */
 const SHOWN_MAX = 5;
 
-/** An operation (`late`) that may not have seen another one (`missed`) that finished before it began. */
+/**
+ * An operation (`late`) that may not have seen another one (`missed`) that finished before it
+ * began.
+ */
 interface Violation {
   readonly late: Operation;
   readonly missed: Operation;
 }
 
 /**
- * Asserts that no recorded operation saw an older database state than an operation that finished before it began. Pass all of
- * the cluster's clients whose operations should be checked against each other.
+ * Asserts that no recorded operation saw an older database state than an operation that finished
+ * before it began. Pass all of the cluster's clients whose operations should be checked against
+ * each other.
  *
- * The check compares log indexes rather than results, so it also reports stale reads whose results happened to be unaffected. A
- * failed write may or may not have taken effect, and is never reported.
+ * The check compares log indexes rather than results, so it also reports stale reads whose results
+ * happened to be unaffected. A failed write may or may not have taken effect, and is never
+ * reported.
  *
  * @throws Error listing the offending operations and their times
  * @throws TypeError if no database is given, or if one was not returned by `record`
@@ -53,7 +58,10 @@ export function findViolations(operations: readonly Operation[]): Violation[] {
   const returned = operations.toSorted((a, b) => a.returnedAt - b.returnedAt);
   const violations: Violation[] = [];
   let next = 0;
-  /** The completed write with the highest log index, and the completed operation of any kind with the highest index. */
+  /**
+   * The completed write with the highest log index, and the completed operation of any kind with
+   * the highest index.
+   */
   let write: Operation | null = null;
   let any: Operation | null = null;
   for (const late of operations.toSorted((a, b) => a.invokedAt - b.invokedAt)) {

@@ -21,7 +21,10 @@ export interface NodeSetup {
   readonly network: Network | null;
 }
 
-/** A node with its files in the test cluster's directory, which does not keep the test's process alive. */
+/**
+ * A node with its files in the test cluster's directory, which does not keep the test's process
+ * alive.
+ */
 export class TestNode extends LinkedNode {
   /** Whether the last process exited on its own with an error. */
   hasFailed = false;
@@ -51,7 +54,9 @@ export class TestNode extends LinkedNode {
     this.unref();
   }
 
-  /** Returns the node to the state in which the cluster started it, restarting it only if necessary. */
+  /**
+   * Returns the node to the state in which the cluster started it, restarting it only if necessary.
+   */
   async restore(): Promise<void> {
     if (this.isEnding || this.#hasOwnFlags) await this.kill();
     if (this.isPaused) this.signal("SIGCONT");
@@ -69,8 +74,8 @@ export function hasFailed(node: NodeProcess): boolean {
 }
 
 /**
- * Unsets all `BALSA_` variables. A test that inherited `BALSA_ARCHIVE` from an app's .env file would write to the real
- * backup.
+ * Unsets all `BALSA_` variables. A test that inherited `BALSA_ARCHIVE` from an app's .env file
+ * would write to the real backup.
  */
 function withoutSettings(): NodeJS.ProcessEnv {
   const names = Object.keys(process.env).filter((name) => name.startsWith("BALSA_"));

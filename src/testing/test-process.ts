@@ -1,4 +1,7 @@
-/** Ties a test cluster to the test process: an idle cluster lets the process exit, and a test cannot outlive its runner. */
+/**
+ * Ties a test cluster to the test process: an idle cluster lets the process exit, and a test cannot
+ * outlive its runner.
+ */
 
 import { subscribe, unsubscribe } from "node:diagnostics_channel";
 import type { Socket } from "node:net";
@@ -52,12 +55,18 @@ export class TestProcess {
   }
 }
 
-/** Whether this is a test runner's child process. node:test sets a variable, and Vitest and Jest open an IPC channel. */
+/**
+ * Whether this is a test runner's child process. node:test sets a variable, and Vitest and Jest
+ * open an IPC channel.
+ */
 function isWorker(): boolean {
   return process.env["NODE_TEST_CONTEXT"] !== undefined || process.connected === true;
 }
 
-/** Whether the socket belongs to `fetch` or node:http, which already let the process exit when no request is open. */
+/**
+ * Whether the socket belongs to `fetch` or node:http, which already let the process exit when no
+ * request is open.
+ */
 function isHttp1(socket: Socket): boolean {
   const symbols = Object.getOwnPropertySymbols(socket);
   const isFetch = symbols.some(({ description }) => description === "parser");

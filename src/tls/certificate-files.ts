@@ -1,4 +1,7 @@
-/** Reads and writes the files of `balsa cert`: a CA, and the node and client certificates that it signs. */
+/**
+ * Reads and writes the files of `balsa cert`: a CA, and the node and client certificates that it
+ * signs.
+ */
 
 import { X509Certificate } from "node:crypto";
 import {
@@ -42,10 +45,12 @@ const CA_DAYS = 3_650;
 const LOOPBACK = ["localhost", "127.0.0.1", "::1"];
 
 /**
- * Issues `node-ID.pem` and `client-NAME.pem`, overwriting existing files. Creates `ca.pem` first if it does not exist.
+ * Issues `node-ID.pem` and `client-NAME.pem`, overwriting existing files. Creates `ca.pem` first if
+ * it does not exist.
  *
  * @returns the CA, node and client certificates, in that order
- * @throws BalsaError INVALID_ARGUMENT if the CA certificate or its key is missing, or they do not match
+ * @throws BalsaError INVALID_ARGUMENT if the CA certificate or its key is missing, or they do not
+ *   match
  */
 export async function writeCertificates({
   dir,
@@ -75,9 +80,11 @@ export async function writeCertificates({
 }
 
 /**
- * Lists the nodes and clients that have a certificate in `dir`. Loopback addresses are omitted from the hosts.
+ * Lists the nodes and clients that have a certificate in `dir`. Loopback addresses are omitted from
+ * the hosts.
  *
- * @throws BalsaError INVALID_ARGUMENT if a file name does not match its certificate, or another CA issued the certificate
+ * @throws BalsaError INVALID_ARGUMENT if a file name does not match its certificate, or another CA
+ *   issued the certificate
  */
 export function readCertificates(dir: string): Pick<CertificateOrder, "nodes" | "clients"> {
   const nodes = new Map<number, readonly string[]>();

@@ -1,6 +1,8 @@
 /**
- * Creates the X.509 certificate of a certificate authority (CA), and the certificates that the CA signs.
- * Import this file lazily: the X.509 library is slow to load and needs a polyfill of the global `Reflect`.
+ * Creates the X.509 certificate of a certificate authority (CA), and the certificates that the CA
+ * signs.
+ * Import this file lazily: the X.509 library is slow to load and needs a polyfill of the global
+ * `Reflect`.
  */
 
 import "reflect-metadata";
@@ -52,7 +54,8 @@ export function createAuthority(name: string, days: number): Promise<KeyPair> {
 /**
  * Issues a certificate for a node or a client. The certificate expires no later than the CA.
  *
- * @throws BalsaError INVALID_ARGUMENT if the CA was not created by `createAuthority`, or its key does not match
+ * @throws BalsaError INVALID_ARGUMENT if the CA was not created by `createAuthority`, or its key
+ *   does not match
  */
 export async function issueCertificate(
   authority: KeyPair,
@@ -130,7 +133,10 @@ function publicKeyOf({ publicKey }: Party): Buffer {
   return publicKey.export({ type: "spki", format: "der" });
 }
 
-/** Computes the key identifier. The library's default differs, and would not match the identifier in existing CAs. */
+/**
+ * Computes the key identifier. The library's default differs, and would not match the identifier in
+ * existing CAs.
+ */
 function keyIdOf(party: Party): string {
   return createHash("sha1").update(publicKeyOf(party)).digest("hex");
 }

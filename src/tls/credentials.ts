@@ -1,4 +1,7 @@
-/** Loads and validates the certificate, key and CA for TLS connections, and reloads them when the files change. */
+/**
+ * Loads and validates the certificate, key and CA for TLS connections, and reloads them when the
+ * files change.
+ */
 
 import { createPrivateKey, X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -32,7 +35,10 @@ interface Pem {
 }
 
 const IS_PEM = /-----BEGIN /;
-/** Matches values that look like a secret rather than a path: a corrupt or encoded key, a token, or part of a URL. */
+/**
+ * Matches values that look like a secret rather than a path: a corrupt or encoded key, a token, or
+ * part of a URL.
+ */
 const MAYBE_SECRET = /BEGIN|[\n=]|:.*@|[A-Za-z0-9+/]{60}|balsa_[\w-]{20}/;
 const CERTIFICATES = /-----BEGIN CERTIFICATE-----[^-]+-----END CERTIFICATE-----/g;
 
@@ -48,8 +54,8 @@ export class TlsCredentials {
   readonly #token: string | null;
 
   /**
-   * @param owner for a node, its id (`node`) and advertised `host`, which the certificate is checked against; for a
-   * client, its API `token`
+   * @param owner for a node, its id (`node`) and advertised `host`, which the certificate is
+   *   checked against; for a client, its API `token`
    * @throws BalsaError INVALID_ARGUMENT, naming the file and the problem
    */
   constructor(
@@ -68,7 +74,10 @@ export class TlsCredentials {
     this.#context = this.#contextOf(this.#pem);
   }
 
-  /** The API token sent with each call, if any. This is a getter so that `console.log` does not print it. */
+  /**
+   * The API token sent with each call, if any. This is a getter so that `console.log` does not
+   * print it.
+   */
   get token(): string | null {
     return this.#token;
   }
@@ -123,8 +132,9 @@ export class TlsCredentials {
 
   /**
    * Reloads the files, and creates a new context if they have changed.
-   * The previous credentials stay in use if the files do not match each other, which can happen while they are being
-   * replaced. A node also keeps its previous credentials if clients would reject the new ones.
+   * The previous credentials stay in use if the files do not match each other, which can happen
+   * while they are being replaced. A node also keeps its previous credentials if clients would
+   * reject the new ones.
    *
    * @throws BalsaError INVALID_ARGUMENT if the new files are rejected
    */
@@ -148,7 +158,8 @@ export class TlsCredentials {
 function validityOf({ ca, cert }: Pem): { readonly fromMs: number; readonly toMs: number } {
   const own = certificatesIn(cert);
   const [first, ...others] = own;
-  // During a CA rotation, the file contains several CAs. Only those that signed our certificate are relevant.
+  // During a CA rotation, the file contains several CAs. Only those that signed our certificate are
+  // relevant.
   const signers = certificatesIn(ca).filter(
     (one) => first === undefined || isSigned(first, others, [one]),
   );
@@ -239,7 +250,10 @@ function checkNode(options: TlsOptions, { ca, cert }: Pem, id: number): void {
   );
 }
 
-/** Whether a certificate chains to one of the CAs. `others` are the intermediates, each signed by the next. */
+/**
+ * Whether a certificate chains to one of the CAs. `others` are the intermediates, each signed by
+ * the next.
+ */
 function isSigned(
   one: X509Certificate,
   others: readonly X509Certificate[],

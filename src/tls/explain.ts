@@ -1,4 +1,7 @@
-/** Translates TLS errors into messages that explain what is wrong with a certificate and how to fix it. */
+/**
+ * Translates TLS errors into messages that explain what is wrong with a certificate and how to fix
+ * it.
+ */
 
 const UNKNOWN_CA = "it was issued by an unknown CA";
 
@@ -21,7 +24,10 @@ export function explainCertificate(error: string): string {
     : reason;
 }
 
-/** OpenSSL reports these errors when it parses another protocol's first bytes as a TLS record header. */
+/**
+ * OpenSSL reports these errors when it parses another protocol's first bytes as a TLS record
+ * header.
+ */
 const NOT_TLS =
   /wrong version number|packet length too long|http request|WRONG_VERSION_NUMBER|PACKET_LENGTH_TOO_LONG/i;
 
@@ -30,7 +36,9 @@ export function isWithoutTls(error: string): boolean {
   return NOT_TLS.test(error);
 }
 
-/** Explains why a TLS connection to a node failed. Returns null if the error is unrelated to TLS. */
+/**
+ * Explains why a TLS connection to a node failed. Returns null if the error is unrelated to TLS.
+ */
 export function explainConnection(error: string): string | null {
   if (isWithoutTls(error)) {
     return "the node does not use TLS: connect without tls, or start it with --tls-cert, --tls-key and --tls-ca";

@@ -15,7 +15,10 @@ export type CallerIdentity =
   /** `name` is null if the certificate was not issued by `balsa cert`. */
   | { readonly kind: "client"; readonly name: string | null };
 
-/** The kind of service being accessed. `node` covers all node-to-node traffic, such as Raft messages and snapshots. */
+/**
+ * The kind of service being accessed. `node` covers all node-to-node traffic, such as Raft messages
+ * and snapshots.
+ */
 export type Endpoint = "client" | "node";
 
 // The role is a URI in the certificate: balsa://*/node/2, balsa://*/node/*, balsa://*/client/app.
@@ -43,7 +46,10 @@ export function identityOf(socket: Socket): CallerIdentity {
   return roleOf(certificate.subjectAltName);
 }
 
-/** Extracts the role from subject alternative names, as formatted by Node: `DNS:db-1, IP Address:10.0.0.1, URI:…`. */
+/**
+ * Extracts the role from subject alternative names, as formatted by Node:
+ * `DNS:db-1, IP Address:10.0.0.1, URI:…`.
+ */
 export function roleOf(names: string | undefined): CallerIdentity {
   // Node quotes names that contain a comma. Splitting such a name could forge a role.
   const isSafe = names !== undefined && !names.includes('"');
@@ -99,7 +105,10 @@ export function refusalOf(
 
 const ONLY_NODES = "only nodes may connect here: they need a certificate from balsa cert --nodes";
 
-/** Returns an error message if the peer presented the certificate of a node other than `id`, or null otherwise. */
+/**
+ * Returns an error message if the peer presented the certificate of a node other than `id`, or null
+ * otherwise.
+ */
 export function mismatchOf(identity: CallerIdentity, id: number): string | null {
   if (identity.kind !== "node" || identity.id === null || identity.id === id) return null;
   return `node ${id} uses the certificate of node ${identity.id}`;

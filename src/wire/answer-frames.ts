@@ -34,7 +34,10 @@ export class AnswerFrames {
     return added;
   }
 
-  /** Returns the frames built since the last call, in order. Their buffers are never modified afterwards. */
+  /**
+   * Returns the frames built since the last call, in order. Their buffers are never modified
+   * afterwards.
+   */
   take(): Buffer[] {
     this.#close();
     const frames = this.#closed;

@@ -1,4 +1,7 @@
-/** Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and deduplicate them like writes. */
+/**
+ * Codec for changes to the list of databases. They are wrapped in a Batch, so nodes forward and
+ * deduplicate them like writes.
+ */
 
 import { createHash } from "node:crypto";
 import { type DatabaseLimitsChange, withLimits } from "../model/database-limits.ts";
@@ -34,7 +37,10 @@ export function encodeCatalogChange(change: CatalogChange): Buffer {
   return new MessageWriter().start().uint32(BATCH.catalog).bytes(encoded).finish();
 }
 
-/** Decodes a batch for which `isCatalogChange` is true. @throws BalsaError PROTOCOL or INVALID_ARGUMENT */
+/**
+ * Decodes a batch for which `isCatalogChange` is true.
+ * @throws BalsaError PROTOCOL or INVALID_ARGUMENT
+ */
 export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
   const reader = new MessageReader(batch);
   reader.tag();
@@ -46,7 +52,10 @@ export function decodeCatalogChange(batch: Uint8Array): CatalogChange {
   );
 }
 
-/** Returns the change in an encoded balsa.v1.Batch, or null if the batch does anything else or is malformed. */
+/**
+ * Returns the change in an encoded balsa.v1.Batch, or null if the batch does anything else or is
+ * malformed.
+ */
 export function catalogChangeOf(batch: Uint8Array): CatalogChange | null {
   if (!isCatalogChange(batch)) return null;
   try {
@@ -56,12 +65,18 @@ export function catalogChangeOf(batch: Uint8Array): CatalogChange | null {
   }
 }
 
-/** Returns the id of a move. Only the mover knows the secret until the source releases the database, so it proves the release. */
+/**
+ * Returns the id of a move. Only the mover knows the secret until the source releases the database,
+ * so it proves the release.
+ */
 export function ticketOf(secret: string): string {
   return createHash("sha256").update(secret).digest("hex").slice(0, 32);
 }
 
-/** Returns the hidden name of an upload. It has a hash of the database whose data it holds, so that a drop finds it. */
+/**
+ * Returns the hidden name of an upload. It has a hash of the database whose data it holds, so that
+ * a drop finds it.
+ */
 export function uploadName(database: string, timeMs: number, id: string): string {
   return `${STAGING_PREFIX}${timeMs}-${tagOf(database)}-${id}`;
 }
@@ -98,7 +113,10 @@ export function isActivation(batch: Uint8Array, name: string): boolean {
   }
 }
 
-/** Builds a change to the limits of a database, or to the defaults. @throws BalsaError INVALID_ARGUMENT */
+/**
+ * Builds a change to the limits of a database, or to the defaults.
+ * @throws BalsaError INVALID_ARGUMENT
+ */
 export function limitsChange(name: string, change: DatabaseLimitsChange): CatalogChange {
   // JSON would turn NaN into null, which removes a limit.
   withLimits({}, change);

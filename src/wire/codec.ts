@@ -10,7 +10,10 @@ const writer = new MessageWriter();
 export class Codec<T> {
   /** Appends the message's fields, without a tag or length. */
   readonly write: (message: T, target: MessageWriter) => void;
-  /** Reads a message of `length` bytes, or the rest of the input if `length` is omitted. @throws BalsaError PROTOCOL */
+  /**
+   * Reads a message of `length` bytes, or the rest of the input if `length` is omitted.
+   * @throws BalsaError PROTOCOL
+   */
   readonly read: (reader: MessageReader, length?: number) => T;
 
   constructor(write: Codec<T>["write"], read: Codec<T>["read"]) {
@@ -23,7 +26,10 @@ export class Codec<T> {
     return writer.finish();
   };
 
-  /** Decodes a message. Absent fields get their defaults, and byte fields are views of the input. @throws BalsaError PROTOCOL */
+  /**
+   * Decodes a message. Absent fields get their defaults, and byte fields are views of the input.
+   * @throws BalsaError PROTOCOL
+   */
   readonly decode = (bytes: Uint8Array): T => this.read(new MessageReader(bytes));
 }
 
@@ -46,7 +52,10 @@ export function unknownValue(type: string): never {
   throw malformed(`unknown ${type} value`);
 }
 
-/** Returns a list that is being decoded, if it has room for another item. @throws BalsaError LIMIT_EXCEEDED */
+/**
+ * Returns a list that is being decoded, if it has room for another item.
+ * @throws BalsaError LIMIT_EXCEEDED
+ */
 export function checkListLength<T>(list: T[], lengthMax: number, field: string): T[] {
   if (list.length < lengthMax) return list;
   throw limitExceeded("listLength", lengthMax, `the list ${field}`, "send fewer items");

@@ -12,7 +12,10 @@ export function encodeConfiguration(configuration: Configuration): string {
   return JSON.stringify(configuration, recordReplacer);
 }
 
-/** A `JSON.stringify` replacer for member records, which writes an unknown incarnation as an empty string. */
+/**
+ * A `JSON.stringify` replacer for member records, which writes an unknown incarnation as an empty
+ * string.
+ */
 export function recordReplacer(key: string, value: unknown): unknown {
   return key === "incarnation" ? (value ?? "") : value;
 }

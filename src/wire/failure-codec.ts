@@ -1,4 +1,7 @@
-/** Encodes and decodes balsa.v1.Failure. An unknown code is decoded as INTERNAL, with the original code in the facts. */
+/**
+ * Encodes and decodes balsa.v1.Failure. An unknown code is decoded as INTERNAL, with the original
+ * code in the facts.
+ */
 
 import { type Failure, isBalsaCode } from "../model/errors.ts";
 import { FailureCodec } from "./generated/codecs.ts";

@@ -17,7 +17,10 @@ export function encodeFrame(write: (target: MessageWriter) => void): Buffer {
   return frame;
 }
 
-/** Parses the frames written by `encodeFrame`. @param bytesMax returns the current maximum frame size */
+/**
+ * Parses the frames written by `encodeFrame`.
+ * @param bytesMax returns the current maximum frame size
+ */
 export function parseFrames(bytesMax: () => number, take: (frame: Buffer) => void): FrameParser {
   return new FrameParser({
     headerBytes: FRAME_HEADER_BYTES,

@@ -1,4 +1,7 @@
-/** The messages of gRPC's health service (grpc.health.v1). They are too few to justify loading a .proto file at every start. */
+/**
+ * The messages of gRPC's health service (grpc.health.v1). They are too few to justify loading a
+ * .proto file at every start.
+ */
 
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";

@@ -9,7 +9,10 @@ import { COMMAND } from "./generated/tags.ts";
 import { malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
 
-/** The `Command.version` of entries that use no newer required fields. See "Required fields" in CONTRIBUTING.md. */
+/**
+ * The `Command.version` of entries that use no newer required fields. See "Required fields" in
+ * CONTRIBUTING.md.
+ */
 const COMMAND_VERSION_BASE = 6;
 /** The highest `Command.version` that this build can apply. */
 const COMMAND_VERSION_MAX = 7;
@@ -21,7 +24,10 @@ export type NodeAction = Extract<LoggedAction, { readonly kind: "content" | "ver
 
 const writer = new MessageWriter();
 
-/** Encodes a command deterministically. A command without a `version` gets the lowest one that has all of its fields. */
+/**
+ * Encodes a command deterministically. A command without a `version` gets the lowest one that has
+ * all of its fields.
+ */
 export function encodeCommand(command: Command): Buffer {
   writer.start();
   if (command.version === undefined) writer.uint32(COMMAND.version).uint32(versionOf(command));
@@ -34,7 +40,10 @@ function versionOf({ untrusted, action }: Command): number {
   return isMarked === true ? 7 : COMMAND_VERSION_BASE;
 }
 
-/** @throws BalsaError PROTOCOL if the command is malformed, or if its version or action is unknown to this build */
+/**
+ * @throws BalsaError PROTOCOL if the command is malformed, or if its version or action is unknown
+ *   to this build
+ */
 export function decodeCommand(bytes: Uint8Array): Command {
   const version = bytes[0] === COMMAND.version ? (bytes[1] ?? 0) : 0;
   if (version < COMMAND_VERSION_BASE)
@@ -63,8 +72,8 @@ export function encodeNodeAction(action: NodeAction, database?: number): Buffer 
 }
 
 /**
- * Decodes a node action, or returns null for any other command and for a verdict on a database. Nearly all other
- * commands have a log time, so they are ruled out without being decoded.
+ * Decodes a node action, or returns null for any other command and for a verdict on a database.
+ * Nearly all other commands have a log time, so they are ruled out without being decoded.
  * @throws BalsaError PROTOCOL
  */
 export function decodeNodeAction(payload: Uint8Array): NodeAction | null {
@@ -74,12 +83,18 @@ export function decodeNodeAction(payload: Uint8Array): NodeAction | null {
   return action.kind === "verdict" || action.kind === "content" ? action : null;
 }
 
-/** Returns the log time at which the leader committed the command, in Unix milliseconds. These times never decrease. */
+/**
+ * Returns the log time at which the leader committed the command, in Unix milliseconds. These times
+ * never decrease.
+ */
 export function commitTimeOf({ timeMs, commitMs = timeMs }: Command): number {
   return commitMs;
 }
 
-/** Returns the commit time of an encoded command, or 0 if it has none. @throws BalsaError PROTOCOL */
+/**
+ * Returns the commit time of an encoded command, or 0 if it has none.
+ * @throws BalsaError PROTOCOL
+ */
 export function readCommitTime(payload: Uint8Array): number {
   return hasLogTime(payload) ? commitTimeOf(decodeCommand(payload)) : 0;
 }

@@ -1,5 +1,6 @@
 /**
- * Reads protobuf messages without copying. All lengths are checked, and malformed input raises a PROTOCOL error.
+ * Reads protobuf messages without copying. All lengths are checked, and malformed input raises a
+ * PROTOCOL error.
  * It implements the subset of protobufjs's Reader that the generated decoders use.
  */
 
@@ -10,7 +11,9 @@ import type { TextCache } from "./text-cache.ts";
 
 const TWO_32 = 2 ** 32;
 const HIGH_LIMIT = 2 ** 21;
-/** ASCII strings shorter than this are decoded in JavaScript, which is cheaper than a call into C++. */
+/**
+ * ASCII strings shorter than this are decoded in JavaScript, which is cheaper than a call into C++.
+ */
 const SHORT_TEXT = 16;
 
 const WIRE_VARINT = 0;
@@ -48,7 +51,10 @@ export class MessageReader {
     return long;
   }
 
-  /** Whether the end of the message has been reached. This is needed for packed lists, which have no tags. */
+  /**
+   * Whether the end of the message has been reached. This is needed for packed lists, which have no
+   * tags.
+   */
   get done(): boolean {
     return this.pos >= this.len;
   }

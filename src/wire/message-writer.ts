@@ -1,8 +1,9 @@
 /**
- * Writes protobuf messages of unknown size into a growing buffer; lengths of nested messages are inserted afterwards.
- * The writer is reusable and never overwrites a finished message.
+ * Writes protobuf messages of unknown size into a growing buffer; lengths of nested messages are
+ * inserted afterwards. The writer is reusable and never overwrites a finished message.
  *
- * It implements the subset of protobufjs's Writer that the generated encoders use: they call `uint32(tag)`, then write the value.
+ * It implements the subset of protobufjs's Writer that the generated encoders use: they call
+ * `uint32(tag)`, then write the value.
  */
 
 // The global `Buffer` is a getter, which adds overhead to every access.
@@ -12,24 +13,38 @@ const TWO_32 = 2 ** 32;
 /** A buffer that has grown beyond this size is released when the message is finished. */
 const KEEP_BYTES = 1024 * 1024;
 const START_BYTES = 16 * 1024;
-/** A string of up to this many UTF-16 code units always has a one-byte length prefix (3 × 42 = 126). */
+/**
+ * A string of up to this many UTF-16 code units always has a one-byte length prefix (3 × 42 = 126).
+ */
 const SHORT_STRING = 42;
 
-/** For strings up to this length, reserve the worst-case size, because computing the UTF-8 length is as slow as encoding. */
+/**
+ * For strings up to this length, reserve the worst-case size, because computing the UTF-8 length is
+ * as slow as encoding.
+ */
 const MIDDLE_STRING = 127;
 
-/** Messages up to this size are returned as views, and the next message starts after them. Longer messages are copied. */
+/**
+ * Messages up to this size are returned as views, and the next message starts after them. Longer
+ * messages are copied.
+ */
 const SHORT_MESSAGE = 2 * 1024;
 
 const float64 = new Float64Array(1);
 const float64Bytes = new Uint8Array(float64.buffer);
-/** Splits a bigint into its low and high words, which is much faster than `Number()` or bigint arithmetic. */
+/**
+ * Splits a bigint into its low and high words, which is much faster than `Number()` or bigint
+ * arithmetic.
+ */
 const int64 = new BigInt64Array(1);
 const int64Words = new Uint32Array(int64.buffer);
 
 export class MessageWriter {
   #buffer: Buffer;
-  /** The offset of the current message. The bytes before it belong to messages that were already returned. */
+  /**
+   * The offset of the current message. The bytes before it belong to messages that were already
+   * returned.
+   */
   #begin = 0;
   #position = 0;
   /** The start offset and the `atLeast` value of each open `fork`. */
@@ -87,7 +102,8 @@ export class MessageWriter {
 
   /**
    * Starts a nested message. Pass the return value and the same `atLeast` to `endMessage`.
-   * `atLeast` is a lower bound on the message's size, which avoids moving a long message to make room for its length prefix.
+   * `atLeast` is a lower bound on the message's size, which avoids moving a long message to make
+   * room for its length prefix.
    */
   beginMessage(tag: number, atLeast = 0): number {
     this.#reserve(16);
@@ -115,7 +131,10 @@ export class MessageWriter {
     this.#position = end;
   }
 
-  /** Starts a nested message whose tag is already written. End it with `ldelim`. See `beginMessage` for `atLeast`. */
+  /**
+   * Starts a nested message whose tag is already written. End it with `ldelim`. See `beginMessage`
+   * for `atLeast`.
+   */
   fork(atLeast = 0): this {
     this.#reserve(8);
     this.#position += varintSize(atLeast);

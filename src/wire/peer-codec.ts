@@ -1,7 +1,9 @@
 /**
- * Codec for messages between nodes. Each is a balsa.v1.PeerFrame preceded by its length as a four-byte big-endian integer.
+ * Codec for messages between nodes. Each is a balsa.v1.PeerFrame preceded by its length as a
+ * four-byte big-endian integer.
  *
- * The connecting node sends PEER_MAGIC before its first frame, so that a single port can serve both peers and gRPC.
+ * The connecting node sends PEER_MAGIC before its first frame, so that a single port can serve both
+ * peers and gRPC.
  */
 
 import type { FormRequest } from "../ports/transport.ts";
@@ -19,9 +21,15 @@ export const PEER_MAGIC: Buffer = Buffer.from("\0balsa\r\n", "latin1");
 /** The peer protocol version. Nodes with different versions reject each other's connections. */
 export const PEER_VERSION = 5;
 
-/** Maximum accepted frame size. Log entries are smaller than 8 MiB, and senders split frames at 1 MB where possible. */
+/**
+ * Maximum accepted frame size. Log entries are smaller than 8 MiB, and senders split frames at 1 MB
+ * where possible.
+ */
 export const FRAME_BYTES_MAX: number = 16 * 1024 * 1024;
-/** The limit for the frames in which a node describes itself, because the receiver keeps their fields even for untrusted ids. */
+/**
+ * The limit for the frames in which a node describes itself, because the receiver keeps their
+ * fields even for untrusted ids.
+ */
 export const HELLO_BYTES_MAX: number = 64 * 1024;
 const IDENTITY_TAGS = [PEER_FRAME.hello, PEER_FRAME.form, PEER_FRAME.formResult];
 
@@ -74,7 +82,10 @@ export function encodeRaftFrames(
   return frames;
 }
 
-/** Decodes a frame without its length prefix. @throws BalsaError PROTOCOL if the frame is malformed */
+/**
+ * Decodes a frame without its length prefix.
+ * @throws BalsaError PROTOCOL if the frame is malformed
+ */
 export function decodePeerFrame(bytes: Uint8Array): PeerMessage {
   if (!hasTag(bytes, KNOWN_TAGS)) return {};
   if (bytes.length > HELLO_BYTES_MAX && hasTag(bytes, IDENTITY_TAGS))

@@ -1,6 +1,6 @@
 /**
- * Fast path for decoding the most common batch, a single statement with positional parameters. It avoids intermediate objects.
- * All other batches are handled by decodeBatch.
+ * Fast path for decoding the most common batch, a single statement with positional parameters. It
+ * avoids intermediate objects. All other batches are handled by decodeBatch.
  */
 
 import type { ConnectionState } from "../model/connection.ts";
@@ -16,7 +16,10 @@ export class PlainBatchReader {
   readonly #texts = new TextCache();
   /** The SQL text of the most recently read batch. */
   sql = "";
-  /** The parameters of the most recent batch, ready for binding. The array is reused, and blobs are views of the input. */
+  /**
+   * The parameters of the most recent batch, ready for binding. The array is reused, and blobs are
+   * views of the input.
+   */
   readonly values: SqliteValue[] = [];
   /** The connection state of the most recent batch, or null if it has none. */
   connection: ConnectionState | null = null;

@@ -1,6 +1,7 @@
 /**
- * Codec for procedure calls and their results. They are wrapped in a Batch and a BatchResult, so nodes forward, queue and
- * deduplicate them like any other write. A value is either decoded exactly as it was encoded, or rejected.
+ * Codec for procedure calls and their results. They are wrapped in a Batch and a BatchResult, so
+ * nodes forward, queue and deduplicate them like any other write. A value is either decoded exactly
+ * as it was encoded, or rejected.
  */
 
 import { Buffer } from "node:buffer";
@@ -79,7 +80,10 @@ export function asResent(batch: Uint8Array): Buffer {
   return Buffer.concat([batch, RESENT]);
 }
 
-/** Decodes a batch for which `isCall` is true, except for the arguments. @throws BalsaError PROTOCOL or INVALID_ARGUMENT */
+/**
+ * Decodes a batch for which `isCall` is true, except for the arguments.
+ * @throws BalsaError PROTOCOL or INVALID_ARGUMENT
+ */
 export function decodeCall(batch: Uint8Array): ProcedureCall {
   const reader = new MessageReader(batch);
   reader.tag();
@@ -107,7 +111,10 @@ export function decodeArguments({ encoded }: ProcedureCall): unknown[] {
   return readList(new ValueReader(encoded, VALUES_MAX), PROCEDURE_CALL.args, 0);
 }
 
-/** @returns an encoded balsa.v1.BatchResult @throws BalsaError INVALID_ARGUMENT or LIMIT_EXCEEDED */
+/**
+ * @returns an encoded balsa.v1.BatchResult
+ * @throws BalsaError INVALID_ARGUMENT or LIMIT_EXCEEDED
+ */
 export function encodeReturned(name: string, value: unknown, bytesMax: number): Buffer {
   const subject = `the result of ${name}`;
   return encode((writer) => {

@@ -1,4 +1,7 @@
-/** Converts between the Raft core's messages and balsa.v1.RaftMessage, which combines the fields of all message kinds. */
+/**
+ * Converts between the Raft core's messages and balsa.v1.RaftMessage, which combines the fields of
+ * all message kinds.
+ */
 
 import type { Entry } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
@@ -175,8 +178,10 @@ function payloadBytes(message: Message): number {
 }
 
 /**
- * Writes the fields of RaftMessages, adding messages from index `from` until their total size reaches `bytesMax`.
- * @returns the number of messages written, which is at least one even if that message exceeds the limit
+ * Writes the fields of RaftMessages, adding messages from index `from` until their total size
+ * reaches `bytesMax`.
+ * @returns the number of messages written, which is at least one even if that message exceeds the
+ *   limit
  */
 export function writeRaftBatch(
   writer: MessageWriter,

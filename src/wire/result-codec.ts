@@ -1,6 +1,6 @@
 /**
- * Codec for balsa.v1.BatchResult and RowChunk. The engine's processes encode results and clients decode them, while nodes only
- * forward the bytes.
+ * Codec for balsa.v1.BatchResult and RowChunk. The engine's processes encode results and clients
+ * decode them, while nodes only forward the bytes.
  */
 
 import { Buffer } from "node:buffer";
@@ -27,7 +27,10 @@ const { values: VALUES } = ROW;
 
 const NO_COLUMNS = new Uint8Array(0);
 
-/** Encodes the column names and declared types. StatementResult and RowChunk use the same fields for them. */
+/**
+ * Encodes the column names and declared types. StatementResult and RowChunk use the same fields for
+ * them.
+ */
 export function encodeHeader(
   columns: readonly { readonly name: string; readonly type: string | null }[],
 ): Uint8Array {
@@ -36,7 +39,8 @@ export function encodeHeader(
   if (columns.some(({ type }) => type)) {
     for (const { type } of columns) headerWriter.uint32(ROW_CHUNK.types).string(type ?? "");
   }
-  // Make a copy, because the statement retains the header and a view would keep the writer's entire buffer alive.
+  // Make a copy, because the statement retains the header and a view would keep the writer's entire
+  // buffer alive.
   return new Uint8Array(headerWriter.finish());
 }
 
@@ -71,7 +75,10 @@ export class BatchResultWriter {
     writeRow(this.#writer, STATEMENT_RESULT.rows, values);
   }
 
-  /** Ends a result. Pass null if the statement does not set changes(), or if the request has not set last_insert_rowid(). */
+  /**
+   * Ends a result. Pass null if the statement does not set changes(), or if the request has not set
+   * last_insert_rowid().
+   */
   endResult(changes: number | bigint | null, lastInsertRowid: Rowid | null): void {
     if (changes !== null) this.#writer.uint32(STATEMENT_RESULT.changes).int64(changes);
     if (lastInsertRowid !== null) {
@@ -99,7 +106,10 @@ const PLAIN_BUFFER_BYTES = 8 * 1024;
 let plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
 let plainBegin = 0;
 
-/** Encodes the result of a single statement that returns no rows, in the same format as BatchResultWriter. */
+/**
+ * Encodes the result of a single statement that returns no rows, in the same format as
+ * BatchResultWriter.
+ */
 export function encodePlainResult(changes: number, rowid: Rowid | null): Buffer {
   if (plainBuffer.length - plainBegin < PLAIN_BYTES_MAX) {
     plainBuffer = Buffer.allocUnsafeSlow(PLAIN_BUFFER_BYTES);
@@ -183,7 +193,10 @@ export interface DecodedResult extends StatementResult {
   readonly failure?: Failure;
 }
 
-/** Decodes a BatchResult. `rowidBefore` is reported as `lastInsertRowid` until the request inserts a row. */
+/**
+ * Decodes a BatchResult. `rowidBefore` is reported as `lastInsertRowid` until the request inserts a
+ * row.
+ */
 export function decodeBatchResult(
   bytes: Uint8Array,
   integers: IntegerMode,
@@ -242,7 +255,10 @@ export function decodeRowChunk(bytes: Uint8Array, integers: IntegerMode): RowChu
   return readChunk(bytes, integers, [], readRow);
 }
 
-/** Decodes a chunk whose rows are objects. `known` holds the columns of the query's first chunk, and is empty for that chunk. */
+/**
+ * Decodes a chunk whose rows are objects. `known` holds the columns of the query's first chunk, and
+ * is empty for that chunk.
+ */
 export function decodeObjectChunk(
   bytes: Uint8Array,
   integers: IntegerMode,
@@ -269,7 +285,10 @@ function readChunk<R>(
   return { columns, rows };
 }
 
-/** Decodes the declared types in a query's first chunk. This is a separate step because most reads do not use them. */
+/**
+ * Decodes the declared types in a query's first chunk. This is a separate step because most reads
+ * do not use them.
+ */
 export function decodeChunkTypes(bytes: Uint8Array): (string | null)[] {
   const reader = new MessageReader(bytes);
   const types: (string | null)[] = [];
@@ -328,7 +347,8 @@ function readObject(reader: MessageReader, integers: IntegerMode, columns: reado
 
 /**
  * Converts rows to objects. If several columns share a name, the last one wins.
- * With `raw`, the value arrays are returned unchanged, and the caller is responsible for declaring that type.
+ * With `raw`, the value arrays are returned unchanged, and the caller is responsible for declaring
+ * that type.
  */
 export function toRows(
   columns: readonly string[],
@@ -363,7 +383,10 @@ function defineCell(row: Row, column: string, value: Value): void {
 /** A rowid, which is a bigint only if a number cannot represent it exactly. */
 export type Rowid = number | bigint;
 
-/** Returns last_insert_rowid() and changes() from an encoded BatchResult. Each is null if the request did not set it. */
+/**
+ * Returns last_insert_rowid() and changes() from an encoded BatchResult. Each is null if the
+ * request did not set it.
+ */
 export function lastValuesOf(result: Uint8Array): { rowid: Rowid | null; changes: number | null } {
   const reader = new MessageReader(result);
   let rowid: Rowid | null = null;

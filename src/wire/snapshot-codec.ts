@@ -1,4 +1,6 @@
-/** Codec for snapshot transfers. Each message is a balsa.v1.SnapshotFrame preceded by its length. */
+/**
+ * Codec for snapshot transfers. Each message is a balsa.v1.SnapshotFrame preceded by its length.
+ */
 
 import type { SnapshotManifest } from "../ports/snapshot.ts";
 import { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";

@@ -1,4 +1,7 @@
-/** Codec for the frames of a client stream (Sql.Connect). Nested batches, statements, results and row chunks stay encoded. */
+/**
+ * Codec for the frames of a client stream (Sql.Connect). Nested batches, statements, results and
+ * row chunks stay encoded.
+ */
 
 import { CATALOG } from "../model/databases.ts";
 import type { Failure } from "../model/errors.ts";
@@ -35,7 +38,9 @@ export function lagOnWire(lagMs: number): number {
 const ENVELOPE_BYTES = 64;
 const writer = new MessageWriter();
 
-/** Returns an upper bound on the encoded size of a response. The bound does not hold for failures. */
+/**
+ * Returns an upper bound on the encoded size of a response. The bound does not hold for failures.
+ */
 export function responseSize(body: ResponseBody): number {
   return encodedBytes(body) + ENVELOPE_BYTES;
 }
@@ -113,5 +118,8 @@ export function decodeServerFrame(bytes: Uint8Array): ServerResponse[] {
   });
 }
 
-/** A frame without requests or responses, which reports that a large frame in the other direction is still arriving. */
+/**
+ * A frame without requests or responses, which reports that a large frame in the other direction is
+ * still arriving.
+ */
 export const EMPTY_FRAME: Buffer = Buffer.alloc(0);

@@ -1,6 +1,6 @@
 /**
- * Codec for balsa.v1.Statement and Batch. Clients encode them and the engine's processes decode them, while nodes only forward
- * the bytes.
+ * Codec for balsa.v1.Statement and Batch. Clients encode them and the engine's processes decode
+ * them, while nodes only forward the bytes.
  */
 
 import { byNumber } from "../model/args.ts";
@@ -36,7 +36,9 @@ import {
   writeSqliteValue,
 } from "./value-codec.ts";
 
-/** Parameters in the form that SQLite binds. Named parameters are keyed by name, without the prefix. */
+/**
+ * Parameters in the form that SQLite binds. Named parameters are keyed by name, without the prefix.
+ */
 export type BoundArgs =
   | { readonly kind: "positional"; readonly values: readonly SqliteValue[] }
   | { readonly kind: "named"; readonly values: { readonly [name: string]: SqliteValue } };
@@ -104,7 +106,10 @@ export function encodeBatch(
   return writer.finish();
 }
 
-/** Encodes a multi-statement script without parameters. It throws the same errors as `encodeStatement`. */
+/**
+ * Encodes a multi-statement script without parameters. It throws the same errors as
+ * `encodeStatement`.
+ */
 export function encodeScript(sql: string, limits: Limits = DEFAULT_LIMITS): Buffer {
   writer.start();
   const begin = writer.beginMessage(BATCH.statements);
@@ -198,7 +203,10 @@ export function decodeStatement(bytes: Uint8Array): BoundStatement {
   return readStatement(new MessageReader(bytes), PARAMETERS_MAX, 0);
 }
 
-/** Decodes a batch, but no list beyond its limit. A log entry has no limits. It throws like `decodeStatement`. */
+/**
+ * Decodes a batch, but no list beyond its limit. A log entry has no limits. It throws like
+ * `decodeStatement`.
+ */
 export function decodeBatch(bytes: Uint8Array, limits = NO_LIST_LIMITS): BoundBatch {
   const reader = new MessageReader(bytes);
   const statements: BoundStatement[] = [];
@@ -227,7 +235,10 @@ export function peekStatement(bytes: Uint8Array): string {
   return readText(new MessageReader(bytes));
 }
 
-/** Returns the text of a batch's first statement and the number of statements, without decoding the parameters. */
+/**
+ * Returns the text of a batch's first statement and the number of statements, without decoding the
+ * parameters.
+ */
 export function peekBatch(bytes: Uint8Array): { readonly sql: string; readonly count: number } {
   const reader = new MessageReader(bytes);
   let sql = "";
@@ -240,7 +251,10 @@ export function peekBatch(bytes: Uint8Array): { readonly sql: string; readonly c
   return { sql, count };
 }
 
-/** Splits an encoded batch into its first statement's text and the remaining bytes. Returns null if the batch is empty. */
+/**
+ * Splits an encoded batch into its first statement's text and the remaining bytes. Returns null if
+ * the batch is empty.
+ */
 export function splitBatch(
   batch: Uint8Array,
 ): { readonly sql: Uint8Array; readonly rest: Uint8Array } | null {

@@ -1,4 +1,7 @@
-/** Extracts the SQL text of an encoded request. Parameters, literals and comments are removed before operators see it. */
+/**
+ * Extracts the SQL text of an encoded request. Parameters, literals and comments are removed before
+ * operators see it.
+ */
 
 import { BalsaError } from "../model/errors.ts";
 import { splitStatements, tokenize } from "../model/tokenizer.ts";
@@ -35,7 +38,9 @@ export function statementAt(batch: Uint8Array, index: number): string | undefine
   return splitStatements(statements[0]?.sql ?? "")[index]?.text;
 }
 
-/** Returns the beginning of the SQL text, with comments removed and each literal replaced by `?`. */
+/**
+ * Returns the beginning of the SQL text, with comments removed and each literal replaced by `?`.
+ */
 export function withoutValues(sql: string, length = LENGTH_MAX): string {
   const start = sql.slice(0, length);
   const isCut = start.length < sql.length;

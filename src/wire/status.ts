@@ -1,6 +1,6 @@
 /**
- * Maps failures to and from gRPC statuses for unary calls. The complete failure is sent in the trailing metadata, while generic
- * gRPC clients use the status code to decide whether to retry.
+ * Maps failures to and from gRPC statuses for unary calls. The complete failure is sent in the
+ * trailing metadata, while generic gRPC clients use the status code to decide whether to retry.
  */
 
 import { status as Code, Metadata } from "@grpc/grpc-js";
@@ -19,8 +19,8 @@ import { decodeFailure, encodeFailure } from "./failure-codec.ts";
 export const FAILURE_KEY = "balsa-failure-bin";
 
 /**
- * Metadata key for a cluster id. In a request, it identifies the intended cluster. In a stream's initial metadata, it identifies
- * the node's cluster, once the cluster has been formed.
+ * Metadata key for a cluster id. In a request, it identifies the intended cluster. In a stream's
+ * initial metadata, it identifies the node's cluster, once the cluster has been formed.
  */
 export const CLUSTER_ID_KEY = "balsa-cluster-id";
 
@@ -28,8 +28,9 @@ export const CLUSTER_ID_KEY = "balsa-cluster-id";
 export const ADDRESS_KEY = "balsa-address";
 
 /**
- * Metadata key for a node. In a request, it selects the node that must respond: an id, `leader` or `any`. In a stream's initial
- * metadata, it holds the id of the serving node, preceded by the id of any relaying node, as in `2,3`.
+ * Metadata key for a node. In a request, it selects the node that must respond: an id, `leader` or
+ * `any`. In a stream's initial metadata, it holds the id of the serving node, preceded by the id of
+ * any relaying node, as in `2,3`.
  */
 export const NODE_KEY = "balsa-node";
 
@@ -52,7 +53,10 @@ export function protocolConflict(metadata: Metadata, sender: "client" | "node"):
   );
 }
 
-/** Builds the metadata that directs a call to a specific node and cluster. An omitted value acts as a wildcard. */
+/**
+ * Builds the metadata that directs a call to a specific node and cluster. An omitted value acts as
+ * a wildcard.
+ */
 export function metadataFor(node?: number | string, cluster?: string): Metadata {
   const metadata = new Metadata();
   metadata.set(PROTOCOL_KEY, `${CLIENT_VERSION}`);
@@ -62,8 +66,8 @@ export function metadataFor(node?: number | string, cluster?: string): Metadata 
 }
 
 /**
- * The gRPC status for each error code. Generic clients retry UNAVAILABLE automatically, so it is used only when the request had
- * no effect and a retry, possibly on another node, may succeed.
+ * The gRPC status for each error code. Generic clients retry UNAVAILABLE automatically, so it is
+ * used only when the request had no effect and a retry, possibly on another node, may succeed.
  */
 export const GRPC_STATUS: Record<BalsaCode, Code> = {
   INVALID_ARGUMENT: Code.INVALID_ARGUMENT,
@@ -111,7 +115,10 @@ const SQLITE_SYSTEM_ERRORS =
 /** Every gRPC implementation limits the size of headers, typically to 8 KiB. */
 const TEXT_MAX = 1000;
 
-/** Returns the gRPC status for a failure. SQLite constraint errors are attributed to the data rather than the statement. */
+/**
+ * Returns the gRPC status for a failure. SQLite constraint errors are attributed to the data rather
+ * than the statement.
+ */
 export function grpcStatus(failure: Failure): Code {
   const { code, outcome } = failure;
   if (!isBalsaCode(code)) {
@@ -145,7 +152,9 @@ function headerText(text: string): string {
   return Buffer.from(short).toString();
 }
 
-/** Error codes for statuses that come from gRPC itself, or from a server that is not a Balsa node. */
+/**
+ * Error codes for statuses that come from gRPC itself, or from a server that is not a Balsa node.
+ */
 const FROM_GRPC: { readonly [code: number]: BalsaCode } = {
   [Code.CANCELLED]: "CANCELLED",
   [Code.INVALID_ARGUMENT]: "PROTOCOL",
@@ -156,7 +165,10 @@ const FROM_GRPC: { readonly [code: number]: BalsaCode } = {
   [Code.UNAVAILABLE]: "UNAVAILABLE",
 };
 
-/** Returns the failure that a node sent with a call's status, or null if the status did not come from a node. */
+/**
+ * Returns the failure that a node sent with a call's status, or null if the status did not come
+ * from a node.
+ */
 export function sentFailure(error: { readonly metadata?: Metadata }): Failure | null {
   const [bytes] = error.metadata?.get(FAILURE_KEY) ?? [];
   return bytes instanceof Buffer ? decodeFailure(bytes) : null;
@@ -164,7 +176,8 @@ export function sentFailure(error: { readonly metadata?: Metadata }): Failure | 
 
 /**
  * Converts the error from a unary call to a failure.
- * @param outcome the outcome to assume if the node reported none. Pass `unknown` if a write may have been sent.
+ * @param outcome the outcome to assume if the node reported none. Pass `unknown` if a write may
+ *   have been sent.
  */
 export function fromGrpc(
   error: { readonly code: number; readonly details: string; readonly metadata?: Metadata },
@@ -187,7 +200,9 @@ export function connectionError(details: string): string {
   return reason.startsWith("connect ECONNREFUSED") ? "connection refused" : reason;
 }
 
-/** Explains why the TLS handshake with a node failed, or returns null for any other kind of error. */
+/**
+ * Explains why the TLS handshake with a node failed, or returns null for any other kind of error.
+ */
 export function tlsError(error: {
   readonly code: number;
   readonly details: string;

@@ -1,17 +1,22 @@
 /**
- * A cache of decoded strings, keyed by their bytes. Repeated statements are decoded only once, and V8 can reuse their hashes.
- * Both the number of entries and their length are bounded.
+ * A cache of decoded strings, keyed by their bytes. Repeated statements are decoded only once, and
+ * V8 can reuse their hashes. Both the number of entries and their length are bounded.
  */
 
 /** Longer strings are not cached. */
 const TEXT_BYTES_MAX = 1024;
-/** The number of cache slots. Strings that collide evict each other, which affects only performance. */
+/**
+ * The number of cache slots. Strings that collide evict each other, which affects only performance.
+ */
 const SLOTS = 256;
 
 interface Known {
   readonly bytes: Uint8Array;
   readonly text: string;
-  /** The slot of the string that last followed this one. Transactions repeat their statements in the same order. */
+  /**
+   * The slot of the string that last followed this one. Transactions repeat their statements in the
+   * same order.
+   */
   nextSlot: number;
 }
 

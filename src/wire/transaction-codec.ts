@@ -1,6 +1,7 @@
 /**
  * Codec for replays, and for optimistic transactions and their results.
- * They are wrapped in a Batch and a BatchResult, so nodes forward, queue and deduplicate them like any other write.
+ * They are wrapped in a Batch and a BatchResult, so nodes forward, queue and deduplicate them like
+ * any other write.
  */
 
 import { hash } from "node:crypto";
@@ -98,7 +99,9 @@ export function withContext(result: Uint8Array, context: TransactionContext): Bu
   return Buffer.concat([result, encodeOptimisticResult({ ...context, answers: [], rowids: [] })]);
 }
 
-/** Returns the argument of `withContext`, or null if the step used neither the time nor the seed. */
+/**
+ * Returns the argument of `withContext`, or null if the step used neither the time nor the seed.
+ */
 export function contextOf(result: Uint8Array): TransactionContext | null {
   const reader = new MessageReader(result);
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -108,7 +111,10 @@ export function contextOf(result: Uint8Array): TransactionContext | null {
   return null;
 }
 
-/** Returns a non-empty checksum of a result. It must be collision-resistant, because a collision would cause a lost update. */
+/**
+ * Returns a non-empty checksum of a result. It must be collision-resistant, because a collision
+ * would cause a lost update.
+ */
 export function checksumOf(content: Uint8Array): Uint8Array {
   if (content.length === 0) return EMPTY_CONTENT;
   return content.length < HASH_BYTES ? content : hash("sha512", content, "buffer");

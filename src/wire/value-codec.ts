@@ -1,6 +1,6 @@
 /**
- * Codec for balsa.v1.Value, which has two representations in memory. For callers, a safe integer is a number. For SQLite, an
- * INTEGER is always a bigint and a REAL is always a number.
+ * Codec for balsa.v1.Value, which has two representations in memory. For callers, a safe integer is
+ * a number. For SQLite, an INTEGER is always a bigint and a REAL is always a number.
  */
 
 import { Buffer } from "node:buffer";
@@ -13,7 +13,10 @@ import { VALUE } from "./generated/tags.ts";
 import type { MessageReader } from "./message-reader.ts";
 import type { MessageWriter } from "./message-writer.ts";
 
-/** A better-sqlite3 value with safe integers enabled: a bigint is an INTEGER, and a number is a REAL. */
+/**
+ * A better-sqlite3 value with safe integers enabled: a bigint is an INTEGER, and a number is a
+ * REAL.
+ */
 export type SqliteValue = null | bigint | number | string | Uint8Array;
 
 // These are used for every value, and local constants are faster than properties of an import.
@@ -23,8 +26,9 @@ const INT64_MIN = -(2n ** 63n);
 const INT64_MAX = 2n ** 63n - 1n;
 
 /**
- * Writes a parameter. An integral number becomes an INTEGER, and any other number (including −0 and ±Infinity) becomes a REAL.
- * NaN becomes NULL, as in SQLite. `name` identifies the parameter in errors.
+ * Writes a parameter. An integral number becomes an INTEGER, and any other number (including −0 and
+ * ±Infinity) becomes a REAL. NaN becomes NULL, as in SQLite. `name` identifies the parameter in
+ * errors.
  */
 export function writeBindValue(
   writer: MessageWriter,
@@ -65,7 +69,10 @@ export function writeBindValue(
   writer.endMessage(begin);
 }
 
-/** An integral number beyond 2^53 is written as an INTEGER if it fits in 64 bits, and as a REAL otherwise. */
+/**
+ * An integral number beyond 2^53 is written as an INTEGER if it fits in 64 bits, and as a REAL
+ * otherwise.
+ */
 function writeNumber(writer: MessageWriter, value: number): void {
   if (Number.isInteger(value) && Math.abs(value) < 2 ** 63 && value !== 0) {
     writer.uint32(INTEGER).int64(BigInt(value));
@@ -96,7 +103,10 @@ function invalid(name: string | number, problem: string): BalsaError {
   });
 }
 
-/** Enforces the value size limit. Receivers check it again, because the sender may be a third-party client. */
+/**
+ * Enforces the value size limit. Receivers check it again, because the sender may be a third-party
+ * client.
+ */
 export function checkSize(bytes: number, bytesMax: number, name: string | number): void {
   if (bytes - 16 <= bytesMax) return;
   const advice = "split it across several rows, or keep it elsewhere and store a reference";
@@ -159,14 +169,20 @@ function readAnyValue(reader: MessageReader, integers: IntegerMode): Value {
   return value;
 }
 
-/** Copies a blob into a Buffer, as better-sqlite3 does. Node's pool is bypassed so that `.buffer` holds only these bytes. */
+/**
+ * Copies a blob into a Buffer, as better-sqlite3 does. Node's pool is bypassed so that `.buffer`
+ * holds only these bytes.
+ */
 function copyBlob(bytes: Uint8Array): Buffer {
   const blob = Buffer.allocUnsafeSlow(bytes.length);
   blob.set(bytes);
   return blob;
 }
 
-/** Converts an integer to the requested mode. The `number` mode rejects values that it cannot represent exactly. */
+/**
+ * Converts an integer to the requested mode. The `number` mode rejects values that it cannot
+ * represent exactly.
+ */
 export function toInteger(value: number | bigint, integers: IntegerMode): number | bigint {
   if (integers === "auto") return value;
   if (integers === "bigint") return BigInt(value);

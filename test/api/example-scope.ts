@@ -1,4 +1,7 @@
-/** Names that an `@example` may use without declaring them. The package's own exports need no import either. */
+/**
+ * Names that an `@example` may use without declaring them. The package's own exports need no import
+ * either.
+ */
 
 import type { ClusterAdmin, Database, Transaction } from "balsa";
 import type { EmbeddedNode } from "balsa/embedded";

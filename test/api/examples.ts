@@ -31,7 +31,10 @@ export function readExamples(): Example[] {
   return paths.flatMap((path) => examplesIn(path, readFileSync(join(ROOT, path), "utf8")));
 }
 
-/** Checks all examples in one run of tsc. @returns the errors, each with the position in its source file */
+/**
+ * Checks all examples in one run of tsc.
+ * @returns the errors, each with the position in its source file
+ */
 export function checkExamples(api: PublicApi, examples: readonly Example[]): string[] {
   const dir = join(api.dir, "examples");
   mkdirSync(dir);
@@ -62,8 +65,9 @@ export function checkExamples(api: PublicApi, examples: readonly Example[]): str
 }
 
 /**
- * Wraps an example in a module, without moving its lines. A name refers to the first of these that has it: the example's own
- * declarations and imports, the entry point in whose folder it is, example-scope.ts, and the other entry points.
+ * Wraps an example in a module, without moving its lines. A name refers to the first of these that
+ * has it: the example's own declarations and imports, the entry point in whose folder it is,
+ * example-scope.ts, and the other entry points.
  */
 function programOf(api: PublicApi, { path, code }: Example): string {
   const ownImports = (code.match(IMPORT) ?? []).join(" ").replaceAll("\n", " ");
@@ -87,7 +91,8 @@ function programOf(api: PublicApi, { path, code }: Example): string {
 }
 
 /**
- * Lists the exported functions and classes, and the public methods of these classes, whose docstring lacks the tag.
+ * Lists the exported functions and classes, and the public methods of these classes, whose
+ * docstring lacks the tag.
  * A method is exempt if it is `@internal`, and a class if its constructor is.
  */
 export function functionsWithout(api: PublicApi, tag: "@example" | "@throws"): string[] {
@@ -111,7 +116,10 @@ function isConstructible(api: PublicApi, declaration: Declaration): boolean {
   return declaration.node.type === "ClassDeclaration" && !constructors.some(isHidden);
 }
 
-/** Constructors are covered by their class. Methods such as `[Symbol.asyncDispose]` are called by the language. */
+/**
+ * Constructors are covered by their class. Methods such as `[Symbol.asyncDispose]` are called by
+ * the language.
+ */
 function isFunction({ node, text }: Declaration): boolean {
   if (node.type === "TSDeclareFunction") return true;
   if (node.type === "MethodDefinition") return node["kind"] === "method" && !node["computed"];

@@ -1,4 +1,6 @@
-/** Reads the public API: the declarations that can be reached from the `exports` of package.json. */
+/**
+ * Reads the public API: the declarations that can be reached from the `exports` of package.json.
+ */
 
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -55,7 +57,10 @@ export class PublicApi {
   readonly entryPoints: readonly EntryPoint[];
   readonly #modules = new Map<string, Module>();
 
-  /** Emits the declarations of src/ into `dir`, so that the result does not depend on the age of dist/. */
+  /**
+   * Emits the declarations of src/ into `dir`, so that the result does not depend on the age of
+   * dist/.
+   */
   constructor(dir: string) {
     this.dir = dir;
     const flags = ["--emitDeclarationOnly", "--noCheck", "--outDir", dir];
@@ -78,7 +83,9 @@ export class PublicApi {
     return join("src", relative(this.dir, file)).replace(/\.d\.ts$/, ".ts");
   }
 
-  /** The members of a class, including private and `@internal` ones. Empty for other declarations. */
+  /**
+   * The members of a class, including private and `@internal` ones. Empty for other declarations.
+   */
   membersOf({ name, file, node }: Declaration): Declaration[] {
     if (node.type !== "ClassDeclaration") return [];
     const text = readFileSync(file, "utf8");
@@ -87,7 +94,10 @@ export class PublicApi {
     });
   }
 
-  /** The declarations that this one refers to. Constructors are skipped, because most take internal classes. */
+  /**
+   * The declarations that this one refers to. Constructors are skipped, because most take internal
+   * classes.
+   */
   dependenciesOf(declaration: Declaration): Declaration[] {
     const hidden = this.membersOf(declaration).filter(isHidden);
     const found: Declaration[] = [];

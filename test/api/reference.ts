@@ -1,4 +1,7 @@
-/** Prints the API reference from the public declarations and their docstrings, one Markdown page per entry point. */
+/**
+ * Prints the API reference from the public declarations and their docstrings, one Markdown page per
+ * entry point.
+ */
 
 import { readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -6,7 +9,10 @@ import { type Declaration, isHidden, type PublicApi, ROOT } from "./public-api.t
 
 export const REFERENCE_DIR = join(ROOT, "docs/reference");
 
-/** Returns the pages by file name. Each declaration appears on the first page from which it can be reached. */
+/**
+ * Returns the pages by file name. Each declaration appears on the first page from which it can be
+ * reached.
+ */
 export function printReference(api: PublicApi): Record<string, string> {
   const links = new Map<Declaration, string>();
   const pages = api.entryPoints.flatMap(({ specifier, exports }) => {
@@ -46,7 +52,10 @@ function rankOf({ node }: Declaration): number {
   return { TSDeclareFunction: 0, ClassDeclaration: 1 }[node.type] ?? 2;
 }
 
-/** A class has a heading for each member. Other types keep their members' docstrings in the code block. */
+/**
+ * A class has a heading for each member. Other types keep their members' docstrings in the code
+ * block.
+ */
 function printDeclaration(api: PublicApi, declaration: Declaration): string[] {
   const { text, docstring } = declaration;
   const members = api.membersOf(declaration);

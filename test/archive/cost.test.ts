@@ -49,7 +49,9 @@ test("restarts, checks, archived() calls and new base copies never list log obje
   expect(store.listed).toBeLessThan(100);
 });
 
-/** Simulates one log object per entry up to `last`, generating names only as a listing reaches them. */
+/**
+ * Simulates one log object per entry up to `last`, generating names only as a listing reaches them.
+ */
 class AgedStore extends MemoryStore {
   last = 0;
 

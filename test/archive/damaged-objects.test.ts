@@ -1,4 +1,7 @@
-/** Tests that, whatever happens to an archive's objects, `verify` lists exactly the restorable entries and reports the rest. */
+/**
+ * Tests that, whatever happens to an archive's objects, `verify` lists exactly the restorable
+ * entries and reports the rest.
+ */
 
 import { expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
@@ -22,7 +25,9 @@ interface Stored {
   readonly last: number;
 }
 
-/** Archives some base copies, plus log objects that overlap as if several nodes had uploaded them. */
+/**
+ * Archives some base copies, plus log objects that overlap as if several nodes had uploaded them.
+ */
 async function fill(cluster: ArchivingCluster, below: (count: number) => number) {
   const { archive, writer } = cluster;
   const [copies, logs]: [Stored[][], Stored[]] = [[], []];
@@ -74,14 +79,18 @@ async function damageObject(
   await store.remove(key);
   const kind = below(3);
   if (kind === 0) return false;
-  // Avoid the ten-byte gzip header and a manifest's trailing newline, where a change may be harmless.
+  // Avoid the ten-byte gzip header and a manifest's trailing newline, where a change may be
+  // harmless.
   const at = 10 + below(content.length - 20);
   if (kind === 2) content[at] = (content[at] ?? 0) ^ 0xff;
   await store.put(key, kind === 1 ? content.subarray(0, below(2) * at) : content, true);
   return true;
 }
 
-/** Retries until no outage interferes. An outage must surface as an error, never as damage or success. */
+/**
+ * Retries until no outage interferes. An outage must surface as an error, never as damage or
+ * success.
+ */
 async function despiteOutages<T>(run: () => Promise<T>): Promise<T> {
   for (let attempt = 0; attempt < RETRIES_MAX; attempt += 1) {
     try {

@@ -1,4 +1,7 @@
-/** Tests archivers and restores with keys: missing and wrong keys, rotation, and an operator who changes the store. */
+/**
+ * Tests archivers and restores with keys: missing and wrong keys, rotation, and an operator who
+ * changes the store.
+ */
 
 import { randomBytes } from "node:crypto";
 import { gzipSync } from "node:zlib";
@@ -65,7 +68,10 @@ async function expectLatest(...keys: ArchiveKey[]): Promise<void> {
   expect(digest).toBe(cluster.digests.get(cluster.writer.log.length));
 }
 
-/** Expects that the cluster's only node reports a key problem and changes nothing, although a copy and uploads are due. */
+/**
+ * Expects that the cluster's only node reports a key problem and changes nothing, although a copy
+ * and uploads are due.
+ */
 async function expectLockedOut(one: ArchivingCluster): Promise<void> {
   const requests = one.record();
   for (let day = 0; day < 7; day += 1) {

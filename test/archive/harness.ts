@@ -1,4 +1,7 @@
-/** An in-process archiving cluster: one state machine writes the log, and several simulated nodes archive it. */
+/**
+ * An in-process archiving cluster: one state machine writes the log, and several simulated nodes
+ * archive it.
+ */
 
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
@@ -128,7 +131,10 @@ export class ArchivingNode {
     this.archiver = this.#open();
   }
 
-  /** Simulates a crash: the old archiver can no longer reach the store, and a new one starts with empty memory. */
+  /**
+   * Simulates a crash: the old archiver can no longer reach the store, and a new one starts with
+   * empty memory.
+   */
   restart(): void {
     const { fault } = this.store;
     this.archiver.stop();
@@ -246,7 +252,10 @@ export class ArchivingCluster {
   engine = ownEngine([]);
   #copies = 0;
   makeCopy = packDatabases;
-  /** Modifies each base copy before its checksums are computed, to simulate a fault in the node's database. */
+  /**
+   * Modifies each base copy before its checksums are computed, to simulate a fault in the node's
+   * database.
+   */
   alterCopy: (path: string) => void = () => {};
   /** Paths of the database copies, by id. */
   readonly copyPaths = new Map<string, string>();
@@ -320,7 +329,10 @@ export class ArchivingCluster {
     return checkCopy(inlineWorker(), this.copyPaths.get(manifest.id) ?? "");
   }
 
-  /** Starts recording the requests of all nodes, such as `put KEY`. This replaces any injected faults. */
+  /**
+   * Starts recording the requests of all nodes, such as `put KEY`. This replaces any injected
+   * faults.
+   */
   record(): string[] {
     const requests: string[] = [];
     for (const { store } of this.nodes) {
@@ -344,7 +356,10 @@ export class ArchivingCluster {
     }
   }
 
-  /** Restores a target. @returns the restore's result and the SHA-256 of the content of main, if it was restored */
+  /**
+   * Restores a target.
+   * @returns the restore's result and the SHA-256 of the content of main, if it was restored
+   */
   async restore(
     target: RestoreTarget,
     risks: AcceptedRisks &

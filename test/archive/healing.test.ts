@@ -40,7 +40,10 @@ async function expectLatestRestores(): Promise<void> {
   expect(cluster.nodes.map(({ problems }) => problems).join("")).toBe("");
 }
 
-/** Overwrites a file and sets its modification time, because the file system's clock may not have advanced since the upload. */
+/**
+ * Overwrites a file and sets its modification time, because the file system's clock may not have
+ * advanced since the upload.
+ */
 function rewrite(path: string, change: (content: Buffer) => void): void {
   const content = readFileSync(path);
   change(content);
@@ -100,7 +103,10 @@ test.each(Object.entries(LOSSES))(
   },
 );
 
-/** Archives a base copy and 20 log objects in memory, and restarts the node. @returns the keys of the log objects */
+/**
+ * Archives a base copy and 20 log objects in memory, and restarts the node.
+ * @returns the keys of the log objects
+ */
 async function restartWithLongLog(store: MemoryStore): Promise<string[]> {
   cluster = await ArchivingCluster.open(1, () => store);
   cluster.write("CREATE TABLE t (a)");

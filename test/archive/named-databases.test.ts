@@ -1,4 +1,7 @@
-/** Tests that every database can be restored to every entry, across drops, replacements and packs that were made under load. */
+/**
+ * Tests that every database can be restored to every entry, across drops, replacements and packs
+ * that were made under load.
+ */
 
 import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
@@ -69,7 +72,8 @@ test("a restore to any entry or time has exactly the databases of that moment", 
   await copyOne(writer.path, "main", earlierMain);
   await cluster.pass(2_000);
 
-  // These entries commit after the snapshots of the catalog and main were taken, and before the other files are copied.
+  // These entries commit after the snapshots of the catalog and main were taken, and before the
+  // other files are copied.
   cluster.makeCopy = (from, to) => {
     cluster.makeCopy = packDatabases;
     const packing = packDatabases(from, to);

@@ -1,4 +1,6 @@
-/** Tests that failures of the store or the archiving nodes never leave a gap or corrupt a restore. */
+/**
+ * Tests that failures of the store or the archiving nodes never leave a gap or corrupt a restore.
+ */
 
 import { test } from "vitest";
 import { cases, seed } from "../support/cases.ts";

@@ -1,4 +1,7 @@
-/** Makes random writes while injecting faults into the archiving nodes, then restores random entries. */
+/**
+ * Makes random writes while injecting faults into the archiving nodes, then restores random
+ * entries.
+ */
 
 import { expect } from "vitest";
 import { readCoverage } from "../../src/archive/coverage.ts";
@@ -42,7 +45,8 @@ export async function expectRandomRun({ seed, restores, store }: RandomRun): Pro
     await cluster.pass(300_000);
     await Promise.all(calls);
     const coverage = await cluster.verify();
-    // Two nodes may start the archive at the same time, and one may be killed before it closes the gap.
+    // Two nodes may start the archive at the same time, and one may be killed before it closes the
+    // gap.
     for (const { reason } of coverage.gaps) expect(reason).toMatch(/archive begins/);
     expect(coverage.parts.at(-1)).toMatchObject({ last });
     expect(coverage.damaged).toEqual([]);
@@ -59,7 +63,9 @@ export async function expectRandomRun({ seed, restores, store }: RandomRun): Pro
   }
 }
 
-/** Calls `archived` for the newest entry. If the call succeeds, the archive must contain the entry. */
+/**
+ * Calls `archived` for the newest entry. If the call succeeds, the archive must contain the entry.
+ */
 async function expectArchived(cluster: ArchivingCluster, { archiver }: ArchivingNode) {
   const index = cluster.writer.log.length;
   const isArchived = await archiver.archived(index, 1_000).then(

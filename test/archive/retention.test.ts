@@ -1,4 +1,7 @@
-/** Tests that retention removes old objects but keeps everything needed to restore within the retention period. */
+/**
+ * Tests that retention removes old objects but keeps everything needed to restore within the
+ * retention period.
+ */
 
 import { constants, gunzipSync } from "node:zlib";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";

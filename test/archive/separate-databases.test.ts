@@ -1,4 +1,7 @@
-/** Tests that base copies and restores treat each database separately, so that a bad one does not affect the others. */
+/**
+ * Tests that base copies and restores treat each database separately, so that a bad one does not
+ * affect the others.
+ */
 
 import { randomBytes } from "node:crypto";
 import { existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
@@ -90,7 +93,10 @@ function propose(payload: Uint8Array): number {
 const idOf = (name: string) =>
   catalogOf(cluster.writer.path, true).find((row) => row.name === name)?.id ?? 0;
 
-/** Returns a worker that crashes whenever `crashes` returns true for a batch with the command at `index`. */
+/**
+ * Returns a worker that crashes whenever `crashes` returns true for a batch with the command at
+ * `index`.
+ */
 function crashingAt(index: number, crashes: (batch: RollForwardBatch) => boolean = () => true) {
   return abandoningWorker((input) => {
     const { path = "", entries = [] } = input as Partial<RollForwardBatch>;
@@ -101,7 +107,10 @@ function crashingAt(index: number, crashes: (batch: RollForwardBatch) => boolean
   });
 }
 
-/** Archives a base copy, and then a write to each database. `spoil` changes the copy of one database, but not its size. */
+/**
+ * Archives a base copy, and then a write to each database. `spoil` changes the copy of one
+ * database, but not its size.
+ */
 async function archiveDay(name?: string, spoil = damageTable): Promise<void> {
   cluster.alterCopy = (pack) => name === undefined || changeInPack(pack, name, spoil);
   cluster.nowMs += DAY_MS;
@@ -537,7 +546,7 @@ test.each(["bad", "main"])(
     await cluster.pass(2_000);
     expect([resolved, (await cluster.bases()).length]).toEqual([othersOf(bad), 1]);
 
-    // The first new copy is made at once, but it is damaged too. The next one is due after ten minutes.
+    // The first new copy is immediate, but damaged too. The next one is due after ten minutes.
     node.quarantined = [];
     await cluster.pass(3_000);
     cluster.alterCopy = () => {};
@@ -589,7 +598,7 @@ test("if the saved entries of a verdict crash the roll-forward, only their datab
   log.push({ index: verdict + 1, term: 1, kind: "noop", payload: new Uint8Array(0) });
   cluster.node(1).applied = log.length;
   await cluster.pass(3_000);
-  // The error passes through the state machine as one of the host, which leaves the files as a crash does.
+  // The state machine blames the host for the error, which leaves the files as a crash does.
   const { redo } = ReplicatedDatabase.prototype;
   const crash = vi.spyOn(ReplicatedDatabase.prototype, "redo").mockImplementation(function (
     this: ReplicatedDatabase,

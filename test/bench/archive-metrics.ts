@@ -125,7 +125,10 @@ class ArchiveWriter {
   }
 }
 
-/** An archive with a database of `mib`, and a million inserts after it. @returns the index of the copy */
+/**
+ * An archive with a database of `mib`, and a million inserts after it.
+ * @returns the index of the copy
+ */
 async function fillArchive(dir: string, mib: number): Promise<number> {
   const writer = new ArchiveWriter(dir, new Archive(new DirectoryStore(dir), CLUSTER));
   const write = (sql: string, args: (number | string)[] = []) =>
@@ -151,7 +154,10 @@ const CALLERS = 64;
 const INTERVALS_MS = [10_000, 1_000];
 const WRITE_MS = 20;
 
-/** Writes of two clusters in turns, one with an archive; then the longest time until a write was in the archive. */
+/**
+ * Writes of two clusters in turns, one with an archive; then the longest time until a write was in
+ * the archive.
+ */
 export async function archive(settings: Settings, print: (figure: object) => void): Promise<void> {
   await inDirectory(async (dir) => {
     const beds = [
@@ -202,7 +208,10 @@ async function inDirectory(run: (dir: string) => Promise<void>): Promise<void> {
   await run(dir).finally(() => rmSync(dir, { recursive: true, force: true }));
 }
 
-/** Writes for some time after the first upload. @returns the longest time until a write was archived */
+/**
+ * Writes for some time after the first upload.
+ * @returns the longest time until a write was archived
+ */
 async function delayOf(bed: Bed, dir: string, durationMs: number): Promise<number> {
   const insert = bed.db.prepare(INSERT);
   const { index: first } = await insert.run(bed.key(), TEXT);

@@ -40,8 +40,8 @@ export class Bed {
   }
 
   /**
-   * Three nodes, unless another number is given, with their data under the system's temporary directory. Connections use
-   * proxies only if they are to be cut.
+   * Three nodes, unless another number is given, with their data under the system's temporary
+   * directory. Connections use proxies only if they are to be cut.
    */
   static async make(
     settings: Settings,

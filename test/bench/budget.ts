@@ -1,7 +1,9 @@
 /**
- * Processor time of each part of a write and a read, in microseconds: `node --import tsx test/bench/budget.ts`.
+ * Processor time of each part of a write and a read, in microseconds:
+ * `node --import tsx test/bench/budget.ts`.
  *
- * All parts run in one process, so that the figures hardly depend on other load. docs/PERFORMANCE.md uses them.
+ * All parts run in one process, so that the figures hardly depend on other load.
+ * docs/PERFORMANCE.md uses them.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";
@@ -26,7 +28,10 @@ import { INSERT, SELECT, TEXT } from "./bed.ts";
 import { rounded } from "./measure.ts";
 
 const WRITES = 100_000;
-/** Writes of a commit, entries of a frame, requests of a frame: as many as 64 callers bring together. */
+/**
+ * Writes of a commit, entries of a frame, requests of a frame: as many as 64 callers bring
+ * together.
+ */
 const GROUP = 32;
 const WAL_BYTES_MAX = 4 * 1024 * 1024;
 const EMPTY = Buffer.alloc(0);

@@ -1,10 +1,11 @@
 /**
  * Compares the rates of reads, writes and transactions with those of another built checkout.
  *
- * Both clusters run all the time and take the load in turns of a quarter of a second. The speed of a shared machine changes
- * within seconds, so only neighbouring turns can be compared. Two clusters of the same build can differ by 10 % for as long
- * as they run, so the comparison is repeated with new clusters. The builds take turns to start and warm up first, because
- * that one has measured up to 10 % slower.
+ * Both clusters run all the time and take the load in turns of a quarter of a second. The speed of
+ * a shared machine changes within seconds, so only neighbouring turns can be compared. Two clusters
+ * of the same build can differ by 10 % for as long as they run, so the comparison is repeated with
+ * new clusters. The builds take turns to start and warm up first, because that one has measured up
+ * to 10 % slower.
  */
 
 import { join, resolve } from "node:path";
@@ -17,7 +18,10 @@ const ROWS = 10_000;
 
 type Call = (caller: number, turn: number) => Promise<unknown>;
 
-/** @returns for each metric, the median rates, the median ratio own / other, and the ratio of each pair of clusters */
+/**
+ * @returns for each metric, the median rates, the median ratio own / other, and the ratio of each
+ *   pair of clusters
+ */
 export async function compareBuilds(settings: Settings): Promise<Record<string, unknown>[]> {
   // The client and the nodes must be of one build.
   const other: typeof own = await import(join(resolve(settings.against), "test/bench/bed.ts"));

@@ -7,7 +7,10 @@ import { closedLoop, median, rounded } from "./measure.ts";
 
 const CALLERS = 64;
 const POLL_MS = 1_000;
-/** The cost is smaller than the drift between long windows, so short windows with and without the console alternate. */
+/**
+ * The cost is smaller than the drift between long windows, so short windows with and without the
+ * console alternate.
+ */
 const WINDOW_S = 1;
 
 /** Inserts with and without a page that polls the leader's console for the cluster's state. */

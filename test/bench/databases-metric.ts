@@ -1,4 +1,7 @@
-/** Metrics of named databases: what idle ones cost main, the rates when the load is spread over many, and administration. */
+/**
+ * Metrics of named databases: what idle ones cost main, the rates when the load is spread over
+ * many, and administration.
+ */
 
 import type { Database } from "../../src/client/index.ts";
 import { Bed, INSERT, SELECT, TEXT } from "./bed.ts";
@@ -9,7 +12,9 @@ import type { Settings } from "./settings.ts";
 
 const CALLERS = 64;
 const TURN_SECONDS = 1;
-/** The number of databases that have 20 tables. The others have one, which keeps the setup short. */
+/**
+ * The number of databases that have 20 tables. The others have one, which keeps the setup short.
+ */
 const FULL_MAX = 1_000;
 const FORK_MIB = 100;
 const SCHEMA = Array.from({ length: 19 }, (_, at) => {
@@ -35,7 +40,10 @@ export async function databases(
   }
 }
 
-/** A start also reads the log, so `plain` is measured twice: when it is new, and with as many entries as `bed`. */
+/**
+ * A start also reads the log, so `plain` is measured twice: when it is new, and with as many
+ * entries as `bed`.
+ */
 async function measureStarts(plain: Bed, bed: Bed): Promise<void> {
   const compare = async (metric: string) => {
     const [mibs, times]: [number[], number[]] = [[], []];
@@ -206,7 +214,10 @@ async function msOf(step: () => Promise<unknown>): Promise<number> {
   return rounded(performance.now() - startedAt);
 }
 
-/** Restarts all nodes, and returns the time until the first read and the memory of a node afterwards. */
+/**
+ * Restarts all nodes, and returns the time until the first read and the memory of a node
+ * afterwards.
+ */
 async function restart(bed: Bed): Promise<{ startMs: number; mib: number }> {
   const { cluster, db } = bed;
   await cluster.caughtUp();

@@ -9,7 +9,10 @@ import type { End, Settings } from "./settings.ts";
 
 const WRITERS = 16;
 const BEFORE_MS = 1_000;
-/** Random part of the delay, so that the leader ends at any phase of periodic work such as heartbeats. */
+/**
+ * Random part of the delay, so that the leader ends at any phase of periodic work such as
+ * heartbeats.
+ */
 const BEFORE_MS_MORE = 500;
 const AFTER_MS = 3_000;
 
@@ -105,7 +108,10 @@ export async function catchUp(bed: Bed): Promise<void> {
   bed.print({ metric: "catchUp", entries: settings.entries, seconds, entriesPerSecond });
 }
 
-/** Time in which a node with a large database restarts and catches up, after a clean stop and after a kill. */
+/**
+ * Time in which a node with a large database restarts and catches up, after a clean stop and after
+ * a kill.
+ */
 export async function restart(bed: Bed): Promise<void> {
   const { cluster, settings } = bed;
   await bed.db.exec("CREATE TABLE page (id INTEGER PRIMARY KEY, bytes BLOB)");

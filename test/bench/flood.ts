@@ -88,8 +88,8 @@ export class FloodStream {
 }
 
 /**
- * Sends as many requests as allowed and reads no responses: reads of 1 MiB each, and writes. Uses HTTP/2 directly, because
- * the gRPC library reads ahead.
+ * Sends as many requests as allowed and reads no responses: reads of 1 MiB each, and writes. Uses
+ * HTTP/2 directly, because the gRPC library reads ahead.
  */
 export class UnreadStream {
   readonly #session: ClientHttp2Session;

@@ -1,4 +1,7 @@
-/** What `balsa cluster` costs to start and to keep idle, and what the client costs to import. Linux only. */
+/**
+ * What `balsa cluster` costs to start and to keep idle, and what the client costs to import. Linux
+ * only.
+ */
 
 import { execFileSync, spawn } from "node:child_process";
 import { once } from "node:events";

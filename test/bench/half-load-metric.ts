@@ -1,8 +1,8 @@
 /**
  * Latency of writes at half of the maximum rate.
  *
- * Writes start at random times, independent of earlier responses. Latency counts from the planned start, so that it includes
- * the time that a write waits during a stall.
+ * Writes start at random times, independent of earlier responses. Latency counts from the planned
+ * start, so that it includes the time that a write waits during a stall.
  */
 
 import { setTimeout as pause } from "node:timers/promises";

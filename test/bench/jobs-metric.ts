@@ -1,5 +1,6 @@
 /**
- * Empty jobs per second, on Balsa and on graphile-worker with the PostgreSQL cluster of the service benchmark.
+ * Empty jobs per second, on Balsa and on graphile-worker with the PostgreSQL cluster of the service
+ * benchmark.
  *
  * In each turn, a system adds a number of jobs, and then one worker in this process runs them.
  * The backlog consists of additional waiting jobs with a lower priority.
@@ -64,7 +65,9 @@ export async function jobs(settings: Settings, print: (figure: object) => void):
   }
 }
 
-/** Alternates between the systems, and returns the median turn of each. The first turn is a warm-up. */
+/**
+ * Alternates between the systems, and returns the median turn of each. The first turn is a warm-up.
+ */
 async function compare(queues: readonly Queue[], concurrency: number, settings: Settings) {
   const count = Math.min(settings.entries, Math.max(JOBS_MIN, concurrency * JOBS_PER_SLOT));
   const systems = queues.map((queue) => ({ queue, turns: [] as Turn[] }));
@@ -96,7 +99,10 @@ async function fill(queue: Queue, count: number, priority: number): Promise<void
   }
 }
 
-/** Returns the rate between the first and the last job, which excludes starting and stopping the worker. */
+/**
+ * Returns the rate between the first and the last job, which excludes starting and stopping the
+ * worker.
+ */
 async function drain(queue: Queue, count: number, concurrency: number): Promise<number> {
   const { promise, resolve, reject } = withResolvers<number>();
   let left = count;

@@ -1,7 +1,9 @@
 /**
- * Measures a cluster of real processes with real disks: `make bench`, or `make bench METRIC=write` for one metric.
+ * Measures a cluster of real processes with real disks: `make bench`, or `make bench METRIC=write`
+ * for one metric.
  *
- * The client runs in this process, in a closed loop. Prints a line of JSON for each figure, then a table.
+ * The client runs in this process, in a closed loop. Prints a line of JSON for each figure, then a
+ * table.
  */
 
 import { archive, restore } from "./archive-metrics.ts";
@@ -124,7 +126,8 @@ async function main(): Promise<void> {
       const facts = figure as { readonly [name: string]: unknown };
       figures.push(facts);
       const { metric, clients, perSecond } = facts;
-      // For reads, the rate of all nodes counts (the last one), because the clients of etcd and dqlite also use all nodes.
+      // For reads, the rate of all nodes counts (the last one), because the clients of etcd and
+      // dqlite also use all nodes.
       if (metric === name && typeof clients === "number" && typeof perSecond === "number")
         rates.set(clients, perSecond);
       console.log(JSON.stringify(figure));

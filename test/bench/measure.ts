@@ -65,7 +65,10 @@ export interface Meter {
   stop(operations: number): object;
 }
 
-/** Runs several windows. @returns the one with the median rate, and the lowest and highest rates. */
+/**
+ * Runs several windows.
+ * @returns the one with the median rate, and the lowest and highest rates.
+ */
 export async function windows(
   settings: Settings,
   callers: number,

@@ -1,7 +1,9 @@
 /**
- * Behaviour under overload: a flood of writes at the leader, one at a follower, and a client that reads no responses.
+ * Behaviour under overload: a flood of writes at the leader, one at a follower, and a client that
+ * reads no responses.
  *
- * Prints the peak rate and the rate during the overload, the latency of refusals, memory growth, elections and recovery time.
+ * Prints the peak rate and the rate during the overload, the latency of refusals, memory growth,
+ * elections and recovery time.
  */
 
 import { type ChildProcess, spawn } from "node:child_process";
@@ -20,7 +22,9 @@ const CALLERS_OVER = 40_000;
 const STREAMS = 12;
 /** Reads, and as many writes, of a client that takes no answer. */
 const UNREAD = 10_000;
-/** Initial rows, more than fit into SQLite's page cache of 16 MB, and the pause after loading them. */
+/**
+ * Initial rows, more than fit into SQLite's page cache of 16 MB, and the pause after loading them.
+ */
 const ROWS = 200_000;
 const IDLE_MS = 5_000;
 

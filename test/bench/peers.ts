@@ -1,7 +1,8 @@
 /**
  * Comparison with etcd and dqlite.
  *
- * Runs their closed loops with an external program (run.py, given by --peers), and prints their rates and the ratios to Balsa's.
+ * Runs their closed loops with an external program (run.py, given by --peers), and prints their
+ * rates and the ratios to Balsa's.
  */
 
 import { spawn } from "node:child_process";

@@ -1,5 +1,6 @@
 /**
- * Round trips through the pipes to child processes, without SQLite: `npx tsx test/bench/pipe.ts`, after a build.
+ * Round trips through the pipes to child processes, without SQLite: `npx tsx test/bench/pipe.ts`,
+ * after a build.
  *
  * Toy children answer at once.
  */

@@ -15,7 +15,10 @@ export interface NodeChild {
 /** A tick of the kernel's accounting: 1/100 s on every Linux that Node runs on. */
 const TICK_US = 10_000;
 
-/** The node's process and its children. The writer is the one that holds the writer's lock; the reserve counts as a reader. */
+/**
+ * The node's process and its children. The writer is the one that holds the writer's lock; the
+ * reserve counts as a reader.
+ */
 export function processesOf(pid: number): NodeChild[] {
   const children: NodeChild[] = [{ pid, kind: "node" }];
   for (const child of childrenOf(pid)) {
@@ -48,14 +51,20 @@ function holdsWriterLock(pid: number): boolean {
   });
 }
 
-/** Microseconds of processor time, in user and kernel mode, since the process began. 0 if it has ended. */
+/**
+ * Microseconds of processor time, in user and kernel mode, since the process began. 0 if it has
+ * ended.
+ */
 export function cpuUs(pid: number): number {
   const text = textOf(`/proc/${pid}/stat`);
   const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
   return (Number(fields[11] ?? 0) + Number(fields[12] ?? 0)) * TICK_US;
 }
 
-/** Milliseconds of processor time in the process's live threads. Unlike `cpuUs`, it is not rounded to ticks. */
+/**
+ * Milliseconds of processor time in the process's live threads. Unlike `cpuUs`, it is not rounded
+ * to ticks.
+ */
 export function exactCpuMs(pid: number): number {
   const nanoseconds = namesIn(`/proc/${pid}/task`).map((task) =>
     Number(textOf(`/proc/${pid}/task/${task}/schedstat`).split(" ")[0]),
@@ -63,7 +72,10 @@ export function exactCpuMs(pid: number): number {
   return nanoseconds.reduce((sum, each) => sum + each, 0) / 1e6;
 }
 
-/** Proportional set size, MiB: pages that several processes share are counted once in the sum. 0 if it has ended. */
+/**
+ * Proportional set size, MiB: pages that several processes share are counted once in the sum. 0 if
+ * it has ended.
+ */
 export function pssMib(pid: number): number {
   const match = /^Pss:\s+(\d+)/m.exec(textOf(`/proc/${pid}/smaps_rollup`));
   return Number(match?.[1] ?? 0) / 1_024;
@@ -74,7 +86,9 @@ export function loadAverage(): number {
   return Number(textOf("/proc/loadavg").split(" ")[0]);
 }
 
-/** Microseconds of processor time an operation, by what the process is; "cpuUs" is the sum of all. */
+/**
+ * Microseconds of processor time an operation, by what the process is; "cpuUs" is the sum of all.
+ */
 export class CpuMeter implements Meter {
   readonly #kinds = new Map<number, string>([[process.pid, "client"]]);
   #before = new Map<number, number>();

@@ -1,4 +1,6 @@
-/** Metrics of reads by primary key: each consistency against the leader, one follower and all nodes. */
+/**
+ * Metrics of reads by primary key: each consistency against the leader, one follower and all nodes.
+ */
 
 import type { Database } from "../../src/client/index.ts";
 import { type Bed, SELECT } from "./bed.ts";
@@ -68,7 +70,10 @@ export async function readers(bed: Bed): Promise<void> {
 const COUNT =
   "WITH RECURSIVE c(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM c WHERE i < ?) SELECT count(*) FROM c";
 
-/** Linearizable reads from nodes with one reader each, by clients of the leader alone and by clients of all nodes. */
+/**
+ * Linearizable reads from nodes with one reader each, by clients of the leader alone and by clients
+ * of all nodes.
+ */
 export async function readSpread(bed: Bed): Promise<void> {
   const { cluster, settings } = bed;
   await bed.fill(ROWS);

@@ -1,8 +1,8 @@
 /**
  * Measures response times during a flood, in a separate process: one request every 20 ms.
  *
- * The flood's own process is too busy to measure them. Prints the sorted milliseconds of refused and served requests when its
- * input ends.
+ * The flood's own process is too busy to measure them. Prints the sorted milliseconds of refused
+ * and served requests when its input ends.
  */
 
 import { Client, credentials, Metadata } from "@grpc/grpc-js";

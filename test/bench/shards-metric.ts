@@ -1,4 +1,7 @@
-/** Metrics of shards: how long a move pauses writes, and how many databases a third cluster takes over. */
+/**
+ * Metrics of shards: how long a move pauses writes, and how many databases a third cluster takes
+ * over.
+ */
 
 import type { Database } from "../../src/client/index.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
@@ -46,7 +49,10 @@ export async function shards(settings: Settings, print: (figure: object) => void
   }
 }
 
-/** Moves a database back and forth while one caller inserts, and returns the longest insert of each move. */
+/**
+ * Moves a database back and forth while one caller inserts, and returns the longest insert of each
+ * move.
+ */
 async function pausesOf(
   admin: ShardAdmin,
   db: Database,

@@ -1,4 +1,7 @@
-/** Metrics of size: loading a real table, memory, and how the write rate falls as tables and clusters grow. */
+/**
+ * Metrics of size: loading a real table, memory, and how the write rate falls as tables and
+ * clusters grow.
+ */
 
 import { createRequire } from "node:module";
 import { type Bed, INSERT, SELECT, TEXT } from "./bed.ts";

@@ -1,7 +1,9 @@
 /**
- * Rate of snapshot transfers over loopback: `node --import tsx test/bench/snapshot.ts --mib 1024` (default 128), after a build.
+ * Rate of snapshot transfers over loopback: `node --import tsx test/bench/snapshot.ts --mib 1024`
+ * (default 128), after a build.
  *
- * Transfers a whole database, then changes one page in a hundred and transfers it again. Prints MB/s and the bytes sent.
+ * Transfers a whole database, then changes one page in a hundred and transfers it again. Prints
+ * MB/s and the bytes sent.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";

@@ -1,4 +1,7 @@
-/** A database for each customer, in turns with PostgreSQL, which has a schema for each. `--against` adds another build. */
+/**
+ * A database for each customer, in turns with PostgreSQL, which has a schema for each. `--against`
+ * adds another build.
+ */
 
 import { join, resolve } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -127,7 +130,10 @@ export async function tenants(settings: Settings, print: (figure: object) => voi
   }
 }
 
-/** @returns each system's median rate, and the median ratio of Balsa's rate to that of each other system */
+/**
+ * @returns each system's median rate, and the median ratio of Balsa's rate to that of each other
+ *   system
+ */
 async function compare(workload: Workload, systems: readonly System[], settings: Settings) {
   const { metric, target, measure } = workload;
   const turns = systems.map((system) => ({ system, rates: [] as number[] }));

@@ -1,4 +1,7 @@
-/** Metrics of live queries: the delay until a write reaches a watch, and what watches cost the writes. */
+/**
+ * Metrics of live queries: the delay until a write reaches a watch, and what watches cost the
+ * writes.
+ */
 
 import { setTimeout as pause } from "node:timers/promises";
 import { type Bed, INSERT, TEXT } from "./bed.ts";
@@ -9,7 +12,10 @@ const LATEST = "SELECT max(id) FROM bench";
 const GAP_MS = 40;
 const CALLERS = 64;
 
-/** The time from a write's acknowledgement, and from its start, until the watch yields it. The commit lies between the two. */
+/**
+ * The time from a write's acknowledgement, and from its start, until the watch yields it. The
+ * commit lies between the two.
+ */
 export async function watch(bed: Bed): Promise<void> {
   const leader = await bed.cluster.leader();
   const follower = bed.cluster.connectTo(leader.id === 1 ? 2 : 1).with({ consistency: "stale" });
@@ -44,7 +50,9 @@ export async function watch(bed: Bed): Promise<void> {
   }
 }
 
-/** Inserts without any watch, with a watch on another table, and with a watch on their own table. */
+/**
+ * Inserts without any watch, with a watch on another table, and with a watch on their own table.
+ */
 export async function writeWatched(bed: Bed): Promise<void> {
   await bed.db.exec("CREATE TABLE other (id INTEGER PRIMARY KEY)");
   const insert = bed.db.prepare(INSERT);

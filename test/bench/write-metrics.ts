@@ -1,4 +1,6 @@
-/** Metrics of writes: single rows from one client and from eight, batches, and without our client. */
+/**
+ * Metrics of writes: single rows from one client and from eight, batches, and without our client.
+ */
 
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";
 import { ExecuteRequestCodec, ExecuteResponseCodec } from "../../src/wire/generated/codecs.ts";

@@ -1,4 +1,7 @@
-/** The writer's CPU time for bulk writes, relative to plain SQLite: `node --import tsx test/bench/writer-cost.ts`. */
+/**
+ * The writer's CPU time for bulk writes, relative to plain SQLite: `node --import tsx
+ * test/bench/writer-cost.ts`.
+ */
 
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";

@@ -1,4 +1,7 @@
-/** Runs the built CLI as a child process and captures its output. `killAll` kills every process started here. */
+/**
+ * Runs the built CLI as a child process and captures its output. `killAll` kills every process
+ * started here.
+ */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync } from "node:fs";

@@ -1,4 +1,7 @@
-/** Runs the CLI in the test's own process, for tests that need neither signals nor pipes. See command.ts for those that do. */
+/**
+ * Runs the CLI in the test's own process, for tests that need neither signals nor pipes. See
+ * command.ts for those that do.
+ */
 
 import { runProgram } from "../../src/cli/program.ts";
 

@@ -16,7 +16,10 @@ export class Terminal {
   readonly #child: ChildProcessWithoutNullStreams;
   #shownAt = 0;
 
-  /** Starts the program. It inherits only PATH, because variables such as CI and NO_COLOR would change its output. */
+  /**
+   * Starts the program. It inherits only PATH, because variables such as CI and NO_COLOR would
+   * change its output.
+   */
   constructor(argv: readonly string[], env: NodeJS.ProcessEnv) {
     const { PATH } = process.env;
     this.#child = spawn("python3", ["-c", PYTHON, ...argv], {

@@ -1,4 +1,7 @@
-/** Tests blob uploads and reads in the client. See e2e/sql/blobs.test.ts for tests against real nodes. */
+/**
+ * Tests blob uploads and reads in the client. See e2e/sql/blobs.test.ts for tests against real
+ * nodes.
+ */
 
 import { createHash } from "node:crypto";
 import { once } from "node:events";
@@ -251,7 +254,8 @@ describe("an upload", () => {
     const missing = () => createReadStream(join(import.meta.dirname, "missing"));
     await expect(db.blob.write("a", missing())).rejects.toMatchObject({ code: "ENOENT" });
     expect(received().some(isPublish)).toBe(false);
-    // A file stream that is closed before it has opened reports its error only after the write has failed.
+    // A file stream that is closed before it has opened reports its error only after the write has
+    // failed.
     const unread = missing();
     const closed = once(unread, "close");
     await expect(db.blob.write("", unread)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });

@@ -1,4 +1,7 @@
-/** Tests that the client works when esbuild bundles it into an app, without its .proto files and package.json. */
+/**
+ * Tests that the client works when esbuild bundles it into an app, without its .proto files and
+ * package.json.
+ */
 
 import { execFile } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";

@@ -34,7 +34,10 @@ function answer(): ResponseBody {
   return { kind: "query", chunk: writer.finish(), done: true, node: 1, index: 1, lagMs: 0 };
 }
 
-/** Holds the first `count` requests and answers them in one frame. Later requests are answered as they arrive. */
+/**
+ * Holds the first `count` requests and answers them in one frame. Later requests are answered as
+ * they arrive.
+ */
 function answerTogether(count: number, more: (stream: FakeStream) => void = () => {}): void {
   const ids: number[] = [];
   node.script = ({ id }, stream) => {
@@ -94,7 +97,10 @@ class TestCall extends Call {
   fail(): void {}
 }
 
-/** Sends `count` calls and records how each ends. The one at `unreadable` fails to decode its response. */
+/**
+ * Sends `count` calls and records how each ends. The one at `unreadable` fails to decode its
+ * response.
+ */
 async function sendMany(
   count: number,
   {

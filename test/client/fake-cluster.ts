@@ -1,7 +1,8 @@
 /**
  * A cluster of scripted gRPC servers for testing the client without Raft or SQLite.
  *
- * The servers share their state and track sessions like real nodes. A test can make them refuse, redirect, hang or disconnect.
+ * The servers share their state and track sessions like real nodes. A test can make them refuse,
+ * redirect, hang or disconnect.
  */
 
 import {
@@ -295,7 +296,10 @@ export class FakeCluster {
     else stream.send(id, { kind: "execute", ...answer });
   }
 
-  /** Applies a write at most once per session and sequence number. Returns null if the session is unknown. */
+  /**
+   * Applies a write at most once per session and sequence number. Returns null if the session is
+   * unknown.
+   */
   apply(body: Body<"execute">): { result: Buffer; index: number } | null {
     const session = this.sessions.get(body.session);
     if (session === undefined) return null;

@@ -1,4 +1,7 @@
-/** Tests the problems derived from the nodes' status responses, along with their text and exit status. */
+/**
+ * Tests the problems derived from the nodes' status responses, along with their text and exit
+ * status.
+ */
 
 import { expect, test } from "vitest";
 import { healthExitCode, healthText } from "../../src/cli/health-text.ts";
@@ -18,7 +21,10 @@ import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 interface Situation {
   /** The number of nodes, which defaults to 3. Node 1 is the leader. */
   readonly size?: number;
-  /** For each node id: overrides for its status, an error to return instead, or null if the node is not queried. */
+  /**
+   * For each node id: overrides for its status, an error to return instead, or null if the node is
+   * not queried.
+   */
   readonly nodes?: { readonly [id: number]: Partial<NodeStatus> | BalsaCode | null };
   /** For each node id: overrides for its entry in the member list. */
   readonly members?: { readonly [id: number]: Partial<MemberStatus> };

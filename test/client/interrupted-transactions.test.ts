@@ -1,4 +1,7 @@
-/** Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort, and malformed validations. */
+/**
+ * Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort,
+ * and malformed validations.
+ */
 
 import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";

@@ -18,7 +18,10 @@ export class OptimisticCluster extends FakeCluster {
   /** Lets a test answer a validation. Returning false selects the default response. */
   answer: (optimistic: OptimisticTransaction, id: number, stream: FakeStream) => boolean = () =>
     false;
-  /** Lets a test answer a step of a pessimistic transaction. Returning false selects the default response. */
+  /**
+   * Lets a test answer a step of a pessimistic transaction. Returning false selects the default
+   * response.
+   */
   answerStep: (id: number, stream: FakeStream) => boolean = () => false;
 
   override async start(nodes: number): Promise<void> {
@@ -67,7 +70,9 @@ function plainResult(): Buffer {
   return writer.finish();
 }
 
-/** Encodes the result of a validation. On commit, rowids that the function has not read change to 6. */
+/**
+ * Encodes the result of a validation. On commit, rowids that the function has not read change to 6.
+ */
 export function resultOf(
   { steps, end }: OptimisticTransaction,
   rowid: number | bigint = 5,

@@ -38,7 +38,8 @@ test("each request validates the earlier steps, and concurrent steps are sent to
     1, 1, 1, 0,
   ]);
   expect(ends()).toEqual(["open", "open", "open", "commit"]);
-  // The result has the rowid assigned at commit, because the function never read the provisional one.
+  // The result has the rowid assigned at commit, because the function never read the provisional
+  // one.
   expect(result).toEqual({ changes: 1, lastInsertRowid: 6, index: 0 });
 });
 

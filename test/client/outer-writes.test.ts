@@ -1,6 +1,6 @@
 /**
- * Tests writes through the outer Kysely or Prisma client while a transaction is open. The real Prisma client is exercised by
- * docs/guides/prisma.md.
+ * Tests writes through the outer Kysely or Prisma client while a transaction is open. The real
+ * Prisma client is exercised by docs/guides/prisma.md.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -36,7 +36,9 @@ interface Orm {
 
 const outsideTransactions = AsyncLocalStorage.snapshot();
 
-/** Hides the awaiting code from V8's async stack trace, which stops at a promise with two reactions. */
+/**
+ * Hides the awaiting code from V8's async stack trace, which stops at a promise with two reactions.
+ */
 function indirectly<T>(promise: Promise<T>): Promise<T> {
   promise.catch(() => {});
   return promise;
@@ -128,7 +130,8 @@ test.each(ORMS)(
       await written.opened;
     });
     await entered.opened;
-    // With two reactions, the asynchronous stack ends at `request`, as it does for the first transaction.
+    // With two reactions, the asynchronous stack ends at `request`, as it does for the first
+    // transaction.
     const second = request(other, async () => void (await orm.send(WRITE)));
     second.then(written.open, written.open);
     await second;
@@ -164,7 +167,10 @@ test("Prisma accepts an outer write or transaction that the callback does not aw
   expect(cluster.executed).toEqual([WRITE]);
 });
 
-/** Holds all writes, as an open transaction would, until `release` is called. `order` lists the reads and the released writes. */
+/**
+ * Holds all writes, as an open transaction would, until `release` is called. `order` lists the
+ * reads and the released writes.
+ */
 function holdWrites() {
   const released = gate();
   const order: string[] = [];
@@ -181,7 +187,10 @@ function holdWrites() {
   return { order, release: released.open };
 }
 
-/** Issues a write and, in a later turn, a read, as Prisma's batching does. The callback is not seen to await either call. */
+/**
+ * Issues a write and, in a later turn, a read, as Prisma's batching does. The callback is not seen
+ * to await either call.
+ */
 async function writeThenRead(orm: Orm) {
   const write = indirectly(orm.send(WRITE));
   await nextTurn();
@@ -203,7 +212,8 @@ test.each(ORIGINS)(
     let done: Promise<unknown> | undefined;
     await orm.transaction(async () => {
       ({ done } = await issue(orm));
-      // This read is awaited, so it overtakes the write. If the first read had not waited, it would have arrived by now.
+      // This read is awaited, so it overtakes the write. If the first read had not waited, it would
+      // have arrived by now.
       await orm.send("SELECT 2");
     });
     release();

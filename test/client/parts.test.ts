@@ -1,4 +1,7 @@
-/** Tests the parts of the client that need no cluster: statement routing, options, sessions and backoff. */
+/**
+ * Tests the parts of the client that need no cluster: statement routing, options, sessions and
+ * backoff.
+ */
 
 import { expect, test } from "vitest";
 import { pauseMs } from "../../src/client/connection/retry.ts";

@@ -1,4 +1,7 @@
-/** Tests how the client replays a transaction after it has lost its node, the node's writer or the connection. */
+/**
+ * Tests how the client replays a transaction after it has lost its node, the node's writer or the
+ * connection.
+ */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";

@@ -287,7 +287,8 @@ test("a write that times out while it may be in progress has an unknown outcome"
   await expect(late).rejects.toMatchObject({ code: "DEADLINE_EXCEEDED", outcome: "unknown" });
   await expect(late).rejects.toThrow(/\b400 ms/);
   await until(() => leader.of("cancel").length === 1);
-  // The acknowledged floor moves past the write's sequence number, so that a late duplicate is refused.
+  // The acknowledged floor moves past the write's sequence number, so that a late duplicate is
+  // refused.
   await insert(2);
   await insert(3);
   expect(leader.of("execute").at(-1)?.acknowledgedThrough).toBe(3);
@@ -303,7 +304,8 @@ test("the timeout sent to the node is slightly shorter than the call's deadline"
 test("a write that times out between refused attempts is reported as not applied", async () => {
   await insert(0);
   leader.script = first(1_000, (request, stream) => {
-    // The deadline must expire between two attempts, because a pending attempt has an unknown outcome.
+    // The deadline must expire between two attempts, because a pending attempt has an unknown
+    // outcome.
     if (insertsSeen().length === 1 + 5) pauses.next = 60_000;
     stream.fail(request.id, "OVERLOADED", { facts: { limit: "pendingWrites" } });
     return true;

@@ -52,7 +52,8 @@ test("writes go to the leader, whichever endpoint it is", async () => {
 });
 
 test("the client follows a leader hint even to a node that is not among its endpoints", async () => {
-  // Use a long silence timeout, because a node that is merely starved of CPU would otherwise be asked for its status.
+  // Use a long silence timeout, because a node that is merely starved of CPU would otherwise be
+  // asked for its status.
   const db = open([cluster.node(0).address, cluster.node(1).address], 10_000, 5_000);
   await insert(db);
   cluster.lead(cluster.node(2));
@@ -287,7 +288,7 @@ test("reads are sent to any available node while there is no leader", async () =
   expect(asked).toBe(1);
 });
 
-// --- endpoints that are not nodes --------------------------------------------------------------------------------
+// --- endpoints that are not nodes ----------------------------------------------------------------
 
 async function listen(server: {
   listen(port: number, host: string, then: () => void): unknown;

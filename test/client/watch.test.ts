@@ -65,7 +65,10 @@ function consistenciesOf(requests: Body<"query">[]): string[] {
   return requests.filter(({ watch }) => watch === undefined).map(({ consistency }) => consistency);
 }
 
-/** Responds to reads and to waits with the next step of their list. Returns a list that receives those requests. */
+/**
+ * Responds to reads and to waits with the next step of their list. Returns a list that receives
+ * those requests.
+ */
 function script(reads: Step[], waits: Step[], trivial = row(0, 1n)) {
   const requests: Body<"query">[] = [];
   cluster.node(0).script = ({ id, body }, stream) => {

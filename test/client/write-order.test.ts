@@ -1,4 +1,7 @@
-/** Tests that a client's writes keep their order through failed attempts, and wait only for their own database. */
+/**
+ * Tests that a client's writes keep their order through failed attempts, and wait only for their
+ * own database.
+ */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";

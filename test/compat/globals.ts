@@ -1,4 +1,6 @@
-/** Lets Mocha and Jest tests run in Vitest by providing Mocha's hook names and their `this` context. */
+/**
+ * Lets Mocha and Jest tests run in Vitest by providing Mocha's hook names and their `this` context.
+ */
 
 import { afterAll, beforeAll } from "vitest";
 

@@ -1,7 +1,9 @@
 /**
- * Runs the guide blocks marked `make compat`, one section at a time, each preceded by the guide's earlier unmarked blocks.
+ * Runs the guide blocks marked `make compat`, one section at a time, each preceded by the guide's
+ * earlier unmarked blocks.
  *
- * A section is reported as skipped if its program is missing. Packages and build output are kept in the user's cache directory.
+ * A section is reported as skipped if its program is missing. Packages and build output are kept in
+ * the user's cache directory.
  */
 
 import { execSync } from "node:child_process";

@@ -1,7 +1,9 @@
 /**
- * `make compat`: runs npm applications and clients in other languages against a three-node cluster; see docs/COMPATIBILITY.md.
+ * `make compat`: runs npm applications and clients in other languages against a three-node cluster;
+ * see docs/COMPATIBILITY.md.
  *
- * SUITES=DIR adds other projects' test suites, and ONLY=text selects the tests whose name contains the text.
+ * SUITES=DIR adds other projects' test suites, and ONLY=text selects the tests whose name contains
+ * the text.
  */
 
 import { runApplications } from "./applications/applications.ts";

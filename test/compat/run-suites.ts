@@ -1,5 +1,6 @@
 /**
- * Runs other projects' test suites against a three-node cluster: `make compat SUITES=DIR`, with their checkouts in DIR.
+ * Runs other projects' test suites against a three-node cluster: `make compat SUITES=DIR`, with
+ * their checkouts in DIR.
  *
  * Any failure that is not listed in docs/COMPATIBILITY.md fails the run.
  */
@@ -17,7 +18,9 @@ import { addTallies, formatTally, type Tally } from "./tally.ts";
 const HERE = import.meta.dirname;
 const PAGE = join(HERE, "../../docs/COMPATIBILITY.md");
 
-/** Returns the full or partial names of known failures, from the first column of the suite's table. */
+/**
+ * Returns the full or partial names of known failures, from the first column of the suite's table.
+ */
 function differencesOf({ name }: Suite): string[] {
   const section = readFileSync(PAGE, "utf8").split(`\n## ${name}\n`)[1]?.split("\n## ")[0] ?? "";
   return [...section.matchAll(/^\| `(.+?)` \|/gm)].map(([, test = ""]) => test);

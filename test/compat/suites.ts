@@ -12,7 +12,10 @@ export interface Suite {
   /** Packages that the tests import, besides this project's own. */
   readonly packages: readonly string[];
   readonly env: (endpoint: string) => Readonly<Record<string, string>>;
-  /** Maps import specifiers, or their suffixes, to replacements: a file in this folder or `root`, or a package. */
+  /**
+   * Maps import specifiers, or their suffixes, to replacements: a file in this folder or `root`, or
+   * a package.
+   */
   readonly replaced: Readonly<Record<string, string>>;
 }
 

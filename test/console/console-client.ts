@@ -16,7 +16,10 @@ export class ConsoleClient {
     this.#dispatcher = new Agent({ connect: ca === undefined ? {} : { ca } });
   }
 
-  /** Returns a client for a node's console. With `access`, it uses TLS and trusts the CA of the cluster in `dir`. */
+  /**
+   * Returns a client for a node's console. With `access`, it uses TLS and trusts the CA of the
+   * cluster in `dir`.
+   */
   static of(
     endpoint: string,
     access?: { readonly token: string | null; readonly dir: string },

@@ -1,5 +1,6 @@
 /**
- * Runs `make bench METRIC=service` with very short turns. PostgreSQL takes part only if it is installed.
+ * Runs `make bench METRIC=service` with very short turns. PostgreSQL takes part only if it is
+ * installed.
  * Only `make soak` runs this file.
  */
 

@@ -21,7 +21,10 @@ function typesIn(batch: Batch): number[] {
   return types;
 }
 
-/** Creates an arena whose chunk has `left` bytes free, and the batch that fills the rest of the chunk. */
+/**
+ * Creates an arena whose chunk has `left` bytes free, and the batch that fills the rest of the
+ * chunk.
+ */
 function filledTo(left: number): { arena: Arena; before: Batch } {
   const arena = new Arena();
   const before = new Batch(arena, 0);

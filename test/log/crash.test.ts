@@ -48,8 +48,8 @@ function record(steps: readonly Step[], seed: number): Moment[] {
 }
 
 /**
- * Yields the combinations of sectors that survive a crash. A segment that is being prepared holds only zeros, so its sectors are
- * picked at random.
+ * Yields the combinations of sectors that survive a crash. A segment that is being prepared holds
+ * only zeros, so its sectors are picked at random.
  */
 function* fates(disk: SimulatedDisk, random: () => number): Generator<CrashChoices> {
   const dirty = disk.unsynced().filter(({ path }) => !path.endsWith(".new"));
@@ -86,7 +86,10 @@ function* fates(disk: SimulatedDisk, random: () => number): Generator<CrashChoic
   }
 }
 
-/** Opens the log and checks that it contains every acknowledged step and no step that was never started. */
+/**
+ * Opens the log and checks that it contains every acknowledged step and no step that was never
+ * started.
+ */
 function check(bench: Bench, model: Model, moment: Moment): void {
   const log = bench.open();
   const content = contentOf(log);
@@ -232,7 +235,10 @@ describe("a payload that is almost all zeros", () => {
 });
 
 describe("a flipped bit", () => {
-  /** Opens the log with one bit flipped. The log must either have the same content or fail with a typed error. */
+  /**
+   * Opens the log with one bit flipped. The log must either have the same content or fail with a
+   * typed error.
+   */
   function flip(
     disk: SimulatedDisk,
     path: string,

@@ -1,4 +1,7 @@
-/** A test harness that runs a log on a simulated disk in virtual time, with a model of the log's content. */
+/**
+ * A test harness that runs a log on a simulated disk in virtual time, with a model of the log's
+ * content.
+ */
 
 import { expect } from "vitest";
 import { type OpenLogOptions, openLog } from "../../src/log/open-log.ts";
@@ -140,7 +143,10 @@ export class Model {
   }
 }
 
-/** Generates random hard states and entries, including small, large, empty and all-zero payloads and overwritten suffixes. */
+/**
+ * Generates random hard states and entries, including small, large, empty and all-zero payloads and
+ * overwritten suffixes.
+ */
 export function script(seed: number, entryCount: number, sizeMax = 260): Step[] {
   const random = new Prng(seed, "script");
   const below = (n: number): number => Math.floor(random.next() * n);

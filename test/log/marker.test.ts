@@ -12,7 +12,10 @@ function eio(syscall: string): Error {
   return Object.assign(new Error(`EIO: i/o error, ${syscall}`), { code: "EIO", syscall });
 }
 
-/** Creates a log in which a write or sync has failed, and returns the failures that the log reported. */
+/**
+ * Creates a log in which a write or sync has failed, and returns the failures that the log
+ * reported.
+ */
 function failed(failing: Operation, error = eio("write")): { bench: Bench; failures: Error[] } {
   const bench = new Bench();
   const log = bench.open(SMALL);

@@ -1,4 +1,7 @@
-/** An open log must stop acknowledging appends once another program deletes, moves or replaces its files. */
+/**
+ * An open log must stop acknowledging appends once another program deletes, moves or replaces its
+ * files.
+ */
 
 import {
   cpSync,
@@ -59,7 +62,8 @@ afterEach(async () => {
 });
 
 /**
- * Removes a file and makes sure that the directory's timestamp changes, even if the log modified it within the same clock tick.
+ * Removes a file and makes sure that the directory's timestamp changes, even if the log modified it
+ * within the same clock tick.
  */
 function remove(name: string): void {
   rmSync(data("log", name));

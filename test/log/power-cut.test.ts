@@ -1,4 +1,7 @@
-/** Simulates power cuts on real files to check that FsDisk makes the system calls required for durability. */
+/**
+ * Simulates power cuts on real files to check that FsDisk makes the system calls required for
+ * durability.
+ */
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, realpathSync, rmSync } from "node:fs";
@@ -45,7 +48,8 @@ describe("a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     mkdirSync(root);
     const cut = new PowerCut(root, { realSync: false });
     onTestFinished(async () => {
-      // Logs prepare segments in the background, and that work must finish before the directory is removed.
+      // Logs prepare segments in the background, and that work must finish before the directory is
+      // removed.
       await Promise.all(
         opened.splice(0).map((log) => new Promise<void>((done) => log.close(done))),
       );

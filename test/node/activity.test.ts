@@ -1,4 +1,7 @@
-/** Tests listing and cancelling writes and transactions, and the errors reported to the writes queued behind them. */
+/**
+ * Tests listing and cancelling writes and transactions, and the errors reported to the writes
+ * queued behind them.
+ */
 
 import { beforeEach, expect, test } from "vitest";
 import { failure } from "../../src/model/errors.ts";

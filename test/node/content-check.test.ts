@@ -1,4 +1,7 @@
-/** Tests the content check on one node: taking a snapshot at a given log index and acting on the digests. */
+/**
+ * Tests the content check on one node: taking a snapshot at a given log index and acting on the
+ * digests.
+ */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { contentCodec } from "../../src/engine/shared/ipc/node-actions.ts";
@@ -113,7 +116,10 @@ function untilReading(): number {
   throw new Error("no check within three days");
 }
 
-/** Finishes the digest. In these tests, a leader's check begins at entry 11 and a follower's at entry 6. */
+/**
+ * Finishes the digest. In these tests, a leader's check begins at entry 11 and a follower's at
+ * entry 6.
+ */
 function finish(
   all: string,
   content: string | null = `content ${all}`,

@@ -1,4 +1,7 @@
-/** Tests how a node handles a database file that another program has changed, both at startup and while running. */
+/**
+ * Tests how a node handles a database file that another program has changed, both at startup and
+ * while running.
+ */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { failure } from "../../src/model/errors.ts";

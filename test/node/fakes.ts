@@ -254,7 +254,10 @@ type DriverFakes = WriterDriverEvents &
   Pick<Proposals, "propose" | "respond"> &
   Pick<WriterDriverParts, "isLowOnSpace" | "idOf"> & { timeMs(): number };
 
-/** Creates a driver for the fake writer. It ignores events that have no fake, and appends proposals to the log in term 2. */
+/**
+ * Creates a driver for the fake writer. It ignores events that have no fake, and appends proposals
+ * to the log in term 2.
+ */
 export function makeDriver(
   parts: { readonly engine: FakeEngine; readonly log: FakeLog; readonly clock: Clock },
   fakes: Partial<DriverFakes>,
@@ -298,7 +301,10 @@ export function makeDriver(
   });
 }
 
-/** A Raft core whose status and progress are set by the test. `steps` records the inputs that it has received. */
+/**
+ * A Raft core whose status and progress are set by the test. `steps` records the inputs that it has
+ * received.
+ */
 export class FakeRaft {
   readonly steps: Input[] = [];
   readonly #status: () => Partial<RaftStatus>;

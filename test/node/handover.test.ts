@@ -1,4 +1,7 @@
-/** Tests how a leader hands over before it stops: the order of the steps, the choice of successor, and the timeouts. */
+/**
+ * Tests how a leader hands over before it stops: the order of the steps, the choice of successor,
+ * and the timeouts.
+ */
 
 import { beforeEach, describe, expect, test } from "vitest";
 import { failure } from "../../src/model/errors.ts";

@@ -6,7 +6,9 @@ import type { Message } from "../../src/raft/message.ts";
 const log = { firstIndex: () => 5, lastIndex: () => 9, term: () => 2 };
 const COMMITTED = 8;
 
-/** `terms` lists the term of the previous entry, followed by the terms of the entries being sent. */
+/**
+ * `terms` lists the term of the previous entry, followed by the terms of the entries being sent.
+ */
 function append(prevLogIndex: number, terms: number[], leaderCommit: number): Message {
   const [prevLogTerm, ...rest] = terms;
   const entries = rest.map((term, at) => ({ index: prevLogIndex + 1 + at, term }));

@@ -5,7 +5,10 @@ import { decodePeerFrame, encodeRaftFrames } from "../../src/wire/peer-codec.ts"
 const FACTS = { clockMs: 1, lowSpace: false, incarnation: "a" };
 const CURRENT_TERM = 5;
 
-/** Delivers an entry of an unknown kind from the leader of `term`. Returns the reason why the node stopped, if it did. */
+/**
+ * Delivers an entry of an unknown kind from the leader of `term`. Returns the reason why the node
+ * stopped, if it did.
+ */
 function receive(term: number): string | undefined {
   const entries = [{ index: 1, term, kind: "noop", payload: Buffer.from("new") }] as const;
   const position = { prevLogIndex: 0, prevLogTerm: 0, leaderCommit: 0 };

@@ -9,7 +9,10 @@ import { FakeRaft, silent } from "./fakes.ts";
 const HOUR_MS = 3_600_000;
 const START_MS = Date.UTC(2026, 0, 1);
 
-/** Node 1 is the leader. `ownOffMs` is its clock offset, `peers` reports the other clocks, and `pass` advances true time. */
+/**
+ * Node 1 is the leader. `ownOffMs` is its clock offset, `peers` reports the other clocks, and
+ * `pass` advances true time.
+ */
 class Bench {
   nowMs = 5_000;
   ownOffMs = 0;

@@ -1,4 +1,6 @@
-/** Tests how the leader manages members: readmission, promotion, requested changes and rejections. */
+/**
+ * Tests how the leader manages members: readmission, promotion, requested changes and rejections.
+ */
 
 import { beforeEach, describe, expect, test, vi } from "vitest";
 import { type Failure, failure } from "../../src/model/errors.ts";

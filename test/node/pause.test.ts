@@ -111,7 +111,8 @@ test("F7: a node that resumes after being suspended receives its leader's messag
   receive();
   clock.advance(400);
   expect(node.status()).toMatchObject({ role: "follower", leader: 2 });
-  // Without messages from the leader, the node campaigns once it has been running for an election timeout.
+  // Without messages from the leader, the node campaigns once it has been running for an election
+  // timeout.
   clock.advance(2_000);
   expect(node.status().role).not.toBe("follower");
 });

@@ -1,4 +1,7 @@
-/** Tests which peers' messages are accepted when several data directories have used the same node id. */
+/**
+ * Tests which peers' messages are accepted when several data directories have used the same node
+ * id.
+ */
 
 import { beforeEach, describe, expect, test } from "vitest";
 import { PeerDirectory } from "../../src/node/membership/peer-directory.ts";
@@ -52,7 +55,8 @@ test("A12: messages from a node whose data directory has been replaced are dropp
     index: 9,
   });
   expect(directory.admits(2, "new", own)).toBe(true);
-  // These are either delayed messages from the replaced directory or a sign that its process is still running.
+  // These are either delayed messages from the replaced directory or a sign that its process is
+  // still running.
   expect(directory.admits(2, "old", own)).toBe(false);
   // Any directory is accepted for a member that has no record, as is the case when a cluster forms.
   expect(directory.admits(3, "any", own)).toBe(true);
@@ -106,7 +110,9 @@ test("A12: the Raft core resets its progress for a peer with a new incarnation",
 });
 
 describe("a peer that is not a member", () => {
-  /** Returns the effects of frames from peer `from` on a node that trusts the members and `vouched`. */
+  /**
+   * Returns the effects of frames from peer `from` on a node that trusts the members and `vouched`.
+   */
   function effectsOf(from: number, vouched: number): string[] {
     const effects: string[] = [];
     const events = transportHandlers({

@@ -67,7 +67,10 @@ class Cluster {
     transport?.receive((events) => send(events, transport.hello?.() as PeerHello));
   }
 
-  /** Makes node 3 miss the replacement of these founders by nodes 4 and 5. It is stopped afterwards, as they are. */
+  /**
+   * Makes node 3 miss the replacement of these founders by nodes 4 and 5. It is stopped afterwards,
+   * as they are.
+   */
   replaceWithoutNode3(...founders: NodeId[]): void {
     this.kill(3);
     for (const id of [4, 5]) this.change("add", id);

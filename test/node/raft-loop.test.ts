@@ -1,4 +1,7 @@
-/** Tests the order of writes and messages in the loop that drives the Raft core. The test completes log writes manually. */
+/**
+ * Tests the order of writes and messages in the loop that drives the Raft core. The test completes
+ * log writes manually.
+ */
 
 import { describe, expect, test } from "vitest";
 import { RaftLoop } from "../../src/node/consensus/raft-loop.ts";
@@ -74,7 +77,10 @@ function aLoop(expectsEntry = false) {
   return { clock, log, stored, loop, sent, applicable, broken, receive };
 }
 
-/** Creates a leader that node 2 elected in term 6. Its no-op is stored, acknowledged by node 2, and therefore committed. */
+/**
+ * Creates a leader that node 2 elected in term 6. Its no-op is stored, acknowledged by node 2, and
+ * therefore committed.
+ */
 function aLeadingLoop(expectsEntry = false) {
   const made = aLoop(expectsEntry);
   const { clock, log, stored, loop, sent, receive } = made;

@@ -1,4 +1,7 @@
-/** Tests replacing a node's database with another node's snapshot, either to catch up or to repair divergence. */
+/**
+ * Tests replacing a node's database with another node's snapshot, either to catch up or to repair
+ * divergence.
+ */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import { SnapshotRestore } from "../../src/node/snapshot/snapshot-restore.ts";

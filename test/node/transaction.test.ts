@@ -456,7 +456,8 @@ describe("an interactive transaction", () => {
       "TRANSACTION_TIMEOUT",
       "TRANSACTION_TIMEOUT",
     ]);
-    // A step that is still running is stopped by killing its writer. The next writer receives no part of the transaction.
+    // A step that is still running is stopped by killing its writer. The next writer receives no
+    // part of the transaction.
     clock.advance(400);
     expect(engine.writers.length).toBeGreaterThan(1);
     engine.writer.ready(1);

@@ -1,4 +1,7 @@
-/** Tests compacting a node's database. The node must resume applying entries afterwards, whichever step fails. */
+/**
+ * Tests compacting a node's database. The node must resume applying entries afterwards, whichever
+ * step fails.
+ */
 
 import { beforeEach, describe, expect, it } from "vitest";
 import type { Failure } from "../../src/model/errors.ts";

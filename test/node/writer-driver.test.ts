@@ -608,7 +608,8 @@ describe("the writer driver", () => {
     driver.suspend();
     driver.configure(at(9));
     driver.resume();
-    // The first writer was killed before its next commit, so the file still has the older configuration.
+    // The first writer was killed before its next commit, so the file still has the older
+    // configuration.
     expect(stored(open(5))).toEqual([9]);
     driver.suspend();
     driver.resume();

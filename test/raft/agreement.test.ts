@@ -1,4 +1,7 @@
-/** Tests how a leader finds the last entry it has in common with a follower, for all pairs of small logs. */
+/**
+ * Tests how a leader finds the last entry it has in common with a follower, for all pairs of small
+ * logs.
+ */
 
 import { expect, test } from "vitest";
 import {
@@ -21,7 +24,10 @@ function* logs(length: number, terms: number, from: readonly number[] = []): Gen
     yield* logs(length, terms, [...from, term]);
 }
 
-/** Two logs can belong to the same cluster only if they are identical up to every entry that they share (§5.3). */
+/**
+ * Two logs can belong to the same cluster only if they are identical up to every entry that they
+ * share (§5.3).
+ */
 function canMeet(left: readonly number[], right: readonly number[]): boolean {
   let hasDiffered = false;
   for (let at = 0; at < Math.min(left.length, right.length); at += 1) {
@@ -58,7 +64,8 @@ test("a leader finds the common entry with at most one probe for each differing 
 });
 
 test("after a rejection hint, the leader probes at the last entry that the logs could share", () => {
-  // Entries 1 to 3 match. After that, the follower has more entries from term 1, while the leader's are from term 4.
+  // Entries 1 to 3 match. After that, the follower has more entries from term 1, while the leader's
+  // are from term 4.
   const leader = aCandidate({ term: 6, log: [1, 1, 1, 4, 4, 4, 5] });
   const follower = new Subject({ id: 2, term: 6, log: logOf(1, 1, 1, 1, 1, 1, 1, 1) });
   leader.receive(voted({ term: 7, from: 3 }));

@@ -1,4 +1,7 @@
-/** Table-driven tests of membership changes. Each row has a change and either the resulting members or the reason for refusal. */
+/**
+ * Table-driven tests of membership changes. Each row has a change and either the resulting members
+ * or the reason for refusal.
+ */
 
 import { describe, expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
@@ -14,7 +17,10 @@ import { describeConfiguration, parseSteps } from "./interaction-describe.ts";
 
 type Line = readonly [change: string, after: string];
 
-/** Applies each row's change, which is written as `simple v1`, `joint v1 r2` (joint until `leave`), `auto v1 r2` or `leave`. */
+/**
+ * Applies each row's change, which is written as `simple v1`, `joint v1 r2` (joint until `leave`),
+ * `auto v1 r2` or `leave`.
+ */
 function play(lines: readonly Line[]): Line[] {
   let configuration = votersOnly([]);
   return lines.map(([change]) => {

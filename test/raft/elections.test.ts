@@ -53,7 +53,8 @@ describe("elections among three nodes", () => {
     expect(net.node(2).status.role).toBe("follower");
     net.tick(30, 2, 3);
     expect(net.leader).toBe(3);
-    // The node campaigns while it is eligible, and abandons its campaign when it becomes ineligible.
+    // The node campaigns while it is eligible, and abandons its campaign when it becomes
+    // ineligible.
     net.isolate(3).campaign(2);
     net.node(2).raft.step({ kind: "eligible", mayLead: true });
     net.tick(30, 2);
@@ -73,7 +74,8 @@ describe("elections among three nodes", () => {
     for (let round = 0; round < 4; round += 1) net.campaign(3);
     const { currentTerm } = net.node(3).status;
     expect(currentTerm).toBeGreaterThan(net.node(1).status.currentTerm + 2);
-    // With the leader gone, one node has the longest log and a low term, and the other has a short log and a high term.
+    // With the leader gone, one node has the longest log and a low term, and the other has a short
+    // log and a high term.
     net.isolate(1);
     for (let round = 0; round < 3 && net.node(2).status.role !== "leader"; round += 1) {
       net.campaign(3).campaign(2);

@@ -1,4 +1,7 @@
-/** Implements the script commands: those of etcd, plus `read-index`, `restart` and a few Balsa-specific options. */
+/**
+ * Implements the script commands: those of etcd, plus `read-index`, `restart` and a few
+ * Balsa-specific options.
+ */
 
 import type { Transition } from "../../src/raft/membership.ts";
 import { InvariantViolation } from "../../src/std/invariant.ts";
@@ -188,7 +191,10 @@ function isTransition(text: string | undefined): text is Transition {
   return text === "auto" || text === "implicit" || text === "explicit";
 }
 
-/** Returns the error text to print, or null on success. Node and storage errors are part of the transcript. */
+/**
+ * Returns the error text to print, or null on success. Node and storage errors are part of the
+ * transcript.
+ */
 function errorOf(line: number, run: () => void): string | null {
   try {
     run();

@@ -1,7 +1,8 @@
 /**
  * Compares a script's actual output with its recorded output.
  *
- * `states` is the output of `raft-log`, `raft-state`, `status` and `compact`; `messages` is all other output except log lines.
+ * `states` is the output of `raft-log`, `raft-state`, `status` and `compact`; `messages` is all
+ * other output except log lines.
  */
 
 import type { Outcome } from "./interaction-commands.ts";

@@ -1,5 +1,6 @@
 /**
- * Runs the commands of an interaction script on a few nodes, and prints the results like etcd's raft test suite.
+ * Runs the commands of an interaction script on a few nodes, and prints the results like etcd's
+ * raft test suite.
  *
  * The script delivers each message and performs each write.
  */
@@ -178,7 +179,8 @@ export class InteractionEnv {
     const { request, response } = applyText(node, entries);
     this.output.write(`Processing:\n${request}\n`);
     node.apply(entries);
-    // A configuration counts as applied immediately, but other entries only when the response is delivered.
+    // A configuration counts as applied immediately, but other entries only when the response is
+    // delivered.
     if (entries.some(({ kind }) => kind === "configuration")) this.act(id, () => node.applied());
     this.output.write(`Responses:\n${describeParcel(response)}\n`);
     this.#parcels.push(response);
@@ -251,7 +253,8 @@ export class InteractionEnv {
     const { id, raft } = this.node(sent.to);
     const { currentTerm, role } = raft.status();
     if (role === "leader" && sent.term === currentTerm) return;
-    // `send-snapshot` works on any node, but Balsa's core accepts snapshots only from the leader of the term.
+    // `send-snapshot` works on any node, but Balsa's core accepts snapshots only from the leader of
+    // the term.
     const leaders = this.nodes.map((node) => node.raft.status());
     const isOfTerm = (each: RaftStatus) =>
       each.currentTerm === sent.term && each.leader !== NO_NODE;

@@ -61,7 +61,10 @@ export class MemoryLog implements LogReader {
     return taken;
   }
 
-  /** Returns whether a leader has committed an entry from its own term. Entries it has not yet stored are always its own. */
+  /**
+   * Returns whether a leader has committed an entry from its own term. Entries it has not yet
+   * stored are always its own.
+   */
   hasCommittedIn({ commitIndex, currentTerm }: RaftStatus): boolean {
     return commitIndex > this.lastIndex() || this.term(commitIndex) === currentTerm;
   }
@@ -102,7 +105,10 @@ export interface NodeSetup {
   readonly configuration: Configuration;
   readonly index: number;
   readonly isAsync: boolean;
-  /** Used to test pitfall B4. Reads still need a round of heartbeats, because Balsa has no lease-based reads. */
+  /**
+   * Used to test pitfall B4. Reads still need a round of heartbeats, because Balsa has no
+   * lease-based reads.
+   */
   readonly hasLease: boolean;
   /** The state machine's content at `index`. */
   readonly content: string;
@@ -161,8 +167,9 @@ function mergedPersist(first: Persist | null, next: Persist | null): Persist | n
 const NO_SEQ = 0;
 
 /**
- * Mimics etcd's Raft, where responses that attest durability always go out with a write and every commit index is stored. A Balsa
- * node sends them immediately if nothing is pending, and stores the commit index with the next write.
+ * Mimics etcd's Raft, where responses that attest durability always go out with a write and every
+ * commit index is stored. A Balsa node sends them immediately if nothing is pending, and stores the
+ * commit index with the next write.
  */
 function withWrite(effects: Effects, status: RaftStatus, stored: HardState): Effects {
   const { currentTerm, votedFor, commitIndex, lastIndex, lastTerm } = status;
@@ -214,7 +221,10 @@ export class ScriptNode {
   readonly applyWork: (readonly Entry[])[] = [];
   /** The messages that are waiting for the next Ready. */
   readonly outbox: Parcel[] = [];
-  /** Completed writes that have no response message. They are reported in order, after all earlier writes. */
+  /**
+   * Completed writes that have no response message. They are reported in order, after all earlier
+   * writes.
+   */
   readonly #pendingPersists: Persist[] = [];
   #completedSeq = 0;
   #heldBack: Persist | null = null;
@@ -279,7 +289,10 @@ export class ScriptNode {
     return new Raft(options, stored);
   }
 
-  /** Must be called after each input, because etcd responds to each message separately while Balsa merges responses. */
+  /**
+   * Must be called after each input, because etcd responds to each message separately while Balsa
+   * merges responses.
+   */
   collect(): void {
     this.#proposeEarlyChange();
     const effects = this.raft.takeEffects();
@@ -288,8 +301,8 @@ export class ScriptNode {
   }
 
   /**
-   * A new leader refuses changes until its first entry is committed (pitfall C1). Like a Balsa node, this method defers the
-   * change until then, and returns null in that case.
+   * A new leader refuses changes until its first entry is committed (pitfall C1). Like a Balsa
+   * node, this method defers the change until then, and returns null in that case.
    */
   proposeConfiguration(change: ConfigurationChange): ProposalResult | null {
     if (!this.#isNewLeader()) return this.raft.proposeConfiguration(change);
@@ -340,8 +353,8 @@ export class ScriptNode {
   }
 
   /**
-   * Takes a Ready and stores it immediately. Committed entries that have only now become durable are applied along with it, as
-   * etcd does with synchronous storage.
+   * Takes a Ready and stores it immediately. Committed entries that have only now become durable
+   * are applied along with it, as etcd does with synchronous storage.
    */
   takeStoredReady(): Effects | null {
     const effects = this.takeReady();
@@ -362,7 +375,10 @@ export class ScriptNode {
     return { ...effects, apply };
   }
 
-  /** Must be called after the Ready's entries are applied, so that a configuration takes effect before local writes count. */
+  /**
+   * Must be called after the Ready's entries are applied, so that a configuration takes effect
+   * before local writes count.
+   */
   completeStoredReady(): void {
     const persist = this.#heldBack;
     this.#heldBack = null;

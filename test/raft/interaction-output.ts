@@ -6,7 +6,9 @@ export class Output {
   #level = 0;
   #indent = "";
   #text = "";
-  /** The `term/index` of changes that etcd would encode in its v1 format. Balsa has only one format. */
+  /**
+   * The `term/index` of changes that etcd would encode in its v1 format. Balsa has only one format.
+   */
   readonly v1Changes = new Set<string>();
 
   get level(): string {

@@ -1,4 +1,7 @@
-/** The messages in transit during a script, both between nodes and from a node's append and apply threads. */
+/**
+ * The messages in transit during a script, both between nodes and from a node's append and apply
+ * threads.
+ */
 
 import type { Effects, Persist, RaftStatus, SnapshotMark } from "../../src/raft/effect.ts";
 import type { Entry } from "../../src/raft/entry.ts";
@@ -25,7 +28,10 @@ export function isOnTheWire({ kind }: Parcel): boolean {
   return kind === "message" || kind === "proposal" || kind === "transfer";
 }
 
-/** A `note` is a local response that etcd sends as a separate message, but that is part of `persisted` here. */
+/**
+ * A `note` is a local response that etcd sends as a separate message, but that is part of
+ * `persisted` here.
+ */
 export type Parcel =
   | {
       readonly kind: "message";
@@ -74,7 +80,10 @@ export function parcelOf(node: ScriptNode, message: Message): Parcel {
   return { kind: "message", to: message.to, message, snapshot };
 }
 
-/** Returns the messages that a Ready lists under `Messages:`, and those of them that are sent immediately. */
+/**
+ * Returns the messages that a Ready lists under `Messages:`, and those of them that are sent
+ * immediately.
+ */
 export function parcelsOf(
   node: ScriptNode,
   effects: Effects,

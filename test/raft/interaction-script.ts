@@ -1,8 +1,9 @@
 /**
  * Parses interaction scripts.
  *
- * Each command is followed by `----`, its output and a blank line. Output with blank lines is enclosed in two pairs of `----`.
- * Comments and blank lines between commands are preserved, so a script and its transcript differ only in their outputs.
+ * Each command is followed by `----`, its output and a blank line. Output with blank lines is
+ * enclosed in two pairs of `----`. Comments and blank lines between commands are preserved, so a
+ * script and its transcript differ only in their outputs.
  */
 
 export interface Argument {

@@ -1,4 +1,7 @@
-/** Checks that the interaction scripts reproduce their recorded output. Set BALSA_REWRITE_INTERACTIONS=1 to re-record it. */
+/**
+ * Checks that the interaction scripts reproduce their recorded output. Set
+ * BALSA_REWRITE_INTERACTIONS=1 to re-record it.
+ */
 
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";

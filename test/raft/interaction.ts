@@ -1,4 +1,7 @@
-/** `npm run interaction -- FILE` runs an interaction script and prints it with the outputs of this implementation. */
+/**
+ * `npm run interaction -- FILE` runs an interaction script and prints it with the outputs of this
+ * implementation.
+ */
 
 import { readFileSync } from "node:fs";
 import { Command } from "commander";

@@ -117,7 +117,8 @@ test("after a voter is removed, the remaining voters can commit entries", () => 
   subject.raft.proposeConfiguration({ transition: "auto", steps: parseSteps("r2") });
   subject.settle();
   expect(subject.status.commitIndex).toBe(1);
-  // The removal needs a majority of the old voters, but later entries need only a majority of the new ones.
+  // The removal needs a majority of the old voters, but later entries need only a majority of the
+  // new ones.
   subject.receive(appended({ term: 5, index: 3 })).settle();
   expect(subject.status.configuration.voters).toEqual([1]);
   subject.raft.propose([bytes("y")]);

@@ -1,4 +1,6 @@
-/** Tests the rules and encoding of configuration changes, and how leaders and followers handle them. */
+/**
+ * Tests the rules and encoding of configuration changes, and how leaders and followers handle them.
+ */
 
 import { describe, expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";
@@ -328,7 +330,8 @@ describe("changes on a follower", () => {
   });
 
   test("C4, C5: a candidate learns from a rejection that a newer configuration is committed", () => {
-    // Node 1 has the entry that removes node 2, but does not know that it is committed. Node 2 does, and has a longer log.
+    // Node 1 has the entry that removes node 2, but does not know that it is committed. Node 2
+    // does, and has a longer log.
     const removal = entry(1, "r2");
     const left = new Subject({ term: 5, voters: [1, 2] });
     left.receive(append({ term: 5, entries: [removal] })).settle();
@@ -348,7 +351,8 @@ describe("changes on a follower", () => {
   });
 
   test("C4: a candidate learns from a granted vote that a change is committed", () => {
-    // Both nodes have the entry that removes node 4. Only node 2 knows that it is committed, and its log is shorter.
+    // Both nodes have the entry that removes node 4. Only node 2 knows that it is committed, and
+    // its log is shorter.
     const removal = entry(1, "r4");
     const more = { index: 2, term: 5, kind: "noop" as const, payload: new Uint8Array(0) };
     const voters = [1, 2, 3, 4];
@@ -399,7 +403,8 @@ describe("changes on a follower", () => {
   });
 
   test("C3: a change older than the stored configuration is ignored", () => {
-    // Node 4 has replaced node 3 in a joint change. The stored configuration is newer than the stored commit index.
+    // Node 4 has replaced node 3 in a joint change. The stored configuration is newer than the
+    // stored commit index.
     const log = new Subject({ term: 5 });
     const enter = { ...entry(1, "v4 r3"), payload: encodeChange(steps("v4 r3", "explicit")) };
     log.receive(append({ term: 5, entries: [enter, entry(2, "")] })).settle();

@@ -282,7 +282,8 @@ describe("§5.3", () => {
     expect(terms(follower)).toEqual([1, 1, 1, 4, 4, 5, 5, 6, 6, 6, 8]);
     expect(terms(leader)).toEqual(terms(follower));
     expect(follower.status.commitIndex).toBe(11);
-    // The round trips are one probe, one append with all the entries, and one update of the commit index.
+    // The round trips are one probe, one append with all the entries, and one update of the commit
+    // index.
     expect(trips).toBeLessThanOrEqual(4);
   });
 });

@@ -1,4 +1,7 @@
-/** Compares the quorum functions with a brute-force definition, for all configurations of up to five nodes. */
+/**
+ * Compares the quorum functions with a brute-force definition, for all configurations of up to five
+ * nodes.
+ */
 
 import { expect, test } from "vitest";
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";

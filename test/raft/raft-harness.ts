@@ -1,4 +1,7 @@
-/** A test harness for the consensus core, with a node that has an in-memory log and shorthand constructors for messages. */
+/**
+ * A test harness for the consensus core, with a node that has an in-memory log and shorthand
+ * constructors for messages.
+ */
 
 import type { Effects, Persist, RaftOptions, ReadState } from "../../src/raft/effect.ts";
 import { type Configuration, type Entry, NO_NODE, votersOnly } from "../../src/raft/entry.ts";
@@ -197,7 +200,10 @@ export function aPreCandidate(given: Given = {}): Subject {
   return subject;
 }
 
-/** Returns a candidate that has stored its own vote but received no responses. The default term is 5. */
+/**
+ * Returns a candidate that has stored its own vote but received no responses. The default term
+ * is 5.
+ */
 export function aCandidate(given: Given = {}): Subject {
   const options = { ...given.options, preVote: false };
   const subject = new Subject({ term: 4, ...given, options });
@@ -206,7 +212,10 @@ export function aCandidate(given: Given = {}): Subject {
   return subject;
 }
 
-/** Returns a leader that node 2 has elected and whose no-op has been sent and stored. The default term is 5. */
+/**
+ * Returns a leader that node 2 has elected and whose no-op has been sent and stored. The default
+ * term is 5.
+ */
 export function aLeader(given: Given = {}): Subject {
   const subject = aCandidate(given);
   subject.receive(voted({ term: subject.status.currentTerm, to: subject.id })).settle();

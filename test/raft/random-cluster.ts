@@ -1,7 +1,8 @@
 /**
- * Runs a cluster of consensus cores under a random schedule in which messages are lost, duplicated and reordered, writes complete
- * late, nodes crash, logs are compacted and the membership changes. Raft's invariants are checked after every event. Unlike the
- * simulator, it contains only the core, so any failure points to a bug in the core.
+ * Runs a cluster of consensus cores under a random schedule in which messages are lost, duplicated
+ * and reordered, writes complete late, nodes crash, logs are compacted and the membership changes.
+ * Raft's invariants are checked after every event. Unlike the simulator, it contains only the core,
+ * so any failure points to a bug in the core.
  */
 
 import type { Persist, RaftStatus, SnapshotMark, SnapshotRequest } from "../../src/raft/effect.ts";
@@ -66,7 +67,8 @@ export class RandomCluster {
         log: new MemoryLog(0, 0),
         hardState: { currentTerm: 0, votedFor: NO_NODE, commitIndex: 0 },
         appliedIndex: 0,
-        // Spare nodes also start with the first configuration, because the log contains only changes.
+        // Spare nodes also start with the first configuration, because the log contains only
+        // changes.
         configuration,
         raft: null,
         writes: [],
@@ -305,7 +307,10 @@ export class RandomCluster {
     member.lastConfiguration = status.configuration;
   }
 
-  /** Checks that the committed entry is on a quorum of either the previous configuration or the one that it introduces. */
+  /**
+   * Checks that the committed entry is on a quorum of either the previous configuration or the one
+   * that it introduces.
+   */
   #checkDurable(member: Member, { commitIndex, currentTerm, configuration }: RaftStatus): void {
     const isHeld = [member.lastConfiguration, configuration].some((each) =>
       isDurable(this.#members, each, commitIndex, currentTerm),

@@ -66,7 +66,10 @@ export function checkNeighbours(before: Configuration, after: Configuration): vo
   }
 }
 
-/** Records all applied entries. They must be the same on every node, and must appear in the log of every later leader. */
+/**
+ * Records all applied entries. They must be the same on every node, and must appear in the log of
+ * every later leader.
+ */
 export class Ledger {
   readonly #entries = new Map<number, { readonly term: number; readonly text: string }>();
   /** For each entry, a term in which it was committed. */

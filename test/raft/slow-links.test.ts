@@ -15,7 +15,10 @@ import {
 
 const { electionTicks } = DEFAULT_RAFT_OPTIONS;
 
-/** Runs `each` after every tick for three election timeouts, and returns the messages that the node sent. */
+/**
+ * Runs `each` after every tick for three election timeouts, and returns the messages that the node
+ * sent.
+ */
 function forLong(subject: Subject, each: () => void): Message[] {
   return Array.from({ length: 3 * electionTicks }, () => {
     subject.tick();

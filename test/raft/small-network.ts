@@ -1,4 +1,7 @@
-/** A small network in which writes complete immediately and messages are delivered immediately, unless the test drops them. */
+/**
+ * A small network in which writes complete immediately and messages are delivered immediately,
+ * unless the test drops them.
+ */
 
 import type { Message } from "../../src/raft/message.ts";
 import { type Given, Subject } from "./raft-harness.ts";

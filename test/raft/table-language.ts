@@ -1,8 +1,10 @@
 /**
- * Runs tables of membership changes and quorums in the format of etcd's Raft (`confchange/testdata`, `quorum/testdata`).
+ * Runs tables of membership changes and quorums in the format of etcd's Raft
+ * (`confchange/testdata`, `quorum/testdata`).
  *
- * Each file begins without members. `simple`, `enter-joint autoleave=BOOL` and `leave-joint` take steps as `v1 l2 r3 u4`;
- * `committed` and `vote` take `cfg=(…)`, `cfgj=(…)` or `cfgj=zero`, and one `idx=` or `votes=` for each voter.
+ * Each file begins without members. `simple`, `enter-joint autoleave=BOOL` and `leave-joint` take
+ * steps as `v1 l2 r3 u4`; `committed` and `vote` take `cfg=(…)`, `cfgj=(…)` or `cfgj=zero`, and one
+ * `idx=` or `votes=` for each voter.
  */
 
 import { type Configuration, votersOnly } from "../../src/raft/entry.ts";

@@ -1,4 +1,7 @@
-/** Tests how each role handles each message from an older term, the current term (5) and a newer term. */
+/**
+ * Tests how each role handles each message from an older term, the current term (5) and a newer
+ * term.
+ */
 
 import { describe, expect, test } from "vitest";
 import type { RaftRole } from "../../src/raft/effect.ts";
@@ -56,8 +59,9 @@ const MESSAGES: Record<Message["kind"], (term: number) => Message> = {
 };
 
 /**
- * An outcome is written as `role term leader/vote`, followed by the messages sent, where ! marks a rejection. The three outcomes
- * are for a message from an older term, the current term and a newer term.
+ * An outcome is written as `role term leader/vote`, followed by the messages sent, where ! marks a
+ * rejection. The three outcomes are for a message from an older term, the current term and a newer
+ * term.
  */
 type Outcomes = readonly [older: string, own: string, newer: string];
 

@@ -1,5 +1,6 @@
 /**
- * Table-driven and property tests of membership changes and quorums. Set BALSA_REWRITE_TABLES=1 to re-record the tables.
+ * Table-driven and property tests of membership changes and quorums. Set BALSA_REWRITE_TABLES=1 to
+ * re-record the tables.
  */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";

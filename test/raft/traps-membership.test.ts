@@ -1,4 +1,7 @@
-/** Tests for known Raft pitfalls in membership (C), lost disks (A12) and stalled disks (D1), as listed in docs/SPEC.md. */
+/**
+ * Tests for known Raft pitfalls in membership (C), lost disks (A12) and stalled disks (D1), as
+ * listed in docs/SPEC.md.
+ */
 
 import { expect, test } from "vitest";
 import { votersOnly } from "../../src/raft/entry.ts";
@@ -85,7 +88,8 @@ test("C9: a membership change preserves the replication progress of the remainin
     matchIndex: 1,
     nextIndex: 4,
   });
-  // If its progress were lost, the peer would be probed again, and nothing could be committed in the meantime.
+  // If its progress were lost, the peer would be probed again, and nothing could be committed in
+  // the meantime.
   subject.raft.propose([new Uint8Array(1)]);
   const [next] = ofKind(subject.settle(), "AppendEntries").filter(({ to }) => to === 3);
   expect(next).toMatchObject({ prevLogIndex: 3, entries: [{ index: 4 }] });

@@ -14,8 +14,9 @@ export const ENDINGS = ["stopped", "killed"] as const;
 type Ending = (typeof ENDINGS)[number];
 
 /**
- * Returns the recorded directory without its log segments, with a copy of main that was set aside and
- * the upload of an earlier replacement. A killed node has no seal, and has the table `late` in its WAL.
+ * Returns the recorded directory without its log segments, with a copy of main that was set aside
+ * and the upload of an earlier replacement. A killed node has no seal, and has the table `late` in
+ * its WAL.
  */
 export function oldDirectory(ending: Ending): string {
   const dir = dirname(freshPath());

@@ -1,4 +1,7 @@
-/** `npm run record-release`: runs a cluster through every kind of log entry, and stores its data for this version. */
+/**
+ * `npm run record-release`: runs a cluster through every kind of log entry, and stores its data for
+ * this version.
+ */
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
@@ -80,7 +83,10 @@ async function writeNamed(db: Database): Promise<void> {
   await db.database(NAMED).exec("INSERT INTO value VALUES ('forked')");
 }
 
-/** Asks for the outcome of a transaction that was never committed, as a client does after losing the response. */
+/**
+ * Asks for the outcome of a transaction that was never committed, as a client does after losing the
+ * response.
+ */
 async function resolveTransaction(endpoint: string): Promise<void> {
   const grpc = new GrpcClient(endpoint, credentials.createInsecure());
   const call = (method: string, request: object) => {

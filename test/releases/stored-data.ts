@@ -1,4 +1,7 @@
-/** The data that each release left in `data/VERSION/`: a node's directory, its archive, the rows in both, and its program. */
+/**
+ * The data that each release left in `data/VERSION/`: a node's directory, its archive, the rows in
+ * both, and its program.
+ */
 
 import { execFileSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -28,12 +31,18 @@ export const ENTRY_KINDS: readonly string[] = [
   ...messageType("Command").oneofs["action"]!.oneof,
 ].sort();
 
-/** Creates the folders `node` and `archive` in `dir`. tar restores the exact time of main.db, which the node checks. */
+/**
+ * Creates the folders `node` and `archive` in `dir`. tar restores the exact time of main.db, which
+ * the node checks.
+ */
 export function unpack(version: string, dir: string): void {
   execFileSync("tar", ["-x", "--no-same-owner", "-f", join(DATA, version, TARBALL), "-C", dir]);
 }
 
-/** Stores what this build needs to run a cluster. It compiles its own extension, and borrows the project's dependencies. */
+/**
+ * Stores what this build needs to run a cluster. It compiles its own extension, and borrows the
+ * project's dependencies.
+ */
 export function storeProgram(version: string): void {
   const files = ["package.json", "proto", "src/engine/shared/sqlite/hooks.c", "dist"];
   const excluded = ["*.map", "*.d.ts", "*.so", "dist/console/web"].map(
@@ -46,7 +55,10 @@ export function storeProgram(version: string): void {
   writeFileSync(join(DATA, version, PROGRAM), brotliCompressSync(tar));
 }
 
-/** Unpacks a release's program inside the project, where it finds node_modules. @returns its new directory */
+/**
+ * Unpacks a release's program inside the project, where it finds node_modules.
+ * @returns its new directory
+ */
 export function unpackProgram(version: string): string {
   mkdirSync(join(ROOT, "build"), { recursive: true });
   const dir = mkdtempSync(join(ROOT, "build", `release-${version}-`));
@@ -72,7 +84,10 @@ export function entriesAfterBase(dir: string): { index: number; kind: string }[]
   });
 }
 
-/** All rows of the application's tables, as text that preserves types. @param query must return integers as bigints */
+/**
+ * All rows of the application's tables, as text that preserves types.
+ * @param query must return integers as bigints
+ */
 export async function rowsOf(query: (sql: string) => object[] | Promise<object[]>) {
   const tables = "SELECT name FROM sqlite_schema WHERE type = 'table' AND name NOT LIKE 'balsa%'";
   const rows: { [table: string]: string[] } = {};

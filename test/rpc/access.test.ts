@@ -229,7 +229,9 @@ test("a removed node reports its status but does not serve any of its data", () 
   expect(served).toEqual(["Status"]);
 });
 
-/** Starts a call with a token for the database "acme", and waits until it is admitted or refused. */
+/**
+ * Starts a call with a token for the database "acme", and waits until it is admitted or refused.
+ */
 async function beginAsTenant(path: string) {
   users = { roles: {}, tokens: {}, revocations: 0 };
   const call = begin(path, TENANT_TOKEN);

@@ -1,4 +1,7 @@
-/** Tests the Connect stream: response matching, batching, flow control, cancellation, limits and misbehaving clients. */
+/**
+ * Tests the Connect stream: response matching, batching, flow control, cancellation, limits and
+ * misbehaving clients.
+ */
 
 import { type ClientDuplexStream, status as Code } from "@grpc/grpc-js";
 import { afterEach, describe, expect, test } from "vitest";
@@ -315,7 +318,8 @@ describe("bounds", () => {
     await settled(produced);
     // The node is notified that the client has stopped reading.
     expect(node.queries.map(({ holds }) => holds.at(-1))).toEqual([true, true]);
-    // Only part of the 40 MB is in transit: 2 MiB of responses, the HTTP/2 window, and 16 frames buffered by grpc-js.
+    // Only part of the 40 MB is in transit: 2 MiB of responses, the HTTP/2 window, and 16 frames
+    // buffered by grpc-js.
     expect(produced()).toBeLessThan(500);
     // The client's new requests are not read either.
     node.chunks = 1;

@@ -26,7 +26,10 @@ function tlsOf(id: number, allowsPlain = false, home = dir): NodeTls {
   return new NodeTls({ id, files: certificateOf(home, `node-${id}`), allowsPlain, logger: SILENT });
 }
 
-/** Dials node `to` at a listener with the TLS settings `answering`. Returns the connection type or the error message. */
+/**
+ * Dials node `to` at a listener with the TLS settings `answering`. Returns the connection type or
+ * the error message.
+ */
 async function dial(to: number, own: NodeTls | null, answering: NodeTls | null): Promise<string> {
   const listen = { host: "127.0.0.1", port: 0 };
   const listener = await Listener.bind({ listen, logger: SILENT, tls: answering });

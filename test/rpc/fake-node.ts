@@ -101,7 +101,10 @@ export function batchOf(call: ExecuteCall | undefined): Uint8Array {
   return call?.action.kind === "batch" ? call.action.batch : new Uint8Array(0);
 }
 
-/** A read that reached the node. It produces `chunks` chunks of `chunkBytes` each, as its credit allows. */
+/**
+ * A read that reached the node. It produces `chunks` chunks of `chunkBytes` each, as its credit
+ * allows.
+ */
 export interface SeenQuery extends QueryRequest {
   produced: number;
   credit: number;
@@ -436,7 +439,8 @@ export async function settled(figure: () => number): Promise<number> {
   let same = 0;
   await vi.waitFor(
     async () => {
-      // On a busy machine, an interval may be one turn of the event loop, which is too little for buffered data to move.
+      // On a busy machine, an interval may be one turn of the event loop, which is too little for
+      // buffered data to move.
       for (let turn = 0; turn < 50; turn += 1) await nextTurn();
       same = figure() === last ? same + 1 : 0;
       last = figure();

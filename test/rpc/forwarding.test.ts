@@ -323,7 +323,8 @@ test("a client's forwarded writes are cancelled when it disconnects", async () =
   await eventually(() => expect(leader.executes).toHaveLength(1));
   const stream = client.Connect();
   stream.on("error", () => {});
-  // Stay below half of the stream's limit. Otherwise the leader would stop reading until writes finish, which they never do.
+  // Stay below half of the stream's limit. Otherwise the leader would stop reading until writes
+  // finish, which they never do.
   const requests = Array.from({ length: 1_500 }, (_, at) => {
     return { id: at + 1, execute: { batch: BATCH, sequence: at + 2 } };
   });

@@ -69,7 +69,8 @@ test("a user whose partially received request bodies reach the limit is refused,
 test("the user with the most unread data is disconnected, even if another user has a larger response", async () => {
   const begin = serveBodies((user) => "x".repeat((user === "ana" ? 20 : 30) * 1024 * 1024));
   const sockets: Socket[] = [];
-  // Six responses of 20 MiB fit within the limit of 128 MiB. Another 30 MiB fit only after two of them are dropped.
+  // Six responses of 20 MiB fit within the limit of 128 MiB. Another 30 MiB fit only after two of
+  // them are dropped.
   for (const user of [...Array(6).fill("ana"), "eva"]) {
     sockets.push(new Socket());
     await (await begin(user, Buffer.from("{}"), sockets.at(-1)))();

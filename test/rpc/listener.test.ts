@@ -1,4 +1,7 @@
-/** Tests the port shared by gRPC and peers, including protocol detection, limits and unrecognized connections. */
+/**
+ * Tests the port shared by gRPC and peers, including protocol detection, limits and unrecognized
+ * connections.
+ */
 
 import type { Socket } from "node:net";
 import { afterEach, describe, expect, test } from "vitest";

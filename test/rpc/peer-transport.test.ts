@@ -1,4 +1,7 @@
-/** Tests peer transports over loopback, including delivery, disconnects, refused peers and dropped messages. */
+/**
+ * Tests peer transports over loopback, including delivery, disconnects, refused peers and dropped
+ * messages.
+ */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
@@ -246,7 +249,8 @@ describe("the end of a connection", () => {
     const child = spawnPeer(2, formatAddress(listener.address));
     const port = Number(String((await once(child.stdout ?? child, "data"))[0]));
     const peers = new Map([[2, `127.0.0.1:${port}`]]);
-    // No ping is needed to detect this, because the kernel closes the connections of a dead process.
+    // No ping is needed to detect this, because the kernel closes the connections of a dead
+    // process.
     const one = startPeerNode({ id: 1, listener, peers, timing: { pingMs: 60_000 } });
     await eventually(() => expect(one.recorder.of("hello")).toHaveLength(2));
     child.kill("SIGKILL");

@@ -119,7 +119,10 @@ test("a call for another cluster is refused by both the relaying node and the ta
   await expect(transfer(1, other)).rejects.toThrow(/node 1 at .* belongs to cluster c+, not to d+/);
 });
 
-/** Returns an admin client behind a load balancer that calls `choose` to pick the node for each connection. */
+/**
+ * Returns an admin client behind a load balancer that calls `choose` to pick the node for each
+ * connection.
+ */
 async function adminBehind(choose: () => FakeNode): Promise<ClusterAdmin> {
   const balancer = createServer((socket) => {
     pipeline(socket, connect(parseAddress(choose().current.address)), socket, () => {});

@@ -1,4 +1,7 @@
-/** Tests that a stream's requests start in order and in time slices, so that a flood leaves time for other work. */
+/**
+ * Tests that a stream's requests start in order and in time slices, so that a flood leaves time for
+ * other work.
+ */
 
 import { expect, test } from "vitest";
 import { RequestInbox, TurnBudget } from "../../src/rpc/sql/request-inbox.ts";

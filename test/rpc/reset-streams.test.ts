@@ -1,4 +1,7 @@
-/** Tests calls that are reset in the same packet that opens them. Responding to such a call would crash the node. */
+/**
+ * Tests calls that are reset in the same packet that opens them. Responding to such a call would
+ * crash the node.
+ */
 
 import { type AddressInfo, connect, createServer } from "node:net";
 import { afterEach, expect, test } from "vitest";

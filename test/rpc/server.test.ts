@@ -136,7 +136,8 @@ describe("reflection", () => {
         expect(text).toContain("balsa.v1");
         expect(text).toMatch(/StatusResponse/);
         expect(text).toMatch(/ExecuteRequest/);
-        // grpcurl gets field names from here, and rejects a map whose entry type is named incorrectly.
+        // grpcurl gets field names from here, and rejects a map whose entry type is named
+        // incorrectly.
         expect(text).toContain("timeout_ms");
         const { messageType = [] } = descriptor.FileDescriptorProto.decode(
           file,

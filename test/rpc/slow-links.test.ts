@@ -1,4 +1,7 @@
-/** Tests that a message that takes longer to cross a link than a timeout allows is not mistaken for silence. */
+/**
+ * Tests that a message that takes longer to cross a link than a timeout allows is not mistaken for
+ * silence.
+ */
 
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { openChannel } from "../../src/client/connection/channel.ts";

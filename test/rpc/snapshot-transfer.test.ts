@@ -40,7 +40,10 @@ function manifestOf(bytes: Buffer): SnapshotManifest {
   return { id: "a", index: 70, term: 3, configuration: null, bytes: bytes.length, chunks, digest };
 }
 
-/** A node's in-memory files: the snapshot that it offers, and the part of a snapshot that it has received. */
+/**
+ * A node's in-memory files: the snapshot that it offers, and the part of a snapshot that it has
+ * received.
+ */
 class MemoryFiles implements SnapshotFiles {
   gives: Buffer | null = null;
   holds: Buffer = Buffer.alloc(0);
@@ -154,7 +157,9 @@ function statusOf(id: number, changes: Partial<LocalStatus>): LocalStatus {
   return { ...base, ...changes } as LocalStatus;
 }
 
-/** Starts node 2 behind a minimal version of the shared listener and returns it with its address. */
+/**
+ * Starts node 2 behind a minimal version of the shared listener and returns it with its address.
+ */
 async function listening(changes: Partial<LocalStatus> = {}, sendsMax = 2, silenceMs = 15_000) {
   const files = new MemoryFiles();
   files.gives = content();

@@ -196,7 +196,8 @@ describe("Query", () => {
     stream.once("data", () => stream.pause());
     await eventually(() => expect(node.queries[0]?.produced).toBeGreaterThan(4));
     const before = await settled(() => node.queries[0]?.produced ?? 0);
-    // Only two HTTP/2 windows, the socket buffers and four chunks are in flight, far less than the 5 GB requested.
+    // Only two HTTP/2 windows, the socket buffers and four chunks are in flight, far less than the
+    // 5 GB requested.
     expect(before).toBeLessThan(500);
     stream.cancel();
     await eventually(() => expect(node.queries[0]?.cancelled).toBe(true));

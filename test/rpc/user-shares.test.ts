@@ -67,7 +67,10 @@ function begin(session: ClientHttp2Session, method: string, more = {}): ClientHt
   return session.request({ ...headers, "content-type": "application/grpc" }).on("error", () => {});
 }
 
-/** Adds the gRPC length prefix to a message. The prefix may announce more bytes than actually follow. */
+/**
+ * Adds the gRPC length prefix to a message. The prefix may announce more bytes than actually
+ * follow.
+ */
 function framed(message: Buffer, announced = message.length): Buffer {
   const prefix = Buffer.alloc(5);
   prefix.writeUInt32BE(announced, 1);
@@ -105,7 +108,8 @@ test.each([
     expect(await askStatus(connectAs("eva"))).toBe(OK);
     expect(await askStatus(connectAs("admin"))).toBe(OK);
 
-    // If a TLS connection closes while Node.js writes to it, the node notices only at its next ping, 40 seconds later.
+    // If a TLS connection closes while Node.js writes to it, the node notices only at its next
+    // ping, 40 seconds later.
     await eventually(async () => {
       await new Promise((resolve) => ana.ping(resolve));
       expect(calls.filter((call) => call.readableEnded && !call.closed)).toHaveLength(0);
@@ -113,7 +117,8 @@ test.each([
     ana.destroy();
     const large = framed(encode("ExecuteRequest", write(LIMIT_BYTES - 256 * KIB)));
     await eventually(async () => {
-      // A refused attempt's bytes count until its connection closes, which would cause the next attempt to be refused too.
+      // A refused attempt's bytes count until its connection closes, which would cause the next
+      // attempt to be refused too.
       const again = connectAs("ana");
       const status = await statusOf(begin(again, "Sql/Execute").end(large));
       again.destroy();

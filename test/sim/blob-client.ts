@@ -1,4 +1,7 @@
-/** A simulated client that writes, reads and deletes blobs using the statements of `db.blob`. It requires real SQLite. */
+/**
+ * A simulated client that writes, reads and deletes blobs using the statements of `db.blob`. It
+ * requires real SQLite.
+ */
 
 import {
   ABANDON,

@@ -1,6 +1,7 @@
 /**
- * A simulated administrator, who creates the databases of the other clients and then keeps creating, loading and dropping more.
- * Each change would fail if it were applied twice, or if an earlier one were lost.
+ * A simulated administrator, who creates the databases of the other clients and then keeps
+ * creating, loading and dropping more. Each change would fail if it were applied twice, or if an
+ * earlier one were lost.
  */
 
 import { createHash } from "node:crypto";
@@ -116,7 +117,10 @@ export class MainReplacer extends CatalogClient {
   readonly #victim: VictimClient;
   readonly #pauseMs: number;
 
-  /** @param pauseMs the mean time before each replacement, which also distinguishes the staging databases of two clients */
+  /**
+   * @param pauseMs the mean time before each replacement, which also distinguishes the staging
+   *   databases of two clients
+   */
   constructor(parts: SessionParts, victim: VictimClient, pauseMs: number) {
     super(parts, []);
     this.#victim = victim;

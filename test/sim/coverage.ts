@@ -84,9 +84,9 @@ export const COVERED = [
 ] as const;
 
 /**
- * These events are too rare to be required in every range of seeds. Sessions expire only when several clocks jump in the same
- * direction, and only a few seeds need an operator to choose the correct database, to spot an outdated directory or to
- * vouch for a node.
+ * These events are too rare to be required in every range of seeds. Sessions expire only when
+ * several clocks jump in the same direction, and only a few seeds need an operator to choose the
+ * correct database, to spot an outdated directory or to vouch for a node.
  */
 type Seldom =
   | "sessions expired"

@@ -71,7 +71,9 @@ export class DiskFaults {
     this.#failing = { operations: [...operations, "syncDirectory"], left: times };
   }
 
-  /** Clears pending I/O failures and their counts for the next process. The disk may still be slow. */
+  /**
+   * Clears pending I/O failures and their counts for the next process. The disk may still be slow.
+   */
   restarted(): void {
     this.refusals = { EIO: 0, ENOSPC: 0 };
     this.#failing = null;
@@ -105,7 +107,8 @@ export class DiskFaults {
     if (segments.length === 0) return false;
     const path = this.#random.pick(segments);
     const bytes = disk.content(path);
-    // Spare the last write, because losing all of it is indistinguishable from a write that never happened.
+    // Spare the last write, because losing all of it is indistinguishable from a write that never
+    // happened.
     const last = Math.floor((disk.lastWriteAt(path) ?? 0) / SECTOR) * SECTOR;
     const written = kind === "bit" ? lastWritten(bytes) : last;
     if (written === 0) return false;

@@ -1,10 +1,10 @@
 /**
  * An in-memory disk for deterministic tests.
  *
- *  - A write is visible immediately, and durable once its file is synced. In a crash, each 512-byte sector written since
- *    then reverts to any of the states it has had since the last sync.
- *  - Creating, renaming and removing files is durable once the directory is synced. In a crash, a random number of the
- *    oldest such changes survives, as with a journal.
+ *  - A write is visible immediately, and durable once its file is synced. In a crash, each 512-byte
+ *    sector written since then reverts to any of the states it has had since the last sync.
+ *  - Creating, renaming and removing files is durable once the directory is synced. In a crash, a
+ *    random number of the oldest such changes survives, as with a journal.
  *  - Asynchronous calls take virtual time (`schedule`), and may fail or stall.
  *  - After crash() no pending callback runs, and the disk can be opened again.
  *
@@ -66,9 +66,9 @@ export class SimulatedDisk implements Disk {
   /** The number of operations so far, which is used to time crashes and faults. */
   operations = 0;
   /**
-   * Called before each operation takes effect. The hook can throw to stop the process at that point (then call crash()), return
-   * an error to make the operation fail without effect, or return a number to delay it by that many milliseconds. Infinity stalls
-   * it forever.
+   * Called before each operation takes effect. The hook can throw to stop the process at that point
+   * (then call crash()), return an error to make the operation fail without effect, or return a
+   * number to delay it by that many milliseconds. Infinity stalls it forever.
    */
   onOperation: (operation: Operation, path: string, count: number) => Error | number | null = () =>
     null;
@@ -79,9 +79,12 @@ export class SimulatedDisk implements Disk {
     this.#options = options;
   }
 
-  // --- faults ------------------------------------------------------------------------------------------------
+  // --- faults ------------------------------------------------------------------------------------
 
-  /** Simulates a power cut. Unsynced changes survive according to `choices`, and pending operations never complete. */
+  /**
+   * Simulates a power cut. Unsynced changes survive according to `choices`, and pending operations
+   * never complete.
+   */
   crash(choices: CrashChoices = {}): void {
     const { random } = this.#options;
     const choose = choices.sector ?? ((_path, _sector, states) => Math.floor(random() * states));
@@ -164,7 +167,10 @@ export class SimulatedDisk implements Disk {
     this.#durableNames.set(path, inode);
   }
 
-  /** Returns the offset of the last completed durable write since the file was opened, or null if there was none. */
+  /**
+   * Returns the offset of the last completed durable write since the file was opened, or null if
+   * there was none.
+   */
   lastWriteAt(path: string): number | null {
     return this.#lastWrites.get(path) ?? null;
   }
@@ -197,7 +203,7 @@ export class SimulatedDisk implements Disk {
     return copy;
   }
 
-  // --- the port ----------------------------------------------------------------------------------------------
+  // --- the port ----------------------------------------------------------------------------------
 
   makeDirectoryNow(directory: string): void {
     if (this.#names.has(directory)) {
@@ -294,7 +300,10 @@ export class SimulatedDisk implements Disk {
     return `boot ${this.#boots}`;
   }
 
-  /** Used by the disk's open files. `atOnce` runs at the time of the call, and `atEnd` on completion. */
+  /**
+   * Used by the disk's open files. `atOnce` runs at the time of the call, and `atEnd` on
+   * completion.
+   */
   perform(
     operation: Operation,
     path: string,

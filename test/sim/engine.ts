@@ -1,4 +1,6 @@
-/** The simulated writer and readers of a node. Commands take virtual time and run one after another. */
+/**
+ * The simulated writer and readers of a node. Commands take virtual time and run one after another.
+ */
 
 import type { ReaderEngine, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
@@ -51,7 +53,10 @@ export interface Content {
   readonly blobs: BlobsContent | null;
 }
 
-/** The model's reader does not track an applied index, because the engine knows what has been committed. */
+/**
+ * The model's reader does not track an applied index, because the engine knows what has been
+ * committed.
+ */
 export type SimReader = Omit<ReaderEngine, "appliedIndex" | "readCatalog"> & {
   readonly appliedIndex?: number;
 };
@@ -61,19 +66,28 @@ export interface Store {
   /** Opens the database with the given engine version. @throws CRASH if that crashes the writer */
   openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine;
   openReader(): SimReader;
-  /** Simulates a power cut, which reverts each file to its last commit or to what is known to be on disk. */
+  /**
+   * Simulates a power cut, which reverts each file to its last commit or to what is known to be on
+   * disk.
+   */
   crashed(): void;
   /** Records a completed checkpoint. A crash never reverts the database past this index. */
   checkpointed(index: LogIndex): void;
   /** The last entry in the database file itself, without its WAL. */
   readonly checkpointIndex: LogIndex;
-  /** Returns a digest of all effects up to the last commit, or null if computing it would take too long. */
+  /**
+   * Returns a digest of all effects up to the last commit, or null if computing it would take too
+   * long.
+   */
   digest(): number | null;
   /** Replaces the database with an empty one. */
   wipe(): void;
   bytes(): number;
   content(): Content;
-  /** Reads one round of a content check as of the last commit. Returns null if a file is ahead of the catalog. */
+  /**
+   * Reads one round of a content check as of the last commit. Returns null if a file is ahead of
+   * the catalog.
+   */
   digests(from: number): { databases: DatabaseContent[]; next?: number | undefined } | null;
   /** Finds a database. */
   locate?(name: string): { readonly id: number; readonly path: string } | undefined;
@@ -85,7 +99,9 @@ export interface Store {
   copyDatabase?(id: number): { readonly index: LogIndex; readonly data: Buffer } | null;
   /** Stores such a copy, and returns its path. */
   keepDatabase?(data: Buffer): string;
-  /** Modifies the content as another program would. Returns false if that is not possible right now. */
+  /**
+   * Modifies the content as another program would. Returns false if that is not possible right now.
+   */
   changeData(): boolean;
   /** Whether the database contains such a modification, or was detected as modified. */
   readonly isDataChanged: boolean;
@@ -100,7 +116,8 @@ export interface Store {
   /** Replaces the database with the stored snapshot. */
   install(mark: EntryId): void;
   /**
-   * Runs at startup, and either completes an installation that the log has begun or discards the stored snapshot.
+   * Runs at startup, and either completes an installation that the log has begun or discards the
+   * stored snapshot.
    * @returns true if a snapshot was installed
    */
   recover(base: EntryId): boolean;
@@ -122,7 +139,9 @@ export class SimEngine implements Engine, ContentReader {
   onApplied: (last: EntryId) => void = () => {};
   /** Called when the whole content has been read for a content check. */
   onContentRead: () => void = () => {};
-  /** Called when the database was replaced. An `exchange` replaces it without restarting the log. */
+  /**
+   * Called when the database was replaced. An `exchange` replaces it without restarting the log.
+   */
   onReplaced: (mark: EntryId, how: "install" | "exchange") => void = () => {};
   onChanged: () => void = () => {};
   /** Called when databases have turned out to lack entries. */
@@ -296,7 +315,9 @@ export class SimEngine implements Engine, ContentReader {
   }
 }
 
-/** This is long enough for the leader to restart the write, but shorter than the clients' deadline. */
+/**
+ * This is long enough for the leader to restart the write, but shorter than the clients' deadline.
+ */
 const LONG_WRITE_MS = 700;
 
 class SimWriter implements Writer {

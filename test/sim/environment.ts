@@ -1,8 +1,8 @@
 /**
  * Clocks, timers and random values of one simulated process.
  *
- * Its timers die with the process and are suspended while it is paused. The monotonic clock runs slightly fast or slow,
- * and the wall clock is inaccurate and can jump.
+ * Its timers die with the process and are suspended while it is paused. The monotonic clock runs
+ * slightly fast or slow, and the wall clock is inaccurate and can jump.
  */
 
 import type { Environment, Logger, Timer } from "../../src/ports/environment.ts";
@@ -10,7 +10,10 @@ import { writeSeed } from "../support/random.ts";
 import type { Prng } from "./prng.ts";
 import type { Scheduler } from "./scheduler.ts";
 
-/** Time passes before any timer fires, as in Node. A shorter delay could be lost to rounding and stop the virtual clock. */
+/**
+ * Time passes before any timer fires, as in Node. A shorter delay could be lost to rounding and
+ * stop the virtual clock.
+ */
 const DELAY_MS_MIN = 1e-6;
 
 export class SimEnvironment implements Environment {
@@ -21,7 +24,10 @@ export class SimEnvironment implements Environment {
   readonly #random: Prng;
   /** The timers that came due while the process was paused, or null while it is running. */
   #held: (() => void)[] | null = null;
-  /** The monotonic clock read `#baseMs` when the true time was `#sinceMs`, and has run at `#rate` since then. */
+  /**
+   * The monotonic clock read `#baseMs` when the true time was `#sinceMs`, and has run at `#rate`
+   * since then.
+   */
   #rate = 1;
   #baseMs = 0;
   #sinceMs = 0;

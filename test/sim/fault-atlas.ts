@@ -1,8 +1,9 @@
 /**
  * Limits permanent damage to what the cluster can survive.
  *
- * A disk with lost data counts as damaged until the cluster has readmitted its node, or the node has started with an intact
- * log. Damage to half or more of the voters of any possible configuration is not allowed.
+ * A disk with lost data counts as damaged until the cluster has readmitted its node, or the node
+ * has started with an intact log. Damage to half or more of the voters of any possible
+ * configuration is not allowed.
  */
 
 import type { Configuration, NodeId } from "../../src/raft/entry.ts";
@@ -31,7 +32,10 @@ export class FaultAtlas {
     return !this.#lost.has(id) && !this.#suspect.has(id) && !this.#changedData.has(id);
   }
 
-  /** Returns whether this node may be damaged as well. `configurations` holds the current and all pending configurations. */
+  /**
+   * Returns whether this node may be damaged as well. `configurations` holds the current and all
+   * pending configurations.
+   */
   allows(id: NodeId, configurations: readonly Configuration[]): boolean {
     return this.#bears([...this.#broken, id], configurations);
   }
@@ -77,7 +81,10 @@ export class FaultAtlas {
     this.#lost.add(id);
   }
 
-  /** Records that the configuration has the node's current incarnation, or no longer contains the node. */
+  /**
+   * Records that the configuration has the node's current incarnation, or no longer contains the
+   * node.
+   */
   takenIn(id: NodeId): void {
     this.#lost.delete(id);
   }

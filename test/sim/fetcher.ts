@@ -1,4 +1,7 @@
-/** Transfers snapshots between simulated nodes. A transfer fails if a process exits or the connection breaks. */
+/**
+ * Transfers snapshots between simulated nodes. A transfer fails if a process exits or the
+ * connection breaks.
+ */
 
 import type {
   DatabaseFetchEvents,

@@ -33,7 +33,10 @@ export interface Host {
   wallOffsetMs: number;
   /** Whether a log write has failed since the process started, in which case the node must halt. */
   isInjured: boolean;
-  /** If the directory is an older copy, the peer whose acknowledgements prove it. Otherwise this is null. */
+  /**
+   * If the directory is an older copy, the peer whose acknowledgements prove it. Otherwise this is
+   * null.
+   */
   rollbackWitness: SimTransport | null;
   /** The incarnation of the last process, or an empty string if the directory was replaced. */
   incarnation: string;
@@ -45,7 +48,10 @@ export interface Host {
   joins: boolean;
   /** How many times the database was modified externally. */
   dataChanges: number;
-  /** The cluster id of a log that was set aside: null if that log had none, and undefined if there is no such log. */
+  /**
+   * The cluster id of a log that was set aside: null if that log had none, and undefined if there
+   * is no such log.
+   */
   clusterId: string | null | undefined;
 }
 
@@ -99,7 +105,10 @@ export class LiveView implements NodeView {
 class OverlayLog implements LogView {
   readonly #log: Log;
   readonly #persist: Persist;
-  /** The first index that the write overwrites. It lies past the end of the log if nothing is overwritten. */
+  /**
+   * The first index that the write overwrites. It lies past the end of the log if nothing is
+   * overwritten.
+   */
   readonly #from: LogIndex;
 
   constructor(log: Log, persist: Persist) {

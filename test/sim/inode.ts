@@ -1,8 +1,14 @@
-/** A file on a simulated disk, with its visible content and the contents that a power cut could leave. */
+/**
+ * A file on a simulated disk, with its visible content and the contents that a power cut could
+ * leave.
+ */
 
 const SECTOR = 512;
 
-/** Chooses which state of a dirty sector survives a crash: 0 is the durable one, `states` - 1 the latest, and -1 garbage. */
+/**
+ * Chooses which state of a dirty sector survives a crash: 0 is the durable one, `states` - 1 the
+ * latest, and -1 garbage.
+ */
 export type SectorChoice = (path: string, sector: number, states: number) => number;
 
 export interface Inode {
@@ -11,7 +17,10 @@ export interface Inode {
   shared: boolean;
   size: number;
   durableSize: number;
-  /** The states of each dirty sector since the last sync, starting with the durable state and excluding the latest. */
+  /**
+   * The states of each dirty sector since the last sync, starting with the durable state and
+   * excluding the latest.
+   */
   dirty: Map<number, Uint8Array[]>;
 }
 
@@ -43,7 +52,10 @@ export function makeDurable(inode: Inode): void {
   inode.durableSize = inode.size;
 }
 
-/** Applies a crash to a file. Each dirty sector reverts to the chosen state, and the size covers whatever survived. */
+/**
+ * Applies a crash to a file. Each dirty sector reverts to the chosen state, and the size covers
+ * whatever survived.
+ */
 export function settle(path: string, inode: Inode, choose: SectorChoice): void {
   if (inode.dirty.size === 0 && inode.size === inode.durableSize) return;
   own(inode);

@@ -1,4 +1,6 @@
-/** A one-way link between two simulated nodes, with latency, loss and redelivery of old messages. */
+/**
+ * A one-way link between two simulated nodes, with latency, loss and redelivery of old messages.
+ */
 
 import type { Prng } from "./prng.ts";
 
@@ -19,7 +21,10 @@ export class Link {
   /** The messages that are held while the link is clogged, or null if it is not clogged. */
   held: Delivery[] | null = null;
   readonly recent: Delivery[] = [];
-  /** `sent` counts the messages so far. Those numbered below `floor` are dropped, because a connection preserves order. */
+  /**
+   * `sent` counts the messages so far. Those numbered below `floor` are dropped, because a
+   * connection preserves order.
+   */
   sent = 0;
   floor = 0;
   #oldest = 0;

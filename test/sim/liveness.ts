@@ -1,4 +1,7 @@
-/** The liveness phase first repairs a random quorum, which must make progress, and then repairs all nodes. */
+/**
+ * The liveness phase first repairs a random quorum, which must make progress, and then repairs all
+ * nodes.
+ */
 
 import { isQuorum } from "./checkers/configuration-chain.ts";
 import { shuffled } from "./faults/strike.ts";

@@ -1,4 +1,7 @@
-/** The simulator's command line (see `npm run sim -- --help`). Its output ends with `N passed, N failed`. */
+/**
+ * The simulator's command line (see `npm run sim -- --help`). Its output ends with
+ * `N passed, N failed`.
+ */
 
 import { Command, InvalidArgumentError, Option } from "commander";
 import { isSeedWorker, serveSeeds, wholeNumber } from "../support/seed-workers.ts";

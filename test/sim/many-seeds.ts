@@ -27,7 +27,8 @@ class Totals {
 
 /**
  * Calls `show` for each failed seed, and returns the exit code.
- * @param hasAllEngines whether the seeds choose their engines. No single engine has all counted events.
+ * @param hasAllEngines whether the seeds choose their engines. No single engine has all counted
+ *   events.
  */
 export async function runMany(
   from: number,

@@ -248,7 +248,10 @@ export class ModelWriter implements WriterEngine {
     return optimistic === null ? this.#propose(job) : this.#validate(job, optimistic);
   }
 
-  /** Validates an optimistic transaction, using the real result comparison. Its commit is logged as one batch. */
+  /**
+   * Validates an optimistic transaction, using the real result comparison. Its commit is logged as
+   * one batch.
+   */
   #validate(job: ExecuteJob, { steps, end }: OptimisticTransaction): ExecuteOutcome {
     const mark = this.#undo.length;
     const results = new OptimisticResults(end === "open", DEFAULT_LIMITS);
@@ -486,7 +489,10 @@ function fail(error: unknown): ExecuteOutcome {
   return { kind: "failure", failure: toFailure(error) };
 }
 
-/** Returns null for transaction steps. Only content checks begin transactions here, and those transactions are empty. */
+/**
+ * Returns null for transaction steps. Only content checks begin transactions here, and those
+ * transactions are empty.
+ */
 function loggedActionOf(action: WriteAction): LoggedAction | null {
   switch (action.kind) {
     case "batch":

@@ -1,4 +1,7 @@
-/** The database files in one directory of a simulated node. A power cut reverts each of them to its own last sync. */
+/**
+ * The database files in one directory of a simulated node. A power cut reverts each of them to its
+ * own last sync.
+ */
 
 import fs, {
   existsSync,
@@ -20,7 +23,10 @@ export type FileContents = ReadonlyMap<string, Buffer>;
 
 const watchers = new Map<string, NamedFiles>();
 
-/** Reports the engine's own calls to fsync, so that durability is observed, not assumed. @returns a function that stops it */
+/**
+ * Reports the engine's own calls to fsync, so that durability is observed, not assumed.
+ * @returns a function that stops it
+ */
 export function watchSyncs(): () => void {
   const { openSync, fsyncSync } = fs;
   const paths = new Map<number, string>();

@@ -1,7 +1,9 @@
 /**
- * A simulated network that loses, duplicates, reorders, delays and redelivers messages, and breaks connections.
+ * A simulated network that loses, duplicates, reorders, delays and redelivers messages, and breaks
+ * connections.
  *
- * A connection is tied to the data directories at both ends, so a replacement node never receives its predecessor's messages.
+ * A connection is tied to the data directories at both ends, so a replacement node never receives
+ * its predecessor's messages.
  */
 
 import type {
@@ -44,9 +46,14 @@ export class SimNetwork {
   readonly #links = new Map<number, Link>();
   /** Nodes whose links stay broken. */
   readonly givenUp = new Set<NodeId>();
-  /** Nodes that exchange only hellos. On a real connection the hello precedes all messages; here it may be lost. */
+  /**
+   * Nodes that exchange only hellos. On a real connection the hello precedes all messages; here it
+   * may be lost.
+   */
   readonly onlyHellos = new Set<NodeId>();
-  /** Returns whether such a node has withdrawn from Raft, after which it may receive all messages. */
+  /**
+   * Returns whether such a node has withdrawn from Raft, after which it may receive all messages.
+   */
   hasWithdrawn: (id: NodeId) => boolean = () => false;
   /** Called after `to` has received the hello. */
   onGreeted: (from: SimTransport, to: NodeId) => void = () => {};
@@ -147,8 +154,8 @@ export class SimNetwork {
   }
 
   /**
-   * Sends a message, subject to faults. `deliver` runs at the receiver if it is running. Messages sent before a `barrier` never
-   * arrive after it.
+   * Sends a message, subject to faults. `deliver` runs at the receiver if it is running. Messages
+   * sent before a `barrier` never arrive after it.
    */
   carry(
     from: SimTransport,
@@ -259,7 +266,10 @@ export class SimTransport implements Transport {
   readonly incarnation: string;
   events: TransportEvents | null = null;
   hello: (() => PeerHello) | null = null;
-  /** A paused process neither sends nor receives. Incoming messages are queued, as in a socket buffer. */
+  /**
+   * A paused process neither sends nor receives. Incoming messages are queued, as in a socket
+   * buffer.
+   */
   held: (() => void)[] | null = null;
   readonly #network: SimNetwork;
 

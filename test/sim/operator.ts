@@ -1,7 +1,8 @@
 /**
  * A simulated operator that randomly changes the membership and transfers leadership under load.
  *
- * It starts nodes before they join, stops them after their removal, and sometimes kills the leader during a change.
+ * It starts nodes before they join, stops them after their removal, and sometimes kills the leader
+ * during a change.
  */
 
 import { isBalsaCode } from "../../src/model/errors.ts";
@@ -185,7 +186,10 @@ export class Operator {
     });
   }
 
-  /** A removed node keeps running for a while. Its machine then either gets an empty directory or is reused as it is. */
+  /**
+   * A removed node keeps running for a while. Its machine then either gets an empty directory or is
+   * reused as it is.
+   */
   #retire(host: Host): void {
     const world = this.#world;
     const isCleared = this.#random.chance(0.7);

@@ -16,7 +16,10 @@ const SCHEMA = [
   { sql: "CREATE TABLE IF NOT EXISTS pipeline (session, n, PRIMARY KEY (session, n))" },
   { sql: "CREATE TABLE IF NOT EXISTS latch (id INTEGER PRIMARY KEY)" },
 ];
-/** The first fails unless the second has run since, so a retry can succeed where its first attempt failed. */
+/**
+ * The first fails unless the second has run since, so a retry can succeed where its first attempt
+ * failed.
+ */
 const LATCHES = ["INSERT INTO latch VALUES (1)", "DELETE FROM latch"];
 
 interface PipelinedWrite extends NumberedCall {

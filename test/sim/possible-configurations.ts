@@ -3,7 +3,10 @@
 import type { Configuration } from "../../src/raft/entry.ts";
 import type { MemberStep } from "../../src/wire/generated/messages.ts";
 
-/** Returns the configurations after any subset of these changes. It omits duplicates, which would multiply with each change. */
+/**
+ * Returns the configurations after any subset of these changes. It omits duplicates, which would
+ * multiply with each change.
+ */
 export function withIntents(
   before: Configuration,
   intents: Iterable<readonly MemberStep[]>,
@@ -16,7 +19,10 @@ export function withIntents(
   return [...all.values()];
 }
 
-/** Includes intermediate states in which a new member is still a learner or a removed one has already left. */
+/**
+ * Includes intermediate states in which a new member is still a learner or a removed one has
+ * already left.
+ */
 function intended(before: Configuration, steps: readonly MemberStep[]): Configuration[] {
   const named = steps.map(({ id }) => id);
   const added = steps.filter(({ kind }) => kind !== "remove").map(({ id }) => id);

@@ -1,6 +1,6 @@
 /**
- * A simulated client that sends requests which the writer must refuse. An interactive transaction follows each of them
- * immediately, so that it starts early, and the refusal must not disturb it.
+ * A simulated client that sends requests which the writer must refuse. An interactive transaction
+ * follows each of them immediately, so that it starts early, and the refusal must not disturb it.
  */
 
 import { CATALOG, MAIN } from "../../src/model/databases.ts";
@@ -27,7 +27,8 @@ const CALL = { session: 0, sequence: 0, acknowledgedThrough: 0, user: "", timeou
 export const BEGIN: BeginCall = {
   ...CALL,
   batch: INSERT,
-  // This client abandons its transaction if the node is paused, and the default timeout is longer than a run.
+  // This client abandons its transaction if the node is paused, and the default timeout is longer
+  // than a run.
   idleMs: 2_000,
   totalMs: 0,
   readOnly: false,
@@ -60,7 +61,10 @@ const AFTER_MOVES: readonly Refusal[] = [
   ["DATABASE_MOVED", inDatabase("moved")],
 ];
 
-/** Returns the changes that create a database and freeze it for longer than any run lasts. Its name is the move's secret. */
+/**
+ * Returns the changes that create a database and freeze it for longer than any run lasts. Its name
+ * is the move's secret.
+ */
 function freeze(name: string): CatalogChange[] {
   const ticket = ticketOf(name);
   const route = { source: "1", cluster: "2", shard: "other", endpoints: "other:1" };
@@ -89,7 +93,10 @@ export class RefusedClient extends SimSession {
     this.#setup.push(...changes.map(encodeCatalogChange));
   }
 
-  /** If the session expires during the setup, the state of the moves is unknown, and this client stops. */
+  /**
+   * If the session expires during the setup, the state of the moves is unknown, and this client
+   * stops.
+   */
   protected opened(): void {
     if (!this.#hasBegun) this.next();
   }
@@ -117,7 +124,10 @@ export class RefusedClient extends SimSession {
     }, next);
   }
 
-  /** Sends the request as a plain write, or as the start of a transaction if its content does not matter. */
+  /**
+   * Sends the request as a plain write, or as the start of a transaction if its content does not
+   * matter.
+   */
   #sendRefused(node: NodeService): void {
     const { random, coverage } = this.parts;
     const [expected, refused] = random.pick(this.#refusals);
@@ -133,7 +143,9 @@ export class RefusedClient extends SimSession {
     else node.execute({ ...CALL, ...batchOf(INSERT), ...request }, { done, failed });
   }
 
-  /** Holds the writer for long enough that SQLite sometimes commits the earlier requests in between. */
+  /**
+   * Holds the writer for long enough that SQLite sometimes commits the earlier requests in between.
+   */
   #transact(node: NodeService, ended: () => void): void {
     const { random, coverage } = this.parts;
     const failed = ({ code, message }: Failure) => {

@@ -1,8 +1,8 @@
 /**
  * Runs one seed of the simulator.
  *
- * In the first phase, anything may fail. Then a quorum is repaired and must make progress, and after that all nodes are repaired.
- * Finally, the databases of all nodes are compared.
+ * In the first phase, anything may fail. Then a quorum is repaired and must make progress, and
+ * after that all nodes are repaired. Finally, the databases of all nodes are compared.
  */
 
 import { existsSync, mkdtempSync, rmSync } from "node:fs";
@@ -39,11 +39,15 @@ export interface SimOptions extends Choice {
   readonly seed: number;
   readonly fault?: InjectedFault;
   /**
-   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases, and `victim` adds one that gets broken.
-   * With `main`, it is main that gets broken. By default, the seed decides.
+   * `model` is fast, `sqlite` uses the real executor, `databases` adds named databases, and
+   * `victim` adds one that gets broken. With `main`, it is main that gets broken. By default, the
+   * seed decides.
    */
   readonly engine?: SimEngineKind;
-  /** The length of the fault phase in virtual milliseconds. The default is 12,000, or 4,000 with named databases. */
+  /**
+   * The length of the fault phase in virtual milliseconds. The default is 12,000, or 4,000 with
+   * named databases.
+   */
   readonly faultsMs?: number;
 }
 
@@ -68,7 +72,9 @@ export interface SimReport {
 interface Size {
   /** The possible numbers of founders. */
   readonly founders: readonly number[];
-  /** The share of the seeds that change the membership, and how many spare machines they can have. */
+  /**
+   * The share of the seeds that change the membership, and how many spare machines they can have.
+   */
   readonly changing: number;
   readonly sparesMax: number;
   readonly faultsMs: number;
@@ -83,7 +89,10 @@ const LARGE: Size = {
   faultsMs: 12_000,
   progressWrites: 20,
 };
-/** Named databases do not affect consensus, and every node opens their files again and again, so their runs are smaller. */
+/**
+ * Named databases do not affect consensus, and every node opens their files again and again, so
+ * their runs are smaller.
+ */
 const SMALL: Size = {
   founders: [1, 3, 3],
   changing: 0.2,
@@ -92,7 +101,10 @@ const SMALL: Size = {
   progressWrites: 5,
 };
 
-/** After the last fault, the writes that prove progress must be acknowledged within this much virtual time. */
+/**
+ * After the last fault, the writes that prove progress must be acknowledged within this much
+ * virtual time.
+ */
 const PROGRESS_MS = 20_000;
 /** The time allowed for repairing modified databases. */
 const HEALING_MS = 10_000;
@@ -101,7 +113,10 @@ const CONVERGENCE_MS = 30_000;
 /** A run with more events is stuck in a loop. Most have fewer than 50,000. */
 const STEPS_MAX = 2_000_000;
 
-/** Crashes are simulated by copying files, so the real files can live in memory, where syncs are free. */
+/**
+ * Crashes are simulated by copying files, so the real files can live in memory, where syncs are
+ * free.
+ */
 const MEMORY = "/dev/shm";
 
 /** The databases of the four clients when there are named ones. Two share one. */
@@ -109,9 +124,15 @@ const DATABASES = [MAIN, "a", "a", "b"];
 const WITHOUT_MAIN = ["b", "a", "a", "b"];
 /** The database that gets broken. */
 const VICTIMS: { readonly [kind in SimEngineKind]?: string } = { victim: "victim", main: MAIN };
-/** Their clients mostly pause between requests, so that less of a run is spent on writes between the faults. */
+/**
+ * Their clients mostly pause between requests, so that less of a run is spent on writes between the
+ * faults.
+ */
 const PACES_MS = [10, 40, 80, 80, 160];
-/** Each node keeps its own number of named databases open, because reopening a file must never change a result. */
+/**
+ * Each node keeps its own number of named databases open, because reopening a file must never
+ * change a result.
+ */
 const CACHE_SIZES = [1, 2, 2, 8, 8, 8];
 
 /** Events that are counted by their log lines. */
@@ -131,7 +152,8 @@ export function simulate(options: SimOptions): SimReport {
   const real = engineOf(options) !== "model";
   const parent = existsSync(MEMORY) ? MEMORY : tmpdir();
   const directory = real ? mkdtempSync(join(parent, "balsa-sim-")) : null;
-  // The executor measures how long its work takes. Freeze that clock, so that machine load cannot affect the run.
+  // The executor measures how long its work takes. Freeze that clock, so that machine load cannot
+  // affect the run.
   const { now } = performance;
   performance.now = () => 0;
   const stopWatching = watchSyncs();
@@ -293,8 +315,9 @@ class Simulation {
   }
 
   /**
-   * Modified databases must be repaired. The operator replaces those that cannot be repaired automatically, either because the
-   * other voters have only copies or because no entry or content check has detected the modification yet.
+   * Modified databases must be repaired. The operator replaces those that cannot be repaired
+   * automatically, either because the other voters have only copies or because no entry or content
+   * check has detected the modification yet.
    */
   #repairChangedData(): void {
     const world = this.#world;
@@ -306,7 +329,10 @@ class Simulation {
     for (const host of changed()) world.replaceByHand(host);
   }
 
-  /** After a single fault, the nodes must repair the victim. After more, an administrator may have to drop or replace it. */
+  /**
+   * After a single fault, the nodes must repair the victim. After more, an administrator may have
+   * to drop or replace it.
+   */
   #healVictim(victim: VictimClient, name: string): void {
     const world = this.#world;
     const isInService = () =>
@@ -407,7 +433,10 @@ class Simulation {
     });
   }
 
-  /** Returns whether no client is waiting, no change is pending, and all members have applied the same last entry. */
+  /**
+   * Returns whether no client is waiting, no change is pending, and all members have applied the
+   * same last entry.
+   */
   #isQuiet(): boolean {
     if (this.#clients.some((client) => client.busy)) return false;
     const { outgoing, records } = this.#world.referee.configurations.last.configuration;

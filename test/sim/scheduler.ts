@@ -1,4 +1,7 @@
-/** Implements virtual time with a heap of events. Simultaneous events run in the order in which they were scheduled. */
+/**
+ * Implements virtual time with a heap of events. Simultaneous events run in the order in which they
+ * were scheduled.
+ */
 
 /** A scheduled event. A cancelled event stays in the heap but does nothing. */
 export class Planned {

@@ -1,4 +1,7 @@
-/** Shrinks a failing seed by removing kinds of faults and then individual faults, as long as it fails in the same way. */
+/**
+ * Shrinks a failing seed by removing kinds of faults and then individual faults, as long as it
+ * fails in the same way.
+ */
 
 import { type SimOptions, type SimReport, simulate } from "./run.ts";
 

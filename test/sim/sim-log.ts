@@ -1,4 +1,7 @@
-/** Opens the real log on a simulated disk. Its segments are small, so that even a short run fills several. */
+/**
+ * Opens the real log on a simulated disk. Its segments are small, so that even a short run fills
+ * several.
+ */
 
 import { openLog } from "../../src/log/open-log.ts";
 import type { SegmentedLog } from "../../src/log/segmented-log.ts";
@@ -16,7 +19,10 @@ export function openSimLog(
   return openLog({ ...OPTIONS, nodeId, disk, random });
 }
 
-/** Returns a copy of the disk as it would be after an immediate power cut that loses all unsynced data. */
+/**
+ * Returns a copy of the disk as it would be after an immediate power cut that loses all unsynced
+ * data.
+ */
 export function syncedCopy(disk: SimulatedDisk): SimulatedDisk {
   const copy = disk.clone({ random: () => 0.5, schedule: () => {} });
   copy.crash({ sector: () => 0, directoryChanges: () => 0 });

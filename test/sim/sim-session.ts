@@ -1,5 +1,6 @@
 /**
- * A simulated client session. Like the client library, it numbers its writes and retries each until the outcome is known.
+ * A simulated client session. Like the client library, it numbers its writes and retries each until
+ * the outcome is known.
  */
 
 import { MAIN } from "../../src/model/databases.ts";
@@ -41,7 +42,10 @@ const RETRY = new Set([
 ]);
 
 export interface Write {
-  /** This is null if only the outcome is being queried. If the write was not applied by then, it never will be. */
+  /**
+   * This is null if only the outcome is being queried. If the write was not applied by then, it
+   * never will be.
+   */
   batch: Uint8Array | null;
   readonly sequence: number;
   /** Whether every attempt so far has been answered with "not applied". */
@@ -49,7 +53,10 @@ export interface Write {
   attempts: number;
   /** Called with an encoded balsa.v1.BatchResult. */
   done(result: Uint8Array): void;
-  /** Called if the write was not applied and will not be retried. `bySql` is true if SQLite rejected it. */
+  /**
+   * Called if the write was not applied and will not be retried. `bySql` is true if SQLite rejected
+   * it.
+   */
   refused(bySql: boolean): void;
   /** Called if the outcome is unknown because the session has expired. */
   lost?(): void;
@@ -98,7 +105,10 @@ export abstract class SimSession {
     });
   }
 
-  /** A response may never arrive, because the process may die or the response may be lost. In that case, `lost` runs once. */
+  /**
+   * A response may never arrive, because the process may die or the response may be lost. In that
+   * case, `lost` runs once.
+   */
   protected ask(
     send: (node: NodeService, once: (then: () => void) => void) => void,
     lost: () => void,

@@ -1,6 +1,7 @@
 /**
- * The real database files of a simulated node. A power cut reverts each of them independently: the catalog to its last complete
- * checkpoint, which is what SQLite guarantees with synchronous=NORMAL, and each database to its last sync.
+ * The real database files of a simulated node. A power cut reverts each of them independently: the
+ * catalog to its last complete checkpoint, which is what SQLite guarantees with synchronous=NORMAL,
+ * and each database to its last sync.
  */
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
@@ -94,7 +95,10 @@ export class SqliteStore implements Store {
     this.checkpointIndex = index;
   }
 
-  /** No digest is needed, because every entry carries its own and the whole content is compared at the end. */
+  /**
+   * No digest is needed, because every entry carries its own and the whole content is compared at
+   * the end.
+   */
   digest(): null {
     return null;
   }
@@ -109,7 +113,10 @@ export class SqliteStore implements Store {
     );
   }
 
-  /** Writes to main or the catalog through a separate connection. This is not possible during a transaction of the writer. */
+  /**
+   * Writes to main or the catalog through a separate connection. This is not possible during a
+   * transaction of the writer.
+   */
   changeData(): boolean {
     if (this.#catalog(() => true) === undefined) return false;
     const isMain = this.#random.chance(0.5) && has(this.#mainFile, HAS_LEDGER);

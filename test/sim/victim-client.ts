@@ -1,10 +1,15 @@
-/** A simulated tenant whose database gets broken (faults/database-faults.ts). No other client may notice that. */
+/**
+ * A simulated tenant whose database gets broken (faults/database-faults.ts). No other client may
+ * notice that.
+ */
 
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
 import { demand } from "./checkers/violation.ts";
 import { SimSession } from "./sim-session.ts";
 
-/** The result depends on all rows, and the deletion needs the index, so most kinds of damage show. */
+/**
+ * The result depends on all rows, and the deletion needs the index, so most kinds of damage show.
+ */
 const WRITE = [
   "CREATE TABLE IF NOT EXISTS t (n, number)",
   "DELETE FROM t WHERE number IS NULL",
@@ -26,12 +31,18 @@ export class VictimClient extends SimSession {
   /** The numbers of the acknowledged writes. */
   readonly acknowledged: number[] = [];
   #number = 0;
-  /** How many of the first acknowledged writes must be gone, because the content was replaced after them. */
+  /**
+   * How many of the first acknowledged writes must be gone, because the content was replaced after
+   * them.
+   */
   #gone = 0;
   /** The acknowledged writes from this number on must exist. */
   #keptFrom = 1;
 
-  /** Call this before the content is replaced, and the returned function once that has been acknowledged. */
+  /**
+   * Call this before the content is replaced, and the returned function once that has been
+   * acknowledged.
+   */
   replacing(): () => void {
     const before = this.acknowledged.length;
     this.#keptFrom = Number.POSITIVE_INFINITY;

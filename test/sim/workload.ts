@@ -1,4 +1,7 @@
-/** Simulated clients that issue sequential numbered writes, both kinds of transaction, and linearizable and session reads. */
+/**
+ * Simulated clients that issue sequential numbered writes, both kinds of transaction, and
+ * linearizable and session reads.
+ */
 
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { OptimisticStep } from "../../src/wire/generated/messages.ts";
@@ -37,7 +40,10 @@ export interface WorkloadParts extends SessionParts {
 
 export class SimClient extends SimSession {
   readonly #parts: WorkloadParts;
-  /** The counters in this client's database. No other database has them, so one history covers all databases. */
+  /**
+   * The counters in this client's database. No other database has them, so one history covers all
+   * databases.
+   */
   readonly #keys: readonly number[];
   readonly #id: number;
   /** The highest index that a read has reported, and the highest value read from each counter. */
@@ -105,7 +111,10 @@ export class SimClient extends SimSession {
     this.send(this.numbered(encodeBatch(statements), done, refused), true);
   }
 
-  /** Increments a counter in an interactive transaction, which is idle between its steps, and is sometimes rolled back by one. */
+  /**
+   * Increments a counter in an interactive transaction, which is idle between its steps, and is
+   * sometimes rolled back by one.
+   */
   #hold(): void {
     const { history, random, trace, coverage, writeOptions } = this.#parts;
     const [key, row] = [this.#key(), this.#parts.nextRow()];
@@ -167,7 +176,10 @@ export class SimClient extends SimSession {
     );
   }
 
-  /** Reads two counters in an optimistic transaction, and then either increments the first or ends without writing. */
+  /**
+   * Reads two counters in an optimistic transaction, and then either increments the first or ends
+   * without writing.
+   */
   #transact(): void {
     const { history, random } = this.#parts;
     const keys = [this.#key(), this.#key()] as const;

@@ -1,7 +1,9 @@
 /**
- * Runs a cluster in one process on virtual time, with real nodes and logs but simulated clocks, network, disks and processes.
+ * Runs a cluster in one process on virtual time, with real nodes and logs but simulated clocks,
+ * network, disks and processes.
  *
- * It starts, kills, pauses and restarts nodes, and reports all events to the checkers. The code in faults/ decides what fails.
+ * It starts, kills, pauses and restarts nodes, and reports all events to the checkers. The code in
+ * faults/ decides what fails.
  */
 
 import { isOutOfSpace, LogCorruptionError, LogUntrustedError } from "../../src/log/errors.ts";
@@ -203,13 +205,14 @@ export class World {
     return all.flatMap((one) => withIntents(one, this.intents));
   }
 
-  // --- processes ----------------------------------------------------------------------------------------------
+  // --- processes ---------------------------------------------------------------------------------
 
   start(host: Host): void {
     if (host.life !== null || this.givenUp.has(host)) return;
     // Opening the log involves I/O, so a stalled disk also stalls the process.
     if (host.faults.hangs) return this.#startLater(host, 200);
-    // An earlier process may still be storing its identity, and the directory's lock admits only one.
+    // An earlier process may still be storing its identity, and the directory's lock admits only
+    // one.
     host.faults.disk.kill();
     this.#lives += 1;
     const { seed } = this.#options;
@@ -231,13 +234,17 @@ export class World {
     if (clusterId === undefined || log.identity.phase !== "blank") {
       return this.#run(host, log, environment, label);
     }
-    // As in openNode, a node whose log was set aside records its cluster id before doing anything else.
+    // As in openNode, a node whose log was set aside records its cluster id before doing anything
+    // else.
     log.setIdentity({ ...log.identity, clusterId, phase: "lost" }, () => {
       if (host.life === null && environment.alive) this.#run(host, log, environment, label);
     });
   }
 
-  /** Handles an untrusted log as openNode does: the node starts a new log and waits to be readmitted. */
+  /**
+   * Handles an untrusted log as openNode does: the node starts a new log and waits to be
+   * readmitted.
+   */
   #setsAside(host: Host, error: unknown): boolean {
     if (!(error instanceof LogUntrustedError) || !this.#isHurt(host) || this.#founders.length < 2)
       return false;
@@ -340,7 +347,10 @@ export class World {
     this.lines.push(`${this.#stamp(host)} --- ${what}`);
   }
 
-  /** Ends the process, either by killing it or by cutting its machine's power, which may lose unsynced data. */
+  /**
+   * Ends the process, either by killing it or by cutting its machine's power, which may lose
+   * unsynced data.
+   */
   end(host: Host, how: "killed" | "power cut"): void {
     const { life } = host;
     if (life === null) return;
@@ -359,7 +369,7 @@ export class World {
     this.#checkChangedData(host);
   }
 
-  // --- damage ---------------------------------------------------------------------------------------------------
+  // --- damage ------------------------------------------------------------------------------------
 
   /** Replaces the disk of a stopped node. */
   wipe(host: Host): void {
@@ -418,7 +428,10 @@ export class World {
     this.#lookWhoIsTakenIn();
   }
 
-  /** A node no longer counts as lost once the configuration has its new incarnation or no longer contains it. */
+  /**
+   * A node no longer counts as lost once the configuration has its new incarnation or no longer
+   * contains it.
+   */
   #lookWhoIsTakenIn(): void {
     const { configurations, isLastChangeKnown } = this.referee;
     const { configuration } = configurations.last;
@@ -449,7 +462,7 @@ export class World {
     for (const deliver of held) this.scheduler.after(0, () => environment.run(deliver));
   }
 
-  // --- disk failures --------------------------------------------------------------------------------------------
+  // --- disk failures -----------------------------------------------------------------------------
 
   /** A node may halt only after a failed write or corruption. */
   #halted(host: Host, error: Error): void {
@@ -462,14 +475,17 @@ export class World {
     if (!isExpected) return this.fail(error);
     if (isRefused) host.isInjured = true;
     this.coverage.add("halts expected");
-    // The node first responds to its callers and writes its marker. Then the process exits or the machine reboots.
+    // The node first responds to its callers and writes its marker. Then the process exits or the
+    // machine reboots.
     this.scheduler.after(5, () => {
       this.end(host, this.#random.chance(0.5) ? "killed" : "power cut");
       this.#startLater(host, 300);
     });
   }
 
-  /** Simulates an operator who empties the node's directory, so that the cluster readmits the node. */
+  /**
+   * Simulates an operator who empties the node's directory, so that the cluster readmits the node.
+   */
   replaceByHand(host: Host): void {
     this.coverage.add("decided by hand");
     this.scheduler.after(5, () => {
@@ -497,7 +513,7 @@ export class World {
     this.#startLater(host, 500);
   }
 
-  // --- reporting to the checkers --------------------------------------------------------------------------------
+  // --- reporting to the checkers -----------------------------------------------------------------
 
   #watchCore(raft: Raft): void {
     const view = this.host(raft.status().id).life?.view;
@@ -547,7 +563,10 @@ export class World {
   }
 }
 
-/** Returns the cluster id stored on the disk, null if there is none, or undefined if the identity is unreadable. */
+/**
+ * Returns the cluster id stored on the disk, null if there is none, or undefined if the identity is
+ * unreadable.
+ */
 function clusterOn(disk: SimulatedDisk): string | null | undefined {
   try {
     return loadIdentity(disk, "log")?.identity.clusterId;

@@ -1,4 +1,7 @@
-/** Runs every `balsa` command and subcommand against real nodes. Most tests share one TLS cluster and run in order. */
+/**
+ * Runs every `balsa` command and subcommand against real nodes. Most tests share one TLS cluster
+ * and run in order.
+ */
 
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -25,7 +28,10 @@ import { RICH_ROWS, RICH_SCHEMA } from "../support/rich-database.ts";
 let home = "";
 const inProcessLines: (readonly string[])[] = [];
 
-/** Starts a process for the first use of each top-level command. Later uses run in this process, which is much faster. */
+/**
+ * Starts a process for the first use of each top-level command. Later uses run in this process,
+ * which is much faster.
+ */
 function balsa(...argv: string[]) {
   if (!commandLines.some(([command]) => command === argv[0])) return asProcess(...argv);
   inProcessLines.push(argv);

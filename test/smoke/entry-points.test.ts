@@ -13,7 +13,10 @@ import { freePorts } from "../../src/testing/free-ports.ts";
 
 const ROOT = join(import.meta.dirname, "../..");
 
-/** For each entry point, a program that returns `{ n: 7 }`. It can use `entry`, `db`, `endpoints`, `home` and `listen`. */
+/**
+ * For each entry point, a program that returns `{ n: 7 }`. It can use `entry`, `db`, `endpoints`,
+ * `home` and `listen`.
+ */
 const PROGRAMS: Record<string, string> = {
   balsa: `return db.prepare("SELECT n FROM t").get();`,
   "balsa/archive": `

@@ -153,7 +153,8 @@ test("a node rejects writes that exceed --max-pending-writes as OVERLOADED and d
   const write = () => writeOnce(client, "INSERT INTO t (n) VALUES (0)", true);
   let applied = 0;
   let refused = 0;
-  // The number of writes that arrive at once depends on the machine. A needlessly large burst would delay heartbeats.
+  // The number of writes that arrive at once depends on the machine. A needlessly large burst would
+  // delay heartbeats.
   for (let burst = 2 * PENDING_WRITES_MAX; refused === 0; burst *= 2) {
     expect(burst).toBeLessThan(10_000);
     for (const answer of await Promise.all(Array.from({ length: burst }, write))) {

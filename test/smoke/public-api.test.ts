@@ -1,4 +1,6 @@
-/** The API reference is current, the examples in docstrings compile, and the package is well formed. */
+/**
+ * The API reference is current, the examples in docstrings compile, and the package is well formed.
+ */
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";

@@ -1,6 +1,6 @@
 /**
- * Adds, removes, kills and wipes cluster members while clients write, and checks that no acknowledged write is lost. `make soak`
- * runs this for three minutes.
+ * Adds, removes, kills and wipes cluster members while clients write, and checks that no
+ * acknowledged write is lost. `make soak` runs this for three minutes.
  */
 
 import { afterEach, expect, it } from "vitest";
@@ -10,7 +10,9 @@ import { Load } from "../support/load.ts";
 
 const LONG_MS = 3 * 60_000;
 
-/** Grows the cluster from three to five members and back, with every kind of failure along the way. */
+/**
+ * Grows the cluster from three to five members and back, with every kind of failure along the way.
+ */
 const SHORT: readonly Action[] = [
   "wipe",
   "grow",

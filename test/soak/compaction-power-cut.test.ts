@@ -1,6 +1,6 @@
 /**
- * Tests power cuts during log compaction and snapshot installation. The database file must contain everything that the log has
- * dropped, and an installed snapshot must be durable.
+ * Tests power cuts during log compaction and snapshot installation. The database file must contain
+ * everything that the log has dropped, and an installed snapshot must be durable.
  */
 
 import { setTimeout as pause } from "node:timers/promises";
@@ -88,7 +88,8 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
       await insertRows(500);
       const { index } = await insert.run();
       await insertRows(50);
-      // The leader first drops only the entries that the node has, and keeps the rest until it considers the node unreachable.
+      // The leader first drops only the entries that the node has, and keeps the rest until it
+      // considers the node unreachable.
       for (const id of cluster.ids)
         if (id !== away) await untilDropped(index, () => cluster.logOf(id));
       await cluster.restart(away);

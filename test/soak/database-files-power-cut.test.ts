@@ -1,6 +1,6 @@
 /**
- * Cuts the power at each step of the operations that change several files of a node. A child process does the work, so that only
- * the syncs that it really makes count.
+ * Cuts the power at each step of the operations that change several files of a node. A child
+ * process does the work, so that only the syncs that it really makes count.
  */
 
 import { spawnSync } from "node:child_process";
@@ -44,7 +44,10 @@ const PRELUDE = `
   };
 `;
 
-/** Applies entries with one open file. A reader keeps a snapshot of "a", so that closing that file does not sync it. */
+/**
+ * Applies entries with one open file. A reader keeps a snapshot of "a", so that closing that file
+ * does not sync it.
+ */
 const APPLY = `
   const { default: Database } = await import("better-sqlite3");
   const { StrictStateMachine } = await import("${bundled("test/support/strict-state-machine.ts")}");
@@ -81,7 +84,10 @@ const CONVERT = `
   die(true);
 `;
 
-/** Runs a program until it calls `die`, and then cuts the power to `dir`. @returns the argument of `die` */
+/**
+ * Runs a program until it calls `die`, and then cuts the power to `dir`.
+ * @returns the argument of `die`
+ */
 function runAndCut<T>(dir: string, program: string, input: object, cut: RewindOptions): T {
   const power = new PowerCut(dir, { realSync: false });
   onTestFinished(() => power.dispose());

@@ -1,4 +1,7 @@
-/** Tests power cuts with named databases. Each file loses a different part of its commits, and the log is cut meanwhile. */
+/**
+ * Tests power cuts with named databases. Each file loses a different part of its commits, and the
+ * log is cut meanwhile.
+ */
 
 import { afterEach, expect, test } from "vitest";
 import { cases, seed } from "../support/cases.ts";

@@ -1,6 +1,6 @@
 /**
- * Tests linearizability while processes are killed and paused and the network is partitioned. `make soak` runs at least 20,000
- * operations and every fault twice.
+ * Tests linearizability while processes are killed and paused and the network is partitioned.
+ * `make soak` runs at least 20,000 operations and every fault twice.
  */
 
 import { afterEach, expect, it } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * Fills the disk of the leader, of a follower, and of all nodes. The nodes must recover when space is freed, and no acknowledged
- * write may be lost.
+ * Fills the disk of the leader, of a follower, and of all nodes. The nodes must recover when space
+ * is freed, and no acknowledged write may be lost.
  */
 
 import { statSync } from "node:fs";
@@ -199,7 +199,10 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
     untilStatus((out, exitCode) => exitCode !== 0 && /disk of node/.test(out));
   const untilHealthy = () => untilStatus((_, exitCode) => exitCode === 0);
 
-  /** Waits until all WALs are truncated, so that none of them frees space after the disk has been filled. */
+  /**
+   * Waits until all WALs are truncated, so that none of them frees space after the disk has been
+   * filled.
+   */
   async function untilSettled(): Promise<void> {
     await cluster.caughtUp(LIMIT_MS);
     await cluster.until("a WAL was not truncated", LIMIT_MS, async () => {

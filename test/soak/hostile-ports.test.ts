@@ -1,6 +1,6 @@
 /**
- * Attacks the ports of a TLS cluster while a legitimate client keeps working. The attackers have no rights, except for one that
- * has the `read` role.
+ * Attacks the ports of a TLS cluster while a legitimate client keeps working. The attackers have no
+ * rights, except for one that has the `read` role.
  */
 
 import { readdirSync, readFileSync, readlinkSync } from "node:fs";

@@ -1,6 +1,6 @@
 /**
- * Checks the linearizability tests themselves: the clients' history must show each fault that is injected into the nodes.
- * Only `make soak` runs this file.
+ * Checks the linearizability tests themselves: the clients' history must show each fault that is
+ * injected into the nodes. Only `make soak` runs this file.
  */
 
 import { afterEach, describe, expect, it } from "vitest";
@@ -24,7 +24,10 @@ interface Trap {
   readonly durationMs?: readonly [number, number];
 }
 
-/** Runs clients and faults until the history is not linearizable. Returns the report, or "" if no violation is found. */
+/**
+ * Runs clients and faults until the history is not linearizable. Returns the report, or "" if no
+ * violation is found.
+ */
 async function findViolation(trap: Trap, rounds: number): Promise<string> {
   const { load: own = {}, faults = [], durationMs = [50, 200] } = trap;
   const load = new Load(cluster, { keys: 6, paceMs: 5, operationsPerKey: 300, ...own });
@@ -44,7 +47,8 @@ async function findViolation(trap: Trap, rounds: number): Promise<string> {
 }
 
 const LATE_ERRORS: Trap = {
-  // Two clients insert the same new rows on an isolated leader, and time out before they can retry on the next leader.
+  // Two clients insert the same new rows on an isolated leader, and time out before they can retry
+  // on the next leader.
   load: { keys: 2, operationsPerKey: 12, clients: 18, mix: INSERTS, deadlineMs: 400 },
   faults: ["isolate the leader"],
   durationMs: [1_200, 1_500],
@@ -84,7 +88,8 @@ describe("injected faults", () => {
 
   it("the serializability checker detects commits whose results were not validated", async () => {
     cluster = await FaultCluster.start({ fault: "no-comparison" });
-    // The fault skips only the comparison at commit. Most conflicts surface at an earlier step, so a round may miss it.
+    // The fault skips only the comparison at commit. Most conflicts surface at an earlier step, so
+    // a round may miss it.
     const runRounds = async () => {
       for (let seed = 1; seed <= 20; seed += 1) {
         const bank = new Bank(cluster, seed);
@@ -93,7 +98,8 @@ describe("injected faults", () => {
         await bank.finish();
       }
     };
-    // The fault drops the comparison of both rows and rowids, and the check reports whichever differs first.
+    // The fault drops the comparison of both rows and rowids, and the check reports whichever
+    // differs first.
     await expect(runRounds()).rejects.toThrow(/has read|got the rowid/);
   });
 });

@@ -1,6 +1,7 @@
 /**
- * Cuts the power to all nodes simultaneously under load. Unsynced data is lost in whole or in part, but acknowledged writes must
- * survive. The soak also disables individual syncs to show that a missing one would be noticed.
+ * Cuts the power to all nodes simultaneously under load. Unsynced data is lost in whole or in part,
+ * but acknowledged writes must survive. The soak also disables individual syncs to show that a
+ * missing one would be noticed.
  */
 
 import { afterEach, describe, expect, it } from "vitest";
@@ -14,7 +15,10 @@ let cluster: FaultCluster;
 
 afterEach((context) => cluster?.finish(context));
 
-/** Repeatedly puts the cluster under load, cuts its power and restarts it. Throws if an acknowledged write is missing. */
+/**
+ * Repeatedly puts the cluster under load, cuts its power and restarts it. Throws if an acknowledged
+ * write is missing.
+ */
 async function cutAgainAndAgain(
   cuts: readonly RewindOptions[],
   recoveryMsMax = 60_000,
@@ -55,7 +59,8 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
 
   if (!isSoak) return;
 
-  // The WAL is not listed, because its sync matters only for a power cut during a checkpoint, which the test cannot time.
+  // The WAL is not listed, because its sync matters only for a power cut during a checkpoint, which
+  // the test cannot time.
   const missing: readonly [string, string, RewindOptions][] = [
     ["the log's records are", "dsync:*/log/*.wal", {}],
     ["segment file names are", "dir:*/log", {}],

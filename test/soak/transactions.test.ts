@@ -1,6 +1,7 @@
 /**
- * Runs optimistic and pessimistic transactions on a few accounts while processes are killed and paused and the network is
- * partitioned. They must be strictly serializable, and each must take effect at most once and as reported.
+ * Runs optimistic and pessimistic transactions on a few accounts while processes are killed and
+ * paused and the network is partitioned. They must be strictly serializable, and each must take
+ * effect at most once and as reported.
  */
 
 import { afterEach, expect, it } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * Tests background checkpoints while writers and nodes are killed at random moments and readers pin the WAL. No acknowledged
- * write may be lost, and all nodes must end up with the same content.
+ * Tests background checkpoints while writers and nodes are killed at random moments and readers pin
+ * the WAL. No acknowledged write may be lost, and all nodes must end up with the same content.
  */
 
 import { statSync } from "node:fs";
@@ -18,7 +18,10 @@ const KILLS = ["child", "node", "all", "child"];
 const MIB = 1024 * 1024;
 const WRITERS = 32;
 const KEYS = 20_000;
-/** A short run makes few writes, so it needs larger rows to reach the WAL size at which background checkpoints start. */
+/**
+ * A short run makes few writes, so it needs larger rows to reach the WAL size at which background
+ * checkpoints start.
+ */
 const ROW_BYTES = isSoak ? 700 : 8_000;
 
 let cluster: FaultCluster;

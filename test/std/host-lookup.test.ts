@@ -16,7 +16,10 @@ import {
 
 const addresses = (address: string): LookupAddress[] => [{ address, family: 4 }];
 
-/** The lookups in progress. Each test uses its own names, because results are kept for the life of the process. */
+/**
+ * The lookups in progress. Each test uses its own names, because results are kept for the life of
+ * the process.
+ */
 let lookups: { readonly name: string; end(result: string): void }[] = [];
 const pending = () => lookups.map(({ name }) => name);
 

@@ -1,8 +1,9 @@
 /**
  * The only reasons for which a test may be skipped. Any other skip fails the run (reporter.ts).
  *
- * A test declares what it needs with a tag, as in `test("…", { tags: ["root"] }, …)`. The only valid reasons are the platform,
- * the user's privileges and a missing program. A failed download or compilation must fail the tests that need it.
+ * A test declares what it needs with a tag, as in `test("…", { tags: ["root"] }, …)`. The only
+ * valid reasons are the platform, the user's privileges and a missing program. A failed download or
+ * compilation must fail the tests that need it.
  */
 
 import { spawnSync } from "node:child_process";

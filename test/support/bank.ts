@@ -1,6 +1,6 @@
 /**
- * Clients that transfer money between a few accounts in optimistic and pessimistic transactions. serializability.ts checks their
- * results.
+ * Clients that transfer money between a few accounts in optimistic and pessimistic transactions.
+ * serializability.ts checks their results.
  */
 
 import { setTimeout as pause } from "node:timers/promises";
@@ -85,7 +85,10 @@ export class Bank {
     checkSerializable(balances, this.#operations, transfers);
   }
 
-  /** A third of the clients are pessimistic, a third optimistic, and a third optimistic and connected to only one node. */
+  /**
+   * A third of the clients are pessimistic, a third optimistic, and a third optimistic and
+   * connected to only one node.
+   */
   async #work(client: number): Promise<void> {
     const { ids } = this.#cluster;
     const only =
@@ -122,7 +125,8 @@ export class Bank {
       await write.run((await balanceOf(tx, target, operation)) + amount, target);
       const insert = "INSERT INTO transfer(id, source, target, amount) VALUES (?, ?, ?, ?)";
       const result = await tx.prepare(insert).run(operation.id, source, target, amount);
-      // A rowid that the callback has read conflicts with other inserts. If it is not read, the commit may change it.
+      // A rowid that the callback has read conflicts with other inserts. If it is not read, the
+      // commit may change it.
       if (this.#random() < 0.2) operation.rowid = Number(result.lastInsertRowid);
       // Leave time for a conflict to arise before the commit.
       await pause(this.#random() * PACE_MS);

@@ -1,9 +1,14 @@
-/** Checks linearizability by trying every order of a few operations. It is used to test the real checker. */
+/**
+ * Checks linearizability by trying every order of a few operations. It is used to test the real
+ * checker.
+ */
 
 import type { Operation } from "./history.ts";
 import type { Sequential, State } from "./linearizability-search.ts";
 
-/** Tries every order of one key's operations, with every subset of those whose outcome is unknown. */
+/**
+ * Tries every order of one key's operations, with every subset of those whose outcome is unknown.
+ */
 export function isLinearizable<Op extends Operation>(
   sequential: Sequential<Op>,
   operations: readonly Op[],

@@ -1,4 +1,7 @@
-/** Lets a test run Balsa's internal modules in another process. dist/ exposes only the package's entry points. */
+/**
+ * Lets a test run Balsa's internal modules in another process. dist/ exposes only the package's
+ * entry points.
+ */
 
 import { mkdirSync, renameSync, writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";
@@ -9,7 +12,8 @@ const ROOT = new URL("../../", import.meta.url);
 const BUNDLES = new URL("build/bundles/", ROOT);
 
 /**
- * Compiles a module together with the source files that it imports, and returns the URL of the result.
+ * Compiles a module together with the source files that it imports, and returns the URL of the
+ * result.
  * @param path relative to the repository, such as `src/server/logging/log-writer.ts`
  */
 export function bundled(path: string): URL {

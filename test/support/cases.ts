@@ -1,8 +1,8 @@
 /**
  * Determines the seed and the number of cases for randomized tests.
  *
- * By default, they run a fixed tenth of their cases. `make soak` sets BALSA_SOAK=1 to run all cases, and picks a new BALSA_SEED.
- * No test gets a seed from anywhere else.
+ * By default, they run a fixed tenth of their cases. `make soak` sets BALSA_SOAK=1 to run all
+ * cases, and picks a new BALSA_SEED. No test gets a seed from anywhere else.
  */
 
 import fc from "fast-check";

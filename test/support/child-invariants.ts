@@ -1,6 +1,8 @@
 /**
- * Fails a test if an invariant is violated in any process that it has started, directly or indirectly.
- * This is a setup file of every project. Concurrent tests share one record, so the first of them to finish reports a violation.
+ * Fails a test if an invariant is violated in any process that it has started, directly or
+ * indirectly.
+ * This is a setup file of every project. Concurrent tests share one record, so the first of them to
+ * finish reports a violation.
  */
 
 import { randomUUID } from "node:crypto";
@@ -12,7 +14,10 @@ import { afterAll, beforeEach } from "vitest";
 const file = join(tmpdir(), `balsa-invariants-${randomUUID()}`);
 process.env["DEBUG_BALSA_INVARIANTS"] = file;
 
-/** Violations in the test's own process are skipped, because the test sees them, and may provoke them. */
+/**
+ * Violations in the test's own process are skipped, because the test sees them, and may provoke
+ * them.
+ */
 function failOnViolations(): void {
   if (!existsSync(file)) return;
   const lines = readFileSync(file, "utf8").split("\n").filter(Boolean);

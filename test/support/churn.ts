@@ -67,7 +67,9 @@ export class Churn {
     return (await this.cluster.admin.leader()).members;
   }
 
-  /** Performs one action. Unless the action is a kill, it resolves only when all voters are back. */
+  /**
+   * Performs one action. Unless the action is a kill, it resolves only when all voters are back.
+   */
   async act(action: Action = this.#draw()): Promise<void> {
     const began = performance.now();
     const what = await this.#perform(action);
@@ -95,7 +97,8 @@ export class Churn {
 
   async #perform(action: Action): Promise<string> {
     if (action === "kill") return this.#kill();
-    // The other actions need a majority with intact disks, even if a node is killed in the meantime.
+    // The other actions need a majority with intact disks, even if a node is killed in the
+    // meantime.
     await this.settled();
     const members = await this.members();
     const victim = members[Math.floor(this.#random() * members.length)] as MemberStatus;
@@ -119,7 +122,10 @@ export class Churn {
     }
   }
 
-  /** On a busy machine, the transfer may not complete within its one-second limit. The old leader then stays in office. */
+  /**
+   * On a busy machine, the transfer may not complete within its one-second limit. The old leader
+   * then stays in office.
+   */
   async #transfer(): Promise<string> {
     try {
       return `transferred to node ${await this.cluster.admin.transferLeadership()}`;

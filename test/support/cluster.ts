@@ -1,5 +1,6 @@
 /**
- * A cluster of real processes for fault injection, with a proxy on every link and optional power cuts.
+ * A cluster of real processes for fault injection, with a proxy on every link and optional power
+ * cuts.
  *
  * See nemesis.ts for the faults and load.ts for the clients.
  */
@@ -28,7 +29,9 @@ export interface FaultClusterOptions {
   readonly fault?: InjectedFault;
   /** Enables tracking of durable data, which `cutPower` needs. */
   readonly powerCut?: PowerCutOptions;
-  /** With the default, `operator`, the data directories exist and are durable before a node starts. */
+  /**
+   * With the default, `operator`, the data directories exist and are durable before a node starts.
+   */
   readonly directoriesMadeBy?: "operator" | "node";
   /** Additional flags for every `balsa serve`. */
   readonly args?: readonly string[];
@@ -105,9 +108,11 @@ export class FaultCluster {
       .join("\n");
   }
 
-  // --- clients -----------------------------------------------------------------------------------------------------
+  // --- clients -----------------------------------------------------------------------------------
 
-  /** Connects through the proxies to all nodes, or only to node `only`. `stop` closes the client. */
+  /**
+   * Connects through the proxies to all nodes, or only to node `only`. `stop` closes the client.
+   */
   connect(options: Partial<ConnectOptions> & { readonly only?: number } = {}): Database {
     const { only, ...rest } = options;
     const endpoints = this.clients.endpoints(only === undefined ? this.ids : [only]);
@@ -116,7 +121,7 @@ export class FaultCluster {
     return db;
   }
 
-  // --- processes ---------------------------------------------------------------------------------------------------
+  // --- processes ---------------------------------------------------------------------------------
 
   async leader(): Promise<number> {
     return (await this.#cluster.leader()).id;
@@ -157,7 +162,9 @@ export class FaultCluster {
     return this.#node(id).pid;
   }
 
-  /** Polls until `ask` returns a value. After `limitMs` it throws, with the nodes' last log lines. */
+  /**
+   * Polls until `ask` returns a value. After `limitMs` it throws, with the nodes' last log lines.
+   */
   until<T>(failure: string, limitMs: number, ask: () => Promise<T | null>): Promise<T> {
     return this.#cluster.until(failure, limitMs, ask);
   }
@@ -174,7 +181,10 @@ export class FaultCluster {
     await this.#cluster.caughtUp(limitMs);
   }
 
-  /** Cuts the power to all machines simultaneously, leaving only durable data on their disks. `restart` starts them again. */
+  /**
+   * Cuts the power to all machines simultaneously, leaving only durable data on their disks.
+   * `restart` starts them again.
+   */
   async cutPower(options: RewindOptions = {}): Promise<void> {
     if (this.power === null) throw new Error("start the cluster with { powerCut }");
     for (const id of this.ids) this.clients.to(id).refuse();
@@ -192,7 +202,7 @@ export class FaultCluster {
     for (const name of logs) renameSync(join(this.#home, name), join(this.#cluster.dir, name));
   }
 
-  // --- shutdown ----------------------------------------------------------------------------------------------------
+  // --- shutdown ----------------------------------------------------------------------------------
 
   /** Stops all nodes gracefully and returns a digest of each node's content. */
   async contents(): Promise<string[]> {
@@ -218,7 +228,10 @@ export class FaultCluster {
     }
   }
 
-  /** Prints the tail of each node's log if the test failed, and then stops everything. Call this in `afterEach`. */
+  /**
+   * Prints the tail of each node's log if the test failed, and then stops everything. Call this in
+   * `afterEach`.
+   */
   async finish({ task }: TestContext): Promise<void> {
     if (task.result?.state === "fail") process.stderr.write(`${this.logs()}\n`);
     await this.stop();

@@ -4,7 +4,10 @@ import { closeSync, openSync, readdirSync, readSync, writeSync } from "node:fs";
 import { join } from "node:path";
 import Database from "better-sqlite3";
 
-/** Flips one bit in the oldest log segment, after the first batch header, where the data has long been durable. */
+/**
+ * Flips one bit in the oldest log segment, after the first batch header, where the data has long
+ * been durable.
+ */
 export function damageLog(directory: string, random: () => number): void {
   const [oldest] = readdirSync(directory)
     .filter((name) => name.endsWith(".wal"))
@@ -22,7 +25,10 @@ export function damageLog(directory: string, random: () => number): void {
   }
 }
 
-/** Adds an index on `t (n)` that lacks the existing rows. Deleting one of them then fails with SQLITE_CORRUPT_INDEX. */
+/**
+ * Adds an index on `t (n)` that lacks the existing rows. Deleting one of them then fails with
+ * SQLITE_CORRUPT_INDEX.
+ */
 export function corruptIndex(path: string): void {
   const database = new Database(path).unsafeMode();
   database.exec(`

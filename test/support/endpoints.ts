@@ -1,4 +1,7 @@
-/** Sends a request to each kind of endpoint on a node. The result is either `served` or the reason for the refusal. */
+/**
+ * Sends a request to each kind of endpoint on a node. The result is either `served` or the reason
+ * for the refusal.
+ */
 
 import { type IncomingMessage, request } from "node:http";
 import { request as requestSecure } from "node:https";
@@ -102,7 +105,10 @@ export function askLibsql(sql: string): Ask {
   };
 }
 
-/** @param body if given, it is sent in a POST request and the response is returned. Otherwise, a GET request is sent. */
+/**
+ * @param body if given, it is sent in a POST request and the response is returned. Otherwise, a GET
+ *   request is sent.
+ */
 function askPath(
   path: string,
   address: string,

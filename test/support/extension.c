@@ -1,6 +1,6 @@
 /*
- * A SQLite extension for tests that provides a function, a collation and a table-valued module. Compile-time definitions produce
- * broken builds that a node must refuse.
+ * A SQLite extension for tests that provides a function, a collation and a table-valued module.
+ * Compile-time definitions produce broken builds that a node must refuse.
  */
 #include <signal.h>
 #include <sqlite3ext.h>
@@ -24,7 +24,10 @@ static void times(sqlite3_context *context, int count, sqlite3_value **values) {
   sqlite3_result_int64(context, sqlite3_value_int64(values[0]) * FACTOR);
 }
 
-/* regexp(pattern, text) implements the REGEXP operator, and returns whether the text begins with the pattern. */
+/*
+ * regexp(pattern, text) implements the REGEXP operator, and returns whether the text begins with
+ * the pattern.
+ */
 static void regexp(sqlite3_context *context, int count, sqlite3_value **values) {
   const char *pattern = (const char *)sqlite3_value_text(values[0]);
   const char *text = (const char *)sqlite3_value_text(values[1]);
@@ -33,7 +36,10 @@ static void regexp(sqlite3_context *context, int count, sqlite3_value **values) 
 }
 
 #ifdef WITH_CRASH
-/* is_marked(path) returns whether the file path.PID exists, where PID is that of the parent process. */
+/*
+ * is_marked(path) returns whether the file path.PID exists, where PID is that of the parent
+ * process.
+ */
 static void is_marked(sqlite3_context *context, int count, sqlite3_value **values) {
   char *path = sqlite3_mprintf("%s.%d", sqlite3_value_text(values[0]), getppid());
   (void)count;
@@ -41,7 +47,10 @@ static void is_marked(sqlite3_context *context, int count, sqlite3_value **value
   sqlite3_free(path);
 }
 
-/* crash_if(path) crashes if the file path.PID exists, where PID is that of the parent process. Otherwise it returns 0. */
+/*
+ * crash_if(path) crashes if the file path.PID exists, where PID is that of the parent process.
+ * Otherwise it returns 0.
+ */
 static void crash_if(sqlite3_context *context, int count, sqlite3_value **values) {
   char *path = sqlite3_mprintf("%s.%d", sqlite3_value_text(values[0]), getppid());
   (void)count;

@@ -11,7 +11,10 @@ const HEADERS = join(
   "deps/sqlite3",
 );
 
-/** Builds `dir/name.so`. A definition is `NAME` or `NAME=VALUE`, and string values must include their quotes. */
+/**
+ * Builds `dir/name.so`. A definition is `NAME` or `NAME=VALUE`, and string values must include
+ * their quotes.
+ */
 export function compileExtension(
   dir: string,
   name: string,

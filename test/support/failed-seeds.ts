@@ -1,5 +1,6 @@
 /**
- * Lists every seed that has ever failed, grouped by test. CI runs them all. Add a seed here when `make soak` finds one.
+ * Lists every seed that has ever failed, grouped by test. CI runs them all. Add a seed here when
+ * `make soak` finds one.
  *
  * A code change can alter what a seed does, so each bug also needs its own test.
  */
@@ -22,7 +23,8 @@ export const FAILED_SEEDS = {
     2099028733,
     // The simulator expected a node that had been removed to learn again that it is an older copy.
     704697,
-    // The simulator erased the last acknowledged write, because it had spared a later one that never completed.
+    // The simulator erased the last acknowledged write, because it had spared a later one that
+    // never completed.
     848484439,
     // The simulator started a second process in a directory whose log had just been set aside.
     848485856,
@@ -36,11 +38,13 @@ export const FAILED_SEEDS = {
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
     1000861,
-    // A request that was sent while the transactions of a replaced writer failed went to that writer.
+    // A request that was sent while the transactions of a replaced writer failed went to that
+    // writer.
     6919245,
     // A change of the clock's rate reordered the calls of a simulated writer.
     9102187,
-    // An outvoted leader reported its database as broken, because the majority's reports were out of date.
+    // An outvoted leader reported its database as broken, because the majority's reports were out
+    // of date.
     9102853,
     // Unlike a real node, a simulated one sent a snapshot before it had recovered from a power cut.
     9403689,
@@ -82,8 +86,9 @@ export const FAILED_SEEDS = {
 } satisfies Record<string, number[]>;
 
 /**
- * The file and seed of every other randomized test that has failed under `make soak`. `make e2e` reruns each file in full.
- * If a file is outside test/{e2e,engine,soak}, also add it to the paths in .ci/run.
+ * The file and seed of every other randomized test that has failed under `make soak`. `make e2e`
+ * reruns each file in full. If a file is outside test/{e2e,engine,soak}, also add it to the paths
+ * in .ci/run.
  */
 export const FAILED_SOAKS: readonly { readonly file: string; readonly seed: number }[] = [];
 

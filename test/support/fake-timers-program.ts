@@ -1,4 +1,7 @@
-/** Generates a test file for a user's test runner, which checks that Balsa works while all timers are faked. */
+/**
+ * Generates a test file for a user's test runner, which checks that Balsa works while all timers
+ * are faked.
+ */
 
 const RUNNERS = {
   vitest: `
@@ -18,7 +21,10 @@ const RUNNERS = {
     const timeout = {};`,
 };
 
-/** @param when whether the timers are faked before Balsa is imported, or after a client has connected */
+/**
+ * @param when whether the timers are faked before Balsa is imported, or after a client has
+ *   connected
+ */
 export function fakeTimersProgram(runner: keyof typeof RUNNERS, when: "before" | "after"): string {
   return `${RUNNERS[runner]}
     import assert from "node:assert";

@@ -1,6 +1,7 @@
 /**
  * Runs a table of operational faults on one cluster.
- * The status, exit status and alert must all report each fault, and must all clear once its runbook has been followed.
+ * The status, exit status and alert must all report each fault, and must all clear once its runbook
+ * has been followed.
  */
 
 import { readFileSync } from "node:fs";
@@ -16,7 +17,10 @@ import { certificateOf, tlsFlags } from "../../src/tls/certificate-files.ts";
 import { parseMetrics } from "./prometheus-text.ts";
 
 export interface Fault {
-  /** The subject of the test title "… is reported, and the problem clears when its runbook is followed". */
+  /**
+   * The subject of the test title "… is reported, and the problem clears when its runbook is
+   * followed".
+   */
   readonly fault: string;
   /** What `balsa status` must report. */
   readonly code: ProblemCode;
@@ -101,7 +105,10 @@ async function observe(cluster: TestCluster) {
 /** A node's metrics, or null if the scrape failed. */
 type Page = ReturnType<typeof parseMetrics> | null;
 
-/** Evaluates the three forms of expression that problem alerts use. The monitoring test runs Prometheus itself. */
+/**
+ * Evaluates the three forms of expression that problem alerts use. The monitoring test runs
+ * Prometheus itself.
+ */
 function holds(expr: string, pages: readonly Page[]): boolean {
   if (expr.startsWith("up{")) return pages.includes(null);
   const up = pages.filter((page) => page !== null);

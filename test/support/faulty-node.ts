@@ -1,4 +1,7 @@
-/** A preload that runs `balsa serve` with an injected fault. It replaces the built program, whose classes cannot be reached. */
+/**
+ * A preload that runs `balsa serve` with an injected fault. It replaces the built program, whose
+ * classes cannot be reached.
+ */
 
 import { FAULT_VARIABLE, type InjectedFault, injectFault } from "./injected-faults.ts";
 

@@ -1,7 +1,8 @@
 /**
  * Generates long histories of a register, to test the linearizability checker.
  *
- * A simulated register serves clients on virtual time. Faults lose responses, and one anomaly is inserted on request.
+ * A simulated register serves clients on virtual time. Faults lose responses, and one anomaly is
+ * inserted on request.
  */
 
 import type { Cell, RegisterOperation } from "./linearizability-models.ts";

@@ -1,4 +1,7 @@
-/** Checks the tables in docs/SPEC.md: every named test must exist, and every Raft pitfall must have a test and a mutant. */
+/**
+ * Checks the tables in docs/SPEC.md: every named test must exist, and every Raft pitfall must have
+ * a test and a mutant.
+ */
 
 import type { Mutant } from "../soak/mutants/mutation.ts";
 
@@ -51,8 +54,9 @@ export function guardFindings(
 }
 
 /**
- * Checks each table whose last column is `tests`. Every row must name existing tests, as `file` or `file: words of a title`.
- * `readTest` returns the text of a test file, or null if it does not exist.
+ * Checks each table whose last column is `tests`. Every row must name existing tests, as `file` or
+ * `file: words of a title`. `readTest` returns the text of a test file, or null if it does not
+ * exist.
  */
 export function testFindings(
   markdown: string,

@@ -1,4 +1,7 @@
-/** Parses the code blocks of the README and the guides, and their markers. test/README.md explains both. */
+/**
+ * Parses the code blocks of the README and the guides, and their markers. test/README.md explains
+ * both.
+ */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -86,7 +89,10 @@ function markersOf(comments: string, place: string): Markers {
   return Object.fromEntries(found);
 }
 
-/** Returns whether the block is executed when the guide is followed, either in `make e2e` or in `make compat`. */
+/**
+ * Returns whether the block is executed when the guide is followed, either in `make e2e` or in
+ * `make compat`.
+ */
 export function isFollowed({ markers: { otherMachines, systemd, runBy, sample } }: Block): boolean {
   return (otherMachines ?? systemd ?? runBy ?? sample) === undefined;
 }
@@ -140,7 +146,10 @@ function isRunBy({ place, text }: Block, file: string): boolean {
   });
 }
 
-/** Returns a guide's blocks that are marked as `run by` the test file whose `import.meta.url` is `test`. */
+/**
+ * Returns a guide's blocks that are marked as `run by` the test file whose `import.meta.url` is
+ * `test`.
+ */
 export function blocksRunBy(path: string, test: string): Block[] {
   return blocksOf(path).filter(({ markers }) => test.endsWith(`/${markers.runBy}`));
 }

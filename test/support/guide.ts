@@ -1,8 +1,10 @@
 /**
- * Follows a guide from top to bottom in a new project that has the packed package installed. See test/README.md for the rules.
+ * Follows a guide from top to bottom in a new project that has the packed package installed. See
+ * test/README.md for the rules.
  *
- * Ports 4001 to 4009 are replaced with other ports, both in the guide and in the package. This keeps the CLI's defaults working,
- * and ensures that no guide can reach a cluster that a developer is running.
+ * Ports 4001 to 4009 are replaced with other ports, both in the guide and in the package. This
+ * keeps the CLI's defaults working, and ensures that no guide can reach a cluster that a developer
+ * is running.
  */
 
 import { execFileSync } from "node:child_process";
@@ -24,7 +26,10 @@ import { type Block, commandsOf, isFollowed } from "./guide-blocks.ts";
 import { type Command, Terminal } from "./terminal.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
-/** These dependencies are slow to install, so they are linked from the checkout into the projects' parent directory. */
+/**
+ * These dependencies are slow to install, so they are linked from the checkout into the projects'
+ * parent directory.
+ */
 const SLOW = /sqlite3|aws-sdk|grpc|protobuf|x509|pino|prom-client/;
 const LINKED = [
   ...Object.keys(manifest.dependencies).filter((name) => SLOW.test(name)),
@@ -46,7 +51,10 @@ export class GuideRunner {
   readonly #dir = mkdtempSync(join(tmpdir(), "balsa-guides-"));
   /** A project that has just installed the package. Each guide starts with a copy. */
   readonly #template = join(this.#dir, "template");
-  /** The ports are unused between guides, so they lie above the range from which other test files take theirs. */
+  /**
+   * The ports are unused between guides, so they lie above the range from which other test files
+   * take theirs.
+   */
   readonly #firstPort = 32_000 + 10 * (process.pid % 76);
 
   /** @param packed the tarball of `packBalsa` */
@@ -75,7 +83,10 @@ export class GuideRunner {
     execFileSync("npm", ["install", archive], { cwd: this.#template, env, stdio: "pipe" });
   }
 
-  /** Throws with the location of the first block that does not work as written. `signal` kills the running commands. */
+  /**
+   * Throws with the location of the first block that does not work as written. `signal` kills the
+   * running commands.
+   */
   async follow(blocks: readonly Block[], signal: AbortSignal, env = process.env): Promise<void> {
     // All guides use the same path, so that they share Node's compile cache.
     const project = join(this.#dir, "project");
@@ -105,7 +116,9 @@ export class GuideRunner {
   }
 }
 
-/** Removes this test run's settings and the addresses of any developer cluster from the environment. */
+/**
+ * Removes this test run's settings and the addresses of any developer cluster from the environment.
+ */
 function environmentOfUser(env: NodeJS.ProcessEnv): NodeJS.ProcessEnv {
   const kept = Object.entries(env).filter(([name]) => {
     return !/^(BALSA_|VITEST|DATABASE_URL$|NODE_ENV$|npm_config_local_prefix$)/.test(name);
@@ -213,7 +226,10 @@ class Session {
     return last;
   }
 
-  /** Waits for the command's first line of output, and then kills the leader using the pid that `balsa cluster` printed. */
+  /**
+   * Waits for the command's first line of output, and then kills the leader using the pid that
+   * `balsa cluster` printed.
+   */
   async #killLeaderDuring(command: Command): Promise<void> {
     await command.prints("\n");
     const printed = this.#cluster?.stdout ?? "";
@@ -225,7 +241,10 @@ class Session {
   }
 }
 
-/** Returns the text that a Balsa server prints when it is ready for the reader to continue in another terminal. */
+/**
+ * Returns the text that a Balsa server prints when it is ready for the reader to continue in
+ * another terminal.
+ */
 function readyTextOf(command: string): string | undefined {
   if (/\bbalsa cluster\b/.test(command)) return "the cluster is ready";
   return /\bbalsa serve\b/.test(command) ? "listening" : undefined;

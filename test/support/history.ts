@@ -15,11 +15,17 @@ export interface Operation {
   readonly output: unknown;
   /** The time in milliseconds from an arbitrary origin that all clients share. */
   readonly invokedAt: number;
-  /** This is null if the outcome is unknown. The operation may then take effect at any time after invokedAt, or never. */
+  /**
+   * This is null if the outcome is unknown. The operation may then take effect at any time after
+   * invokedAt, or never.
+   */
   readonly returnedAt: number | null;
 }
 
-/** A pending operation. Call at most one of its methods, once. If none is called, the outcome is unknown. */
+/**
+ * A pending operation. Call at most one of its methods, once. If none is called, the outcome is
+ * unknown.
+ */
 export interface Pending<Op extends Operation> {
   returned(output: NonNullable<Op["output"]>): void;
   /** Records that the operation took effect but its result was lost. */
@@ -69,7 +75,10 @@ export class History<Op extends Operation> {
     return this.#slots.filter((slot) => !slot.dropped).map((slot) => slot.operation as Op);
   }
 
-  /** Returns a strictly increasing time, so that events within one tick of the event loop keep their order. */
+  /**
+   * Returns a strictly increasing time, so that events within one tick of the event loop keep their
+   * order.
+   */
   #tick(): number {
     this.#last = Math.max(this.#now(), this.#last + 1e-6);
     return this.#last;

@@ -15,9 +15,13 @@ export interface Finding {
 
 export type Rule = (file: SourceFile) => Finding[];
 
+const CODE_COLUMNS = 100;
 const LINE_COLUMNS_MAX = 130;
 
-/** What a module may import from other modules. `types` allows only `import type`, and a path allows only that file. */
+/**
+ * What a module may import from other modules. `types` allows only `import type`, and a path allows
+ * only that file.
+ */
 interface Arrows {
   readonly values: readonly string[];
   readonly types: readonly string[];
@@ -59,7 +63,8 @@ const FOLDER_ORDER: { readonly [module: string]: readonly string[] } = {
   "engine/supervisor": ["children", "readers", "snapshots"],
 };
 
-// Biome's noRestrictedImports sees only the relative specifier, and cannot allow type-only imports from a folder.
+// Biome's noRestrictedImports sees only the relative specifier, and cannot allow type-only imports
+// from a folder.
 const ARROWS: { readonly [module: string]: Arrows } = {
   std: { values: [], types: [], packages: [] },
   model: { values: ["std"], types: [MESSAGES], packages: ["valibot"] },
@@ -290,7 +295,10 @@ export const folderOrder: Rule = (file) => {
   });
 };
 
-/** Finds exported types in src that share a name, and types that are imported under a different name. */
+/**
+ * Finds exported types in src that share a name, and types that are imported under a different
+ * name.
+ */
 export function typeNameClashes(files: readonly SourceFile[], generated: string): string[] {
   // A drop-in replacement must use the class names of the package that it replaces.
   const dropIns = [
@@ -339,7 +347,9 @@ function arrowMessage(own: string, target: string, arrows: Arrows, typeOnly: boo
   );
 }
 
-/** src/raft is a pure function of its inputs. Biome keeps clocks, random numbers and I/O out of it. */
+/**
+ * src/raft is a pure function of its inputs. Biome keeps clocks, random numbers and I/O out of it.
+ */
 export const synchronousCore: Rule = (file) => {
   if (!file.path.startsWith("src/raft/")) return [];
   const at = file.lines.findIndex((line) => /^[^*/]*\b(async|await)\b/.test(line));
@@ -347,15 +357,17 @@ export const synchronousCore: Rule = (file) => {
 };
 
 /**
- * The formatter wraps code at 100 columns. Longer lines are comments or strings that it cannot wrap, and these have their own
- * limit. Regular expressions are exempt, because they cannot be wrapped at all.
+ * Comments are as wide as the code, which the formatter wraps. It cannot wrap strings, so other
+ * lines have a higher limit. Regular expressions are exempt, because they cannot be wrapped at all.
  */
 export const lineLength: Rule = (file) => {
   const findings: Finding[] = [];
   for (const [at, line] of file.lines.entries()) {
     const isExpression = /^\s*\/(?![/*])/.test(line);
-    if (line.length <= LINE_COLUMNS_MAX || isExpression) continue;
-    const message = `${line.length} columns; break the line (${LINE_COLUMNS_MAX} at most)`;
+    const isComment = /^\s*(\/\/(?! biome-ignore)|\/\*|\* )/.test(line);
+    const columnsMax = isComment ? CODE_COLUMNS : LINE_COLUMNS_MAX;
+    if (line.length <= columnsMax || isExpression) continue;
+    const message = `${line.length} columns; break the line (${columnsMax} at most)`;
     findings.push(finding(file, at + 1, message));
   }
   return findings;
@@ -387,7 +399,10 @@ export const noLeftovers: Rule = (file) => {
   return findings;
 };
 
-/** Matches machine-specific directories. Repository paths should be relative, and runtime paths should come from options. */
+/**
+ * Matches machine-specific directories. Repository paths should be relative, and runtime paths
+ * should come from options.
+ */
 const MACHINE_PATHS = /(["'`\s(]|^)\/(work|home|root|Users|mnt|var\/folders)\//;
 
 export const noMachinePaths: Rule = (file) => {

@@ -1,6 +1,6 @@
 /**
- * Defines bugs that tests inject into nodes to prove that the checkers would catch them. Each bug replaces one method, so the
- * program itself contains no code for them.
+ * Defines bugs that tests inject into nodes to prove that the checkers would catch them. Each bug
+ * replaces one method, so the program itself contains no code for them.
  */
 
 import type { WriteAction } from "../../src/model/write-action.ts";
@@ -28,7 +28,8 @@ export function injectFault(fault: InjectedFault): () => void {
     case "answer-before-quorum":
       proposals.propose = function (request, payload, result) {
         const at = propose.call(this, request, payload, result);
-        // The response to a setting waits for the writer, which must not be called in the middle of a proposal.
+        // The response to a setting waits for the writer, which must not be called in the middle of
+        // a proposal.
         if (at !== null && !request.isSetting) request.done(result, at.index);
         return at;
       };
@@ -61,7 +62,10 @@ export function injectFault(fault: InjectedFault): () => void {
   };
 }
 
-/** Strips the results from the end of an optimistic transaction, so that there is nothing to compare. */
+/**
+ * Strips the results from the end of an optimistic transaction, so that there is nothing to
+ * compare.
+ */
 function withoutResults(action: WriteAction): WriteAction {
   const optimistic = action.kind === "batch" ? decodeOptimistic(action.batch) : null;
   if (optimistic === null || optimistic.end === "open") return action;

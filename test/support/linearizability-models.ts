@@ -9,11 +9,16 @@ import type { Sequential, State } from "./linearizability-search.ts";
 
 export interface Model<Op extends Operation> {
   readonly name: string;
-  /** Builds the model from all operations on one key, so that it can look ahead to prune the search. */
+  /**
+   * Builds the model from all operations on one key, so that it can look ahead to prune the search.
+   */
   of(operations: readonly Op[]): Sequential<Op>;
 }
 
-/** The value of a row. Writing a different value each time makes every stale or duplicated effect visible. */
+/**
+ * The value of a row. Writing a different value each time makes every stale or duplicated effect
+ * visible.
+ */
 export type Cell = string | number;
 
 export type RegisterOperation =
@@ -82,9 +87,9 @@ function stateIf(output: string | null, expected: string, next: State): State | 
 }
 
 /**
- * A list only grows, so every state is a prefix of the longest list that was read, or longer. The state is therefore its
- * length, and an append is possible only where the longest read shows it. No read shows what follows, so that one state
- * represents all longer lists.
+ * A list only grows, so every state is a prefix of the longest list that was read, or longer. The
+ * state is therefore its length, and an append is possible only where the longest read shows it. No
+ * read shows what follows, so that one state represents all longer lists.
  */
 export const appendList: Model<ListOperation> = {
   name: "append-only list",

@@ -1,7 +1,8 @@
 /**
  * Explains a linearizability violation using only a few operations.
  *
- * From the thousands of operations on a key, it keeps a small subset that is not linearizable on its own.
+ * From the thousands of operations on a key, it keeps a small subset that is not linearizable on
+ * its own.
  */
 
 import type { Operation } from "./history.ts";
@@ -10,7 +11,10 @@ import { type Sequential, type State, search } from "./linearizability-search.ts
 
 /** The limit for a single search. */
 const CONFIGURATIONS_MAX = 20_000;
-/** The limit for all searches combined, counted in configurations and operations. It amounts to a few seconds. */
+/**
+ * The limit for all searches combined, counted in configurations and operations. It amounts to a
+ * few seconds.
+ */
 const WORK_MAX = 2_000_000;
 const CONTEXT_MAX = 12;
 const WINDOW_MAX = 60;
@@ -50,7 +54,10 @@ interface Window<Op> {
   readonly initial: readonly State[];
 }
 
-/** Drops operations that were invoked after the stuck one returned. Those that returned later become unknown. */
+/**
+ * Drops operations that were invoked after the stuck one returned. Those that returned later become
+ * unknown.
+ */
 function upTo<Op extends Operation>(operations: readonly Op[], stuck: Op): Op[] {
   const end = stuck.returnedAt as number;
   return operations
@@ -64,8 +71,9 @@ function asUnknown<Op extends Operation>(operation: Op): Op {
 }
 
 /**
- * Keeps only the most recent operations, doubling their number until they are impossible from every state that the earlier ones
- * could have left. Operations that span the start of the window become unknown.
+ * Keeps only the most recent operations, doubling their number until they are impossible from every
+ * state that the earlier ones could have left. Operations that span the start of the window become
+ * unknown.
  */
 function smallestWindow<Op extends Operation>(
   proof: Proof<Op>,
@@ -106,7 +114,10 @@ function shrink<Op extends Operation>(proof: Proof<Op>, window: Window<Op>, stuc
   return { operations: operations.filter((e) => e.returnedAt !== null), initial: window.initial };
 }
 
-/** Proves that a set of operations is impossible. It also answers "no" once its budget is spent, which ends the reduction. */
+/**
+ * Proves that a set of operations is impossible. It also answers "no" once its budget is spent,
+ * which ends the reduction.
+ */
 class Proof<Op extends Operation> {
   readonly #sequential: Sequential<Op>;
   #work = 0;

@@ -1,17 +1,21 @@
 /**
- * Searches for a linearization of one key's operations, using Wing and Gong's algorithm with Lowe's memoization.
+ * Searches for a linearization of one key's operations, using Wing and Gong's algorithm with Lowe's
+ * memoization.
  *
  * A configuration is (which operations have taken effect, state). It is identified by
- *   rank    the first operation, in return order, that has not taken effect yet (all earlier ones have),
- *   extras  the later operations that have taken effect (there are few, because they must be concurrent),
+ *   rank    the first operation, in return order, that has not taken effect yet (all earlier ones
+ *           have),
+ *   extras  the later operations that have taken effect (there are few, because they must be
+ *           concurrent),
  *   state   the model's state,
  *   used    which of the operations of unknown outcome have taken effect.
- * An operation with an unknown outcome need never take effect, so these are tried last and as sparingly as possible. A
- * configuration is skipped if a visited one has the same rank, extras and state but used only a subset of them, because it has
- * the same continuations. Without this rule, twenty unknown outcomes on a key would produce a million subsets.
+ * An operation with an unknown outcome need never take effect, so these are tried last and as
+ * sparingly as possible. A configuration is skipped if a visited one has the same rank, extras and
+ * state but used only a subset of them, because it has the same continuations. Without this rule,
+ * twenty unknown outcomes on a key would produce a million subsets.
  *
- * A read-only operation that matches the state takes effect immediately, and no alternative is tried. In any valid order that
- * places it later, it could be moved to this point.
+ * A read-only operation that matches the state takes effect immediately, and no alternative is
+ * tried. In any valid order that places it later, it could be moved to this point.
  */
 
 import type { Operation } from "./history.ts";
@@ -22,9 +26,15 @@ export type State = string | number | null;
 /** A model that is specialized for the operations on one key. */
 export interface Sequential<Op extends Operation> {
   readonly initial: State;
-  /** Returns the state after `operation`, or undefined if its output contradicts `state`. A null output matches anything. */
+  /**
+   * Returns the state after `operation`, or undefined if its output contradicts `state`. A null
+   * output matches anything.
+   */
   step(state: State, operation: Op): State | undefined;
-  /** Returns true if an operation with this output cannot have changed the state, whatever the state was. */
+  /**
+   * Returns true if an operation with this output cannot have changed the state, whatever the state
+   * was.
+   */
   onlyObserves(operation: Op): boolean;
   /** Returns one state from each class of states that these operations can distinguish. */
   states(operations: readonly Op[]): readonly State[];
@@ -48,7 +58,10 @@ interface Level {
   readonly operation: number;
   readonly rank: number;
   readonly extras: readonly number[];
-  /** The first alternative is the current state. The others first apply operations with an unknown outcome. */
+  /**
+   * The first alternative is the current state. The others first apply operations with an unknown
+   * outcome.
+   */
   readonly alternatives: Alternative[];
   expanded: boolean;
   alternative: number;
@@ -76,7 +89,9 @@ class Search<Op extends Operation> {
   readonly #rankOf: Int32Array;
   readonly #byRank: Int32Array;
   readonly #onlyObserves: readonly boolean[];
-  /** A linked list of the operations in #known that have not taken effect. `count` is its sentinel. */
+  /**
+   * A linked list of the operations in #known that have not taken effect. `count` is its sentinel.
+   */
   readonly #next: Int32Array;
   readonly #previous: Int32Array;
   readonly #visited = new Map<string, Uint32Array[]>();
@@ -137,7 +152,10 @@ class Search<Op extends Operation> {
     };
   }
 
-  /** Returns the next configuration below this level that is worth visiting, or null if none is left. */
+  /**
+   * Returns the next configuration below this level that is worth visiting, or null if none is
+   * left.
+   */
   #advance(level: Level): Level | null {
     // An operation invoked after the next return cannot take effect before it.
     const horizon = this.#returnOf(this.#byRank[level.rank] as number);
@@ -153,7 +171,8 @@ class Search<Op extends Operation> {
       if (level.cursor === this.#next[count]) {
         const observed = this.#findObservation(from.state, horizon);
         if (observed >= 0) {
-          // No other operation needs to be tried here. If this is the first alternative, no other alternative does either.
+          // No other operation needs to be tried here. If this is the first alternative, no other
+          // alternative does either.
           level.cursor = count;
           if (level.alternative === 0) level.expanded = true;
           const deeper = this.#takeEffect(level, observed, from);
@@ -211,7 +230,10 @@ class Search<Op extends Operation> {
     this.#previous[this.#next[index] as number] = index;
   }
 
-  /** Adds the states that are reachable through unknown operations alone, starting with those that need the fewest. */
+  /**
+   * Adds the states that are reachable through unknown operations alone, starting with those that
+   * need the fewest.
+   */
   #expand(level: Level, horizon: number): void {
     for (let at = 0; at < level.alternatives.length; at += 1) {
       const from = level.alternatives[at] as Alternative;

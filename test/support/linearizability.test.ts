@@ -1,4 +1,7 @@
-/** Tests the linearizability checker on known histories, against the definition, and on long histories with one anomaly. */
+/**
+ * Tests the linearizability checker on known histories, against the definition, and on long
+ * histories with one anomaly.
+ */
 
 import fc from "fast-check";
 import { describe, expect, it } from "vitest";

@@ -1,9 +1,9 @@
 /**
  * Checks whether a recorded history is linearizable.
  *
- * Each operation must appear to take effect at a single instant between its invocation and its return, so that all results match
- * those of a single copy used by one client at a time. Each key is checked separately. The history must not include session or
- * stale reads.
+ * Each operation must appear to take effect at a single instant between its invocation and its
+ * return, so that all results match those of a single copy used by one client at a time. Each key
+ * is checked separately. The history must not include session or stale reads.
  */
 
 import type { Operation } from "./history.ts";
@@ -12,19 +12,28 @@ import { describeViolation } from "./linearizability-report.ts";
 import { search } from "./linearizability-search.ts";
 
 export interface CheckOptions {
-  /** How many configurations to visit per key before giving up. The default of 2,000,000 takes a few hundred megabytes. */
+  /**
+   * How many configurations to visit per key before giving up. The default of 2,000,000 takes a few
+   * hundred megabytes.
+   */
   readonly configurationsMax?: number;
 }
 
 export interface CheckResult {
-  /** `undecided` means that a key exceeded the limit on configurations and no other key has a violation. */
+  /**
+   * `undecided` means that a key exceeded the limit on configurations and no other key has a
+   * violation.
+   */
   readonly kind: "linearizable" | "violation" | "undecided";
   readonly operations: number;
   readonly keys: number;
   /** The number of operations with an unknown outcome. */
   readonly unknown: number;
   readonly configurations: number;
-  /** Lists each key that is not linearizable, with the operations that prove it. It is empty if there is no violation. */
+  /**
+   * Lists each key that is not linearizable, with the operations that prove it. It is empty if
+   * there is no violation.
+   */
   readonly report: string;
 }
 

@@ -1,4 +1,7 @@
-/** Runs HAProxy or nginx in front of a test cluster, using the configurations in docs/guides/load-balancers.md. */
+/**
+ * Runs HAProxy or nginx in front of a test cluster, using the configurations in
+ * docs/guides/load-balancers.md.
+ */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";

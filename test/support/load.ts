@@ -22,11 +22,17 @@ import {
 import { randomOf } from "./random.ts";
 
 export interface LoadOptions {
-  /** The number of clients (default 12). A third of them connect to all nodes, and the others to one node each. */
+  /**
+   * The number of clients (default 12). A third of them connect to all nodes, and the others to one
+   * node each.
+   */
   readonly clients?: number;
   /** The number of rows in use at any time (default 12). */
   readonly keys?: number;
-  /** The number of operations on a row before it is replaced, which keeps its history short enough to check (default 400). */
+  /**
+   * The number of operations on a row before it is replaced, which keeps its history short enough
+   * to check (default 400).
+   */
   readonly operationsPerKey?: number;
   /** The longest that a client pauses between two operations, in milliseconds (default 20). */
   readonly paceMs?: number;
@@ -35,7 +41,10 @@ export interface LoadOptions {
   /** The relative frequency of each kind of operation. */
   readonly mix?: Mix;
   readonly seed?: number;
-  /** Whether to occupy one of the leader's readers part of the time. With `--readers-max 1`, reads then move to followers. */
+  /**
+   * Whether to occupy one of the leader's readers part of the time. With `--readers-max 1`, reads
+   * then move to followers.
+   */
   readonly occupiesLeader?: boolean;
 }
 
@@ -70,7 +79,10 @@ const SQL = {
   readList: "SELECT items FROM list WHERE k = ?",
 };
 
-/** A new list is started after this many appends, because the cost of reading a list grows with its length. */
+/**
+ * A new list is started after this many appends, because the cost of reading a list grows with its
+ * length.
+ */
 const APPENDS_PER_LIST = 60;
 
 const OCCUPIED_MS = 200;
@@ -89,7 +101,10 @@ export class Load {
   readonly anomalies: string[] = [];
   /** The number of operations that have received a response. */
   answered = 0;
-  /** The number of reads that a client of all nodes received from a follower while the leader was occupied. */
+  /**
+   * The number of reads that a client of all nodes received from a follower while the leader was
+   * occupied.
+   */
   spreadReads = 0;
   /** The node whose reader is occupied, or null if there is none. */
   #occupied: number | null = null;

@@ -1,4 +1,7 @@
-/** Waits for log compaction, which nodes with `--log-level debug --log-format json` report in their output. */
+/**
+ * Waits for log compaction, which nodes with `--log-level debug --log-format json` report in their
+ * output.
+ */
 
 import { vi } from "vitest";
 

@@ -1,4 +1,7 @@
-/** Simulates machines with their own host names and IP addresses, using network namespaces. Requires root and iproute2. */
+/**
+ * Simulates machines with their own host names and IP addresses, using network namespaces. Requires
+ * root and iproute2.
+ */
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, writeFileSync } from "node:fs";
@@ -9,7 +12,10 @@ import { RunningCommand } from "../cli/command.ts";
 
 const ip = (...argv: string[]) => execFileSync("ip", argv, { stdio: "pipe" });
 
-/** Runs a program in namespace $1 with $2 as its /etc/hosts. `ip netns exec` gives it a mount namespace of its own. */
+/**
+ * Runs a program in namespace $1 with $2 as its /etc/hosts. `ip netns exec` gives it a mount
+ * namespace of its own.
+ */
 const ENTER = `namespace=$1 hosts=$2; shift 2
 exec ip netns exec "$namespace" sh -c 'mount --bind "$0" /etc/hosts && exec env "$@"' "$hosts" "$@"
 `;

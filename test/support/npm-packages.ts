@@ -1,4 +1,7 @@
-/** Installs Balsa's own package, or packages from the npm registry, into a separate directory for a test. */
+/**
+ * Installs Balsa's own package, or packages from the npm registry, into a separate directory for a
+ * test.
+ */
 
 import { execFile, execFileSync, execSync } from "node:child_process";
 import {
@@ -26,7 +29,10 @@ const PLATFORM = `node-${process.platform}-${process.arch}`;
 
 const FAST = ["--prefer-offline", "--no-audit"];
 
-/** Node 24 and npm. `bin` is the directory of the `node` binary, relative to the installation directory. */
+/**
+ * Node 24 and npm. `bin` is the directory of the `node` binary, relative to the installation
+ * directory.
+ */
 export const NODE_24 = {
   packages: [`${PLATFORM}@24.24.0`, "npm@12.2.3"],
   bin: `node_modules/${PLATFORM}/bin`,
@@ -37,10 +43,12 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
 }
 
 /**
- * Installs packages into build/packages/NAME, unless another process already has. Install scripts are disabled, so nothing is
- * downloaded from elsewhere. Anything missing, such as a peer dependency, is resolved from this project's node_modules.
+ * Installs packages into build/packages/NAME, unless another process already has. Install scripts
+ * are disabled, so nothing is downloaded from elsewhere. Anything missing, such as a peer
+ * dependency, is resolved from this project's node_modules.
  *
- * @param names packages with versions. This project's better-sqlite3 is used unless it is listed. `sqlite3` is compiled.
+ * @param names packages with versions. This project's better-sqlite3 is used unless it is listed.
+ *   `sqlite3` is compiled.
  * @returns the directory
  */
 export function cachedPackages(name: string, names: readonly string[]): Promise<string> {
@@ -56,7 +64,9 @@ async function inCache(name: string, update: (dir: string) => Promise<void>): Pr
   return dir;
 }
 
-/** Waits for an exclusive lock, which is released when the connection is closed or its process dies. */
+/**
+ * Waits for an exclusive lock, which is released when the connection is closed or its process dies.
+ */
 async function lockFile(path: string): Promise<Sqlite.Database> {
   const lock = new Sqlite(path, { timeout: 0 });
   for (let waitedMs = 0; ; waitedMs += LOCK_POLL_MS) {
@@ -87,7 +97,10 @@ async function installOnce(dir: string, names: readonly string[]): Promise<void>
   writeFileSync(stamp, names.join("\n"));
 }
 
-/** Compiles without optimization, which takes under a minute instead of several. Uses this Node's headers if available. */
+/**
+ * Compiles without optimization, which takes under a minute instead of several. Uses this Node's
+ * headers if available.
+ */
 async function compileSqlite3(cwd: string): Promise<void> {
   const prefix = join(process.execPath, "../..");
   const headers = existsSync(join(prefix, "include/node")) ? { npm_config_nodedir: prefix } : {};
@@ -95,7 +108,10 @@ async function compileSqlite3(cwd: string): Promise<void> {
   await promisify(execFile)("npm", ["run", "rebuild"], { cwd, env, maxBuffer: 2 ** 26 });
 }
 
-/** Packs the output of `npm run build` if a file has changed since the last time, and returns the path of the tarball. */
+/**
+ * Packs the output of `npm run build` if a file has changed since the last time, and returns the
+ * path of the tarball.
+ */
 export async function packBalsa(): Promise<string> {
   const name = `balsa-${manifest.version}.tgz`;
   const cache = await inCache("balsa", async (dir) => {
@@ -110,7 +126,10 @@ export async function packBalsa(): Promise<string> {
   return join(cache, name);
 }
 
-/** Unpacks the tarball of `packBalsa` into an app's `node_modules`, and returns the package's directory. */
+/**
+ * Unpacks the tarball of `packBalsa` into an app's `node_modules`, and returns the package's
+ * directory.
+ */
 export function unpackBalsa(archive: string, app: string): string {
   const target = join(app, "node_modules/balsa");
   mkdirSync(target, { recursive: true });

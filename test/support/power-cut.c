@@ -1,28 +1,35 @@
 /*
- * Records the durable content of each file under one directory, as if only synced data survived. Load it with LD_PRELOAD into
- * every process that works there. power-cut.ts compiles it and, once all processes are dead, uses its records to rewind the
- * directory to the state after a power cut. A kill -9 alone proves nothing about syncs, because the page cache survives it.
+ * Records the durable content of each file under one directory, as if only synced data survived.
+ * Load it with LD_PRELOAD into every process that works there. power-cut.ts compiles it and, once
+ * all processes are dead, uses its records to rewind the directory to the state after a power cut.
+ * A kill -9 alone proves nothing about syncs, because the page cache survives it.
  *
  * The rules are stricter than those of most file systems:
- *   - A file's bytes and size are durable after any process calls fsync or fdatasync on it, or, for a descriptor opened
- *     with O_DSYNC or O_SYNC, when the write returns. sync_file_range, sync and syncfs make nothing durable.
- *   - Names (created, renamed, removed) are durable after fsync of their directory. With POWER_CUT_ENTRY_WITH_FILE=1
- *     a sync of a file makes its own name durable too.
- *   - Writes through a shared mapping or through the C library's FILE functions are not intercepted. SQLite
- *     maps only its -shm file, which is ignored here because it does not survive a restart anyway.
+ *   - A file's bytes and size are durable after any process calls fsync or fdatasync on it, or, for
+ *     a descriptor opened with O_DSYNC or O_SYNC, when the write returns. sync_file_range, sync and
+ *     syncfs make nothing durable.
+ *   - Names (created, renamed, removed) are durable after fsync of their directory. With
+ *     POWER_CUT_ENTRY_WITH_FILE=1 a sync of a file makes its own name durable too.
+ *   - Writes through a shared mapping or through the C library's FILE functions are not
+ *     intercepted. SQLite maps only its -shm file, which is ignored here because it does not
+ *     survive a restart anyway.
  *
- * The records are stored under $POWER_CUT_SHADOW. KEY is the inode number and birth time, which no two files ever share.
+ * The records are stored under $POWER_CUT_SHADOW. KEY is the inode number and birth time, which no
+ * two files ever share.
  *   inodes/KEY        the durable content of a file
- *   dirty/KEY         bitmaps of 512-byte blocks: written since the last sync; being copied. Mapped by all processes, so
- *                     that a sync makes durable what another process wrote, even one that has been killed since.
- *   dirs/KEY/NAME     the durable entries of a directory: for a file a hard link to inodes/…, for a directory a symbolic
- *                     link to its KEY
+ *   dirty/KEY         bitmaps of 512-byte blocks: written since the last sync; being copied. Mapped
+ *                     by all processes, so that a sync makes durable what another process wrote,
+ *                     even one that has been killed since.
+ *   dirs/KEY/NAME     the durable entries of a directory: for a file a hard link to inodes/…, for a
+ *                     directory a symbolic link to its KEY
  *
- * Environment: POWER_CUT_ROOT, POWER_CUT_SHADOW (absolute, without symbolic links), POWER_CUT_IGNORE and POWER_CUT_FAIL
- * (the syncs to fake, or to fail with EIO, as `[kind:]pattern[@n]` separated by `;`; kind is fsync, fdatasync, dsync or
- * dir; pattern is an fnmatch pattern on the path relative to the root; n counts a process's matches, starting at 1),
- * POWER_CUT_FAIL_WHILE (POWER_CUT_FAIL applies and counts only while this file exists), POWER_CUT_REAL_SYNC=0 (skip the
- * real syncs), POWER_CUT_TRACE (a file that receives one line per sync).
+ * Environment: POWER_CUT_ROOT, POWER_CUT_SHADOW (absolute, without symbolic links),
+ * POWER_CUT_IGNORE and POWER_CUT_FAIL (the syncs to fake, or to fail with EIO, as
+ * `[kind:]pattern[@n]` separated by `;`; kind is fsync, fdatasync, dsync or dir; pattern is an
+ * fnmatch pattern on the path relative to the root; n counts a process's matches, starting at 1),
+ * POWER_CUT_FAIL_WHILE (POWER_CUT_FAIL applies and counts only while this file exists),
+ * POWER_CUT_REAL_SYNC=0 (skip the real syncs), POWER_CUT_TRACE (a file that receives one line per
+ * sync).
  */
 #define _GNU_SOURCE
 #include <dirent.h>
@@ -56,7 +63,7 @@
 
 #define EXPORT __attribute__((visibility("default")))
 
-/* --- intercepted functions -------------------------------------------------------------------------------------- */
+/* --- intercepted functions -------------------------------------------------------------------- */
 
 static int (*real_open)(const char *, int, ...);
 static int (*real_openat)(int, const char *, int, ...);
@@ -78,7 +85,7 @@ static int (*real_fsync)(int);
 static int (*real_fdatasync)(int);
 static long (*real_syscall)(long, ...);
 
-/* --- state ------------------------------------------------------------------------------------------------------ */
+/* --- state ------------------------------------------------------------------------------------ */
 
 struct bitmaps {
   _Atomic uint64_t blocks; /* one more than the highest block ever marked */
@@ -87,7 +94,10 @@ struct bitmaps {
   _Atomic uint64_t copying[WORDS_MAX];
 };
 
-/* Never freed: other threads may hold it, and closing read_fd would drop SQLite's locks on the file. */
+/*
+ * Never freed: other threads may hold it, and closing read_fd would drop SQLite's locks on the
+ * file.
+ */
 struct file {
   uint64_t inode;
   uint64_t birth;
@@ -192,9 +202,12 @@ static inline int ready(void) {
   return active;
 }
 
-/* --- identifying files ------------------------------------------------------------------------------------------ */
+/* --- identifying files ------------------------------------------------------------------------ */
 
-/* Finds an open descriptor's path relative to the root ("." for the root itself). Returns 0 if it is outside the root. */
+/*
+ * Finds an open descriptor's path relative to the root ("." for the root itself). Returns 0 if it
+ * is outside the root.
+ */
 static int path_below_root(int fd, char *below, size_t size) {
   char link[64], path[PATH_MAX];
   snprintf(link, sizeof link, "/proc/self/fd/%d", fd);
@@ -261,7 +274,10 @@ static struct file *file_of(const struct statx *found) {
   return file;
 }
 
-/* A child between vfork and exec shares our memory but not our descriptors: it must leave the table alone. */
+/*
+ * A child between vfork and exec shares our memory but not our descriptors: it must leave the table
+ * alone.
+ */
 static int is_ours(int fd) { return fd >= 0 && fd < FDS_MAX && getpid() == owner; }
 
 /* Called for every new descriptor. Discards whatever was recorded for that number before. */
@@ -287,7 +303,7 @@ static inline struct file *tracked(int fd) {
   return ready() && fd >= 0 && fd < FDS_MAX ? fd_file[fd] : NULL;
 }
 
-/* --- what is dirty, and how it becomes durable ------------------------------------------------------------------ */
+/* --- what is dirty, and how it becomes durable ------------------------------------------------ */
 
 static void mark(struct file *file, off_t from, off_t length) {
   if (length <= 0) return;
@@ -304,7 +320,10 @@ static void mark(struct file *file, off_t from, off_t length) {
   }
 }
 
-/* Returns a descriptor that can read the file. It is never closed, because that would drop the process's locks. */
+/*
+ * Returns a descriptor that can read the file. It is never closed, because that would drop the
+ * process's locks.
+ */
 static int readable(struct file *file, int fd) {
   if ((fd_flags[fd] & O_ACCMODE) != O_WRONLY) return fd;
   if (file->read_fd < 0) {
@@ -336,8 +355,8 @@ static void copy(struct file *file, int from_fd, off_t from, off_t to, off_t sha
 }
 
 /*
- * Copies the dirty blocks of [from, to) to the shadow file and returns their number. `copying` tracks the blocks in progress, so
- * that the next sync finishes the job if this process is killed.
+ * Copies the dirty blocks of [from, to) to the shadow file and returns their number. `copying`
+ * tracks the blocks in progress, so that the next sync finishes the job if this process is killed.
  */
 static uint64_t copy_dirty(struct file *file, int fd, off_t from, off_t to, off_t size) {
   struct stat shadow;
@@ -415,7 +434,7 @@ static uint64_t make_range_durable(struct file *file, int fd, off_t from, off_t 
   return count;
 }
 
-/* --- names ------------------------------------------------------------------------------------------------------ */
+/* --- names ------------------------------------------------------------------------------------ */
 
 static void make_temporary_name(char *name, size_t size) {
   static _Atomic unsigned serial;
@@ -514,7 +533,7 @@ static void record_own_entry(int fd) {
   real_close(directory);
 }
 
-/* --- syncs ------------------------------------------------------------------------------------------------------ */
+/* --- syncs ------------------------------------------------------------------------------------ */
 
 static int matches(struct rule *rules, int count, enum kind kind, const char *below) {
   int found = 0;
@@ -580,9 +599,12 @@ EXPORT int fdatasync(int fd) {
   return synced(fd, FDATASYNC, real_fdatasync);
 }
 
-/* --- writes ----------------------------------------------------------------------------------------------------- */
+/* --- writes ----------------------------------------------------------------------------------- */
 
-/* Returns the call's result. If the sync is set to fail, the bytes are written but their durability is unknown. */
+/*
+ * Returns the call's result. If the sync is set to fail, the bytes are written but their durability
+ * is unknown.
+ */
 static ssize_t wrote(struct file *file, int fd, off_t from, ssize_t count, int synchronous) {
   if (count <= 0) return count;
   int before = errno;
@@ -606,7 +628,10 @@ static off_t size_of(int fd) {
   return fstat(fd, &now) == 0 ? now.st_size : 0;
 }
 
-/* Blocks are also marked before the write, so that a later sync sees them even if the process is killed right after it. */
+/*
+ * Blocks are also marked before the write, so that a later sync sees them even if the process is
+ * killed right after it.
+ */
 static void mark_ahead(struct file *file, int fd, off_t from, size_t length) {
   if ((fd_flags[fd] & O_APPEND) != 0) from = size_of(fd);
   mark(file, from, (off_t)length);
@@ -728,9 +753,12 @@ EXPORT int ftruncate(int fd, off_t length) {
 
 EXPORT int ftruncate64(int fd, off_t length) { return ftruncate(fd, length); }
 
-/* --- descriptors ------------------------------------------------------------------------------------------------ */
+/* --- descriptors ------------------------------------------------------------------------------ */
 
-/* O_TRUNC truncates the file before it is visible here, so its blocks are marked as they are for ftruncate. */
+/*
+ * O_TRUNC truncates the file before it is visible here, so its blocks are marked as they are for
+ * ftruncate.
+ */
 static int open_tracked(int at, const char *path, int flags, mode_t mode) {
   if (!ready()) return real_openat(at, path, flags, mode);
   struct stat before;
@@ -806,7 +834,10 @@ EXPORT int dup3(int from, int to, int flags) {
   return copied(from, real_dup3(from, to, flags));
 }
 
-/* libuv makes some system calls by number. io_uring would bypass this library, so it is reported as unavailable. */
+/*
+ * libuv makes some system calls by number. io_uring would bypass this library, so it is reported as
+ * unavailable.
+ */
 EXPORT long syscall(long number, ...) {
   va_list rest;
   va_start(rest, number);
@@ -818,7 +849,10 @@ EXPORT long syscall(long number, ...) {
     errno = ENOSYS;
     return -1;
   }
-  /* libuv calls close by number. If the descriptor is reused for a socket, it must not be mistaken for the old file. */
+  /*
+   * libuv calls close by number. If the descriptor is reused for a socket, it must not be mistaken
+   * for the old file.
+   */
   if (active && number == SYS_close) return close((int)a);
   if (active && number == SYS_copy_file_range)
     return copy_file_range((int)a, (off_t *)b, (int)c, (off_t *)d, (size_t)e, (unsigned)f);

@@ -1,8 +1,8 @@
 /**
  * Simulates power cuts for real processes.
  *
- * A preloaded library (power-cut.c) records which content under a directory is durable, and `rewind` restores that content.
- * The caller must first kill all processes that use the directory.
+ * A preloaded library (power-cut.c) records which content under a directory is durable, and
+ * `rewind` restores that content. The caller must first kill all processes that use the directory.
  */
 
 import { execFileSync } from "node:child_process";
@@ -19,16 +19,20 @@ const PAGE_BYTES = 4096;
 
 export interface PowerCutOptions {
   /**
-   * Syncs that only pretend to succeed, written as `[kind:]pattern[@n]`. The kind is fsync, fdatasync, dsync (a write to a
-   * descriptor opened with O_DSYNC) or dir. The pattern is a shell glob on the path relative to the root, in which "*" also
-   * matches "/". n selects the n-th match in each process, starting at 1.
+   * Syncs that only pretend to succeed, written as `[kind:]pattern[@n]`. The kind is fsync,
+   * fdatasync, dsync (a write to a descriptor opened with O_DSYNC) or dir. The pattern is a shell
+   * glob on the path relative to the root, in which "*" also matches "/". n selects the n-th match
+   * in each process, starting at 1.
    */
   readonly ignore?: readonly string[];
   /** Syncs that fail with EIO, in the same format as `ignore`. They may still have taken effect. */
   readonly fail?: readonly string[];
   /** If set, `fail` applies and counts matches only between `startFailing` and `stopFailing`. */
   readonly failOnDemand?: boolean;
-  /** If set, syncing a file also makes its name durable, as on ext4. By default, the directory must be synced too. */
+  /**
+   * If set, syncing a file also makes its name durable, as on ext4. By default, the directory must
+   * be synced too.
+   */
   readonly entryWithFile?: boolean;
   /** If false, syncs are recorded but not performed. The default is true. */
   readonly realSync?: boolean;
@@ -37,12 +41,16 @@ export interface PowerCutOptions {
 export interface RewindOptions {
   /** The fraction of unsynced pieces that survive, chosen at random. The default is 0. */
   readonly keep?: number;
-  /** The unit in which data survives or is lost: a 4096-byte page (the default) or a 512-byte sector. */
+  /**
+   * The unit in which data survives or is lost: a 4096-byte page (the default) or a 512-byte
+   * sector.
+   */
   readonly piece?: "page" | "sector";
   readonly seed?: number;
   /**
-   * With `durable` (the default), names revert to the last sync of their directory. With `all`, every creation, rename and
-   * removal survives, as if the file system had just written its journal.
+   * With `durable` (the default), names revert to the last sync of their directory. With `all`,
+   * every creation, rename and removal survives, as if the file system had just written its
+   * journal.
    */
   readonly names?: "durable" | "all";
 }
@@ -57,7 +65,9 @@ export interface TraceLine {
   readonly path: string;
 }
 
-/** Compiles the library into the system's temporary directory, once for each version of the source. */
+/**
+ * Compiles the library into the system's temporary directory, once for each version of the source.
+ */
 function library(): string {
   const version = createHash("sha256").update(fs.readFileSync(SOURCE)).digest("hex").slice(0, 16);
   const path = join(tmpdir(), `balsa-power-cut-${process.getuid?.() ?? 0}-${version}.so`);
@@ -93,7 +103,10 @@ export class PowerCut {
     return join(this.#home, "shadow");
   }
 
-  /** Returns the environment that every process working under the root needs. Child processes inherit it. */
+  /**
+   * Returns the environment that every process working under the root needs. Child processes
+   * inherit it.
+   */
   environment(): Record<string, string> {
     const { ignore = [], fail = [], failOnDemand, entryWithFile, realSync } = this.#options;
     return {
@@ -142,7 +155,10 @@ export class PowerCut {
       .filter((pid) => pid > 0 && environmentOf(pid).includes(mark));
   }
 
-  /** Cuts the power. Every process that worked under the root must be dead. Whatever survives is durable from then on. */
+  /**
+   * Cuts the power. Every process that worked under the root must be dead. Whatever survives is
+   * durable from then on.
+   */
   rewind(options: RewindOptions = {}): void {
     const survivors = join(this.#home, "survivors");
     fs.rmSync(survivors, { recursive: true, force: true });
@@ -210,7 +226,10 @@ function realPaths(directory: string, found = new Map<string, string>()): Map<st
   return found;
 }
 
-/** Reconstructs the surviving files. They are visited in name order, so the outcome depends only on the seed. */
+/**
+ * Reconstructs the surviving files. They are visited in name order, so the outcome depends only on
+ * the seed.
+ */
 class Loss {
   readonly #shadow: string;
   readonly #real: ReadonlyMap<string, string>;
@@ -267,7 +286,8 @@ class Loss {
     const size = fs.statSync(real).size;
     const durableSize = fs.statSync(target).size;
     const [source, sink] = [fs.openSync(real, "r"), fs.openSync(target, "r+")];
-    // The size is persisted separately, so it may be the old size, the new size, or whatever the surviving pieces need.
+    // The size is persisted separately, so it may be the old size, the new size, or whatever the
+    // surviving pieces need.
     if (size !== durableSize && this.#random() < this.#keep) fs.ftruncateSync(sink, size);
     let last = -1;
     let kept = false;

@@ -20,7 +20,9 @@ function holdsWriterLock(pid: number): boolean {
   return openFilesOf(pid).some((path) => path.endsWith("writer.lock"));
 }
 
-/** Returns the path of each of a process's file descriptors, or nothing if there is no such process. */
+/**
+ * Returns the path of each of a process's file descriptors, or nothing if there is no such process.
+ */
 export function openFilesOf(pid: number): string[] {
   const folder = `/proc/${pid}/fd`;
   const orNothing = (read: () => string[]) => {
@@ -45,7 +47,10 @@ export function parentOf(pid: number): number | null {
   }
 }
 
-/** Returns the CPU time that a process has used, in hundredths of a second, or 0 if there is no such process. */
+/**
+ * Returns the CPU time that a process has used, in hundredths of a second, or 0 if there is no such
+ * process.
+ */
 export function ticksOf(pid: number): number {
   try {
     const stat = readFileSync(`/proc/${pid}/stat`, "utf8");

@@ -1,4 +1,7 @@
-/** Random schemas whose tables are linked by foreign keys, triggers and views, with writes and queries for them. */
+/**
+ * Random schemas whose tables are linked by foreign keys, triggers and views, with writes and
+ * queries for them.
+ */
 
 const TABLES = 6;
 const VIEWS = 2;
@@ -45,7 +48,10 @@ export class RandomSchema {
     ]);
   }
 
-  /** Returns a write, which may violate a constraint. Texts repeat, so that the fast path is used too. */
+  /**
+   * Returns a write, which may violate a constraint. Texts repeat, so that the fast path is used
+   * too.
+   */
   write(): { sql: string; args: number[] } {
     const table = `t${this.#below(TABLES)}`;
     const insert = `INSERT OR REPLACE INTO ${table} (id, v, parent) VALUES (?, ?, nullif(?, 0))`;

@@ -1,6 +1,9 @@
 /** A seeded random generator for tests. */
 
-/** Returns a generator of numbers n with 0 ≤ n < 1. It uses mulberry32, which is small and good enough for tests. */
+/**
+ * Returns a generator of numbers n with 0 ≤ n < 1. It uses mulberry32, which is small and good
+ * enough for tests.
+ */
 export function randomOf(seed: number): () => number {
   let state = seed >>> 0;
   return () => {

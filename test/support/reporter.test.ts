@@ -1,4 +1,7 @@
-/** A run fails if a test is skipped for a reason that is not on the list, or if a child process violates an invariant. */
+/**
+ * A run fails if a test is skipped for a reason that is not on the list, or if a child process
+ * violates an invariant.
+ */
 
 import { spawnSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
@@ -8,7 +11,10 @@ import { expect, onTestFinished, test } from "vitest";
 
 const ROOT = join(import.meta.dirname, "../..");
 
-/** Runs each source as a test file with the project's configuration, as if none of the optional programs were installed. */
+/**
+ * Runs each source as a test file with the project's configuration, as if none of the optional
+ * programs were installed.
+ */
 function run(...sources: string[]): { status: number | null; lines: string[] } {
   const dir = mkdtempSync(join(tmpdir(), "balsa-reporter-"));
   onTestFinished(() => rmSync(dir, { recursive: true }));

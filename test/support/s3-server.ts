@@ -1,4 +1,7 @@
-/** Runs SeaweedFS from conda-forge as an S3 server for tests. It listens on free loopback ports and verifies signatures. */
+/**
+ * Runs SeaweedFS from conda-forge as an S3 server for tests. It listens on free loopback ports and
+ * verifies signatures.
+ */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";

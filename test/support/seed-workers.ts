@@ -1,4 +1,7 @@
-/** Runs the seeds of a randomized test in worker processes, which are additional instances of the running program. */
+/**
+ * Runs the seeds of a randomized test in worker processes, which are additional instances of the
+ * running program.
+ */
 
 import { type ChildProcess, fork } from "node:child_process";
 import { availableParallelism } from "node:os";
@@ -14,13 +17,17 @@ export interface SeedRun<Report> {
   readonly count: number;
   /** The default is one worker per core. */
   readonly workers?: number;
-  /** A seed that takes longer than this has hung. The default is five minutes, while most seeds take under a second. */
+  /**
+   * A seed that takes longer than this has hung. The default is five minutes, while most seeds take
+   * under a second.
+   */
   readonly timeoutMs?: number;
   onReport(report: Report): void;
 }
 
 /**
- * Gives each idle worker the next seed. If a worker dies or hangs, this prints its seed and continues with a new worker.
+ * Gives each idle worker the next seed. If a worker dies or hangs, this prints its seed and
+ * continues with a new worker.
  *
  * @returns the number of seeds without a report
  */

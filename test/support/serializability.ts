@@ -1,8 +1,9 @@
 /**
  * Checks that transactions on bank accounts are strictly serializable.
  *
- * Each transfer inserts a row, so the rows show the order in which the transactions took effect. A transaction's reads must match
- * its position in that order, and it must not be ordered after a transaction that began after it had ended.
+ * Each transfer inserts a row, so the rows show the order in which the transactions took effect. A
+ * transaction's reads must match its position in that order, and it must not be ordered after a
+ * transaction that began after it had ended.
  */
 
 export interface Transfer {
@@ -17,7 +18,10 @@ export interface BankOperation {
   readonly id: string;
   /** The balance of each account, as read by the last run of the callback. */
   readonly seen: ReadonlyMap<number, number>;
-  /** For a read-only transaction, the number of transfers that precede it. For a transfer, this is null. */
+  /**
+   * For a read-only transaction, the number of transfers that precede it. For a transfer, this is
+   * null.
+   */
   readonly place: number | null;
   /** The rowid of the inserted row, if the client knows it. */
   readonly rowid: number | null;
@@ -27,7 +31,10 @@ export interface BankOperation {
   readonly outcome: "applied" | "not-applied" | "unknown";
 }
 
-/** `balances` holds the initial balance of each account. Throws an error that describes the first contradiction. */
+/**
+ * `balances` holds the initial balance of each account. Throws an error that describes the first
+ * contradiction.
+ */
 export function checkSerializable(
   balances: readonly number[],
   operations: readonly BankOperation[],

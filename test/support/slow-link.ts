@@ -1,4 +1,6 @@
-/** A TCP proxy with a bandwidth of 2 Mbit/s per connection and direction, and an unlimited queue. */
+/**
+ * A TCP proxy with a bandwidth of 2 Mbit/s per connection and direction, and an unlimited queue.
+ */
 
 import { once } from "node:events";
 import { type AddressInfo, connect, createServer, type Socket } from "node:net";

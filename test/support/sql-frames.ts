@@ -1,4 +1,7 @@
-/** Encodes and decodes whole frames of a client's stream, which a node processes one message at a time. */
+/**
+ * Encodes and decodes whole frames of a client's stream, which a node processes one message at a
+ * time.
+ */
 
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { MessageWriter } from "../../src/wire/message-writer.ts";

@@ -1,4 +1,7 @@
-/** Simulates a machine with ten times more runnable processes than cores, without using any CPU time. */
+/**
+ * Simulates a machine with ten times more runnable processes than cores, without using any CPU
+ * time.
+ */
 
 import { childrenOf } from "./process-tree.ts";
 
@@ -7,7 +10,10 @@ const SHARE = 0.1;
 /** New children are found this often. */
 const SLICES_PER_SCAN = 5;
 
-/** Lets each of these processes and their children run in a random tenth of all time slices. @returns a function that ends it */
+/**
+ * Lets each of these processes and their children run in a random tenth of all time slices.
+ * @returns a function that ends it
+ */
 export function starve(parents: readonly number[], random: () => number): () => void {
   let pids: number[] = [];
   let slices = 0;

@@ -6,9 +6,11 @@ interface Readable {
 }
 
 /**
- * Returns each table's sorted rows as SQL literals, which reveal each value's type. `schema` holds the CREATE statements.
+ * Returns each table's sorted rows as SQL literals, which reveal each value's type. `schema` holds
+ * the CREATE statements.
  *
- * Only the type is listed for a column if `varying` matches `table.column`, and the `ignored` tables are left out.
+ * Only the type is listed for a column if `varying` matches `table.column`, and the `ignored`
+ * tables are left out.
  */
 export async function storedRows(
   db: Readable,

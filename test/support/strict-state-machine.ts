@@ -1,4 +1,7 @@
-/** A state machine that fails the test when a database diverges, instead of quarantining that database. */
+/**
+ * A state machine that fails the test when a database diverges, instead of quarantining that
+ * database.
+ */
 
 import { type Applied, StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import type { Entry, LogIndex } from "../../src/raft/entry.ts";

@@ -1,9 +1,15 @@
-/** Runs shell commands as if typed in a terminal: variables and the working directory carry over, and Ctrl-C stops a server. */
+/**
+ * Runs shell commands as if typed in a terminal: variables and the working directory carry over,
+ * and Ctrl-C stops a server.
+ */
 
 import { type ChildProcessWithoutNullStreams, spawn } from "node:child_process";
 import { writeFileSync } from "node:fs";
 
-/** Kills the process group when standard input closes, which happens after the command or if the test process dies. */
+/**
+ * Kills the process group when standard input closes, which happens after the command or if the
+ * test process dies.
+ */
 const WATCHDOG = "(read -r _ || kill -KILL 0) <&0 >/dev/null 2>&1 & exec </dev/null";
 
 export class Terminal {

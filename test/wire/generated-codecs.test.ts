@@ -25,7 +25,8 @@ test("a lazy field is returned as an undecoded view of the input", () => {
 });
 
 test("a known field with the wrong wire type is skipped", () => {
-  // This encodes `index` as bytes, whose contents would be misread as `timeout_ms` if they were not skipped.
+  // This encodes `index` as bytes, whose contents would be misread as `timeout_ms` if they were not
+  // skipped.
   expect(codecs.ArchiveRequestCodec.decode(hex("0a021007"))).toEqual({ index: 0, timeoutMs: 0 });
 });
 

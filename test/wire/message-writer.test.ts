@@ -24,7 +24,10 @@ test("strings of any length and character set survive a round trip", () => {
   }
 });
 
-/** Writes bytes inside two nested messages, which exercises multi-byte length prefixes and buffer growth. */
+/**
+ * Writes bytes inside two nested messages, which exercises multi-byte length prefixes and buffer
+ * growth.
+ */
 function write(writer: MessageWriter, content: Uint8Array): Buffer {
   writer.start();
   // An abandoned message must not leave anything behind.

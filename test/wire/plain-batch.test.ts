@@ -35,7 +35,9 @@ const BATCH = fc.oneof(
   },
 );
 
-/** Checks the reader's result against decodeBatch(). Returns false if the reader declined the batch. */
+/**
+ * Checks the reader's result against decodeBatch(). Returns false if the reader declined the batch.
+ */
 function compare(reader: PlainBatchReader, bytes: Buffer): boolean {
   if (!reader.read(bytes)) return false;
   const { sql, values } = reader;

@@ -1,4 +1,6 @@
-/** Loads the schema through protobufjs reflection, as an independent reference for Balsa's codecs. */
+/**
+ * Loads the schema through protobufjs reflection, as an independent reference for Balsa's codecs.
+ */
 
 import { readdirSync } from "node:fs";
 import { dirname, join } from "node:path";

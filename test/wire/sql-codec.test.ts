@@ -1,4 +1,6 @@
-/** Tests the codecs for statements, results, frames and log entries against protobufjs reflection. */
+/**
+ * Tests the codecs for statements, results, frames and log entries against protobufjs reflection.
+ */
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * Defines the Prometheus alert rules: one for each problem in the catalogue, and a few for trends. generate.ts writes them to
- * alerts.yml.
+ * Defines the Prometheus alert rules: one for each problem in the catalogue, and a few for trends.
+ * generate.ts writes them to alerts.yml.
  */
 
 import { PROBLEMS, type ProblemCode, runbookOf } from "../../../src/model/problems.ts";

@@ -1,4 +1,7 @@
-/** `npm run monitoring` writes alerts.yml and dashboard.json. A test checks that they are up to date. */
+/**
+ * `npm run monitoring` writes alerts.yml and dashboard.json. A test checks that they are up to
+ * date.
+ */
 
 import { writeFileSync } from "node:fs";
 import { fileURLToPath } from "node:url";

@@ -1,4 +1,7 @@
-/** Renders an image with four workers while workers and the leader are killed. Its argument is the PNG file to write. */
+/**
+ * Renders an image with four workers while workers and the leader are killed. Its argument is the
+ * PNG file to write.
+ */
 
 import { fork } from "node:child_process";
 import { once } from "node:events";

@@ -1,4 +1,7 @@
-/** The passive half of an archiver, which runs on every node. It monitors the archive and determines what can be restored. */
+/**
+ * The passive half of an archiver, which runs on every node. It monitors the archive and determines
+ * what can be restored.
+ */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex, Term } from "../../raft/entry.ts";
@@ -18,17 +21,26 @@ export class ArchiveMonitor {
   readonly view: ArchiveView;
   readonly store: WatchedStore;
   readonly age = new PendingAge();
-  /** The node's log. Reading through this wrapper detects engine changes that were made and reverted while no archiver ran. */
+  /**
+   * The node's log. Reading through this wrapper detects engine changes that were made and reverted
+   * while no archiver ran.
+   */
   readonly log: ReadableLog;
   readonly #parts: ArchiverParts;
   readonly #encryption: EncryptionGuard;
   readonly #leaderEngines = new LeaderEngines();
   situation: Situation = { kind: "unread" };
-  /** When the whole log after the newest base copy was last listed, or null if there is no valid listing. */
+  /**
+   * When the whole log after the newest base copy was last listed, or null if there is no valid
+   * listing.
+   */
   listedAtMs: number | null = null;
   /** The last entry read from the log whose engine differs from that of the newest base copy. */
   #otherEngineIndex: LogIndex = 0;
-  /** The cluster's engine version and the term in which its engine last changed, or null until they are known. */
+  /**
+   * The cluster's engine version and the term in which its engine last changed, or null until they
+   * are known.
+   */
   #noted: { readonly engineVersion: LocalStatus["engineVersion"]; readonly term: Term } | null =
     null;
 
@@ -48,7 +60,10 @@ export class ArchiveMonitor {
     this.view = new ArchiveView(new Archive(this.store, cluster), { log: this.log, applied, turn });
   }
 
-  /** The last entry that a restore can reach: the end of the archived log, or the newest base copy if the log may not fit it. */
+  /**
+   * The last entry that a restore can reach: the end of the archived log, or the newest base copy
+   * if the log may not fit it.
+   */
   get reachable(): LogIndex {
     return this.#isBaseStale ? (this.view.copies.base?.index ?? 0) : this.view.coverage.end;
   }
@@ -57,11 +72,15 @@ export class ArchiveMonitor {
     return this.hasNewEngine || this.isReplaced(this.view.copies.base);
   }
 
-  /** Whether this node made the copy and has since replaced a database, or the copy precedes a repair of its content. */
+  /**
+   * Whether this node made the copy and has since replaced a database, or the copy precedes a
+   * repair of its content.
+   */
   isReplaced(copy: BaseManifest | null): boolean {
     const { status, originIndex } = this.#parts;
     if (copy === null) return false;
-    // A copy at the index of the repair may precede it, but only the next entry can have a newer one.
+    // A copy at the index of the repair may precede it, but only the next entry can have a newer
+    // one.
     const rebuilt = this.#parts.rebuilt?.().rebuiltIndex ?? 0;
     const isOutdated =
       copy.index < rebuilt ||
@@ -85,7 +104,10 @@ export class ArchiveMonitor {
     return this.situation.kind === "needsCopy" || this.#isBaseStale;
   }
 
-  /** Lists the archive and updates `situation`. Stores a fork marker if the archive holds another cluster's history. */
+  /**
+   * Lists the archive and updates `situation`. Stores a fork marker if the archive holds another
+   * cluster's history.
+   */
   async read(depth: ReadDepth): Promise<ReadResult> {
     const { environment, log, logger, store } = this.#parts;
     const { view, situation: before } = this;
@@ -125,7 +147,8 @@ export class ArchiveMonitor {
   }
 
   /**
-   * Distinguishes an emptied directory from a mount point whose disk is missing. A new archive must not be started in the latter.
+   * Distinguishes an emptied directory from a mount point whose disk is missing. A new archive must
+   * not be started in the latter.
    * @returns whether this node has seen a base copy in the archive before
    */
   async #checkVolume(depth: ReadDepth): Promise<boolean> {
@@ -145,9 +168,11 @@ export class ArchiveMonitor {
     return before !== undefined;
   }
 
-  // --- engine changes ---------------------------------------------------------------------------------------------
+  // --- engine changes ----------------------------------------------------------------------------
 
-  /** Whether entries after the newest base copy ran on a different engine than its manifest records. */
+  /**
+   * Whether entries after the newest base copy ran on a different engine than its manifest records.
+   */
   get hasNewEngine(): boolean {
     const { base } = this.view.copies;
     const status = this.#parts.status();
@@ -156,7 +181,10 @@ export class ArchiveMonitor {
     return hasChanged || engineDifferences(base, this.#clusterEngine(status)).length > 0;
   }
 
-  /** Records the cluster's engine in the data directory, so that a change is remembered across restarts. */
+  /**
+   * Records the cluster's engine in the data directory, so that a change is remembered across
+   * restarts.
+   */
   noteEngine(status: LocalStatus): void {
     const { engineVersion, term } = status;
     const isNoted = this.#noted !== null && this.#noted.engineVersion === engineVersion;
@@ -167,8 +195,8 @@ export class ArchiveMonitor {
   }
 
   /**
-   * Whether the node has applied an entry from the current leader, which proves that both nodes have the same platform and
-   * extensions.
+   * Whether the node has applied an entry from the current leader, which proves that both nodes
+   * have the same platform and extensions.
    */
   followsLeader(status: LocalStatus): boolean {
     const applied = appliedOf(status);

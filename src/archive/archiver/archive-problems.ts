@@ -23,7 +23,9 @@ export function forkMarkerText(forks: readonly ForkMark[]): string {
   );
 }
 
-/** Returns the archiver's current problems. `failure` is the error of the last round, if it failed. */
+/**
+ * Returns the archiver's current problems. `failure` is the error of the last round, if it failed.
+ */
 export function archiveProblems(
   { environment, intervalMs, status }: ArchiverParts,
   { monitor: { situation, view, age }, bases, copyDueSinceMs }: ArchiveWriter,

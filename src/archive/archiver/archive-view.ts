@@ -1,8 +1,9 @@
 /**
- * A node's view of the newest part of its archive: the newest complete base copy and the log after it.
+ * A node's view of the newest part of its archive: the newest complete base copy and the log after
+ * it.
  *
- * Each read replaces the cached listing for its range, so deleted objects are detected. New objects are compared with the
- * node's log to detect a second cluster with the same id.
+ * Each read replaces the cached listing for its range, so deleted objects are detected. New objects
+ * are compared with the node's log to detect a second cluster with the same id.
  */
 
 import type { LogIndex } from "../../raft/entry.ts";
@@ -15,14 +16,14 @@ import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
 import { entryChecksum, hasSameEntries, type ReadableLog } from "./node-log.ts";
 
 /**
- * How much a read lists. `tail` lists the log since the last read. `copies` adds the newest base copy and the fork markers.
- * `all` also lists the entire log after that copy.
+ * How much a read lists. `tail` lists the log since the last read. `copies` adds the newest base
+ * copy and the fork markers. `all` also lists the entire log after that copy.
  */
 export type ReadDepth = "tail" | "copies" | "all";
 
 /**
- * The outcome of a read. `differs` means that the archive conflicts with the node's log after `agreed`, and `extended` means
- * that another node has uploaded new objects.
+ * The outcome of a read. `differs` means that the archive conflicts with the node's log after
+ * `agreed`, and `extended` means that another node has uploaded new objects.
  */
 export type ReadResult = "same" | "extended" | "differs";
 
@@ -71,8 +72,8 @@ export class ArchiveView {
   /** Digests of overlapping objects that were compared out of order. */
   readonly #overlapping = new Set<string>();
   /**
-   * The first entry in the object that ends at `agreed`. The log is retained from this entry so that a restarted node can
-   * compare that object.
+   * The first entry in the object that ends at `agreed`. The log is retained from this entry so
+   * that a restarted node can compare that object.
    */
   agreedFrom: LogIndex = 1;
 
@@ -82,7 +83,8 @@ export class ArchiveView {
   }
 
   /**
-   * The last entry that can be restored from the newest base copy (0 if there is none), and the gaps in the log after the copy.
+   * The last entry that can be restored from the newest base copy (0 if there is none), and the
+   * gaps in the log after the copy.
    */
   get coverage(): { readonly end: LogIndex; readonly gaps: readonly ArchiveGap[] } {
     const { base } = this.copies;
@@ -178,7 +180,10 @@ export class ArchiveView {
     return true;
   }
 
-  /** Lists the log objects with entries after `after`. @returns false if any of them differs from the node's log */
+  /**
+   * Lists the log objects with entries after `after`.
+   * @returns false if any of them differs from the node's log
+   */
   async #readLog(base: BaseManifest, after: LogIndex): Promise<boolean> {
     const { log, applied } = this.#parts;
     const ranges = new EntryRanges();
@@ -212,14 +217,18 @@ export class ArchiveView {
     }
     this.#ranges = ranges;
     this.#own.clear();
-    // If objects were lost, those that were compared earlier may have been replaced by different objects.
+    // If objects were lost, those that were compared earlier may have been replaced by different
+    // objects.
     const isListed = compared !== null && compared.last <= this.coverage.end;
     this.#compared = isListed ? compared : null;
     if (after === base.index) this.objects = objects;
     return isSame;
   }
 
-  /** Compares overlapping objects, which may have arrived after later objects were compared. @returns false if any differs */
+  /**
+   * Compares overlapping objects, which may have arrived after later objects were compared.
+   * @returns false if any differs
+   */
   async #compareLate(objects: readonly LogRange[], comparedTo: LogIndex): Promise<boolean> {
     const { log } = this.#parts;
     for (const object of objects) {
@@ -234,11 +243,15 @@ export class ArchiveView {
     return true;
   }
 
-  /** Compares an object with the node's log. @throws a store error, or an error if the object has a newer format */
+  /**
+   * Compares an object with the node's log.
+   * @throws a store error, or an error if the object has a newer format
+   */
   async #matchesLog(object: LogRange): Promise<boolean> {
     const { log, turn } = this.#parts;
     if (await hasSameEntries(log, this.origin, object, turn)) return true;
-    // The same entries have a different digest in a newer format or under another key, which must not be mistaken for a fork.
+    // The same entries have a different digest in a newer format or under another key, which must
+    // not be mistaken for a fork.
     const found = await readUsableLog(this.archive, new Map(), object);
     if (this.archive.encryption === undefined) return false;
     // Only an authentic object is evidence of a fork. `WatchedStore` reports the others as damaged.

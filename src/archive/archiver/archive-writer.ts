@@ -1,4 +1,7 @@
-/** The active half of an archiver. It decides when it is this node's turn to upload, and uploads log objects and base copies. */
+/**
+ * The active half of an archiver. It decides when it is this node's turn to upload, and uploads log
+ * objects and base copies.
+ */
 
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { backoffMs } from "../../std/backoff.ts";
@@ -20,20 +23,30 @@ import { removeExpired } from "./retention.ts";
 
 /**
  * In the `ranked` state, the node defers to the higher-ranked nodes.
- * In the `takeover` state, those nodes have failed to upload, so this node acts as the first-ranked node.
+ * In the `takeover` state, those nodes have failed to upload, so this node acts as the first-ranked
+ * node.
  */
 type Duty = { readonly kind: "ranked" } | { readonly kind: "takeover"; readonly untilMs: number };
 
-/** How much longer each node waits than the node ranked before it, before making an urgently needed base copy. */
+/**
+ * How much longer each node waits than the node ranked before it, before making an urgently needed
+ * base copy.
+ */
 const URGENT_COPY_TAKEOVER_MS = 60_000;
 /** The per-rank delay before a node makes the daily base copy. */
 const COPY_TAKEOVER_MS = 3_600_000;
 /** How long a takeover lasts before the node defers to the first-ranked node again. */
 const DUTY_MS = 600_000;
-/** A new base copy is due after this much time or this many entries, which bounds the roll-forward during a restore. */
+/**
+ * A new base copy is due after this much time or this many entries, which bounds the roll-forward
+ * during a restore.
+ */
 const BASE_MS = 86_400_000;
 const BASE_ENTRIES = 20_000_000;
-/** The first delay before a copy with a damaged database is repeated. It doubles while the new copies have damage too. */
+/**
+ * The first delay before a copy with a damaged database is repeated. It doubles while the new
+ * copies have damage too.
+ */
 const REPEAT_MS = 300_000;
 
 export class ArchiveWriter {
@@ -42,7 +55,10 @@ export class ArchiveWriter {
   readonly #lifecycle: Lifecycle;
   readonly monitor: ArchiveMonitor;
   #duty: Duty = { kind: "ranked" };
-  /** The number of copies that have called for a repetition since the last one without damage, and the index of the newest. */
+  /**
+   * The number of copies that have called for a repetition since the last one without damage, and
+   * the index of the newest.
+   */
   #repeats = { count: 0, index: 0 };
   /** The index of the last copy whose damage has made an `archived` call wait, or 0. */
   #demandedAfter = 0;
@@ -53,7 +69,10 @@ export class ArchiveWriter {
   /** Whether expired objects are being removed in the background. */
   isRemoving = false;
 
-  /** @param onCopyUploaded called when all pieces of a base copy have been uploaded and its manifest can be published */
+  /**
+   * @param onCopyUploaded called when all pieces of a base copy have been uploaded and its manifest
+   *   can be published
+   */
   constructor(
     parts: ArchiverParts,
     lifecycle: Lifecycle,
@@ -71,9 +90,12 @@ export class ArchiveWriter {
     if ((await this.monitor.read(depth)) === "extended") this.#duty = { kind: "ranked" };
   }
 
-  // --- log --------------------------------------------------------------------------------------------------------
+  // --- log ---------------------------------------------------------------------------------------
 
-  /** @param isRetry whether the last round failed, in which case only a successful upload shows that the store has recovered */
+  /**
+   * @param isRetry whether the last round failed, in which case only a successful upload shows that
+   *   the store has recovered
+   */
   isUploadDue(isRetry: boolean): boolean {
     const { environment, intervalMs, log, status } = this.#parts;
     const { view, situation, age } = this.monitor;
@@ -92,7 +114,10 @@ export class ArchiveWriter {
     return this.#duty.kind === "takeover" && nowMs < this.#duty.untilMs;
   }
 
-  /** Uploads the entries that are missing from the archive, including entries whose objects were lost. */
+  /**
+   * Uploads the entries that are missing from the archive, including entries whose objects were
+   * lost.
+   */
   async uploadLog(): Promise<void> {
     const { environment, intervalMs, status } = this.#parts;
     const { view, situation, age, log } = this.monitor;
@@ -117,9 +142,12 @@ export class ArchiveWriter {
     }
   }
 
-  // --- base copies ------------------------------------------------------------------------------------------------
+  // --- base copies -------------------------------------------------------------------------------
 
-  /** Hastens the next copy, because a call is waiting for a database that is damaged in the newest one. */
+  /**
+   * Hastens the next copy, because a call is waiting for a database that is damaged in the newest
+   * one.
+   */
   demandCopy(id: number): void {
     const { base } = this.monitor.view.copies;
     if (base !== null && !this.#parts.isQuarantined(id)) this.#demandedAfter = base.index;
@@ -133,12 +161,16 @@ export class ArchiveWriter {
     const isDue = this.#isCopyOutdated(status);
     this.copyDueSinceMs = isDue ? (this.copyDueSinceMs ?? nowMs) : null;
     if (!isDue && situation.kind !== "needsCopy") this.bases.clearFailure();
-    // Without a leader the nodes may disagree about their ranks, and two of them would start a copy.
+    // Without a leader the nodes may disagree about their ranks, and two of them would start a
+    // copy.
     const isReady = this.monitor.followsLeader(status) && !status.unavailableReason;
     return isReady && this.bases.canStart && this.#isOwnTurn(status, nowMs);
   }
 
-  /** Whether the archive needs a base copy, and this node should not wait for another node to make it. */
+  /**
+   * Whether the archive needs a base copy, and this node should not wait for another node to make
+   * it.
+   */
   #isOwnTurn(status: LocalStatus, nowMs: number): boolean {
     const { view, situation } = this.monitor;
     const rank = rankOf(status);
@@ -152,7 +184,8 @@ export class ArchiveWriter {
     // A copy from a node that has yet to fetch the repaired database would mark it as damaged.
     if (base !== null && base.index <= rebuiltIndex && this.#parts.isQuarantined(rebuiltId))
       return nowMs - this.copyDueSinceMs >= URGENT_COPY_TAKEOVER_MS;
-    // Other nodes cannot know that this node has replaced its database, so there is no point in waiting for them.
+    // Other nodes cannot know that this node has replaced its database, so there is no point in
+    // waiting for them.
     if (this.monitor.isReplaced(base) || base?.index === this.#demandedAfter) return true;
     // Another node may have an intact file where this node's last copy had a damaged one.
     const wasDamaged = base?.node === status.id && damagedIds(base).length > 0;
@@ -170,7 +203,10 @@ export class ArchiveWriter {
     return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.monitor.hasNewEngine;
   }
 
-  /** Returns the age at which a copy is replaced. It is lower if this node serves a database that is damaged in the copy. */
+  /**
+   * Returns the age at which a copy is replaced. It is lower if this node serves a database that is
+   * damaged in the copy.
+   */
   #lifetimeMs(base: BaseManifest): number {
     const ids = damagedIds(base);
     if (ids.length === 0) this.#repeats.count = 0;
@@ -195,7 +231,8 @@ export class ArchiveWriter {
       if (situation.kind === "forked" || isObsolete) {
         await view.archive.removeIncomplete(copy.node);
       } else {
-        // Publish the manifest once the log is archived up to the copy, or else record the missing entries in it.
+        // Publish the manifest once the log is archived up to the copy, or else record the missing
+        // entries in it.
         const isReached = view.coverage.end >= copy.index;
         const missing = !isReached && situation.kind === "needsCopy" ? situation.missing : null;
         if (!isReached && missing === null) return;
@@ -212,7 +249,10 @@ export class ArchiveWriter {
       void this.#cleanUp();
   }
 
-  /** Removes expired objects and abandoned uploads. Runs in the background because there may be thousands. Never rejects. */
+  /**
+   * Removes expired objects and abandoned uploads. Runs in the background because there may be
+   * thousands. Never rejects.
+   */
   async #cleanUp(): Promise<void> {
     const { keepMs, logger } = this.#parts;
     const { archive } = this.monitor.view;

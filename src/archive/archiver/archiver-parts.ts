@@ -17,7 +17,10 @@ export interface ArchiverParts {
   readonly environment: Environment;
   readonly logger: Logger;
   status(): LocalStatus;
-  /** Returns the log index at which this node last fetched its database from another node, or 0 if it never did. */
+  /**
+   * Returns the log index at which this node last fetched its database from another node, or 0 if
+   * it never did.
+   */
   originIndex(): LogIndex;
   /** Returns the last repair that a roll-forward might not reproduce. */
   rebuilt?(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId">;
@@ -55,7 +58,10 @@ export function timingOf({ intervalMs }: ArchiverParts) {
   const clamp = (min: number, ms: number, max: number) => Math.max(min, Math.min(max, ms));
   return {
     tickMs: clamp(20, intervalMs / 10, 1_000),
-    /** How much longer each node waits than the node ranked before it, before uploading pending entries. */
+    /**
+     * How much longer each node waits than the node ranked before it, before uploading pending
+     * entries.
+     */
     takeoverMs: clamp(10_000, 3 * intervalMs, 30_000),
     /** Time between checks for missing objects on the first-ranked node. */
     checkMs: clamp(3_000, 30 * intervalMs, 300_000),
@@ -64,7 +70,9 @@ export function timingOf({ intervalMs }: ArchiverParts) {
   };
 }
 
-/** Returns the node's position in the upload order, starting at 0: followers by id, then the leader. */
+/**
+ * Returns the node's position in the upload order, starting at 0: followers by id, then the leader.
+ */
 export function rankOf({ id, leader, members }: LocalStatus): number {
   const followers = members
     .filter((member) => member.role === "voter" && member.connected && member.id !== leader)

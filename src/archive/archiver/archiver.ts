@@ -1,9 +1,10 @@
 /**
  * Continuously uploads a node's log and base copies of its database to the cluster's archive.
  *
- * Every node with an archive runs an archiver, which works in rounds: `ArchiveMonitor` reads the archive, and `ArchiveWriter`
- * uploads anything that is missing. The first follower uploads promptly; the other nodes step in only when work is overdue
- * (docs/decisions/backups.md#archive). Concurrent uploads are harmless, because a committed entry is identical on all nodes.
+ * Every node with an archive runs an archiver, which works in rounds: `ArchiveMonitor` reads the
+ * archive, and `ArchiveWriter` uploads anything that is missing. The first follower uploads
+ * promptly; the other nodes step in only when work is overdue (docs/decisions/backups.md#archive).
+ * Concurrent uploads are harmless, because a committed entry is identical on all nodes.
  */
 
 import { MAIN } from "../../model/databases.ts";
@@ -38,19 +39,31 @@ import { WaitingCalls } from "./waiting-calls.ts";
 export interface ArchiveState {
   /** Age of the oldest entry that is not known to be archived and intact, or 0 if there is none. */
   readonly lagMs: number;
-  /** The last entry that can be restored from verified objects, or 0 if there is none or it is not yet known. */
+  /**
+   * The last entry that can be restored from verified objects, or 0 if there is none or it is not
+   * yet known.
+   */
   readonly archivedIndex: LogIndex;
-  /** Number of gaps declared by base copies or found after the newest copy. Null until the archive has been read. */
+  /**
+   * Number of gaps declared by base copies or found after the newest copy. Null until the archive
+   * has been read.
+   */
   readonly gaps: number | null;
 }
 
-/** Minimum time between rounds triggered by `archived`. Calls that arrive in between share the next round. */
+/**
+ * Minimum time between rounds triggered by `archived`. Calls that arrive in between share the next
+ * round.
+ */
 const DEMAND_MS_MIN = 200;
 /** How often to check whether the entries requested by pending calls have been applied. */
 const DEMAND_TICK_MS = 20;
 /** Objects per page of an S3 listing. */
 const PAGE_OBJECTS = 1_000;
-/** Minimum time between full listings, per page of log objects, for on-demand and for periodic checks. */
+/**
+ * Minimum time between full listings, per page of log objects, for on-demand and for periodic
+ * checks.
+ */
 const DEMANDED_PAGE_MS = 1_000;
 const REGULAR_PAGE_MS = 30_000;
 /** Time limit for the final upload during shutdown. */
@@ -69,7 +82,9 @@ export class Archiver {
   #writer: ArchiveWriter | null = null;
   /** The round in progress. */
   #round: Promise<void> | null = null;
-  /** The last round's error and the number of consecutive failures, or null if the round succeeded. */
+  /**
+   * The last round's error and the number of consecutive failures, or null if the round succeeded.
+   */
   #failure: { readonly message: string; readonly count: number; readonly isKey: boolean } | null =
     null;
   /** Earliest start of the next periodic round, and of the next round triggered by `archived`. */
@@ -141,12 +156,14 @@ export class Archiver {
   }
 
   /**
-   * Checks the archive and uploads pending entries immediately, even if another node would normally do so.
-   * Resolves once a listing that started after the call shows that all entries up to `index` can be restored.
+   * Checks the archive and uploads pending entries immediately, even if another node would normally
+   * do so.
+   * Resolves once a listing that started after the call shows that all entries up to `index` can be
+   * restored.
    * While the database is damaged in the newest base copy, the call waits for the next copy.
    *
-   * @throws BalsaError UNAVAILABLE if this node cannot archive right now; REFUSED if two clusters have used the archive;
-   * DEADLINE_EXCEEDED after `timeoutMs`
+   * @throws BalsaError UNAVAILABLE if this node cannot archive right now; REFUSED if two clusters
+   *   have used the archive; DEADLINE_EXCEEDED after `timeoutMs`
    */
   async archived(index: LogIndex, timeoutMs: number, database: string = MAIN): Promise<void> {
     if (this.#lifecycle.phase !== "running") throw new BalsaError("UNAVAILABLE", STOPPING);
@@ -160,7 +177,10 @@ export class Archiver {
     return waiting;
   }
 
-  /** Lists the whole archive, and returns the periods that can be restored. @throws BalsaError UNAVAILABLE */
+  /**
+   * Lists the whole archive, and returns the periods that can be restored.
+   * @throws BalsaError UNAVAILABLE
+   */
   async ranges(): Promise<ArchiveRangesResponse> {
     const { store, status } = this.#parts;
     const { clusterId } = status();
@@ -239,7 +259,7 @@ export class Archiver {
     return { from, bytes: this.#parts.holdBytes };
   };
 
-  // --- rounds -----------------------------------------------------------------------------------------------------
+  // --- rounds ------------------------------------------------------------------------------------
 
   /** Runs a round if one is due and none is in progress. Never rejects. */
   async tick(): Promise<void> {
@@ -313,7 +333,8 @@ export class Archiver {
     // Yield first, so that calls that arrive together share this round.
     await this.#lifecycle.turn();
     const resolveCalls = isDemanded ? this.#calls.select() : null;
-    // Finding a damaged object invalidates the listing. Each object is reported only once, so the loop terminates.
+    // Finding a damaged object invalidates the listing. Each object is reported only once, so the
+    // loop terminates.
     do {
       if (depth !== null) await writer.refresh(depth);
       if (isDemanded || writer.isUploadDue(isRetry)) await writer.uploadLog();
@@ -335,7 +356,10 @@ export class Archiver {
     if (cannotCompare || awaitsOtherNode) this.#calls.fail("UNAVAILABLE", this.#explain(0));
   }
 
-  /** Decides how much of the archive this round lists, if anything. Listings make up most of the S3 bill. */
+  /**
+   * Decides how much of the archive this round lists, if anything. Listings make up most of the S3
+   * bill.
+   */
   #depthDue(writer: ArchiveWriter, isDemanded: boolean): ReadDepth | null {
     const { environment, intervalMs, status } = this.#parts;
     const { checkMs, retryMs } = timingOf(this.#parts);
@@ -353,7 +377,8 @@ export class Archiver {
     if (isDemanded || hasProblem || pollsMarker || hasCopyWork) {
       return sinceMs >= pages * DEMANDED_PAGE_MS ? "all" : "copies";
     }
-    // While the first-ranked node is uploading continuously, no other node uploads, so a listing would show nothing new.
+    // While the first-ranked node is uploading continuously, no other node uploads, so a listing
+    // would show nothing new.
     const isContinuous =
       rank === 0 && nowMs - writer.uploadedAtMs < Math.min(2 * intervalMs, 30_000);
     return writer.isUploadDue(false) && !isContinuous ? "tail" : null;

@@ -23,7 +23,10 @@ interface CopyFailure {
   readonly notBeforeMs: number;
 }
 
-/** The backoff after a failed copy grows to ten times the duration of the attempt, but never beyond this limit. */
+/**
+ * The backoff after a failed copy grows to ten times the duration of the attempt, but never beyond
+ * this limit.
+ */
 const PAUSE_MS_MAX = 600_000;
 
 export class BaseUploader {
@@ -70,7 +73,8 @@ export class BaseUploader {
     } catch (error) {
       if (!this.#isStopped()) {
         this.#recordFailure(error, startedAtMs);
-        // If the disk is full, this frees up space for log objects. If the cleanup fails, the next copy retries it.
+        // If the disk is full, this frees up space for log objects. If the cleanup fails, the next
+        // copy retries it.
         await archive.removeIncomplete(status.id).catch(() => undefined);
       }
       this.upload = { kind: "idle" };
@@ -105,7 +109,8 @@ export class BaseUploader {
       const findings = databases.flatMap(({ name, check: found }) =>
         found.kind === "intact" ? [] : [{ database: name, text: findingText(name, found) }],
       );
-      // Nothing could be restored from such a copy, and it would keep the other nodes from making theirs.
+      // Nothing could be restored from such a copy, and it would keep the other nodes from making
+      // theirs.
       if (databases.every((one) => one.check.kind === "damaged"))
         throw new Error(findings[0]?.text);
       for (const { database, text } of findings)

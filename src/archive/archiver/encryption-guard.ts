@@ -1,8 +1,8 @@
 /**
  * Keeps a node with a missing or wrong key from starting an archive in an encrypted location.
  *
- * Such a node normally fails when it reads the newest manifest. A new, restored or emptied archive has none, so the location also
- * has a marker, which is encrypted like any other object.
+ * Such a node normally fails when it reads the newest manifest. A new, restored or emptied archive
+ * has none, so the location also has a marker, which is encrypted like any other object.
  */
 
 import { isLost } from "../archive.ts";
@@ -45,7 +45,10 @@ export class EncryptionGuard {
     if (!wasEncrypted) known.update({ encrypted: [...encrypted, store.name] });
   }
 
-  /** @returns whether the marker is intact @throws ArchiveKeyError if this node lacks the marker's key */
+  /**
+   * @returns whether the marker is intact
+   * @throws ArchiveKeyError if this node lacks the marker's key
+   */
   async #readMarker(): Promise<boolean> {
     const { store } = this.#parts;
     try {

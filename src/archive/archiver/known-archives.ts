@@ -1,23 +1,32 @@
-/** Stores a node's archive state in a JSON file in the data directory, so that it survives restarts. */
+/**
+ * Stores a node's archive state in a JSON file in the data directory, so that it survives restarts.
+ */
 
 import { readFileSync, renameSync, writeFileSync } from "node:fs";
 import type { Term } from "../../raft/entry.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 
-/** A digest of the keys and versions of the first `count` log objects after a base copy, all of which were intact. */
+/**
+ * A digest of the keys and versions of the first `count` log objects after a base copy, all of
+ * which were intact.
+ */
 interface Checkpoint {
   readonly count: number;
   readonly digest: string;
 }
 
 interface Contents {
-  /** The volume on which each archive was found, keyed by archive name. The value is null for a bucket. */
+  /**
+   * The volume on which each archive was found, keyed by archive name. The value is null for a
+   * bucket.
+   */
   readonly volumes?: Readonly<Record<string, string | null>>;
   /** The names of the stores that this node has used with a key. */
   readonly encrypted?: readonly string[];
   /**
    * The cluster's engine, and the term in which it last changed.
-   * This is needed because a change that is reverted before the next copy does not appear in any manifest.
+   * This is needed because a change that is reverted before the next copy does not appear in any
+   * manifest.
    */
   readonly engine?: { readonly cluster: string; readonly identity: string; readonly term: Term };
   readonly checkpoint?: Checkpoint;
@@ -30,7 +39,10 @@ export class KnownArchives {
     this.path = path;
   }
 
-  /** Records the cluster's engine as of `term`. @returns the term in which this node last saw the engine change, or 0 */
+  /**
+   * Records the cluster's engine as of `term`.
+   * @returns the term in which this node last saw the engine change, or 0
+   */
   noteEngine(cluster: string, identity: string, term: Term): Term {
     const { engine } = this.read();
     const isKnown = engine?.cluster === cluster;

@@ -46,7 +46,10 @@ export async function collectEntries(
   return writer;
 }
 
-/** Checks whether the log has the same entries as an object, by recomputing the object's name. The log must cover its range. */
+/**
+ * Checks whether the log has the same entries as an object, by recomputing the object's name. The
+ * log must cover its range.
+ */
 export async function hasSameEntries(
   log: ReadableLog,
   origin: Origin,

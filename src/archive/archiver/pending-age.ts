@@ -8,7 +8,10 @@ interface Mark {
   readonly atMs: number;
 }
 
-/** Marks are thinned out beyond this count, which bounds memory use when the archive is unreachable for days. */
+/**
+ * Marks are thinned out beyond this count, which bounds memory use when the archive is unreachable
+ * for days.
+ */
 const MARKS_MAX = 1_000;
 
 export class PendingAge {

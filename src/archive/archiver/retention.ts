@@ -1,8 +1,8 @@
 /**
  * Retention: removes expired base copies and the log before the oldest remaining copy.
  *
- * Ages use log time, which follows a majority of the nodes' clocks. A forward clock jump can still make everything look old, so
- * each run removes only a few copies.
+ * Ages use log time, which follows a majority of the nodes' clocks. A forward clock jump can still
+ * make everything look old, so each run removes only a few copies.
  */
 
 import type { Archive } from "../archive.ts";
@@ -16,7 +16,10 @@ const REMOVED_MAX = 2;
 /** Grace period for restores that started just before their target expired. */
 const GRACE_MS = 86_400_000;
 
-/** Returns the oldest copy needed to restore every point in the last `keepMs`, or null if nothing may be removed. */
+/**
+ * Returns the oldest copy needed to restore every point in the last `keepMs`, or null if nothing
+ * may be removed.
+ */
 async function firstToKeep(
   archive: Archive,
   bases: readonly BaseManifest[],
@@ -33,13 +36,15 @@ async function firstToKeep(
     first += 1;
   }
   const kept = bases[Math.min(REMOVED_MAX, await oldestSource(archive, bases.slice(0, first + 1)))];
-  // If that copy is more recent, the objects before it are still within the retention period, even if they look damaged.
+  // If that copy is more recent, the objects before it are still within the retention period, even
+  // if they look damaged.
   return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;
 }
 
 /**
- * Returns the position of the oldest copy that a restore from the last one needs. A database that is damaged in the last copy
- * is restored from the newest one that has it intact. Failing that, `--keep-damaged` uses the newest one that has it whole.
+ * Returns the position of the oldest copy that a restore from the last one needs. A database that
+ * is damaged in the last copy is restored from the newest one that has it intact. Failing that,
+ * `--keep-damaged` uses the newest one that has it whole.
  */
 async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): Promise<number> {
   let oldest = 0;
@@ -62,7 +67,10 @@ async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): P
   return oldest;
 }
 
-/** Removes expired objects. Damaged copies do not count as starting points. An interrupted run is completed by the next one. */
+/**
+ * Removes expired objects. Damaged copies do not count as starting points. An interrupted run is
+ * completed by the next one.
+ */
 export async function removeExpired(archive: Archive, keepMs: number): Promise<void> {
   const copies = await listCopies(archive);
   requireReadable(copies);

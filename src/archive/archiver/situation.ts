@@ -22,15 +22,22 @@ export type Situation =
       /** How long to wait for other nodes to fill the gap. */
       readonly waitMs: number;
     }
-  /** The node is the leader, but the archive has later entries. The node may have been deposed without knowing it yet. */
+  /**
+   * The node is the leader, but the archive has later entries. The node may have been deposed
+   * without knowing it yet.
+   */
   | { readonly kind: "ahead"; readonly sinceMs: number }
-  /** The archive holds a different history from about `index` onward, so the node uploads nothing. */
+  /**
+   * The archive holds a different history from about `index` onward, so the node uploads nothing.
+   */
   | { readonly kind: "forked"; readonly index: LogIndex };
 
 export interface Observation {
   readonly view: ArchiveView;
   readonly found: ReadResult;
-  /** Must be captured after the read; otherwise, the archive could appear to be ahead of the node. */
+  /**
+   * Must be captured after the read; otherwise, the archive could appear to be ahead of the node.
+   */
   readonly status: LocalStatus;
   /** The first entry in the node's log. */
   readonly firstIndex: LogIndex;
@@ -39,9 +46,15 @@ export interface Observation {
   readonly nowMs: number;
 }
 
-/** If a leader's log is missing archived entries for this long, its history has diverged; it has not merely been deposed. */
+/**
+ * If a leader's log is missing archived entries for this long, its history has diverged; it has not
+ * merely been deposed.
+ */
 const AHEAD_MS_MAX = 30_000;
-/** Entries that this node does not have are considered lost if no other node uploads anything for this long. */
+/**
+ * Entries that this node does not have are considered lost if no other node uploads anything for
+ * this long.
+ */
 const GAP_MS = 120_000;
 
 export function nextSituation(before: Situation, observation: Observation): Situation {
@@ -68,7 +81,8 @@ export function nextSituation(before: Situation, observation: Observation): Situ
   const reason = isLost
     ? "log objects disappeared from the archive, and no node still had their entries"
     : "no node still had these entries when the archive became writable again";
-  // After a fork, a node that cannot compare its log with the archive may belong to the wrong cluster.
+  // After a fork, a node that cannot compare its log with the archive may belong to the wrong
+  // cluster.
   const isSuspect = !isConfirmed && view.copies.forks.length > 0;
   const waitMs = isSuspect ? Number.POSITIVE_INFINITY : isLost || isAlone ? 0 : GAP_MS;
   const loss =

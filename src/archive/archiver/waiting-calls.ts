@@ -37,7 +37,10 @@ export class WaitingCalls {
     return false;
   }
 
-  /** Adds a pending call. On a timeout, `explain` supplies the reason for the error message. @throws BalsaError */
+  /**
+   * Adds a pending call. On a timeout, `explain` supplies the reason for the error message.
+   * @throws BalsaError
+   */
   wait(index: LogIndex, database: string, timeoutMs: number, explain: () => string): Promise<void> {
     if (this.#calls.size >= CALLS_MAX) {
       return Promise.reject(toError(overloaded("archiveWaits", CALLS_MAX)));
@@ -60,8 +63,8 @@ export class WaitingCalls {
   }
 
   /**
-   * Captures the current calls. The returned function resolves any of them whose entry is archived, unless its database is one
-   * of the damaged ones. Later calls keep waiting.
+   * Captures the current calls. The returned function resolves any of them whose entry is archived,
+   * unless its database is one of the damaged ones. Later calls keep waiting.
    */
   select(): (archived: LogIndex, damaged: ReadonlyMap<string, unknown>) => void {
     const selected = [...this.#calls];

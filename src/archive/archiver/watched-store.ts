@@ -1,8 +1,10 @@
 /**
- * A store wrapper that detects objects overwritten after their upload, and lists damaged objects as empty.
+ * A store wrapper that detects objects overwritten after their upload, and lists damaged objects as
+ * empty.
  *
- * An object counts as intact only if this node wrote or verified its current version, or a manifest records it. Listings queue
- * all other objects for `verify`. A checkpoint in the data directory saves a restarted node from reading the log objects again.
+ * An object counts as intact only if this node wrote or verified its current version, or a manifest
+ * records it. Listings queue all other objects for `verify`. A checkpoint in the data directory
+ * saves a restarted node from reading the log objects again.
  */
 
 import { hash } from "node:crypto";
@@ -16,13 +18,16 @@ import { decodeLogObject, indexText, OtherFormat, parseLogObjectName } from "../
 import type { ObjectStore, StoredObject } from "../store.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
 
-/** Captures the log index in the key of a piece or log object. Manifests are not watched: every listing reads them. */
+/**
+ * Captures the log index in the key of a piece or log object. Manifests are not watched: every
+ * listing reads them.
+ */
 const WATCHED = /\/(\d{16})-.*\.gz$/;
 /** The checkpoint is saved once it is out of date by this many objects. */
 const CHECKPOINT_OBJECTS = 16;
 /**
- * An object counts as lost after this many failed downloads. An outage of the whole store adds only one, because each retry
- * begins by listing the archive and downloading a manifest.
+ * An object counts as lost after this many failed downloads. An outage of the whole store adds only
+ * one, because each retry begins by listing the archive and downloading a manifest.
  */
 const FAILURES_MAX = 5;
 
@@ -53,7 +58,10 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     return this.#unverified.size;
   }
 
-  /** Returns the last entry that a restore from `base` reaches before it needs a queued object, and the longest wait so far. */
+  /**
+   * Returns the last entry that a restore from `base` reaches before it needs a queued object, and
+   * the longest wait so far.
+   */
   backlog(base: BaseManifest | null) {
     const backlog = { index: Number.POSITIVE_INFINITY, ageMs: 0 };
     for (const [key, { sinceMs }] of this.#unverified) {
@@ -66,7 +74,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   /**
-   * Watches only objects from the given base copy onward, so that memory use does not grow with the archive's age.
+   * Watches only objects from the given base copy onward, so that memory use does not grow with the
+   * archive's age.
    * @returns true if the watched range has grown, so the archive must be listed again
    */
   watchFrom(index: LogIndex = this.#from): boolean {
@@ -112,7 +121,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   /**
-   * Verifies the queued objects that a restore from `base` needs, for as long as `mayContinue` returns true.
+   * Verifies the queued objects that a restore from `base` needs, for as long as `mayContinue`
+   * returns true.
    * @throws a store error
    */
   async verify(base: BaseManifest | null, mayContinue: () => boolean): Promise<void> {
@@ -123,7 +133,10 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     }
   }
 
-  /** Whether a restore from `base` needs the object, and the manifest does not record its current version. */
+  /**
+   * Whether a restore from `base` needs the object, and the manifest does not record its current
+   * version.
+   */
   #needsDownload(key: string, base: BaseManifest): boolean {
     if (!key.includes(`/${baseFolder(base)}/`)) return key.includes("/log/");
     return base.pieceVersions[pieceOf(key)] !== this.#versions.get(key);
@@ -135,7 +148,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     const range = parseLogObjectName(posix.basename(key));
     const version = this.#versions.get(key);
     const content = await store.get(key).catch((error: unknown) => {
-      // An object that needs another key or a newer build is not lost, however often the download fails.
+      // An object that needs another key or a newer build is not lost, however often the download
+      // fails.
       if (error instanceof BalsaError) throw error;
       queued.failures += 1;
       if (isLost(error) || queued.failures >= FAILURES_MAX) return Buffer.alloc(0);

@@ -10,8 +10,8 @@ const KEY = /^[0-9a-f]{64}$/i;
 const CREATE = "create one with: openssl rand -hex 32 > FILE";
 
 /**
- * Thrown when a key is missing or wrong. The archive may be intact, so no caller skips, replaces or removes an object because of
- * this error.
+ * Thrown when a key is missing or wrong. The archive may be intact, so no caller skips, replaces or
+ * removes an object because of this error.
  */
 export class ArchiveKeyError extends BalsaError {
   constructor(message: string, facts: { readonly database?: string } = {}) {
@@ -35,7 +35,10 @@ export class ArchiveKey {
   }
 }
 
-/** Reads a key file, which has at least one key. @throws ArchiveKeyError, which never quotes a key */
+/**
+ * Reads a key file, which has at least one key.
+ * @throws ArchiveKeyError, which never quotes a key
+ */
 export function readKeys(path: string): ArchiveKey[] {
   const keys: ArchiveKey[] = [];
   for (const [at, line] of readText(path).split("\n").entries()) {

@@ -1,11 +1,13 @@
 /**
- * The format of an encrypted object: AES-256-GCM, with a key and nonce that HKDF derives for this object alone.
+ * The format of an encrypted object: AES-256-GCM, with a key and nonce that HKDF derives for this
+ * object alone.
  *
  *    0   8  "BALSAENC"
  *    8   1  format version
  *    9   8  key id
  *   17  32  random salt
- *   49   4  CRC-32 of the preceding bytes, little-endian; it distinguishes a damaged key id from an unknown key
+ *   49   4  CRC-32 of the preceding bytes, little-endian; it distinguishes a damaged key id from an
+ *           unknown key
  *   53   n  ciphertext
  * 53+n  16  authentication tag, which also covers the header and the object's name
  *
@@ -37,7 +39,10 @@ export interface EncryptionHeader {
   readonly keyId: string;
 }
 
-/** Returns the header of an encrypted object, or null if the object is not encrypted or its header is damaged. */
+/**
+ * Returns the header of an encrypted object, or null if the object is not encrypted or its header
+ * is damaged.
+ */
 export function readHeader(stored: Buffer): EncryptionHeader | null {
   if (stored.length < HEADER_BYTES || !stored.subarray(0, MAGIC.length).equals(MAGIC)) return null;
   if (stored.readUInt32LE(CHECKSUM_AT) !== checksum(stored, 0, CHECKSUM_AT)) return null;
@@ -54,7 +59,10 @@ export function encrypt(key: ArchiveKey, name: string, content: Uint8Array): Buf
   return Buffer.concat([header, cipher.update(content), cipher.final(), cipher.getAuthTag()]);
 }
 
-/** Returns an object's content, or null unless it was encrypted with this key under this name and has not changed since. */
+/**
+ * Returns an object's content, or null unless it was encrypted with this key under this name and
+ * has not changed since.
+ */
 export function decrypt(key: ArchiveKey, name: string, stored: Buffer): Buffer | null {
   if (stored.length < OVERHEAD_BYTES) return null;
   const decipher = createDecipheriv(CIPHER, ...keyAndNonce(key, stored));

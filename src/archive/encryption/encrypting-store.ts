@@ -1,7 +1,8 @@
 /**
  * A store wrapper that encrypts every object, and returns only objects that it has authenticated.
  *
- * It also wraps a store that has no key, so that an encrypted object is reported as such instead of as damaged.
+ * It also wraps a store that has no key, so that an encrypted object is reported as such instead of
+ * as damaged.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -24,7 +25,10 @@ export class EncryptingStore implements ObjectStore {
   readonly #store: ObjectStore;
   readonly #keys: readonly ArchiveKey[];
 
-  /** @param keys the first key encrypts, and all of them decrypt; empty for an archive that is not encrypted */
+  /**
+   * @param keys the first key encrypts, and all of them decrypt; empty for an archive that is not
+   *   encrypted
+   */
   constructor(store: ObjectStore, keys: readonly ArchiveKey[]) {
     const salt = keys[0]?.derive("name salt", NAME_SALT_BYTES).toString("hex");
     this.name = store.name;
@@ -70,7 +74,10 @@ export class EncryptingStore implements ObjectStore {
     return content;
   }
 
-  /** Lists objects with the sizes of their content. Names and sizes are not authenticated until the object is read. */
+  /**
+   * Lists objects with the sizes of their content. Names and sizes are not authenticated until the
+   * object is read.
+   */
   async *list(prefix: string, after?: string): AsyncGenerator<StoredObject> {
     const overhead = this.#keys.length === 0 ? 0 : OVERHEAD_BYTES;
     for await (const object of this.#store.list(prefix, after)) {
@@ -95,7 +102,9 @@ export class EncryptingStore implements ObjectStore {
   }
 }
 
-/** Whether an object looks like one that was written without a key: a gzip file or a JSON object. */
+/**
+ * Whether an object looks like one that was written without a key: a gzip file or a JSON object.
+ */
 function isPlain(stored: Buffer): boolean {
   const isGzip = stored.subarray(0, GZIP.length).equals(GZIP);
   return isGzip || /^\{\s*"\w+":/.test(stored.toString("latin1", 0, 64));

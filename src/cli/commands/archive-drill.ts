@@ -1,6 +1,6 @@
 /**
- * `balsa archive drill`: restores a node from the archive, as `balsa restore --node` does, and compares it with the running
- * cluster at the same log index.
+ * `balsa archive drill`: restores a node from the archive, as `balsa restore --node` does, and
+ * compares it with the running cluster at the same log index.
  */
 
 import { mkdtemp, rm } from "node:fs/promises";

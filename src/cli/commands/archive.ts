@@ -160,7 +160,10 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
   return EXIT.ok;
 }
 
-/** Verifies all objects, and returns `failed` for corrupt or missing objects or a fork. A declared gap is only reported. */
+/**
+ * Verifies all objects, and returns `failed` for corrupt or missing objects or a fork. A declared
+ * gap is only reported.
+ */
 async function verify(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);

@@ -1,6 +1,7 @@
 /**
- * `balsa cluster`: runs a development cluster in the foreground, with each node as a child process. It prints the nodes' logs
- * and reports elections and exits. It also serves the web console, whose buttons kill, pause, isolate and restart the nodes.
+ * `balsa cluster`: runs a development cluster in the foreground, with each node as a child process.
+ * It prints the nodes' logs and reports elections and exits. It also serves the web console, whose
+ * buttons kill, pause, isolate and restart the nodes.
  */
 
 import { join, relative, resolve } from "node:path";
@@ -58,7 +59,10 @@ interface ClusterOptions {
 const HOST = "127.0.0.1";
 const CONSOLE_PORT = 4000;
 const CERTIFICATE_DAYS = 365;
-/** The default log level and its help text. Less is logged on a terminal, so that the node table stays visible. */
+/**
+ * The default log level and its help text. Less is logged on a terminal, so that the node table
+ * stays visible.
+ */
 const DEFAULT_LOG_LEVEL = [
   process.stderr.isTTY === true ? "warn" : "info",
   "warn on a terminal, otherwise info",

@@ -1,12 +1,15 @@
 /**
- * `balsa completion`: shell completion for bash, zsh and fish. The scripts contain no command list. On each Tab they call
- * `balsa __complete`, which inspects the commander program.
+ * `balsa completion`: shell completion for bash, zsh and fish. The scripts contain no command list.
+ * On each Tab they call `balsa __complete`, which inspects the commander program.
  */
 
 import { Argument, type Command } from "commander";
 import type { Output } from "../result.ts";
 
-/** Each script passes the words up to the cursor, and falls back to file names if there are no candidates. */
+/**
+ * Each script passes the words up to the cursor, and falls back to file names if there are no
+ * candidates.
+ */
 const SCRIPTS = {
   bash: `_balsa() {
   local IFS=$'\\n'

@@ -1,4 +1,7 @@
-/** Loads one database into a running cluster: from a file for `balsa database import`, or from the archive for `restore`. */
+/**
+ * Loads one database into a running cluster: from a file for `balsa database import`, or from the
+ * archive for `restore`.
+ */
 
 import { createReadStream, statSync } from "node:fs";
 import { mkdtemp, rename, rm } from "node:fs/promises";
@@ -163,7 +166,10 @@ async function importFile(
   output.out(`${replace ? "replaced" : "created"} database ${name}\n`);
 }
 
-/** Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write` is called. */
+/**
+ * Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write`
+ * is called.
+ */
 function load<T>(
   target: LoadTarget,
   options: LoadOptions,

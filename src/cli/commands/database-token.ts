@@ -1,4 +1,6 @@
-/** `balsa database token`: creates, lists and removes the tokens that are limited to one database. */
+/**
+ * `balsa database token`: creates, lists and removes the tokens that are limited to one database.
+ */
 
 import { type Command, Option } from "commander";
 import type { ClusterAdmin } from "../../client/index.ts";

@@ -1,6 +1,7 @@
 /**
- * `balsa export`: copies the database at one log index into a plain SQLite file while the cluster stays online. The file is
- * renamed into place only after it is complete and verified. With `--all`, this is done for one database after another.
+ * `balsa export`: copies the database at one log index into a plain SQLite file while the cluster
+ * stays online. The file is renamed into place only after it is complete and verified. With
+ * `--all`, this is done for one database after another.
  */
 
 import { mkdirSync, statSync } from "node:fs";

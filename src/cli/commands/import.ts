@@ -18,7 +18,10 @@ interface ImportOptions {
   readonly extension?: readonly ExtensionOptions[];
 }
 
-/** The log position assigned to the imported data. A node that was not seeded has to fetch a snapshot. */
+/**
+ * The log position assigned to the imported data. A node that was not seeded has to fetch a
+ * snapshot.
+ */
 const BEGIN = { at: { index: 1, term: 1 }, settings: null };
 
 export function define(command: Command, output: Output): void {

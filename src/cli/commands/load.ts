@@ -1,6 +1,7 @@
 /**
- * `balsa load`: runs an SQL file of any size against a running cluster, in as few requests as possible. If the file defers
- * foreign keys, as D1 dumps do, rows with forward references are postponed until their parents exist.
+ * `balsa load`: runs an SQL file of any size against a running cluster, in as few requests as
+ * possible. If the file defers foreign keys, as D1 dumps do, rows with forward references are
+ * postponed until their parents exist.
  */
 
 import { createReadStream, statSync } from "node:fs";
@@ -101,13 +102,22 @@ const REQUEST: PartSize = {
   statements: DEFAULT_LIMITS.statements - 1,
   bytes: DEFAULT_LIMITS.requestBytes - 4 * 1024,
 };
-/** The batch size for files that do not fit in one request. It is small because each request blocks other writes. */
+/**
+ * The batch size for files that do not fit in one request. It is small because each request blocks
+ * other writes.
+ */
 const PART: PartSize = { statements: 2_000, bytes: 1024 * 1024 };
-/** A deferred foreign key violation fails the whole batch, which is then bisected down to this many rows. */
+/**
+ * A deferred foreign key violation fails the whole batch, which is then bisected down to this many
+ * rows.
+ */
 const BISECT_ROWS_MIN = 50;
 
 const DEFER = { sql: "PRAGMA defer_foreign_keys = ON" };
-/** Statements to skip, because each request is already a transaction and per-connection settings do not apply. */
+/**
+ * Statements to skip, because each request is already a transaction and per-connection settings do
+ * not apply.
+ */
 const SKIPPED =
   /^(begin(\s+\w+)?(\s+transaction)?|(commit|end)(\s+transaction)?|pragma\s+auto_vacuum\b.*)$/i;
 const BEGIN = /^begin\b/i;
@@ -130,7 +140,10 @@ class Load {
   #file: string;
   #next = 1;
   #defersKeys = false;
-  /** The direction alternates between passes, because a postponed row may reference the next row or the previous one. */
+  /**
+   * The direction alternates between passes, because a postponed row may reference the next row or
+   * the previous one.
+   */
   #isBackwards = false;
   #isStopped = false;
   /** Whether every statement in the current file has been executed or postponed. */
@@ -166,7 +179,9 @@ class Load {
     this.#postponed.remove();
   }
 
-  /** Runs the statements of one file. With `asOne`, they are sent as a single request if they fit. */
+  /**
+   * Runs the statements of one file. With `asOne`, they are sent as a single request if they fit.
+   */
   async #runAll(statements: AsyncIterable<FileStatement>, asOne: boolean): Promise<void> {
     const parts = partsOf(this.#select(statements), asOne ? REQUEST : PART);
     this.#isRead = false;
@@ -340,7 +355,10 @@ function groupsOf(
   return groups;
 }
 
-/** Groups statements into batches. `first` limits the size of the first batch, and PART limits the others. */
+/**
+ * Groups statements into batches. `first` limits the size of the first batch, and PART limits the
+ * others.
+ */
 async function* partsOf(
   statements: AsyncIterable<FileStatement>,
   first: PartSize,

@@ -1,6 +1,6 @@
 /**
- * `balsa log`: inspects and verifies the log of a stopped node. It is read-only, and holds the directory lock so that the node
- * cannot start during the command.
+ * `balsa log`: inspects and verifies the log of a stopped node. It is read-only, and holds the
+ * directory lock so that the node cannot start during the command.
  */
 
 import { existsSync } from "node:fs";
@@ -107,7 +107,10 @@ function startText(start: StartReport): string {
   return `the node would start with ${entries} in term ${currentTerm}${cut}${marker}\n`;
 }
 
-/** Calls `run` with the log directory while holding the data directory's lock. @throws CliError if the node is running */
+/**
+ * Calls `run` with the log directory while holding the data directory's lock.
+ * @throws CliError if the node is running
+ */
 function withLog<T>(dir: string, run: (path: string) => T): T {
   const path = join(dir, "log");
   if (!existsSync(path)) {
@@ -115,7 +118,8 @@ function withLog<T>(dir: string, run: (path: string) => T): T {
     throw new CliError(EXIT.failed, message);
   }
   checkDirectoryVersion(dir);
-  // If there is no lock file, no node has run here, and this read-only command must not create the file.
+  // If there is no lock file, no node has run here, and this read-only command must not create the
+  // file.
   const lock = existsSync(join(dir, "node.lock")) ? takeLock(dir) : null;
   try {
     return run(path);

@@ -122,7 +122,10 @@ async function addMember(options: AddOptions, output: Output): Promise<void> {
   });
 }
 
-/** Shows progress until the leader promotes the node to a voter. The promotion happens even if this command exits. */
+/**
+ * Shows progress until the leader promotes the node to a voter. The promotion happens even if this
+ * command exits.
+ */
 async function untilVoter(
   admin: ClusterAdmin,
   { id, deadlineMs }: MemberOptions,
@@ -191,7 +194,10 @@ async function removeMember(options: MemberOptions, output: Output): Promise<voi
   });
 }
 
-/** Records a shard's new addresses. A failure is only a warning, because the members have changed regardless. */
+/**
+ * Records a shard's new addresses. A failure is only a warning, because the members have changed
+ * regardless.
+ */
 async function updateDirectory(
   before: readonly MemberStatus[],
   options: ConnectionOptions,
@@ -211,7 +217,8 @@ async function updateDirectory(
 }
 
 /**
- * Formats the confirmation of a removal. If another node is down, warns that the wrong node may have been removed.
+ * Formats the confirmation of a removal. If another node is down, warns that the wrong node may
+ * have been removed.
  *
  * @param others the statuses of the remaining nodes
  */

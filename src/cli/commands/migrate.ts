@@ -53,7 +53,8 @@ const TOOLS: { readonly [tool: string]: string } = {
 export function define(migrations: Command, output: Output): void {
   migrations.description("apply SQL migration files, each atomically and exactly once");
   migrations.addHelpText("after", HELP);
-  // `up` is the default only for `balsa migrate --all`, so that `balsa migrate` alone changes nothing.
+  // `up` is the default only for `balsa migrate --all`, so that `balsa migrate` alone changes
+  // nothing.
   migrations.hook("preSubcommand", ({ args }, command) => {
     if (args[0] !== command.name() && !args.includes("--all")) migrations.help({ error: true });
   });

@@ -1,4 +1,7 @@
-/** `balsa recover`: turns one node into a new single-node cluster after the permanent loss of a majority. */
+/**
+ * `balsa recover`: turns one node into a new single-node cluster after the permanent loss of a
+ * majority.
+ */
 
 import type { Command } from "commander";
 import { recoverNode } from "../../server/recover-node.ts";

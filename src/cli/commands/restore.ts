@@ -1,6 +1,6 @@
 /**
- * `balsa restore`: restores any point in time from an archive, into a plain SQLite file or the data directories of a new
- * cluster.
+ * `balsa restore`: restores any point in time from an archive, into a plain SQLite file or the data
+ * directories of a new cluster.
  */
 
 import { createHash } from "node:crypto";
@@ -67,8 +67,9 @@ interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
 }
 
 /**
- * A restored cluster's log starts this many entries after the end of the archive. Clients of the old cluster remember the
- * indexes of their last writes, and would otherwise mistake older data for newer.
+ * A restored cluster's log starts this many entries after the end of the archive. Clients of the
+ * old cluster remember the indexes of their last writes, and would otherwise mistake older data for
+ * newer.
  */
 const INDEXES_SKIPPED = 1_000_000_000;
 
@@ -136,7 +137,10 @@ export function otherEngineOption(): Option {
   return new Option("--allow-other-engine", `${text}; stored values may differ`);
 }
 
-/** Assigns the positional arguments. If BALSA_ARCHIVE supplies the URL, a single argument may be the file. */
+/**
+ * Assigns the positional arguments. If BALSA_ARCHIVE supplies the URL, a single argument may be the
+ * file.
+ */
 function withVariable(
   url: string | undefined,
   file: string | undefined,
@@ -221,7 +225,10 @@ async function restore(
   return EXIT.failed;
 }
 
-/** Names the databases that a new cluster lacks. @returns `failed` if one is damaged or unintentionally missing */
+/**
+ * Names the databases that a new cluster lacks.
+ * @returns `failed` if one is damaged or unintentionally missing
+ */
 export function reportLost(
   { lost, damaged }: Restored,
   without: readonly string[],
@@ -246,8 +253,8 @@ interface Task extends AcceptedRisks {
 }
 
 /**
- * Creates the data directories of a new cluster. The import checks are skipped, because a cluster has already accepted this
- * database.
+ * Creates the data directories of a new cluster. The import checks are skipped, because a cluster
+ * has already accepted this database.
  */
 export async function restoreCluster(
   task: Task,
@@ -263,7 +270,8 @@ export async function restoreCluster(
       const { databases, lost } = await prepareSeed(worker, file, result.lost);
       restored = { ...result, lost };
       const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
-      // The pages may differ between machines that restore the same point, and the values can be too costly to read.
+      // The pages may differ between machines that restore the same point, and the values can be
+      // too costly to read.
       const ids = databases.map(({ id }) => id);
       const facts = JSON.stringify([archive.cluster, result.index, result.sources, ids]);
       const digest = createHash("sha256").update(facts).digest("hex");

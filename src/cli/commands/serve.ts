@@ -1,4 +1,7 @@
-/** `balsa serve`: runs one node in this process until a signal stops it. The node is assembled in `server/serve-node.ts`. */
+/**
+ * `balsa serve`: runs one node in this process until a signal stops it. The node is assembled in
+ * `server/serve-node.ts`.
+ */
 
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
@@ -50,7 +53,10 @@ import { prepareDirectory } from "../start-checks.ts";
 type IntegerOption = readonly [what: string, byDefault: number, min: number, max: number];
 type Tuning = { readonly [name in keyof NodeOptions]?: IntegerOption };
 
-/** Numeric options, named as in `NodeOptions`, each with its description, default, minimum and maximum. */
+/**
+ * Numeric options, named as in `NodeOptions`, each with its description, default, minimum and
+ * maximum.
+ */
 const TIMES = {
   heartbeatMs: ["interval between the leader's heartbeats", 200, 10, 10_000],
   electionMs: ["time without a leader before an election", 500, 30, 600_000],
@@ -104,7 +110,10 @@ const LIMITS: { readonly [name in keyof Limits]: string } = {
   memoryBytes: "memory used by each process that executes requests",
 };
 
-/** The options as parsed by commander. Numeric options have the same names as in `NodeOptions` and `Limits`. */
+/**
+ * The options as parsed by commander. Numeric options have the same names as in `NodeOptions` and
+ * `Limits`.
+ */
 interface ServeOptions
   extends Partial<Record<keyof typeof TIMES | keyof typeof RESOURCES, number>>,
     TlsFlags,
@@ -211,8 +220,8 @@ Without any configuration, it starts a single development node on ${DEVELOPMENT.
 If any option other than those for logging and procedures is set, it requires --id, --dir, --listen, and --peers or --join.`;
 
 /**
- * Fills in the development defaults, but only if the node has no configuration at all. A node that has lost part of its
- * configuration must not form a new cluster.
+ * Fills in the development defaults, but only if the node has no configuration at all. A node that
+ * has lost part of its configuration must not form a new cluster.
  *
  * @throws CliError that lists all missing options
  */
@@ -252,7 +261,10 @@ function limitOption(name: string): string {
 /** How long to wait for the last log lines to be written. */
 const FLUSH_MS_MAX = 1_000;
 
-/** Runs the node until a signal or a fatal error stops it. @throws BalsaError or CliError if it cannot start */
+/**
+ * Runs the node until a signal or a fatal error stops it.
+ * @throws BalsaError or CliError if it cannot start
+ */
 async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const insecure = options.insecure ?? isEnvTrue("BALSA_INSECURE");
   const { listen, advertise, allowedHosts } = options;
@@ -274,16 +286,18 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const writer = new LogWriter(2);
   const { logLevel: level, logFormat: format } = options;
   const logger = openLogger({ level, format, base: { node: options.id } }, writer);
-  // Resolves with the first reason to shut down: a fatal error in the node, or the name of a signal.
+  // Resolves with the first reason to shut down: a fatal error in the node, or the name of a
+  // signal.
   const shutdown = withResolvers<Error | string>();
   const unsubscribe = onStopSignals(shutdown.resolve, () => void abandon(writer));
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
-    // Not earlier, because Node cannot use its precompiled built-in modules once a flag has changed.
+    // Not earlier, because Node cannot use its precompiled built-in modules once a flag has
+    // changed.
     keepHeapSmall();
     served.node.onHalt = (error) => {
-      // Keep running if the log is missing: a supervisor would restart the node on an empty mount point, where a single node
-      // would form a new cluster.
+      // Keep running if the log is missing: a supervisor would restart the node on an empty mount
+      // point, where a single node would form a new cluster.
       if (!(error instanceof LogMissingError)) shutdown.resolve(error);
     };
     if (options.untilEof === true) onInputEnd(shutdown.resolve);
@@ -303,8 +317,8 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
 }
 
 /**
- * Triggers garbage collection whenever the heap has doubled. V8's default lets it grow several times over under heavy load,
- * while more frequent collections would cost throughput.
+ * Triggers garbage collection whenever the heap has doubled. V8's default lets it grow several
+ * times over under heavy load, while more frequent collections would cost throughput.
  */
 function keepHeapSmall(): void {
   setFlagsFromString("--heap-growing-percent=100");
@@ -355,7 +369,9 @@ async function abandon(writer: LogWriter): Promise<void> {
   killProcess();
 }
 
-/** Kills the process. `process.exit` would wait for a thread that is blocked writing to a full pipe. */
+/**
+ * Kills the process. `process.exit` would wait for a thread that is blocked writing to a full pipe.
+ */
 function killProcess(): void {
   process.kill(process.pid, "SIGKILL");
 }

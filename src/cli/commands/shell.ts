@@ -40,7 +40,10 @@ const KEYWORDS = [
 const HELP_HINT =
   "Statements end with a semicolon. .help lists the commands, and .quit or Ctrl-D exits.\n";
 const NO_COMMIT = "the input ends before the COMMIT of its transaction, which was rolled back";
-/** Matches commands from other shells. They are not SQL, so the shell would otherwise wait for the rest of a statement. */
+/**
+ * Matches commands from other shells. They are not SQL, so the shell would otherwise wait for the
+ * rest of a statement.
+ */
 const FOREIGN_COMMAND = /^\s*(?:(?:help|exit|quit|\?)\s*;?\s*$|\\)/i;
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -105,7 +108,9 @@ async function runInput(shell: Shell): Promise<ExitCode> {
   }
 }
 
-/** Runs the interactive loop until `.quit` or Ctrl-D. Errors are printed and do not end the session. */
+/**
+ * Runs the interactive loop until `.quit` or Ctrl-D. Errors are printed and do not end the session.
+ */
 async function runInteractive(shell: Shell, db: Database): Promise<ExitCode> {
   const historyFile = join(homedir(), ".balsa_history");
   const input = createInterface({
@@ -143,7 +148,10 @@ async function runInteractive(shell: Shell, db: Database): Promise<ExitCode> {
   return status;
 }
 
-/** Executes each typed line. An open transaction is rolled back on exit, even after a signal or the loss of the terminal. */
+/**
+ * Executes each typed line. An open transaction is rolled back on exit, even after a signal or the
+ * loss of the terminal.
+ */
 async function executeLines(shell: Shell, input: Interface): Promise<ExitCode> {
   let isStopped = false;
   const stop = () => {

@@ -1,4 +1,7 @@
-/** `balsa status`: shows a cluster's nodes and problems, or its slowest statements, as a table or JSON. */
+/**
+ * `balsa status`: shows a cluster's nodes and problems, or its slowest statements, as a table or
+ * JSON.
+ */
 
 import type { Command } from "commander";
 import { type ClusterStatement, slowestStatements } from "../../client/admin/slowest-statements.ts";
@@ -52,7 +55,10 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
   return healthExitCode(status);
 }
 
-/** Drops unreachable default endpoints that do not belong to a member, since the defaults are only a guess. */
+/**
+ * Drops unreachable default endpoints that do not belong to a member, since the defaults are only a
+ * guess.
+ */
 function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
   const members = cluster.nodes.flatMap(({ status }) => status?.members ?? []);
   if (members.length === 0) return cluster;
@@ -84,7 +90,10 @@ function reportNoAnswer(
   );
 }
 
-/** Describes how current the continuous backup is, according to the node with the highest archived index. */
+/**
+ * Describes how current the continuous backup is, according to the node with the highest archived
+ * index.
+ */
 export function backupText({ nodes }: ClusterStatus): string {
   const found = nodes.flatMap(({ status }) => status?.archive ?? []);
   const [best] = found.sort((a, b) => b.archivedIndex - a.archivedIndex || b.lagMs - a.lagMs);
@@ -95,7 +104,9 @@ export function backupText({ nodes }: ClusterStatus): string {
   return `continuous backup: up to log entry ${best.archivedIndex}${age}\n`;
 }
 
-/** Describes the cluster's engine version, and lists any nodes that are running a different version. */
+/**
+ * Describes the cluster's engine version, and lists any nodes that are running a different version.
+ */
 export function engineText(cluster: ClusterStatus): string {
   const engineVersion = newestOf(cluster)?.engineVersion;
   if (engineVersion === undefined) return "";
@@ -108,7 +119,10 @@ export function engineText(cluster: ClusterStatus): string {
   return `engine version ${engineVersion}\n${lines.join("")}`;
 }
 
-/** Lists the versions of the nodes' procedures. If there are several, a problem says which node has which. */
+/**
+ * Lists the versions of the nodes' procedures. If there are several, a problem says which node has
+ * which.
+ */
 function proceduresText({ nodes }: ClusterStatus): string {
   const versions = new Set(nodes.flatMap(({ status }) => status?.proceduresVersion ?? []));
   return versions.size === 0 ? "" : `procedures version ${[...versions].join(", ")}\n`;
@@ -119,7 +133,10 @@ function settingsText(cluster: ClusterStatus): string {
   return (newestOf(cluster)?.settings ?? []).map((setting) => `setting ${setting}\n`).join("");
 }
 
-/** Returns the node with the highest applied index, which has the latest settings. A new leader may not have applied them yet. */
+/**
+ * Returns the node with the highest applied index, which has the latest settings. A new leader may
+ * not have applied them yet.
+ */
 function newestOf({ nodes }: ClusterStatus): NodeStatus | undefined {
   const found = nodes.flatMap(({ status }) => status ?? []);
   return found.sort((one, other) => other.appliedIndex - one.appliedIndex)[0];
@@ -158,7 +175,10 @@ function rowOf({ endpoint, status, error }: EndpointStatus): string[] {
   ];
 }
 
-/** Hides the fields that `balsa member list` shows. This works because JSON omits undefined properties. */
+/**
+ * Hides the fields that `balsa member list` shows. This works because JSON omits undefined
+ * properties.
+ */
 const WITHOUT_MEMBERS = { members: undefined, configurationIndex: undefined };
 
 /** Formats the status as JSON. Unreachable nodes have only `endpoint` and `error`. */

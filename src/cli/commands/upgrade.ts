@@ -1,4 +1,7 @@
-/** `balsa upgrade`: completes a rolling upgrade, after which only nodes running the new version can become leader. */
+/**
+ * `balsa upgrade`: completes a rolling upgrade, after which only nodes running the new version can
+ * become leader.
+ */
 
 import type { Command } from "commander";
 import { connectionOptions, withAdmin } from "../connection-options.ts";

@@ -1,6 +1,7 @@
 /**
- * `balsa vacuum`: reclaims unused disk space, one node at a time. Compaction slows a node down, so the leader transfers
- * leadership first. Each node catches up before its turn, so that it has applied the latest deletions, and again afterwards.
+ * `balsa vacuum`: reclaims unused disk space, one node at a time. Compaction slows a node down, so
+ * the leader transfers leadership first. Each node catches up before its turn, so that it has
+ * applied the latest deletions, and again afterwards.
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
@@ -22,7 +23,10 @@ const POLL_MS = 200;
 /** Timeout for finding the leader and for transferring leadership. */
 const LEADER_MS_MAX = 10_000;
 
-/** Transfers are retried because a leader gives up after two seconds, and a successor with a busy disk can take longer. */
+/**
+ * Transfers are retried because a leader gives up after two seconds, and a successor with a busy
+ * disk can take longer.
+ */
 const TRANSFERS_MAX = 10;
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -84,7 +88,8 @@ async function compactAll(
       output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
       for (const line of skipped) output.err(`warning: node ${id}: ${line}\n`);
     } catch (error) {
-      // After any other error, such as a timeout or a broken connection, the node may still be compacting.
+      // After any other error, such as a timeout or a broken connection, the node may still be
+      // compacting.
       if (!(error instanceof BalsaError) || error.code !== "UNAVAILABLE") throw error;
       if (error.outcome === "unknown" && state.current !== null) throw error;
       output.err(`node ${id} at ${address} was not compacted: ${error.message}\n`);
@@ -114,8 +119,8 @@ async function stepDown(admin: ClusterAdmin, id: number): Promise<void> {
 }
 
 /**
- * Waits until a node has applied everything committed so far. With "if available", returns early if the node is down or not
- * serving.
+ * Waits until a node has applied everything committed so far. With "if available", returns early if
+ * the node is down or not serving.
  */
 async function untilCaughtUp(
   admin: ClusterAdmin,

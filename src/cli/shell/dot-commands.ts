@@ -25,7 +25,10 @@ export interface ShellState {
   readonly signal: AbortSignal;
   /** A database handle that uses the selected consistency and is cancelled by Ctrl-C. */
   readonly db: Database;
-  /** A database handle that is only cancelled by a second Ctrl-C, so that the first does not leave a write's outcome unknown. */
+  /**
+   * A database handle that is only cancelled by a second Ctrl-C, so that the first does not leave a
+   * write's outcome unknown.
+   */
   readonly writeDb: Database;
   readonly output: Output;
   /** Whether the input comes from a terminal. */
@@ -39,7 +42,10 @@ export interface ShellState {
   isOver: boolean;
   readonly isInTransaction: boolean;
   script(script: Script): Promise<void>;
-  /** Redirects results to a new file, or back to stdout if `path` is null. With `isOnce`, only the next result is redirected. */
+  /**
+   * Redirects results to a new file, or back to stdout if `path` is null. With `isOnce`, only the
+   * next result is redirected.
+   */
   redirect(path: string | null, isOnce?: boolean): void;
 }
 
@@ -189,7 +195,10 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
 ];
 
-/** Finds a command by its name or a unique prefix. @throws CliError if the name is unknown or ambiguous */
+/**
+ * Finds a command by its name or a unique prefix.
+ * @throws CliError if the name is unknown or ambiguous
+ */
 export function commandOf(name: string): DotCommand {
   const names = DOT_COMMANDS.flatMap((command) => command.names);
   const found = names.filter((each) => each.startsWith(name));
@@ -213,8 +222,8 @@ async function printNames(
 }
 
 /**
- * Rejects a command inside a transaction. It would run on another connection, and either block on the transaction or miss its
- * writes.
+ * Rejects a command inside a transaction. It would run on another connection, and either block on
+ * the transaction or miss its writes.
  */
 function requireNoTransaction({ isInTransaction }: ShellState): void {
   if (!isInTransaction) return;

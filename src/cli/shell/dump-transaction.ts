@@ -1,6 +1,7 @@
 /**
- * Allows a dump's transaction to exceed the size of a log entry. As long as it has only created and filled new tables, it can
- * be committed in parts and undone by dropping those tables. See docs/decisions/operations.md#shell.
+ * Allows a dump's transaction to exceed the size of a log entry. As long as it has only created and
+ * filled new tables, it can be committed in parts and undone by dropping those tables. See
+ * docs/decisions/operations.md#shell.
  */
 
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
@@ -24,7 +25,10 @@ export class DumpTransaction {
   /** A handle that runs statements outside the connection's transaction. */
   readonly #db: Database;
   readonly #output: Output;
-  /** Tables written by the open transaction, or null if there is no open transaction or it can no longer be split. */
+  /**
+   * Tables written by the open transaction, or null if there is no open transaction or it can no
+   * longer be split.
+   */
   #written: Set<string> | null = null;
   /** Tables written by the parts already committed. */
   readonly #committed = new Set<string>();
@@ -71,7 +75,10 @@ export class DumpTransaction {
     return result;
   }
 
-  /** Commits the writes so far and begins a new part. Returns false without committing if the part could not be undone later. */
+  /**
+   * Commits the writes so far and begins a new part. Returns false without committing if the part
+   * could not be undone later.
+   */
   async #commitPart(): Promise<boolean> {
     const written = this.#written;
     if (written === null || written.size === 0) return false;
@@ -130,7 +137,10 @@ export class DumpTransaction {
 const BEFORE_TABLE =
   /^(?:insert into|create table(?: if not exists)?|drop table(?: if exists)?|create (?:unique )?index (?:if not exists )?\S* on) /;
 
-/** Returns the table that a statement creates, fills, indexes or drops, or null for any other statement. */
+/**
+ * Returns the table that a statement creates, fills, indexes or drops, or null for any other
+ * statement.
+ */
 function tableOf({ text, tokens }: SplitStatement): string | null {
   const words = tokens.slice(0, 9).map((token) => wordOf(text, token));
   const at = BEFORE_TABLE.exec(words.join(" "))?.[0].split(" ").length;

@@ -12,13 +12,19 @@ interface SchemaObject {
   readonly sql: string;
 }
 
-/** The rowid (or null), followed by each column: text as raw bytes, and any other value as an SQL literal. */
+/**
+ * The rowid (or null), followed by each column: text as raw bytes, and any other value as an SQL
+ * literal.
+ */
 type PageRow = [key: Value, ...values: (Buffer | string)[]];
 
 /** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
 
-/** Prints the database as SQL, or just the table named by `only`. @throws CliError for virtual tables */
+/**
+ * Prints the database as SQL, or just the table named by `only`.
+ * @throws CliError for virtual tables
+ */
 export async function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
   await db.transaction(
     async (tx) => {
@@ -50,13 +56,19 @@ async function readSchema(tx: Transaction, only: string | null): Promise<SchemaO
   throw new CliError(EXIT.failed, `there is no table ${only}`);
 }
 
-/** Appends a semicolon. SQLite stores views and indexes with their trailing comments, which could swallow it. */
+/**
+ * Appends a semicolon. SQLite stores views and indexes with their trailing comments, which could
+ * swallow it.
+ */
 function terminated(sql: string): string {
   const isComplete = (text: string) => placedStatements(text).next().value?.end != null;
   return [`${sql};\n`, `${sql}\n;\n`].find(isComplete) ?? `${sql}*/;\n`;
 }
 
-/** Dumps the counters of AUTOINCREMENT tables only, because sqlite_sequence does not exist unless there is such a table. */
+/**
+ * Dumps the counters of AUTOINCREMENT tables only, because sqlite_sequence does not exist unless
+ * there is such a table.
+ */
 async function dumpSequences(
   tx: Transaction,
   tables: readonly SchemaObject[],
@@ -77,7 +89,10 @@ async function dumpSequences(
   }
 }
 
-/** Formats a value as a literal. quote() would truncate text at NUL, and shells alter carriage returns and invalid UTF-8. */
+/**
+ * Formats a value as a literal. quote() would truncate text at NUL, and shells alter carriage
+ * returns and invalid UTF-8.
+ */
 function literalOf(value: Buffer | string): string {
   if (typeof value === "string") return value;
   const isPlain = isUtf8(value) && !value.includes(0) && !value.includes("\r");

@@ -29,7 +29,8 @@ const ROWS_MAX = 1_000;
 export async function importCsv(task: CsvImport): Promise<number> {
   const { file, output, signal } = task;
   output.progress({ step: `reading ${file}` });
-  // The file is read twice, so that a syntax error cannot leave it half imported. A pipe has to be buffered for that.
+  // The file is read twice, so that a syntax error cannot leave it half imported. A pipe has to be
+  // buffered for that.
   const buffered = (await stat(file)).isFile() ? null : [await readFile(file)];
   const read = () => readCsv(buffered ?? createReadStream(file), file);
   let total = 0;

@@ -1,6 +1,7 @@
 /**
- * Batches the consecutive inserts of a script into fewer requests. The result matches sequential execution: if one insert
- * fails, the earlier ones take effect and the later ones do not. See docs/decisions/operations.md#shell.
+ * Batches the consecutive inserts of a script into fewer requests. The result matches sequential
+ * execution: if one insert fails, the earlier ones take effect and the later ones do not. See
+ * docs/decisions/operations.md#shell.
  */
 
 import { BalsaError, SqlError, type StatementInput } from "../../client/index.ts";
@@ -17,7 +18,10 @@ export interface QueuedInsert {
 export interface InsertTarget {
   /** Executes the inserts atomically in one request. */
   insert(inserts: readonly QueuedInsert[]): Promise<void>;
-  /** Returns false if batching the inserts could give a different result than running them one by one. */
+  /**
+   * Returns false if batching the inserts could give a different result than running them one by
+   * one.
+   */
   mayCombine(): Promise<boolean>;
 }
 
@@ -36,7 +40,10 @@ export class LineError extends Error {
 /** Batches are small because other writes wait while a request runs. */
 const STATEMENTS_MAX = 2_000;
 const BYTES_MAX = 1024 * 1024;
-/** Statements that cannot be batched, because they return rows or read values that a failed request changes. */
+/**
+ * Statements that cannot be batched, because they return rows or read values that a failed request
+ * changes.
+ */
 const UNBATCHABLE = /\b(returning|last_insert_rowid|changes)\b/i;
 /** Error codes indicating that the request had no effect and that a smaller request may succeed. */
 const STATEMENT_ERRORS: ReadonlySet<string> = new Set([

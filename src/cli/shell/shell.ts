@@ -30,8 +30,9 @@ const IDLE_MS = 300_000;
 /** How long queued inserts wait for more input before they are sent. */
 const COLLECT_MS = 200;
 /**
- * Detects schemas in which inserts cannot be batched. A deferred foreign key is checked at the end of the request rather than
- * after each statement, and a trigger could read values left behind by a failed request.
+ * Detects schemas in which inserts cannot be batched. A deferred foreign key is checked at the end
+ * of the request rather than after each statement, and a trigger could read values left behind by a
+ * failed request.
  */
 const NEEDS_SINGLE_INSERTS = `SELECT 1 FROM sqlite_schema WHERE (?1 AND sql LIKE '%initially%deferred%')
   OR sql LIKE '%last_insert_rowid%' OR sql LIKE '%changes(%' OR sql LIKE '%changes (%'`;
@@ -71,7 +72,8 @@ export class Shell implements ShellState {
   #file: { readonly fd: number; readonly isOnce: boolean } | null = null;
 
   constructor(db: Database, output: Output, isInteractive: boolean) {
-    // An aborted signal would also cancel all later transactions, so only use it for a script, which exits afterwards.
+    // An aborted signal would also cancel all later transactions, so only use it for a script,
+    // which exits afterwards.
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
     this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
     this.#transaction = new DumpTransaction(this.#connection, db, output);
@@ -125,14 +127,20 @@ export class Shell implements ShellState {
     return hadText;
   }
 
-  /** Redirects results to a new file, or back to `output` if `path` is null. `isOnce` limits this to the next result. */
+  /**
+   * Redirects results to a new file, or back to `output` if `path` is null. `isOnce` limits this to
+   * the next result.
+   */
   redirect(path: string | null, isOnce = false): void {
     if (this.#file !== null) closeSync(this.#file.fd);
     this.#file = null;
     if (path !== null) this.#file = { fd: openSync(path, "w", PRIVATE_FILE), isOnce };
   }
 
-  /** Processes a typed line, executing any statements that it completes. @throws SqlError, BalsaError or CliError */
+  /**
+   * Processes a typed line, executing any statements that it completes.
+   * @throws SqlError, BalsaError or CliError
+   */
   async type(text: string): Promise<void> {
     this.#stop = new AbortController();
     this.#abandon = new AbortController();
@@ -145,7 +153,10 @@ export class Shell implements ShellState {
     }
   }
 
-  /** Whether a lost COMMIT has had no ROLLBACK yet. Until then, any input may have been pasted before the error. */
+  /**
+   * Whether a lost COMMIT has had no ROLLBACK yet. Until then, any input may have been pasted
+   * before the error.
+   */
   get awaitsRollback(): boolean {
     return this.#connection.lostCommits !== this.#lostCommitsSeen;
   }
@@ -155,7 +166,10 @@ export class Shell implements ShellState {
       throw new CliError(EXIT.failed, "not executed, because the last COMMIT failed");
   }
 
-  /** Executes a script until it ends or reaches `.quit`. @throws CliError with the line number of the failed statement */
+  /**
+   * Executes a script until it ends or reaches `.quit`.
+   * @throws CliError with the line number of the failed statement
+   */
   async script(script: Script): Promise<void> {
     const before = this.#executed;
     let bytes = 0;
@@ -209,7 +223,8 @@ export class Shell implements ShellState {
       return;
     }
     const whole = `${pending}${text}\n`;
-    // Only a semicolon or the end of a comment can complete the input. Rescanning it after every line would be quadratic.
+    // Only a semicolon or the end of a comment can complete the input. Rescanning it after every
+    // line would be quadratic.
     if (pending !== "" && !/;|\*\//.test(text)) {
       source.pending = whole;
       return;
@@ -259,7 +274,8 @@ export class Shell implements ShellState {
   }
 
   async #mayCombine(): Promise<boolean> {
-    // A non-interactive script's transaction is rolled back after any error, so batching cannot change the result.
+    // A non-interactive script's transaction is rolled back after any error, so batching cannot
+    // change the result.
     if (this.isInTransaction && !this.isInteractive) return true;
     const hasKeys = !this.isInTransaction && this.#connection.state.keys !== "off";
     if (!this.isInTransaction)
@@ -269,7 +285,8 @@ export class Shell implements ShellState {
 
   async #insert(inserts: readonly QueuedInsert[]): Promise<void> {
     if (this.signal.aborted) throw new Interrupted();
-    // Send a lone statement verbatim so that its error matches SQLite's, unless its values are so long that they need parameters.
+    // Send a lone statement verbatim so that its error matches SQLite's, unless its values are so
+    // long that they need parameters.
     const inputs = inserts.map(({ statement: { text }, input }) => {
       return inserts.length === 1 && text.length < 100_000 ? { sql: text } : input;
     });
@@ -280,7 +297,9 @@ export class Shell implements ShellState {
     this.#executed += inserts.length;
   }
 
-  /** Executes one statement. `isTyped` is true if it came from the terminal rather than a script. */
+  /**
+   * Executes one statement. `isTyped` is true if it came from the terminal rather than a script.
+   */
   async #execute(statement: SplitStatement, isTyped: boolean): Promise<void> {
     const sql = statement.text;
     const printer = new RowPrinter(this.mode, this.output, this.hasHeaders, "bold");
@@ -311,7 +330,10 @@ export class Shell implements ShellState {
   }
 }
 
-/** Yields a script's chunks, flushing queued inserts while it waits, because the input may be a slow pipe. */
+/**
+ * Yields a script's chunks, flushing queued inserts while it waits, because the input may be a slow
+ * pipe.
+ */
 async function* piecesOf(
   source: AsyncIterable<Buffer>,
   queue: InsertQueue,

@@ -6,7 +6,10 @@ import { pauseMs, RETRY } from "../connection/retry.ts";
 import type { Router } from "../connection/router.ts";
 import { onAbort } from "../on-abort.ts";
 
-/** A timeout can fire this much too early, because gRPC rounds its deadline and timers use a cached time. */
+/**
+ * A timeout can fire this much too early, because gRPC rounds its deadline and timers use a cached
+ * time.
+ */
 const EARLY_MS = 10;
 
 type Known = "members" | "leaderAddress" | "isIndirect";
@@ -21,7 +24,8 @@ export interface ArchivedCall {
 /**
  * Tries each node in turn, because some nodes may be unable to reach the archive.
  *
- * @throws BalsaError DEADLINE_EXCEEDED with the last reason, CANCELLED, or any error that is not retryable
+ * @throws BalsaError DEADLINE_EXCEEDED with the last reason, CANCELLED, or any error that is not
+ *   retryable
  */
 export async function awaitArchived(
   router: Pick<Router, Known | "connect" | "conflict" | "redial">,
@@ -59,7 +63,10 @@ export async function awaitArchived(
   throw new BalsaError("DEADLINE_EXCEEDED", message, { facts });
 }
 
-/** Orders the nodes identically for all clients, so that they share uploads. The leader is last because it is the busiest. */
+/**
+ * Orders the nodes identically for all clients, so that they share uploads. The leader is last
+ * because it is the busiest.
+ */
 function inOrder({ members, leaderAddress, isIndirect }: Pick<Router, Known>): string[] {
   if (isIndirect) {
     // A load balancer may choose a different node each time.

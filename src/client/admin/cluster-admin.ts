@@ -48,8 +48,9 @@ import { NodeCalls, type NodeRoute, Pools, routeTo, survey, untilRelayed } from 
 export interface MemberChange {
   readonly steps: readonly {
     /**
-     * `add` adds a learner, which becomes a voter once it has caught up unless `learner` is set. `promote` turns a learner that
-     * has caught up into a voter. `remove` removes a voter or learner, even the leader.
+     * `add` adds a learner, which becomes a voter once it has caught up unless `learner` is set.
+     * `promote` turns a learner that has caught up into a voter. `remove` removes a voter or
+     * learner, even the leader.
      */
     readonly kind: "add" | "promote" | "remove";
     readonly id: number;
@@ -57,7 +58,9 @@ export interface MemberChange {
     readonly address?: string | undefined;
     readonly learner?: boolean | undefined;
   }[];
-  /** If set, the change is rejected unless the cluster's `configurationIndex` still has this value. */
+  /**
+   * If set, the change is rejected unless the cluster's `configurationIndex` still has this value.
+   */
   readonly expected?: number | undefined;
 }
 
@@ -81,7 +84,9 @@ export interface UserStatus {
 
 /** The statements and transactions that the nodes are processing. */
 export interface ClusterActivity {
-  /** At most 200 requests per node. Requests that block others come first, followed by the oldest. */
+  /**
+   * At most 200 requests per node. Requests that block others come first, followed by the oldest.
+   */
   readonly requests: readonly Activity[];
   /** The number of requests left out because of that limit. */
   readonly omitted: number;
@@ -90,10 +95,12 @@ export interface ClusterActivity {
 }
 
 /**
- * A client for administering a cluster's members, leadership, users and settings. It finds the leader automatically.
+ * A client for administering a cluster's members, leadership, users and settings. It finds the
+ * leader automatically.
  *
- * Any call other than `status` can fail with UNAVAILABLE if no node responds, or with UNAUTHENTICATED or PERMISSION_DENIED. Calls
- * to the leader can also fail with NO_LEADER. `deadlineMs` defaults to 10,000.
+ * Any call other than `status` can fail with UNAVAILABLE if no node responds, or with
+ * UNAUTHENTICATED or PERMISSION_DENIED. Calls to the leader can also fail with NO_LEADER.
+ * `deadlineMs` defaults to 10,000.
  *
  * @example
  * const admin = new ClusterAdmin(process.env.DATABASE_URL, { deadlineMs: 60_000 });
@@ -105,7 +112,10 @@ export class ClusterAdmin {
   readonly #deadlineMs: number;
   readonly #database: string;
   #calls: NodeCalls;
-  /** Addresses of discovered members. They are kept because the configured endpoints may leave the cluster. */
+  /**
+   * Addresses of discovered members. They are kept because the configured endpoints may leave the
+   * cluster.
+   */
   readonly #learnt = new Set<string>();
   readonly #pools = new Pools();
 
@@ -130,7 +140,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns the status of every known node. This never fails: an unresponsive node is listed with its error.
+   * Returns the status of every known node. This never fails: an unresponsive node is listed with
+   * its error.
    *
    * @example
    * const { problems } = await admin.status();
@@ -154,7 +165,8 @@ export class ClusterAdmin {
   /**
    * Returns the leader's view of the cluster.
    *
-   * @throws BalsaError NO_LEADER if no leader is found within `deadlineMs`; UNAVAILABLE if no node responds
+   * @throws BalsaError NO_LEADER if no leader is found within `deadlineMs`; UNAVAILABLE if no node
+   *   responds
    * @example
    * const { id, members } = await admin.leader();
    */
@@ -183,10 +195,12 @@ export class ClusterAdmin {
   }
 
   /**
-   * Changes the membership, and resolves with the index of the new configuration when the change is complete.
+   * Changes the membership, and resolves with the index of the new configuration when the change is
+   * complete.
    *
-   * @throws BalsaError REFUSED if the change is not allowed; INVALID_ARGUMENT for an unknown `kind`; DEADLINE_EXCEEDED or
-   *   LEADERSHIP_LOST if it is interrupted. `outcome` indicates whether the change was applied.
+   * @throws BalsaError REFUSED if the change is not allowed; INVALID_ARGUMENT for an unknown
+   *   `kind`; DEADLINE_EXCEEDED or LEADERSHIP_LOST if it is interrupted. `outcome` indicates
+   *   whether the change was applied.
    * @example
    * await admin.changeMembers({ steps: [{ kind: "add", id: 4, address: "db-4:4001" }] });
    */
@@ -207,7 +221,8 @@ export class ClusterAdmin {
     // A transfer lets open transactions finish. If it fails, the leader can still remove itself.
     if (leader?.id === removed && isCurrent && ids.length > 1)
       await this.transferLeadership().catch(() => {});
-    // A node started with --join knows no member yet. One started with --peers does, so this call may fail.
+    // A node started with --join knows no member yet. One started with --peers does, so this call
+    // may fail.
     const introduce = async (step: MemberStep) => {
       const route = { endpoint: step.address, node: step.id };
       const isDone = await this.#call(route, CLUSTER_METHODS.vouch, { ids }, STATUS_MS_MAX).then(
@@ -217,7 +232,8 @@ export class ClusterAdmin {
       if (!isDone) missed.push(step);
     };
     const missed: MemberStep[] = [];
-    // Vouching comes first, so that the change completes even if the caller exits. It is repeated for a node that starts late.
+    // Vouching comes first, so that the change completes even if the caller exits. It is repeated
+    // for a node that starts late.
     await Promise.all(added.map(introduce));
     const timer = setInterval(() => missed.splice(0).forEach(introduce), VOUCH_PAUSE_MS);
     try {
@@ -229,11 +245,13 @@ export class ClusterAdmin {
   }
 
   /**
-   * Tells node `to` that node `id` is a member, as the problem UNKNOWN_NODE suggests. Node `to` then votes for that node and
-   * accepts its log, so vouching for a node that is not a member hands the cluster to that node.
+   * Tells node `to` that node `id` is a member, as the problem UNKNOWN_NODE suggests. Node `to`
+   * then votes for that node and accepts its log, so vouching for a node that is not a member hands
+   * the cluster to that node.
    *
-   * @throws BalsaError REFUSED if there is a leader and `id` is not among its members; UNAVAILABLE if node `to` does not respond;
-   *   PERMISSION_DENIED if the cluster has TLS and the credentials are not the `admin` certificate
+   * @throws BalsaError REFUSED if there is a leader and `id` is not among its members; UNAVAILABLE
+   *   if node `to` does not respond; PERMISSION_DENIED if the cluster has TLS and the credentials
+   *   are not the `admin` certificate
    * @example
    * await admin.vouch({ id: 4, to: 3 });
    */
@@ -261,7 +279,8 @@ export class ClusterAdmin {
    * Transfers leadership to another node, and resolves with the new leader's ID.
    *
    * @param to the node's ID. The default, 0, selects the most up-to-date follower.
-   * @throws BalsaError REFUSED if the node cannot lead or a transfer is in progress; UNAVAILABLE if no node takes over in time
+   * @throws BalsaError REFUSED if the node cannot lead or a transfer is in progress; UNAVAILABLE if
+   *   no node takes over in time
    * @example
    * const leader = await admin.transferLeadership();
    */
@@ -270,11 +289,13 @@ export class ClusterAdmin {
   }
 
   /**
-   * Sets the cluster's engine version. From then on, only nodes with that version can become leader.
+   * Sets the cluster's engine version. From then on, only nodes with that version can become
+   * leader.
    *
-   * @param options `version` defaults to the new version that the voters are running. All voters must be running it, or a
-   *   majority if `majority` is set.
-   * @throws BalsaError REFUSED if too few voters are running the version; DEADLINE_EXCEEDED if the change does not commit in time
+   * @param options `version` defaults to the new version that the voters are running. All voters
+   *   must be running it, or a majority if `majority` is set.
+   * @throws BalsaError REFUSED if too few voters are running the version; DEADLINE_EXCEEDED if the
+   *   change does not commit in time
    * @example
    * const { before, version } = await admin.upgrade();
    */
@@ -289,11 +310,12 @@ export class ClusterAdmin {
   }
 
   /**
-   * Sets `foreign_keys`, `recursive_triggers` or `allow_writable_schema` on all nodes, and resolves when it has taken effect.
-   * It applies to the database in the URL or the `database` option, which is main by default.
+   * Sets `foreign_keys`, `recursive_triggers` or `allow_writable_schema` on all nodes, and resolves
+   * when it has taken effect. It applies to the database in the URL or the `database` option, which
+   * is main by default.
    *
-   * @throws BalsaError REFUSED for an unknown setting or value; NO_SUCH_DATABASE; DEADLINE_EXCEEDED if the change does not commit
-   *   in time
+   * @throws BalsaError REFUSED for an unknown setting or value; NO_SUCH_DATABASE; DEADLINE_EXCEEDED
+   *   if the change does not commit in time
    * @example
    * await admin.set("recursive_triggers", "on");
    */
@@ -306,7 +328,8 @@ export class ClusterAdmin {
    *
    * @throws BalsaError NO_LEADER or UNAVAILABLE, as for `leader`
    * @example
-   * for (const { name, role, tokens } of await admin.users()) console.log(name, role, tokens.length);
+   * for (const { name, role, tokens } of await admin.users())
+   *   console.log(name, role, tokens.length);
    */
   async users(): Promise<readonly UserStatus[]> {
     const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, {});
@@ -321,7 +344,8 @@ export class ClusterAdmin {
   /**
    * Adds a user or changes an existing user's role.
    *
-   * @throws BalsaError REFUSED if the name or role is invalid, the name is `admin`, or the cluster already has 1,000 users
+   * @throws BalsaError REFUSED if the name or role is invalid, the name is `admin`, or the cluster
+   *   already has 1,000 users
    * @example
    * await admin.addUser("reports", "read");
    */
@@ -330,7 +354,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Removes a user and their tokens, and closes their connections. For `admin`, only the tokens are removed.
+   * Removes a user and their tokens, and closes their connections. For `admin`, only the tokens are
+   * removed.
    *
    * @throws BalsaError DEADLINE_EXCEEDED if the change does not commit in time
    * @example
@@ -341,7 +366,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Creates an API token for a user. The cluster stores only its hash, so the token cannot be retrieved later.
+   * Creates an API token for a user. The cluster stores only its hash, so the token cannot be
+   * retrieved later.
    *
    * @param expires when the token expires; by default, never
    * @throws BalsaError REFUSED if there is no such user, or the cluster already has 2,000 tokens
@@ -355,12 +381,13 @@ export class ClusterAdmin {
   }
 
   /**
-   * Creates an API token that is limited to one named database, and ends when that database is dropped. The cluster stores only
-   * its hash. A write or a transaction with this token is stopped after `writeMs`, 1 s by default.
+   * Creates an API token that is limited to one named database, and ends when that database is
+   * dropped. The cluster stores only its hash. A write or a transaction with this token is stopped
+   * after `writeMs`, 1 s by default.
    *
    * @param expires when the token expires; by default, never
-   * @throws BalsaError NO_SUCH_DATABASE; INVALID_ARGUMENT for an invalid name; REFUSED for main, for another role, or if the
-   *   database already has 8 tokens
+   * @throws BalsaError NO_SUCH_DATABASE; INVALID_ARGUMENT for an invalid name; REFUSED for main,
+   *   for another role, or if the database already has 8 tokens
    * @example
    * const token = await admin.addDatabaseToken("acme", "write");
    */
@@ -405,11 +432,13 @@ export class ClusterAdmin {
   }
 
   /**
-   * Vacuums a node's database to return its free space to the file system. `deadlineMs` applies to the whole operation.
+   * Vacuums a node's database to return its free space to the file system. `deadlineMs` applies to
+   * the whole operation.
    *
-   * @returns the size of the database before and after, in bytes, and a line for each named database that was left as it is
-   * @throws BalsaError REFUSED if the node is the leader, is already being vacuumed or is not a member; UNAVAILABLE if it does
-   *   not respond
+   * @returns the size of the database before and after, in bytes, and a line for each named
+   *   database that was left as it is
+   * @throws BalsaError REFUSED if the node is the leader, is already being vacuumed or is not a
+   *   member; UNAVAILABLE if it does not respond
    * @example
    * const { before, after } = await admin.vacuum(2);
    */
@@ -435,9 +464,11 @@ export class ClusterAdmin {
   }
 
   /**
-   * Makes a node list the continuous backup, and returns the periods that can be restored. Times are Unix milliseconds.
+   * Makes a node list the continuous backup, and returns the periods that can be restored. Times
+   * are Unix milliseconds.
    *
-   * @throws BalsaError REFUSED if the node is not a member or has no archive; UNAVAILABLE if it cannot read the archive
+   * @throws BalsaError REFUSED if the node is not a member or has no archive; UNAVAILABLE if it
+   *   cannot read the archive
    * @example
    * const { ranges } = await admin.archiveRanges(2);
    * for (const { fromMs, toMs } of ranges) console.log(new Date(fromMs), new Date(toMs));
@@ -447,8 +478,9 @@ export class ClusterAdmin {
   }
 
   /**
-   * Lists the running statements and open transactions on all nodes, without their values. This works without a leader. Only
-   * administrators can see the user, client and SQL of other users' requests.
+   * Lists the running statements and open transactions on all nodes, without their values. This
+   * works without a leader. Only administrators can see the user, client and SQL of other users'
+   * requests.
    *
    * @example
    * const { requests } = await admin.activity();
@@ -477,12 +509,14 @@ export class ClusterAdmin {
   }
 
   /**
-   * Cancels a request listed by `activity`. The request has no effect, and its client receives CANCELLED and does not retry.
-   * Resolves with the request's kind and its client's HOST:PORT. Only administrators can cancel other users' requests.
+   * Cancels a request listed by `activity`. The request has no effect, and its client receives
+   * CANCELLED and does not retry. Resolves with the request's kind and its client's HOST:PORT. Only
+   * administrators can cancel other users' requests.
    *
    * @example
    * await admin.cancel("1-mjn4x0c2-7");
-   * @throws BalsaError REFUSED if the request has finished or is committing, PERMISSION_DENIED, INVALID_ARGUMENT, UNAVAILABLE
+   * @throws BalsaError REFUSED if the request has finished or is committing, PERMISSION_DENIED,
+   *   INVALID_ARGUMENT, UNAVAILABLE
    */
   async cancel(id: string): Promise<Pick<Activity, "kind"> & { readonly client: string }> {
     const node = Number(/^(\d+)-[0-9a-z]+-\d+$/.exec(id)?.[1]);
@@ -521,7 +555,10 @@ export class ClusterAdmin {
     return route;
   }
 
-  /** Returns the route to each member, or the reason why it is unreachable. @throws BalsaError if no member responds */
+  /**
+   * Returns the route to each member, or the reason why it is unreachable.
+   * @throws BalsaError if no member responds
+   */
   async #routesById(timeoutMs = this.#deadlineMs): Promise<Map<number, NodeRoute | string>> {
     // Wait for slow responses, because an overloaded node's requests are the most interesting ones.
     const status = await this.#statusWithin(timeoutMs);

@@ -18,11 +18,16 @@ export interface ExportOptions extends NodeRoute {
   readonly tls: ChannelTls | null;
   /** Defaults to main. */
   readonly database?: string | undefined;
-  /** Exports the node's current file, even if the node cannot confirm that the file is up to date. */
+  /**
+   * Exports the node's current file, even if the node cannot confirm that the file is up to date.
+   */
   readonly stale: boolean;
   /** Exports the file even if the database is quarantined on the node. */
   readonly asIs?: boolean;
-  /** Maximum time to wait for data, in milliseconds. It includes the time that the node needs to copy the file. */
+  /**
+   * Maximum time to wait for data, in milliseconds. It includes the time that the node needs to
+   * copy the file.
+   */
   readonly silenceMs: number;
   readonly signal: AbortSignal;
 }
@@ -37,8 +42,9 @@ export interface ExportFacts {
 }
 
 /**
- * Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep load off the leader. It avoids
- * nodes that have quarantined the database. If all have, it takes the leader, whose file usually has the most writes.
+ * Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep
+ * load off the leader. It avoids nodes that have quarantined the database. If all have, it takes
+ * the leader, whose file usually has the most writes.
  */
 export function chooseSource(nodes: readonly EndpointStatus[], id?: number, database = MAIN) {
   const serving = nodes.flatMap(({ status }) =>
@@ -61,7 +67,8 @@ export function chooseSource(nodes: readonly EndpointStatus[], id?: number, data
 /**
  * Passes the file's chunks to `take` in order, awaiting each call before reading the next chunk.
  *
- * @throws BalsaError from the node, CANCELLED, DEADLINE_EXCEEDED, or PROTOCOL if the data does not match its checksum
+ * @throws BalsaError from the node, CANCELLED, DEADLINE_EXCEEDED, or PROTOCOL if the data does not
+ *   match its checksum
  */
 export async function exportDatabase(
   options: ExportOptions,

@@ -1,6 +1,7 @@
 /**
- * Determines a cluster's health from the problems that its nodes report and from comparing their statuses. `db.status()` and
- * `balsa status` pass in the statuses of all nodes, while a node's metrics use only that node's status.
+ * Determines a cluster's health from the problems that its nodes report and from comparing their
+ * statuses. `db.status()` and `balsa status` pass in the statuses of all nodes, while a node's
+ * metrics use only that node's status.
  */
 
 import type { BalsaError } from "../../model/errors.ts";
@@ -39,7 +40,10 @@ const DISABLING: readonly string[] = [
 /** Error codes that prove that a process is running at the endpoint. */
 const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
 
-/** Computes the cluster's health. Members in neither list were not queried, and are assessed from the other nodes' reports. */
+/**
+ * Computes the cluster's health. Members in neither list were not queried, and are assessed from
+ * the other nodes' reports.
+ */
 export function healthOf(answers: readonly Answer[], silences: readonly Silence[]): Health {
   const mixed = mixedClusters(answers, silences);
   const cluster = mixed === null ? ofMembers(answers, silences) : { problems: [mixed], canLose: 0 };
@@ -139,7 +143,10 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   };
 }
 
-/** Returns the leader's status or, if the leader was not queried, the status of one of its followers. */
+/**
+ * Returns the leader's status or, if the leader was not queried, the status of one of its
+ * followers.
+ */
 function leaderView(answers: readonly Answer[], silences: readonly Silence[]): Answer | undefined {
   const newest = [...answers].sort((one, other) => other.term - one.term);
   const followsUnasked = ({ leader, leaderAddress }: Answer) =>
@@ -168,7 +175,8 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
   const unstored = isLeader ? view.lastIndex - member.matchIndex : 0;
   if (unstored > BEHIND_ENTRIES || member.stuck) return behind(`is ${unstored} log entries behind`);
   if (own === undefined) return null;
-  // Count one node in each disconnected pair as lost, because the pair may be unable to form a majority if the leader fails.
+  // Count one node in each disconnected pair as lost, because the pair may be unable to form a
+  // majority if the leader fails.
   const isReached = ({ id }: MemberStatus) =>
     view.members.some((one) => one.id === id && one.connected);
   const cut = own.members.find(

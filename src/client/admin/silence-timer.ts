@@ -1,4 +1,7 @@
-/** An idle timeout for streaming administrative calls, which may run indefinitely as long as messages keep arriving. */
+/**
+ * An idle timeout for streaming administrative calls, which may run indefinitely as long as
+ * messages keep arriving.
+ */
 
 import { BalsaError, toError } from "../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";

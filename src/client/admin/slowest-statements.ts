@@ -10,7 +10,10 @@ export interface ClusterStatement extends SlowStatement {
 
 const STATEMENTS_MAX = 100;
 
-/** Returns the 100 slowest statements, slowest first, with the number of nodes that responded and the errors of the others. */
+/**
+ * Returns the 100 slowest statements, slowest first, with the number of nodes that responded and
+ * the errors of the others.
+ */
 export async function slowestStatements(admin: ClusterAdmin) {
   const byText = new Map<string, ClusterStatement>();
   const missing: { readonly endpoint: string; readonly error: Error }[] = [];

@@ -5,15 +5,19 @@ import type { StatusResponse } from "../../wire/generated/messages.ts";
 import { type Health, healthOf } from "./health.ts";
 
 /**
- * One node's view of itself and of the cluster. `role` is `leader`, `follower`, `candidate`, `forming`, `blank` or
- * `halted`; `leader` is 0 if unknown; `unavailableReason` is absent if the node is serving.
+ * One node's view of itself and of the cluster. `role` is `leader`, `follower`, `candidate`,
+ * `forming`, `blank` or `halted`; `leader` is 0 if unknown; `unavailableReason` is absent if the
+ * node is serving.
  */
 export type NodeStatus = StatusResponse;
 
 /** An endpoint's status, or the error that explains why it did not respond. */
 export type EndpointStatus = {
   readonly endpoint: string;
-  /** The load balancer through which the node was queried. Absent if it was queried directly at `endpoint`. */
+  /**
+   * The load balancer through which the node was queried. Absent if it was queried directly at
+   * `endpoint`.
+   */
   readonly via?: string;
 } & (
   | { readonly status: NodeStatus; readonly error: null }
@@ -24,7 +28,9 @@ export type EndpointStatus = {
 export interface ClusterStatus extends Health {
   /** The node with the highest term among those that report being the leader, if any. */
   readonly leader: { readonly id: number; readonly address: string } | null;
-  /** The endpoints in the order given to `connect`, then discovered nodes. Each node is listed once. */
+  /**
+   * The endpoints in the order given to `connect`, then discovered nodes. Each node is listed once.
+   */
   readonly nodes: readonly EndpointStatus[];
 }
 
@@ -42,7 +48,8 @@ export function twoClusters(one: SeenCluster, other: SeenCluster): BalsaError {
 }
 
 /**
- * Filters out discovered nodes of other clusters, because a former member's address may have been reassigned.
+ * Filters out discovered nodes of other clusters, because a former member's address may have been
+ * reassigned.
  *
  * @throws BalsaError WRONG_CLUSTER if the endpoints belong to two clusters
  */
@@ -65,21 +72,26 @@ export function ofOneCluster(
   return nodes.filter(({ status }) => (status?.clusterId ?? own.id) === own.id);
 }
 
-/** The error for an address that used to belong to the client's cluster and now belongs to another. */
+/**
+ * The error for an address that used to belong to the client's cluster and now belongs to another.
+ */
 export function replacedCluster(endpoint: string): BalsaError {
   const message = `${endpoint} now belongs to a different cluster, perhaps after a restore: restart this client`;
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
 }
 
-/** The error for a node that `balsa recover` has turned into a new cluster, which replaces the client's cluster. */
+/**
+ * The error for a node that `balsa recover` has turned into a new cluster, which replaces the
+ * client's cluster.
+ */
 export function recoveredCluster(endpoint: string): BalsaError {
   const message = `balsa recover has replaced this client's cluster with the one at ${endpoint}: restart this client`;
   return new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint } });
 }
 
 /**
- * Combines the nodes' responses. `endpoints` are the addresses passed to `connect`; the other addresses were discovered and may
- * be aliases of the same nodes.
+ * Combines the nodes' responses. `endpoints` are the addresses passed to `connect`; the other
+ * addresses were discovered and may be aliases of the same nodes.
  */
 export function summarize(
   answers: readonly EndpointStatus[],
@@ -120,7 +132,9 @@ function isSameProcess(
   return keys.every((key) => one?.[key] === other?.[key]);
 }
 
-/** Returns the members whose state is unknown because a different node responded at their address. */
+/**
+ * Returns the members whose state is unknown because a different node responded at their address.
+ */
 function misdirected(answers: readonly EndpointStatus[]) {
   const members = answers.flatMap(({ status }) => status?.members ?? []);
   const unheard = members.filter(({ id }) => !answers.some(({ status }) => status?.id === id));

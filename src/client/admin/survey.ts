@@ -1,4 +1,7 @@
-/** Queries the status of all nodes in a cluster, including nodes that are reachable only through a load balancer. */
+/**
+ * Queries the status of all nodes in a cluster, including nodes that are reachable only through a
+ * load balancer.
+ */
 
 import { type Client, connectivityState, type ServiceError } from "@grpc/grpc-js";
 import { BalsaError, toError } from "../../model/errors.ts";
@@ -16,26 +19,40 @@ import type { EndpointStatus } from "./status.ts";
 export interface NodeRoute {
   /** HOST:PORT to connect to. */
   readonly endpoint: string;
-  /** ID of the node that must respond; any other node relays the call. If absent or `any`, the node at the endpoint responds. */
+  /**
+   * ID of the node that must respond; any other node relays the call. If absent or `any`, the node
+   * at the endpoint responds.
+   */
   readonly node?: number | "any" | undefined;
-  /** ID of the target cluster. Nodes of other clusters reject the call. If absent, any cluster is accepted. */
+  /**
+   * ID of the target cluster. Nodes of other clusters reject the call. If absent, any cluster is
+   * accepted.
+   */
   readonly cluster?: string | undefined;
 }
 
-/** Extra time allowed for a direct response from a node when no other node could relay the request. */
+/**
+ * Extra time allowed for a direct response from a node when no other node could relay the request.
+ */
 const DIRECT_MS = 500;
 
-/** If the only endpoint is silent for this long, it is queried again, because a load balancer may have chosen a hung node. */
+/**
+ * If the only endpoint is silent for this long, it is queried again, because a load balancer may
+ * have chosen a hung node.
+ */
 const HEDGE_AFTER_MS = 500;
 
-/** Maximum attempts for a call that could not be relayed. A load balancer may choose a different node next time. */
+/**
+ * Maximum attempts for a call that could not be relayed. A load balancer may choose a different
+ * node next time.
+ */
 const ATTEMPTS_MAX = 5;
 
 const NOTHING = { code: 13, details: "no response" };
 
 /**
- * Makes unary calls. Unless the endpoint is a node's own address, each call uses a new connection so that a load balancer can
- * choose a different node.
+ * Makes unary calls. Unless the endpoint is a node's own address, each call uses a new connection
+ * so that a load balancer can choose a different node.
  */
 export class NodeCalls {
   readonly #tls: ChannelTls | null;
@@ -126,7 +143,10 @@ function isNotRelayed(error: unknown): boolean {
   return error instanceof BalsaError && error.facts["relay"] !== undefined;
 }
 
-/** Remembers the clusters behind each load balancer, because a single survey may only reach one of them. */
+/**
+ * Remembers the clusters behind each load balancer, because a single survey may only reach one of
+ * them.
+ */
 export class Pools {
   /** Node addresses, keyed by endpoint and cluster ID. */
   readonly #seen = new Map<string, Map<string, string>>();
@@ -166,7 +186,10 @@ export interface Survey {
   ask(route: NodeRoute): Promise<EndpointStatus>;
 }
 
-/** Returns the endpoints' responses in order, followed by those of the other nodes and the conflicts found by `pools`. */
+/**
+ * Returns the endpoints' responses in order, followed by those of the other nodes and the conflicts
+ * found by `pools`.
+ */
 export async function survey(options: Survey): Promise<EndpointStatus[]> {
   const { endpoints, pools } = options;
   const ask = async (route: NodeRoute) => {
@@ -176,7 +199,8 @@ export async function survey(options: Survey): Promise<EndpointStatus[]> {
   };
   const startMs = performance.now();
   let answers = await askAll({ ...options, ask });
-  // Wait for DNS only if no node responds without it, because the name of a dead node may never resolve.
+  // Wait for DNS only if no node responds without it, because the name of a dead node may never
+  // resolve.
   if (answers.every(({ status }) => status === null)) {
     const roundMs = performance.now() - startMs;
     const lastStartMs = startMs + options.deadlineMs - roundMs;
@@ -222,7 +246,10 @@ async function askAll({ endpoints, known, discover, ask }: Survey): Promise<Endp
   }
 }
 
-/** Whether a load balancer chose a node that cannot report on the cluster, such as a blank or removed node. */
+/**
+ * Whether a load balancer chose a node that cannot report on the cluster, such as a blank or
+ * removed node.
+ */
 function isOutsider({ endpoint, status, error }: EndpointStatus, { node }: NodeRoute): boolean {
   if (status === null) return isNotRelayed(error) && error.facts["address"] !== endpoint;
   if (status.address === endpoint || status.id === node) return false;
@@ -254,7 +281,10 @@ async function askTwice(endpoint: string, ask: Survey["ask"]): Promise<EndpointS
   return answer;
 }
 
-/** Returns the member's first response. Sends two requests through the load balancer, in case one reaches a partitioned node. */
+/**
+ * Returns the member's first response. Sends two requests through the load balancer, in case one
+ * reaches a partitioned node.
+ */
 async function askBehind(
   balancer: EndpointStatus,
   { id, address }: { readonly id: number; readonly address: string },

@@ -1,6 +1,6 @@
 /**
- * Reads a blob in groups of chunks, one group ahead of the consumer. Stored content is immutable, so any node can serve any
- * group without a snapshot.
+ * Reads a blob in groups of chunks, one group ahead of the consumer. Stored content is immutable,
+ * so any node can serve any group without a snapshot.
  */
 
 import { createHash } from "node:crypto";
@@ -32,8 +32,8 @@ interface Chunk {
 /**
  * Yields the bytes from `start` (inclusive) to `end` (exclusive), at most one chunk at a time.
  *
- * @throws BalsaError NO_SUCH_BLOB if the content is removed during the read, PROTOCOL if the complete content does not match
- * its checksum, or any error of an ordinary read
+ * @throws BalsaError NO_SUCH_BLOB if the content is removed during the read, PROTOCOL if the
+ *   complete content does not match its checksum, or any error of an ordinary read
  */
 export async function* readContent(
   client: Client,

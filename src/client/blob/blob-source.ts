@@ -5,7 +5,10 @@ import { Readable } from "node:stream";
 import { types } from "node:util";
 import { BalsaError } from "../../model/errors.ts";
 
-/** Bytes, or anything that yields bytes: a Node.js stream, a web stream, a file, a generator or an array of chunks. */
+/**
+ * Bytes, or anything that yields bytes: a Node.js stream, a web stream, a file, a generator or an
+ * array of chunks.
+ */
 export type BlobSource =
   | Uint8Array
   | ArrayBuffer
@@ -15,9 +18,11 @@ export type BlobSource =
   | Iterable<Uint8Array>;
 
 /**
- * Yields chunks of `bytes` bytes; the last may be shorter. Each chunk is valid only until the next one is requested.
+ * Yields chunks of `bytes` bytes; the last may be shorter. Each chunk is valid only until the next
+ * one is requested.
  *
- * @throws BalsaError INVALID_ARGUMENT if the source does not yield bytes, the source's own error, or the abort reason of `stop`
+ * @throws BalsaError INVALID_ARGUMENT if the source does not yield bytes, the source's own error,
+ *   or the abort reason of `stop`
  */
 export async function* cut(
   source: BlobSource,
@@ -47,7 +52,10 @@ export async function* cut(
 
 type Pieces = AsyncIterator<unknown> | Iterator<unknown>;
 
-/** Wraps a source in an iterator. Closing it destroys a stream, whose own `return` would wait for the next chunk first. */
+/**
+ * Wraps a source in an iterator. Closing it destroys a stream, whose own `return` would wait for
+ * the next chunk first.
+ */
 function iteratorOf(source: unknown): Pieces {
   const given = source instanceof Blob ? source.stream() : source;
   if (given instanceof ReadableStream) {
@@ -75,7 +83,10 @@ function iteratorOf(source: unknown): Pieces {
   throw notBytes("the source", source);
 }
 
-/** Reads the source until it ends or `stop` is aborted. An abort takes effect even while the source is idle. */
+/**
+ * Reads the source until it ends or `stop` is aborted. An abort takes effect even while the source
+ * is idle.
+ */
 async function* stoppable(pieces: Pieces, stop: AbortSignal): AsyncGenerator<Uint8Array, void> {
   let isOver = false;
   try {
@@ -108,8 +119,9 @@ function nextOrStopped(pieces: Pieces, stop: AbortSignal): Promise<IteratorResul
 }
 
 /**
- * Adds an error listener so that a stream's failure is reported only to its reader. A stream can fail before it is read or
- * after it is closed, and an "error" event without a listener crashes the process.
+ * Adds an error listener so that a stream's failure is reported only to its reader. A stream can
+ * fail before it is read or after it is closed, and an "error" event without a listener crashes the
+ * process.
  */
 export function keepErrors(source: unknown): void {
   if (source instanceof EventEmitter) source.on("error", ignore);

@@ -9,7 +9,10 @@ import { ABANDON, DUE, isWithoutTables, REMOVE_CHUNKS, REMOVE_CONTENT } from "./
 /** Number of chunks deleted per request (8 MiB). */
 const STEP_CHUNKS = 32;
 
-/** Returns the number of content records removed. If a write fails, the steps completed before it remain in effect. */
+/**
+ * Returns the number of content records removed. If a write fails, the steps completed before it
+ * remain in effect.
+ */
 export async function sweep(client: Client, options: ResolvedCallOptions): Promise<number> {
   let removed = 0;
   for (;;) {

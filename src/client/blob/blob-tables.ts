@@ -8,13 +8,15 @@ const UPLOAD_SECONDS = 3_600;
 export const KEPT_SECONDS = 60;
 
 /**
- * Triggers maintain each content record's state, no matter which statement changes the rows: `writing` until a row of db_blob
- * references it, `stored` while it is referenced, then `removed`. `keep_until` is in log time, and is NULL while the content
- * is stored. The view is written so that older versions of SQLite can read the schema.
+ * Triggers maintain each content record's state, no matter which statement changes the rows:
+ * `writing` until a row of db_blob references it, `stored` while it is referenced, then `removed`.
+ * `keep_until` is in log time, and is NULL while the content is stored. The view is written so that
+ * older versions of SQLite can read the schema.
  * Its query is stored as one line, because drizzle-kit exits if it finds a view with more.
  *
- * UPDATE OR REPLACE does not fire delete triggers, so db_blob_renamed marks the content that a rename displaces. After UPDATE
- * OR IGNORE, a row still references that content, so DUE excludes it.
+ * UPDATE OR REPLACE does not fire delete triggers, so db_blob_renamed marks the content that a
+ * rename displaces. After UPDATE OR IGNORE, a row still references that content, so DUE excludes
+ * it.
  */
 export const BLOB_TABLES = `
 CREATE TABLE IF NOT EXISTS db_blob_content (
@@ -61,13 +63,19 @@ FROM db_blob_chunk AS k WHERE k.content = b.content LIMIT 1), '') AS BLOB) END A
 FROM db_blob AS b;
 `;
 
-// --- writing ---------------------------------------------------------------------------------------------------------
+// --- writing -------------------------------------------------------------------------------------
 
-/** The id is random, because a restore would rewind a counter while uploads and reads still use its ids. */
+/**
+ * The id is random, because a restore would rewind a counter while uploads and reads still use its
+ * ids.
+ */
 export const BEGIN_CONTENT = `INSERT INTO db_blob_content(id, state, keep_until)
 VALUES (1 + (random() & ${2 ** 52 - 1}), 'writing', unixepoch() + ${UPLOAD_SECONDS}) RETURNING id`;
 
-/** Extends the expiry time of the unfinished upload :content. Does nothing if the content was removed. */
+/**
+ * Extends the expiry time of the unfinished upload :content. Does nothing if the content was
+ * removed.
+ */
 export const TOUCH_CONTENT = `UPDATE db_blob_content SET keep_until = unixepoch() + ${UPLOAD_SECONDS}
 WHERE id = :content AND state = 'writing'`;
 
@@ -76,7 +84,10 @@ export const PUT_CHUNK = `INSERT INTO db_blob_chunk(content, part, data)
 SELECT id, :part, :data FROM db_blob_content WHERE id = :content AND state = 'writing'
 ON CONFLICT DO NOTHING`;
 
-/** Makes a blob visible. Returns nothing if its content was removed, or has lost chunks in a restore. */
+/**
+ * Makes a blob visible. Returns nothing if its content was removed, or has lost chunks in a
+ * restore.
+ */
 export const PUBLISH = `INSERT INTO db_blob(name, type, size, sha256, chunk_bytes, written_at, content)
 SELECT :name, :type, :size, :sha256, :chunkBytes, unixepoch(), id
 FROM db_blob_content WHERE id = :content AND state = 'writing'
@@ -89,9 +100,12 @@ RETURNING id`;
 export const DISCARD = `UPDATE db_blob_content SET state = 'removed', keep_until = 0
 WHERE id = :content AND state = 'writing'`;
 
-// --- removing --------------------------------------------------------------------------------------------------------
+// --- removing ------------------------------------------------------------------------------------
 
-/** Selects candidates for removal using the node's clock. The statements below make the final decision using log time. */
+/**
+ * Selects candidates for removal using the node's clock. The statements below make the final
+ * decision using log time.
+ */
 export const DUE = `SELECT id FROM db_blob_content AS c
 WHERE state <> 'stored' AND keep_until <= unixepoch() AND NOT EXISTS (SELECT 1 FROM db_blob WHERE content = c.id)
 ORDER BY keep_until, id LIMIT 100`;
@@ -109,7 +123,7 @@ export const REMOVE_CONTENT = `DELETE FROM db_blob_content
 WHERE id = :content AND state = 'removed' AND keep_until <= unixepoch()
   AND NOT EXISTS (SELECT 1 FROM db_blob_chunk WHERE content = :content)`;
 
-// --- reading ---------------------------------------------------------------------------------------------------------
+// --- reading -------------------------------------------------------------------------------------
 
 export const BLOB_COLUMNS =
   "id, name, type, size, sha256, chunk_bytes AS chunkBytes, written_at AS writtenAt, content";

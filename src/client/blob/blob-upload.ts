@@ -1,6 +1,7 @@
 /**
- * Uploads a blob by creating a content record and writing a few chunks at a time; it is published at the end. A failed upload
- * is removed immediately or, if no leader can be reached, when it expires.
+ * Uploads a blob by creating a content record and writing a few chunks at a time; it is published
+ * at the end. A failed upload is removed immediately or, if no leader can be reached, when it
+ * expires.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -50,7 +51,10 @@ export interface WrittenBlob {
   readonly size: number;
   /** SHA-256 of the content, in hex. */
   readonly sha256: string;
-  /** Log index at which the blob became visible, for use as `atLeast` in session reads. It is 0 inside a transaction. */
+  /**
+   * Log index at which the blob became visible, for use as `atLeast` in session reads. It is 0
+   * inside a transaction.
+   */
   readonly index: number;
 }
 
@@ -62,8 +66,9 @@ interface Content {
 }
 
 /**
- * A blob that has been uploaded but is not visible yet. Call `publish` to make it visible, optionally as part of a transaction,
- * or `discard` to remove it. Otherwise, it expires after an hour.
+ * A blob that has been uploaded but is not visible yet. Call `publish` to make it visible,
+ * optionally as part of a transaction, or `discard` to remove it. Otherwise, it expires after an
+ * hour.
  */
 export class StagedBlob {
   readonly name: string;
@@ -94,12 +99,13 @@ export class StagedBlob {
   }
 
   /**
-   * Makes the blob visible, replacing any existing blob with the same name. This happens immediately or, if a transaction is
-   * given, when it commits. After a rollback, the blob can be published again. The transaction can be an ORM's.
+   * Makes the blob visible, replacing any existing blob with the same name. This happens
+   * immediately or, if a transaction is given, when it commits. After a rollback, the blob can be
+   * published again. The transaction can be an ORM's.
    *
-   * @throws BalsaError NO_SUCH_BLOB if the blob has expired, or was already published or discarded; INVALID_ARGUMENT if `tx`
-   *   is in another database; or any code of `Statement.run`. Without a transaction, `outcome` is `unknown` only if no leader can
-   *   be reached.
+   * @throws BalsaError NO_SUCH_BLOB if the blob has expired, or was already published or discarded;
+   *   INVALID_ARGUMENT if `tx` is in another database; or any code of `Statement.run`. Without a
+   *   transaction, `outcome` is `unknown` only if no leader can be reached.
    * @example
    * const staged = await db.blob.stage("notes/faro.txt", Buffer.from("Capital of the Algarve"));
    * const { id } = await staged.publish();
@@ -145,7 +151,10 @@ export class StagedBlob {
     }
   }
 
-  /** Determines the outcome after a lost response. A successful discard proves that the blob was not published. */
+  /**
+   * Determines the outcome after a lost response. A successful discard proves that the blob was not
+   * published.
+   */
   async #resolveOutcome(cause: BalsaError): Promise<{ results: StatementResult[]; index: number }> {
     const { content } = this.#content;
     const find = { sql: "SELECT id FROM db_blob WHERE content = ?", args: [content] };
@@ -177,7 +186,10 @@ export class StagedBlob {
 
 traceCallers(StagedBlob);
 
-/** Uploads a blob's content without publishing it. @throws any error from the source or from a write */
+/**
+ * Uploads a blob's content without publishing it.
+ * @throws any error from the source or from a write
+ */
 export async function stage(
   client: Client,
   { terms, source }: { readonly terms: BlobTerms; readonly source: BlobSource },
@@ -282,7 +294,9 @@ class Upload {
     if (touched?.changes !== 1) throw gone(this.#name);
   }
 
-  /** Retries a write once after a sweep if the database is full, since removed blobs may fill it. */
+  /**
+   * Retries a write once after a sweep if the database is full, since removed blobs may fill it.
+   */
   async #withSweep<T>(write: () => Promise<T>): Promise<T> {
     try {
       return await write();

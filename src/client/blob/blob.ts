@@ -72,17 +72,20 @@ export class BlobStore {
   }
 
   /**
-   * Writes a blob of any size. Once it is fully stored, it becomes visible and replaces any existing blob with the same name.
-   * About 2 MiB of the source is held in memory at a time. `deadlineMs` applies to each step rather than to the whole upload.
+   * Writes a blob of any size. Once it is fully stored, it becomes visible and replaces any
+   * existing blob with the same name. About 2 MiB of the source is held in memory at a time.
+   * `deadlineMs` applies to each step rather than to the whole upload.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the name is invalid or the source yields anything but bytes; CANCELLED if `signal` is
-   *   aborted; NESTED_CALL inside `db.transaction` (see `stage`); or any code of `Statement.run`. The blob is not visible unless
-   *   `outcome` indicates otherwise.
+   * @throws BalsaError INVALID_ARGUMENT if the name is invalid or the source yields anything but
+   *   bytes; CANCELLED if `signal` is aborted; NESTED_CALL inside `db.transaction` (see `stage`);
+   *   or any code of `Statement.run`. The blob is not visible unless `outcome` indicates otherwise.
    * @throws any error that the source throws
    * @example
    * import { createReadStream } from "node:fs";
    *
-   * const { id, sha256 } = await db.blob.write("maps/faro.png", createReadStream("faro.png"), { type: "image/png" });
+   * const { id, sha256 } = await db.blob.write("maps/faro.png", createReadStream("faro.png"), {
+   *   type: "image/png",
+   * });
    */
   async write(
     name: string,
@@ -148,7 +151,8 @@ export class BlobStore {
   /**
    * Returns a blob's metadata, or undefined if the blob does not exist.
    *
-   * @throws BalsaError INVALID_ARGUMENT if `blob` or an option is invalid; DEADLINE_EXCEEDED if the cluster is unavailable
+   * @throws BalsaError INVALID_ARGUMENT if `blob` or an option is invalid; DEADLINE_EXCEEDED if the
+   *   cluster is unavailable
    * @example
    * const size = (await db.blob.stat("maps/faro.png"))?.size;
    */
@@ -159,9 +163,11 @@ export class BlobStore {
   }
 
   /**
-   * Reads a whole blob into memory, or returns undefined if it does not exist. Use `createReadStream` for large blobs.
+   * Reads a whole blob into memory, or returns undefined if it does not exist. Use
+   * `createReadStream` for large blobs.
    *
-   * @throws the same errors as `stat`, and BalsaError LIMIT_EXCEEDED if the blob is larger than `maxBytes` (default 64 MiB)
+   * @throws the same errors as `stat`, and BalsaError LIMIT_EXCEEDED if the blob is larger than
+   *   `maxBytes` (default 64 MiB)
    * @example
    * const text = (await db.blob.read("notes/faro.txt"))?.toString();
    */
@@ -186,14 +192,15 @@ export class BlobStore {
   }
 
   /**
-   * Returns a blob's content as a Node.js stream that reads up to 4 MiB ahead. `start` and `end` are zero-based and inclusive, as
-   * in `fs.createReadStream`. The stream reads the version of the blob that exists when it starts. If that version is removed, it
-   * stays readable for a minute.
+   * Returns a blob's content as a Node.js stream that reads up to 4 MiB ahead. `start` and `end`
+   * are zero-based and inclusive, as in `fs.createReadStream`. The stream reads the version of the
+   * blob that exists when it starts. If that version is removed, it stays readable for a minute.
    *
    * `deadlineMs` applies to each step.
    *
-   * @throws BalsaError INVALID_ARGUMENT if `blob` or an option is invalid. The stream fails with NO_SUCH_BLOB if the blob does
-   *   not exist or is no longer readable, and with CANCELLED if `signal` is aborted.
+   * @throws BalsaError INVALID_ARGUMENT if `blob` or an option is invalid. The stream fails with
+   *   NO_SUCH_BLOB if the blob does not exist or is no longer readable, and with CANCELLED if
+   *   `signal` is aborted.
    * @example
    * import { createWriteStream } from "node:fs";
    * import { pipeline } from "node:stream/promises";
@@ -229,10 +236,11 @@ export class BlobStore {
   }
 
   /**
-   * Removes a blob, and returns false if it did not exist. Its data is retained for a minute for current readers, and is then
-   * garbage-collected.
+   * Removes a blob, and returns false if it did not exist. Its data is retained for a minute for
+   * current readers, and is then garbage-collected.
    *
-   * @throws the same errors as `Statement.run`, including SqlError if a foreign key prevents the deletion
+   * @throws the same errors as `Statement.run`, including SqlError if a foreign key prevents the
+   *   deletion
    * @example
    * const existed = await db.blob.delete("maps/faro.png");
    */
@@ -279,8 +287,9 @@ export class BlobStore {
   }
 
   /**
-   * Garbage-collects blobs that were removed more than a minute ago and uploads that stalled more than an hour ago. Returns how
-   * many it removed. Every `write` and `delete` also starts a sweep in the background, and another a minute later.
+   * Garbage-collects blobs that were removed more than a minute ago and uploads that stalled more
+   * than an hour ago. Returns how many it removed. Every `write` and `delete` also starts a sweep
+   * in the background, and another a minute later.
    *
    * @throws the same errors as `Statement.run`
    * @example
@@ -293,7 +302,10 @@ export class BlobStore {
     );
   }
 
-  /** Reports all operations that `run` performs on its store to diagnostics subscribers as a single call. */
+  /**
+   * Reports all operations that `run` performs on its store to diagnostics subscribers as a single
+   * call.
+   */
   #observe<T>(method: CallMethod, run: (store: BlobStore) => Promise<T>): Promise<T> {
     return observe(this.#options, method, [], (options) =>
       run(new BlobStore(this.#client, options)),
@@ -314,7 +326,10 @@ export class BlobStore {
     this.#startSweep();
   }
 
-  /** Starts a background sweep unless one is already running. If the sweep fails, the next one finishes the job. */
+  /**
+   * Starts a background sweep unless one is already running. If the sweep fails, the next one
+   * finishes the job.
+   */
   #startSweep(): void {
     const client = this.#client;
     const database = this.#options.writeOptions?.database;

@@ -1,6 +1,7 @@
 /**
- * Creates a promise whose errors have the stack trace of the awaiting code. Errors are created when a response arrives, so
- * their own stack would show only the connection's internals. This relies on V8's async stack traces, which require `await`.
+ * Creates a promise whose errors have the stack trace of the awaiting code. Errors are created when
+ * a response arrives, so their own stack would show only the connection's internals. This relies on
+ * V8's async stack traces, which require `await`.
  */
 export async function answerOf<T>(
   executor: ConstructorParameters<typeof Promise<T>>[0],

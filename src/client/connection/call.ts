@@ -1,6 +1,6 @@
 /**
- * A pending client request. A call defines what to send and how to interpret the responses, while the client decides where to
- * send it and how often to retry.
+ * A pending client request. A call defines what to send and how to interpret the responses, while
+ * the client decides where to send it and how often to retry.
  */
 
 import { BalsaError, type Failure, type SqlError } from "../../model/errors.ts";
@@ -15,7 +15,10 @@ export interface CallOwner {
   answered(call: Call): void;
   /** A node rejected the call. */
   refused(call: Call, failure: Failure, from: string): void;
-  /** The connection closed without a response. If the call was `sent`, the node may have received it. */
+  /**
+   * The connection closed without a response. If the call was `sent`, the node may have received
+   * it.
+   */
   lost(call: Call, error: BalsaError, sent: "sent" | "unsent"): void;
   /** The caller no longer needs the result. */
   abandon(call: Call): void;
@@ -27,7 +30,10 @@ export interface CallOwner {
   readonly seenIndex: number;
 }
 
-/** Whether `more` responses follow, this was the `last` one, or the call has `enough` and the node should stop sending. */
+/**
+ * Whether `more` responses follow, this was the `last` one, or the call has `enough` and the node
+ * should stop sending.
+ */
 export type Receipt = "more" | "last" | "enough";
 
 export interface CallTerms {
@@ -46,7 +52,9 @@ export interface CallTerms {
 /** The call parameters that the caller chooses. */
 export type CallerTerms = Omit<CallTerms, "now" | "bytes">;
 
-/** Maximum time by which the node's deadline precedes the client's, to leave time for the response. */
+/**
+ * Maximum time by which the node's deadline precedes the client's, to leave time for the response.
+ */
 export const ANSWER_MS_MAX = 100;
 
 /** A request as seen by a connection. */
@@ -80,8 +88,8 @@ export interface Carrier {
 
 export abstract class Call implements Carried {
   /**
-   * Determines the routing. Most calls go to the leader, reads go wherever their consistency allows, and steps follow their
-   * transaction.
+   * Determines the routing. Most calls go to the leader, reads go wherever their consistency
+   * allows, and steps follow their transaction.
    */
   abstract readonly kind: "write" | "open-session" | "read" | "transaction" | "step";
   readonly owner: CallOwner;
@@ -114,11 +122,16 @@ export abstract class Call implements Carried {
   noSpaceAt: number | null = null;
   /** Nodes that reported that they cannot serve the call. */
   avoided: Set<string> | null = null;
-  /** The cluster of the current attempt, against whose limits the call counts. See `currentLink`. */
+  /**
+   * The cluster of the current attempt, against whose limits the call counts. See `currentLink`.
+   */
   link: { readonly shard: string | null } | null = null;
   /** Whether the call stays on its link, even if its database moves. */
   isPinned = false;
-  /** Whether the call repeats a part of a lost transaction. The limits on pending requests do not refuse such a call. */
+  /**
+   * Whether the call repeats a part of a lost transaction. The limits on pending requests do not
+   * refuse such a call.
+   */
   isReplay = false;
   /** Whether a read must be linearizable, regardless of the consistency that its caller chose. */
   needsLatest = false;
@@ -154,7 +167,10 @@ export abstract class Call implements Carried {
     return null;
   }
 
-  /** Whether the attempt goes to a shard, whose log indexes cannot be compared with those that the client has seen. */
+  /**
+   * Whether the attempt goes to a shard, whose log indexes cannot be compared with those that the
+   * client has seen.
+   */
   get #isOnShard(): boolean {
     return typeof this.link?.shard === "string";
   }
@@ -174,14 +190,16 @@ export abstract class Call implements Carried {
     return "the connection broke while rows were being read";
   }
 
-  /** Discards the responses of a lost attempt. Returns false if some have already been delivered. */
+  /**
+   * Discards the responses of a lost attempt. Returns false if some have already been delivered.
+   */
   restart(): boolean {
     return true;
   }
 
   /**
-   * Returns the timeout for the node. It is slightly shorter than the remaining time, so that the node's response, which
-   * includes the outcome, arrives before the client's deadline.
+   * Returns the timeout for the node. It is slightly shorter than the remaining time, so that the
+   * node's response, which includes the outcome, arrives before the client's deadline.
    */
   timeoutMs(now: number): number {
     const left = Math.min(this.deadline - now, this.deadlineMs);

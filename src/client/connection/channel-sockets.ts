@@ -1,6 +1,6 @@
 /**
- * Adds two features for which grpc-js has no option: aborting a connection attempt, and observing a message in transit. Both
- * rely on internals of the pinned version, and are covered by tests.
+ * Adds two features for which grpc-js has no option: aborting a connection attempt, and observing a
+ * message in transit. Both rely on internals of the pinned version, and are covered by tests.
  */
 
 import type { ClientHttp2Session, Http2Stream } from "node:http2";
@@ -12,11 +12,15 @@ import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 /**
  * - `received`: bytes of a message have arrived.
  * - `sent`: the kernel has accepted bytes that it had no room for earlier.
- * - `blocked`: the kernel still has no room. Node stops reading the HTTP/2 connection, so responses may be unread.
+ * - `blocked`: the kernel still has no room. Node stops reading the HTTP/2 connection, so responses
+ *   may be unread.
  */
 export type TrafficListener = (event: "received" | "sent" | "blocked") => void;
 
-/** How long a blocked write is reported. Linux resumes it once a third of its buffer is free, which can take seconds. */
+/**
+ * How long a blocked write is reported. Linux resumes it once a third of its buffer is free, which
+ * can take seconds.
+ */
 const BLOCKED_MS_MAX = 5_000;
 
 interface GrpcTransport {
@@ -41,9 +45,9 @@ interface SocketHandle {
 }
 
 /**
- * Reports a channel's traffic, and makes `close` abort a connection attempt. grpc-js would leave it open, so an address that
- * drops packets would keep the process alive for minutes. It passes each address object to `net.connect`, which accepts a
- * signal.
+ * Reports a channel's traffic, and makes `close` abort a connection attempt. grpc-js would leave it
+ * open, so an address that drops packets would keep the process alive for minutes. It passes each
+ * address object to `net.connect`, which accepts a signal.
  */
 export function manageSockets(client: Client, moved: TrafficListener): Client {
   const channel = client.getChannel();
@@ -69,7 +73,10 @@ export function manageSockets(client: Client, moved: TrafficListener): Client {
 
 let keepsProcessAlive = true;
 
-/** Lets the process exit while later connections are idle, as it would with an open file. A pending call has a timer. */
+/**
+ * Lets the process exit while later connections are idle, as it would with an open file. A pending
+ * call has a timer.
+ */
 export function unrefConnections(): void {
   keepsProcessAlive = false;
 }
@@ -85,7 +92,8 @@ function observe(transport: GrpcTransport, listener: TrafficListener): GrpcTrans
   const request = session.request.bind(session);
   session.request = (headers, options) => {
     const stream = request(headers, options);
-    // A load balancer may answer a status request with an error page, which says nothing about the node.
+    // A load balancer may answer a status request with an error page, which says nothing about the
+    // node.
     if (Reflect.get(headers ?? {}, ":path") === CLUSTER_METHODS.status.path) return stream;
     stream.on("data", () => moved("received"));
     observeBacklog(stream, moved);
@@ -97,7 +105,9 @@ function observe(transport: GrpcTransport, listener: TrafficListener): GrpcTrans
 /** Reports `sent` and `blocked`, every `PROGRESS_MS` while the stream has bytes to write. */
 export function observeBacklog(stream: Http2Stream, moved: TrafficListener): void {
   let isSampling = false;
-  /** The bytes that the kernel had accepted at the last sample, or Infinity if none were waiting. */
+  /**
+   * The bytes that the kernel had accepted at the last sample, or Infinity if none were waiting.
+   */
   let blockedAt = Number.POSITIVE_INFINITY;
   let blockedMs = 0;
   const sample = (): void => {

@@ -25,7 +25,10 @@ const COMMON_OPTIONS = {
   "grpc.enable_channelz": 0,
 };
 
-/** Options for channels that carry SQL streams. The client does its own retries, and the nodes limit the message size. */
+/**
+ * Options for channels that carry SQL streams. The client does its own retries, and the nodes limit
+ * the message size.
+ */
 export const STREAM_OPTIONS = {
   "grpc.enable_retries": 0,
   "grpc.service_config_disable_resolution": 1,
@@ -41,7 +44,8 @@ export const KEEPALIVE_OPTIONS = {
 
 /**
  * @param address HOST:PORT
- * @param tls null for an unencrypted channel. The files are reloaded for each channel to pick up renewed certificates.
+ * @param tls null for an unencrypted channel. The files are reloaded for each channel to pick up
+ *   renewed certificates.
  */
 export function openChannel(
   address: string,
@@ -80,7 +84,8 @@ function bearer(token: string) {
 }
 
 /**
- * Calls a unary method and invokes the callback once. It avoids gRPC's deadline, which depends on the global timers and `Date`.
+ * Calls a unary method and invokes the callback once. It avoids gRPC's deadline, which depends on
+ * the global timers and `Date`.
  */
 export function callUnary<T>(
   client: Client,

@@ -1,4 +1,7 @@
-/** A client's connections to one cluster, and the calls that wait for it. Each has its own limits, so an outage stays local. */
+/**
+ * A client's connections to one cluster, and the calls that wait for it. Each has its own limits,
+ * so an outage stays local.
+ */
 
 import { databaseNameOf } from "../../model/databases.ts";
 import {
@@ -39,7 +42,9 @@ export class ClusterLink implements RouterOwner {
   readonly parked = new Set<Call>();
   readonly watchRuns: WatchSlots;
   readonly blobChunks = new Semaphore(BLOB_CHUNKS_MAX);
-  /** The pending calls and their bytes. A database whose writes are waiting leaves room for others. */
+  /**
+   * The pending calls and their bytes. A database whose writes are waiting leaves room for others.
+   */
   readonly #requests: UserLimit;
   readonly #bytes: UserLimit;
   readonly #limits: ClientOptions["limits"];
@@ -112,7 +117,10 @@ export class ClusterLink implements RouterOwner {
   }
 }
 
-/** Returns the link of a call that has been submitted. `Call` cannot name this class, which depends on it. */
+/**
+ * Returns the link of a call that has been submitted. `Call` cannot name this class, which depends
+ * on it.
+ */
 export function currentLink(call: Call): ClusterLink {
   return call.link as ClusterLink;
 }

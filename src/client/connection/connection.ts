@@ -1,6 +1,7 @@
 /**
- * A connection to one node: a gRPC channel with a single stream (Sql.Connect) that multiplexes requests. A connection never
- * retries or reconnects. When it closes, it hands its pending requests back to their owner.
+ * A connection to one node: a gRPC channel with a single stream (Sql.Connect) that multiplexes
+ * requests. A connection never retries or reconnects. When it closes, it hands its pending requests
+ * back to their owner.
  */
 
 import type { ServiceError } from "@grpc/grpc-js";
@@ -48,13 +49,17 @@ import { FATAL_CODES, pauseMs } from "./retry.ts";
 /** Maximum frame size. A request that is larger than this gets a frame of its own. */
 const FRAME_BYTES = 900 * 1024;
 
-/** Maximum number of frames that the socket has not accepted yet. Further requests are batched into a larger frame. */
+/**
+ * Maximum number of frames that the socket has not accepted yet. Further requests are batched into
+ * a larger frame.
+ */
 const FRAMES_IN_FLIGHT_MAX = 2;
 
 /**
- * Minimum number of responses delivered per event loop turn; a turn delivers this many or half of the pending requests,
- * whichever is more. Follow-up requests are sent before the remaining responses are delivered, so the node and the client work
- * in parallel. With smaller groups, the overhead would outweigh the benefit.
+ * Minimum number of responses delivered per event loop turn; a turn delivers this many or half of
+ * the pending requests, whichever is more. Follow-up requests are sent before the remaining
+ * responses are delivered, so the node and the client work in parallel. With smaller groups, the
+ * overhead would outweigh the benefit.
  */
 const READS_MIN = 32;
 const WRITES_MIN = 128;
@@ -85,7 +90,10 @@ export class Connection {
   clusterId: string | null = null;
   /** ID of the node that serves the stream, or 0 until it has responded. */
   node = 0;
-  /** Whether the node advertises a different address, which suggests that this address is a load balancer. */
+  /**
+   * Whether the node advertises a different address, which suggests that this address is a load
+   * balancer.
+   */
   isIndirect = false;
   /** When the node first responded. */
   readyAt = 0;
@@ -116,14 +124,23 @@ export class Connection {
   /** Number of responses to deliver per turn, or 0 if no turn is scheduled. */
   #groupSize = 0;
 
-  /** While a large response arrives, an empty frame keeps the node from treating a transaction as idle. */
+  /**
+   * While a large response arrives, an empty frame keeps the node from treating a transaction as
+   * idle.
+   */
   readonly #arrival = new SlowArrival(() => {
     if (this.isReady && this.#framesInFlight === 0) this.#write(EMPTY_FRAME);
   });
 
-  /** When the node last sent or accepted any part of a message, or when it was last sent a request after being idle. */
+  /**
+   * When the node last sent or accepted any part of a message, or when it was last sent a request
+   * after being idle.
+   */
   lastHeardAt = 0;
-  /** Like `lastHeardAt`, but only for responses, since even a leader without a majority shows other signs of life. */
+  /**
+   * Like `lastHeardAt`, but only for responses, since even a leader without a majority shows other
+   * signs of life.
+   */
   lastServedAt = 0;
   /** When a blocked write last kept this process from reading what the node has sent. */
   lastBlockedAt = 0;
@@ -201,7 +218,8 @@ export class Connection {
   }
 
   /**
-   * Handles the node's headers. No request is sent before they arrive, so a failure to connect means that nothing was applied.
+   * Handles the node's headers. No request is sent before they arrive, so a failure to connect
+   * means that nothing was applied.
    */
   #onGreeting(metadata: Metadata): void {
     // Any other headers come from a load balancer's error page.
@@ -254,17 +272,22 @@ export class Connection {
     this.#schedule();
   }
 
-  /** Requests the node's status outside the stream. The callback is invoked once, and never synchronously. */
+  /**
+   * Requests the node's status outside the stream. The callback is invoked once, and never
+   * synchronously.
+   */
   status(timeoutMs: number, answer: Answer<StatusResponse>): void {
     this.#callCluster(CLUSTER_METHODS.status, {}, timeoutMs, answer);
   }
 
   /**
-   * Requests the status over the same route as the stream, and reports the first conclusive response.
-   * A load balancer may pick a node that cannot relay the request, so two or three copies are sent. The number is random
-   * because a fixed sequence of calls could fall into step with round-robin balancing and hit the same node on every attempt.
-   * A refusal to relay says nothing about the stream's node, so while requests are pending, a refused copy is sent again until
-   * the timeout. An idle stream fails immediately instead, because it is cheap to replace.
+   * Requests the status over the same route as the stream, and reports the first conclusive
+   * response.
+   * A load balancer may pick a node that cannot relay the request, so two or three copies are sent.
+   * The number is random because a fixed sequence of calls could fall into step with round-robin
+   * balancing and hit the same node on every attempt. A refusal to relay says nothing about the
+   * stream's node, so while requests are pending, a refused copy is sent again until the timeout.
+   * An idle stream fails immediately instead, because it is cheap to replace.
    */
   probe(timeoutMs: number, answer: Answer<StatusResponse>): void {
     let pending = this.isIndirect ? 2 + Math.round(Math.random()) : 1;
@@ -284,7 +307,10 @@ export class Connection {
     const copies = Array.from({ length: pending }, () => send(timeoutMs));
   }
 
-  /** Waits until the archive contains all log entries up to `index`. The callback is invoked as for `status`. */
+  /**
+   * Waits until the archive contains all log entries up to `index`. The callback is invoked as for
+   * `status`.
+   */
   archive(index: number, database: string, timeoutMs: number, answer: Answer<object>): void {
     // The node's own error is more informative than a client-side timeout.
     const nodeMs = Math.ceil(timeoutMs - Math.min(ANSWER_MS_MAX, timeoutMs / 4));
@@ -408,7 +434,10 @@ export class Connection {
     this.#end(new BalsaError("PROTOCOL", message, { cause: error }));
   }
 
-  /** Delivers a group of responses. The next group is delivered after their callers' follow-up requests have been sent. */
+  /**
+   * Delivers a group of responses. The next group is delivered after their callers' follow-up
+   * requests have been sent.
+   */
   #takeGroup(): void {
     const inbox = this.#inbox;
     if (this.#groupSize === 0) {
@@ -455,7 +484,8 @@ export class Connection {
     try {
       for (const response of rest) this.#onResponse(response);
     } catch {
-      // The response is malformed, so its call and the remaining calls are lost with the connection.
+      // The response is malformed, so its call and the remaining calls are lost with the
+      // connection.
     }
   }
 
@@ -507,7 +537,8 @@ function takeGroup(connection: Connection): void {
 }
 
 /**
- * Maps a gRPC error to PROTOCOL if TLS fails or the server is not a Balsa node, and to UNAVAILABLE if nothing responds.
+ * Maps a gRPC error to PROTOCOL if TLS fails or the server is not a Balsa node, and to UNAVAILABLE
+ * if nothing responds.
  */
 function toBalsaError(address: string, error: ServiceError | null): BalsaError {
   const atAddress = (code: BalsaCode, message: string, facts: Facts = {}) =>

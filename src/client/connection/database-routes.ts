@@ -1,8 +1,9 @@
 /**
- * Chooses the cluster for each call, and follows databases that move (docs/decisions/databases.md#shards).
+ * Chooses the cluster for each call, and follows databases that move
+ * (docs/decisions/databases.md#shards).
  *
- * A route is only a hint, because a cluster serves only the databases that it owns. A write keeps its session and sequence number
- * when it follows its database, so it still takes effect once.
+ * A route is only a hint, because a cluster serves only the databases that it owns. A write keeps
+ * its session and sequence number when it follows its database, so it still takes effect once.
  */
 
 import { databaseNameOf, isDatabaseName, MAIN, noSuchDatabase } from "../../model/databases.ts";
@@ -22,7 +23,10 @@ export type ShardAddress = Omit<MoveRoute, "source">;
 export interface RoutesOwner extends LinkOwner {
   /** Dispatches a call after a backoff. */
   pause(call: Call): void;
-  /** Sends a batch without a session, or else a trivial read, to one cluster. @returns null if it succeeds */
+  /**
+   * Sends a batch without a session, or else a trivial read, to one cluster.
+   * @returns null if it succeeds
+   */
   probe(link: ClusterLink, database: string, batch?: Uint8Array): Promise<Failure | null>;
 }
 
@@ -32,7 +36,9 @@ interface Route {
   secret: string | undefined;
 }
 
-/** How long a client without a directory waits for a shard before it asks its own endpoints again. */
+/**
+ * How long a client without a directory waits for a shard before it asks its own endpoints again.
+ */
 const UNREACHABLE_MS = 500;
 const LOOKING_UP = failure("UNAVAILABLE", "the first shard has not reported where the database is");
 
@@ -41,7 +47,8 @@ export class DatabaseRoutes {
   /** All links, keyed by their shard's address. */
   readonly links = new Map<string, ClusterLink>();
   /**
-   * Reads the directory's changes and passes them to `set`. It is null unless the client is from `connectShards`.
+   * Reads the directory's changes and passes them to `set`. It is null unless the client is from
+   * `connectShards`.
    * It passes `suspect` to `remove` if that database has been dropped.
    */
   refresh: ((suspect?: string) => Promise<void>) | null = null;
@@ -91,7 +98,10 @@ export class DatabaseRoutes {
     before.unpark();
   }
 
-  /** Takes over a call that cannot be sent yet, and dispatches it later. Returns false if it can be sent. */
+  /**
+   * Takes over a call that cannot be sent yet, and dispatches it later. Returns false if it can be
+   * sent.
+   */
   defers(call: Call): boolean {
     const name = databaseNameOf(call);
     if (this.refresh !== null && name !== MAIN && !this.#routes.has(name) && isDatabaseName(name)) {
@@ -101,7 +111,10 @@ export class DatabaseRoutes {
     return call.readConsistency === null && this.#held.get(name)?.push(call) !== undefined;
   }
 
-  /** Takes over a call that was rejected because of a move, and dispatches it later. Returns false for any other rejection. */
+  /**
+   * Takes over a call that was rejected because of a move, and dispatches it later. Returns false
+   * for any other rejection.
+   */
   refused(call: Call, why: Failure): boolean {
     const link = currentLink(call);
     const name = databaseNameOf(call);
@@ -126,7 +139,10 @@ export class DatabaseRoutes {
     return true;
   }
 
-  /** Notes that a call is waiting for its cluster. The shard that its route names may have been removed or replaced since. */
+  /**
+   * Notes that a call is waiting for its cluster. The shard that its route names may have been
+   * removed or replaced since.
+   */
   parked(call: Call): void {
     const [name, link] = [call.writeOptions?.database, currentLink(call)];
     if (name === undefined || link === this.home || this.#suspect.has(name)) return;
@@ -147,7 +163,10 @@ export class DatabaseRoutes {
     if (code === "DATABASE_MOVED") this.set(name, facts as ShardAddress, facts["secret"]);
   }
 
-  /** Completes the move that led to the current route, because its mover may have died after the release. */
+  /**
+   * Completes the move that led to the current route, because its mover may have died after the
+   * release.
+   */
   async #activate(name: string): Promise<void> {
     const route = this.#routes.get(name);
     if (route?.secret === undefined) return;
@@ -214,7 +233,8 @@ export class DatabaseRoutes {
 
 /**
  * Whether writes must wait for a move, or likewise for a repair.
- * A restored copy of the source, such as a staging cluster, has another id. It must not lead clients to the real database.
+ * A restored copy of the source, such as a staging cluster, has another id. It must not lead
+ * clients to the real database.
  */
 function isMoving({ router }: ClusterLink, { code, facts }: Failure): boolean {
   return (

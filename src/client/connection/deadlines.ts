@@ -1,6 +1,7 @@
 /**
- * Enforces the deadlines and abort signals of pending calls, using one timer for all calls and one listener per signal. The
- * timer stops within a tick of the last call, so it does not keep an idle process alive.
+ * Enforces the deadlines and abort signals of pending calls, using one timer for all calls and one
+ * listener per signal. The timer stops within a tick of the last call, so it does not keep an idle
+ * process alive.
  */
 
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
@@ -12,7 +13,10 @@ const TICK_MS = 250;
 export interface DeadlinesOwner {
   expired(call: Call): void;
   aborted(call: Call): void;
-  /** Called about every `TICK_MS` while calls are pending. Returns the maximum delay until the next tick, in milliseconds. */
+  /**
+   * Called about every `TICK_MS` while calls are pending. Returns the maximum delay until the next
+   * tick, in milliseconds.
+   */
   tick(now: number): number;
 }
 
@@ -24,7 +28,10 @@ interface Watched {
 export class Deadlines {
   readonly #owner: DeadlinesOwner;
   readonly #tickMs: number;
-  /** The pending calls form a linked list, which is cheaper than a Set when many are added and removed. */
+  /**
+   * The pending calls form a linked list, which is cheaper than a Set when many are added and
+   * removed.
+   */
   #first: Call | null = null;
   #last: Call | null = null;
   readonly #signals = new Map<AbortSignal, Watched>();

@@ -1,4 +1,7 @@
-/** Decides whether a call whose attempt has failed is retried at once, retried after a backoff, or rejected. */
+/**
+ * Decides whether a call whose attempt has failed is retried at once, retried after a backoff, or
+ * rejected.
+ */
 
 import { BalsaError, type Failure, isBalsaCode, toFailure } from "../../model/errors.ts";
 import { unreachable } from "../../std/invariant.ts";
@@ -13,7 +16,10 @@ import { ReadCall } from "./read-call.ts";
 import { NO_SPACE_RETRY_MS, pauseMs, RETRY, type RetryRule } from "./retry.ts";
 import { NumberedCall, WriteCall } from "./write-call.ts";
 
-/** Maximum number of attempts without backoff. This is enough to try a former leader and then follow its redirect. */
+/**
+ * Maximum number of attempts without backoff. This is enough to try a former leader and then follow
+ * its redirect.
+ */
 const IMMEDIATE_ATTEMPTS_MAX = 3;
 
 interface AttemptsOwner {
@@ -95,8 +101,9 @@ export class FailedAttempts {
   }
 
   /**
-   * Determines the outcome of a rejected write whose earlier attempt may still be in flight. Before the error is reported, the
-   * nodes either record that the write must never be applied or return the result of the earlier attempt.
+   * Determines the outcome of a rejected write whose earlier attempt may still be in flight. Before
+   * the error is reported, the nodes either record that the write must never be applied or return
+   * the result of the earlier attempt.
    */
   #exclude(call: WriteCall, failure: Failure): void {
     const { deadline, signal, writeOptions } = call;
@@ -114,7 +121,10 @@ export class FailedAttempts {
     );
   }
 
-  /** Stops treating the node that rejected the call as the leader. A read also avoids that node on its next attempt. */
+  /**
+   * Stops treating the node that rejected the call as the leader. A read also avoids that node on
+   * its next attempt.
+   */
   #doubt(call: Call, failure: Failure, from: string): void {
     currentLink(call).router.refuted(from, call.epoch, failure.facts["leader"] || undefined);
     if (call.readConsistency === null) return;
@@ -179,7 +189,8 @@ function ruleFor(call: Call, { code }: Failure): RetryRule {
   if (code !== "NO_SPACE") return isBalsaCode(code) ? RETRY[code] : "never";
   const now = performance.now();
   call.noSpaceAt ??= now;
-  // Stop retrying well before the deadline, because an attempt that is cut short would have an unknown outcome.
+  // Stop retrying well before the deadline, because an attempt that is cut short would have an
+  // unknown outcome.
   const endsAt = Math.min(call.noSpaceAt + NO_SPACE_RETRY_MS, call.deadline - call.deadlineMs / 2);
   return now < endsAt ? RETRY[code] : "never";
 }

@@ -1,6 +1,7 @@
 /**
- * Loads a second copy of grpc-js that uses the real timers. grpc-js calls the global timers, so with fake timers it could
- * neither connect nor detect failures. See docs/decisions/clients.md#fake-timers.
+ * Loads a second copy of grpc-js that uses the real timers. grpc-js calls the global timers, so
+ * with fake timers it could neither connect nor detect failures. See
+ * docs/decisions/clients.md#fake-timers.
  */
 
 import { readFileSync } from "node:fs";

@@ -1,4 +1,7 @@
-/** A gRPC name resolver that uses `resolveHost`, because gRPC's own starts a new lookup for every channel. */
+/**
+ * A gRPC name resolver that uses `resolveHost`, because gRPC's own starts a new lookup for every
+ * channel.
+ */
 
 import { type experimental, Metadata, status } from "@grpc/grpc-js";
 import { messageOf } from "../../std/error-message.ts";
@@ -7,7 +10,9 @@ import { hostOf, resolveHost } from "../../std/host-lookup.ts";
 /** The scheme of the targets that this resolver handles, as in `balsa:HOST:PORT`. */
 export const HOST_SCHEME = "balsa";
 
-/** Resolves once per channel. That is enough, because a channel that fails to connect is replaced. */
+/**
+ * Resolves once per channel. That is enough, because a channel that fails to connect is replaced.
+ */
 export class HostResolver implements experimental.Resolver {
   readonly #address: string;
   readonly #listener: experimental.ResolverListener;
@@ -30,7 +35,10 @@ export class HostResolver implements experimental.Resolver {
     this.#lookup = lookup;
   }
 
-  /** Called when the channel closes or becomes idle. An idle channel resolves again when it is next used. */
+  /**
+   * Called when the channel closes or becomes idle. An idle channel resolves again when it is next
+   * used.
+   */
   destroy(): void {
     this.#lookup = null;
   }

@@ -11,9 +11,12 @@ import {
 import type { Call } from "./call.ts";
 import { FATAL_CODES } from "./retry.ts";
 
-/** Creates the error for a node's final rejection. An earlier attempt may still have been applied. */
+/**
+ * Creates the error for a node's final rejection. An earlier attempt may still have been applied.
+ */
 export function refusalError(call: Call, failure: Failure): BalsaError | SqlError {
-  // SQLite errors occur after deduplication, and the client has ensured that no earlier attempt can still be applied.
+  // SQLite errors occur after deduplication, and the client has ensured that no earlier attempt can
+  // still be applied.
   if (!isBalsaCode(failure.code))
     return withSql(toError(failure), call.sqlAt(failure.statementIndex));
   if (failure.outcome === "applied") return toError(failure);
@@ -21,8 +24,8 @@ export function refusalError(call: Call, failure: Failure): BalsaError | SqlErro
 }
 
 /**
- * Creates the error for an expired deadline. The code is DEADLINE_EXCEEDED regardless of the cause, unless the client is
- * misconfigured. If no node could be reached, `unavailable` gives the reason.
+ * Creates the error for an expired deadline. The code is DEADLINE_EXCEEDED regardless of the cause,
+ * unless the client is misconfigured. If no node could be reached, `unavailable` gives the reason.
  */
 export function deadlineError(call: Call, unavailable: BalsaError | null): BalsaError {
   const last = (call.attempts === 0 ? unavailable : null) ?? call.lastFailure;

@@ -1,6 +1,6 @@
 /**
- * Pending reads, which return the first row for `get`, all rows for `all`, or a stream for `iterate`. Nodes send only a few
- * chunks ahead of the consumer.
+ * Pending reads, which return the first row for `get`, all rows for `all`, or a stream for
+ * `iterate`. Nodes send only a few chunks ahead of the consumer.
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
@@ -16,7 +16,9 @@ import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
 import { type Served, servedOf } from "./served.ts";
 
-/** How many chunks a node may send ahead, and how many are consumed before the client requests more. */
+/**
+ * How many chunks a node may send ahead, and how many are consumed before the client requests more.
+ */
 const WINDOW_CHUNKS = 8;
 const REFILL_CHUNKS = 4;
 
@@ -61,8 +63,8 @@ export abstract class ReadCall extends Call {
   }
 
   /**
-   * Whether the read can start again on another node at any time. A moved read is linearizable, which satisfies `atLeast` only if
-   * that index is known to be committed.
+   * Whether the read can start again on another node at any time. A moved read is linearizable,
+   * which satisfies `atLeast` only if that index is known to be committed.
    */
   get isMovable(): boolean {
     return this.terms.request.atLeast <= this.owner.seenIndex;
@@ -74,7 +76,8 @@ export abstract class ReadCall extends Call {
 
   body(now: number): RequestBody {
     const { window, maxWaitMs } = this;
-    // An error can reveal the leader's data without an index, so `atLeast` is not enough on a follower.
+    // An error can reveal the leader's data without an index, so `atLeast` is not enough on a
+    // follower.
     const consistency = this.isSpread ? "linearizable" : this.consistencyFor(this.consistency);
     const timeoutMs = this.timeoutMs(now);
     return { ...this.terms.request, consistency, timeoutMs, window, maxWaitMs };
@@ -103,7 +106,10 @@ export abstract class ReadCall extends Call {
     return this.#types;
   }
 
-  /** Decodes the rows of the next chunk. Throws INVALID_ARGUMENT for an integer that `integers` does not allow. */
+  /**
+   * Decodes the rows of the next chunk. Throws INVALID_ARGUMENT for an integer that `integers` does
+   * not allow.
+   */
   protected decode(bytes: Uint8Array): Row[] {
     const { integers, raw } = this.terms;
     const { columns, rows } = raw
@@ -150,7 +156,10 @@ abstract class ValueRead<T> extends ReadCall {
     });
   }
 
-  /** Collects a chunk's rows, and returns whether the result is complete. If it is not, more chunks have been requested. */
+  /**
+   * Collects a chunk's rows, and returns whether the result is complete. If it is not, more chunks
+   * have been requested.
+   */
   protected abstract gather(rows: Row[], done: boolean): boolean;
 
   protected answer(value: T): void {
@@ -222,8 +231,8 @@ interface Waiter {
 }
 
 /**
- * A stream of rows that are fetched as they are consumed, starting with the first `next`. The deadline applies only while a row
- * is awaited, so a slow consumer cannot exceed it.
+ * A stream of rows that are fetched as they are consumed, starting with the first `next`. The
+ * deadline applies only while a row is awaited, so a slow consumer cannot exceed it.
  */
 export class RowStream extends ReadCall implements AsyncIterableIterator<Row, undefined> {
   readonly #start: (call: RowStream) => void;
@@ -299,7 +308,10 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
     }
   }
 
-  /** Returns the next buffered row, or undefined if there is none. Sets the state to `over` after the last row. */
+  /**
+   * Returns the next buffered row, or undefined if there is none. Sets the state to `over` after
+   * the last row.
+   */
   #nextRow(): Row | undefined {
     for (;;) {
       const row = this.#rows[this.#at];
@@ -362,7 +374,9 @@ export class RowStream extends ReadCall implements AsyncIterableIterator<Row, un
   }
 }
 
-/** A value conversion error fails only the call, whereas a malformed response fails the connection. */
+/**
+ * A value conversion error fails only the call, whereas a malformed response fails the connection.
+ */
 function toCallError(error: unknown): BalsaError {
   if (error instanceof BalsaError && error.code !== "PROTOCOL") return error;
   throw error;

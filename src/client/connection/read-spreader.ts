@@ -1,9 +1,10 @@
 /**
- * Moves session and linearizable reads to followers while the leader is busy (docs/decisions/reads.md#follower-reads).
+ * Moves session and linearizable reads to followers while the leader is busy
+ * (docs/decisions/reads.md#follower-reads).
  *
- * Each read asks its node to return it if it cannot start promptly. When the leader returns a read, the client sends reads to the
- * followers for a while. During that time it probes all nodes, and uses only the followers that respond about as fast as the
- * leader.
+ * Each read asks its node to return it if it cannot start promptly. When the leader returns a read,
+ * the client sends reads to the followers for a while. During that time it probes all nodes, and
+ * uses only the followers that respond about as fast as the leader.
  */
 
 import { type BalsaCode, type Failure, isBalsaCode } from "../../model/errors.ts";
@@ -13,22 +14,37 @@ import type { Connection } from "./connection.ts";
 import { ReadCall } from "./read-call.ts";
 import type { Router } from "./router.ts";
 
-/** How long a read may wait on a node before the node returns it. With 20 ms, scheduling delays made short reads move. */
+/**
+ * How long a read may wait on a node before the node returns it. With 20 ms, scheduling delays made
+ * short reads move.
+ */
 const WAIT_MS = 60;
 /** While all nodes are busy, a read's waits on the leader double, up to this limit. */
 const WAIT_MS_MAX = 2_000;
-/** How long reads prefer the followers after the leader has returned a read, in addition to twice that read's next wait. */
+/**
+ * How long reads prefer the followers after the leader has returned a read, in addition to twice
+ * that read's next wait.
+ */
 const LEADER_BUSY_MS = 250;
-/** How long a follower is skipped after it has returned a read. This is about the amount of work that it still has queued. */
+/**
+ * How long a follower is skipped after it has returned a read. This is about the amount of work
+ * that it still has queued.
+ */
 const FOLLOWER_BUSY_MS = WAIT_MS;
 /** A follower is used only if it answers a probe at most this long after the leader does. */
 const NEAR_MS = 25;
 /** The interval between probes. A follower that has not answered by then loses its reads. */
 const PROBE_INTERVAL_MS = 200;
 const PROBE_TIMEOUT_MS = 1_000;
-/** The fraction of its deadline that a read may spend moving between nodes. It then waits on the leader. */
+/**
+ * The fraction of its deadline that a read may spend moving between nodes. It then waits on the
+ * leader.
+ */
 const DEADLINE_SHARE = 0.2;
-/** Reads with a shorter deadline stay on the leader, because they could not recover from a silent follower in time. */
+/**
+ * Reads with a shorter deadline stay on the leader, because they could not recover from a silent
+ * follower in time.
+ */
 const DEADLINE_MS_MIN = 1_000;
 
 /** Errors that are caused by the request, so that another node would return them too. */
@@ -58,13 +74,17 @@ export class ReadSpreader {
     this.#resend = resend;
   }
 
-  /** Chooses between the router's connection and a follower, and sets how long the read may wait there. */
+  /**
+   * Chooses between the router's connection and a follower, and sets how long the read may wait
+   * there.
+   */
   route(call: ReadCall, routed: Connection | null): Connection | null {
     call.maxWaitMs = undefined;
     call.isSpread = false;
     if (routed === null || !call.isMovable || call.deadlineMs < DEADLINE_MS_MIN) return routed;
     const leader = this.#router.leaderConnection;
-    // The node may be a busy leader. The client has its status by the time that it returns the read.
+    // The node may be a busy leader. The client has its status by the time that it returns the
+    // read.
     if (leader === null && !call.wasReturned) call.maxWaitMs = WAIT_MS;
     if (routed !== leader || this.#router.isOnlyNode) return routed;
     call.maxWaitMs = WAIT_MS;
@@ -79,7 +99,10 @@ export class ReadSpreader {
     return routed;
   }
 
-  /** Resends a read that a node has returned, or that failed because of its follower. Returns false for any other rejection. */
+  /**
+   * Resends a read that a node has returned, or that failed because of its follower. Returns false
+   * for any other rejection.
+   */
   refused(call: ReadCall, { code, facts }: Failure, from: string): boolean {
     const isBusy = facts["waitedFor"] === "reader";
     const isFinal = isBalsaCode(code) ? REQUEST_ERRORS.has(code) : !isFault(code);
@@ -101,7 +124,8 @@ export class ReadSpreader {
   }
 
   #leaderIsBusy(now: number, spentMs: number): void {
-    // The probes must outlast the read's next wait, so that it finds a follower if it is returned again.
+    // The probes must outlast the read's next wait, so that it finds a follower if it is returned
+    // again.
     this.#leaderBusyUntil = Math.max(
       this.#leaderBusyUntil,
       now + LEADER_BUSY_MS + 2 * waitAfter(spentMs),

@@ -5,10 +5,10 @@ import type { BalsaCode } from "../../model/errors.ts";
 /**
  * - `elsewhere`: not executed; retry immediately on another node.
  * - `later`: not executed; retry after a pause.
- * - `same`: possibly executed. A read is retried; a write is retried with the same session and sequence number, so
- *   that it takes effect once.
- * - `session`: not executed because the session expired; a write moves to a new session unless the outcome of an
- *   earlier attempt is unknown.
+ * - `same`: possibly executed. A read is retried; a write is retried with the same session and
+ *   sequence number, so that it takes effect once.
+ * - `session`: not executed because the session expired; a write moves to a new session unless the
+ *   outcome of an earlier attempt is unknown.
  * - `never`: a retry would fail the same way.
  */
 export type RetryRule = "elsewhere" | "later" | "same" | "session" | "never";
@@ -60,7 +60,10 @@ export const FATAL_CODES: ReadonlySet<BalsaCode> = new Set<BalsaCode>([
   "PERMISSION_DENIED",
 ]);
 
-/** How long NO_SPACE is retried. This is enough for a node with free space to take over or for the WAL to be truncated. */
+/**
+ * How long NO_SPACE is retried. This is enough for a node with free space to take over or for the
+ * WAL to be truncated.
+ */
 export const NO_SPACE_RETRY_MS = 3_000;
 
 /** Minimum and maximum backoff between attempts. */
@@ -68,8 +71,9 @@ const PAUSE_MS_MIN = 20;
 const PAUSE_MS_MAX = 500;
 
 /**
- * Returns the backoff before the next attempt: a sixth of the time already spent, with ±25% jitter. The end of a short outage
- * is therefore detected quickly, while a long outage causes only two attempts per second.
+ * Returns the backoff before the next attempt: a sixth of the time already spent, with ±25% jitter.
+ * The end of a short outage is therefore detected quickly, while a long outage causes only two
+ * attempts per second.
  */
 export function pauseMs(spentMs: number, random: number = Math.random()): number {
   const pause = Math.min(PAUSE_MS_MAX, Math.max(PAUSE_MS_MIN, spentMs / 6));

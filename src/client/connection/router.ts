@@ -1,9 +1,10 @@
 /**
  * Finds the cluster's nodes and its leader, and chooses the connection for each call.
  *
- * While no leader is known and calls are waiting, the router probes all nodes in parallel with a short backoff. It keeps using
- * a leader until the leader steps down or fails, or another node reports a later term. If the leader is not directly reachable,
- * for example behind a load balancer, another node relays the connection (docs/decisions/network.md#load-balancers).
+ * While no leader is known and calls are waiting, the router probes all nodes in parallel with a
+ * short backoff. It keeps using a leader until the leader steps down or fails, or another node
+ * reports a later term. If the leader is not directly reachable, for example behind a load
+ * balancer, another node relays the connection (docs/decisions/network.md#load-balancers).
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";
@@ -25,29 +26,42 @@ import { FATAL_CODES, pauseMs } from "./retry.ts";
 const PROBE_TIMEOUT_MS = 500;
 
 /**
- * Maximum stale reads per turn that share a frame to one node. A frame costs as much as 30 reads, but larger groups would leave
- * the other nodes idle.
+ * Maximum stale reads per turn that share a frame to one node. A frame costs as much as 30 reads,
+ * but larger groups would leave the other nodes idle.
  */
 const BATCHED_READS_MAX = 32;
 
-/** Maximum consecutive leader hints to follow before probing all nodes, because outdated hints can form a cycle. */
+/**
+ * Maximum consecutive leader hints to follow before probing all nodes, because outdated hints can
+ * form a cycle.
+ */
 const HINTS_IN_A_ROW_MAX = 3;
 
-/** How long to wait for a direct connection to a discovered leader before asking another node to act as a relay. */
+/**
+ * How long to wait for a direct connection to a discovered leader before asking another node to act
+ * as a relay.
+ */
 const RELAY_AFTER_MS = 250;
 
 /**
- * How often the other nodes are probed while the leader is silent. This bounds the time to notice an election.
+ * How often the other nodes are probed while the leader is silent. This bounds the time to notice
+ * an election.
  */
 const DOUBT_MS = 50;
 
 /** Backoff before reconnecting to a node. */
 const RECONNECT_MS_MIN = 50;
 const RECONNECT_MS_MAX = 500;
-/** Maximum backoff for an advertised address that has never responded, when the client is behind a load balancer. */
+/**
+ * Maximum backoff for an advertised address that has never responded, when the client is behind a
+ * load balancer.
+ */
 const RECONNECT_MS_HIDDEN = 30_000;
 
-/** How long calls wait for the remaining endpoints after the first one responds, in case they belong to another cluster. */
+/**
+ * How long calls wait for the remaining endpoints after the first one responds, in case they belong
+ * to another cluster.
+ */
 const GREETINGS_MS_MAX = 100;
 
 /** Maximum number of known nodes. A cluster has far fewer, so a longer list indicates a bug. */
@@ -56,7 +70,10 @@ const MEMBERS_MAX = 100;
 export interface RouterOwner {
   /** Calls that are waiting for a leader or for any node may be able to proceed. */
   unpark(): void;
-  /** Whether any calls are pending. This includes calls already sent, because a partitioned node holds reads for a while. */
+  /**
+   * Whether any calls are pending. This includes calls already sent, because a partitioned node
+   * holds reads for a while.
+   */
   isWaiting(): boolean;
   /** None of the endpoints is a usable node of this cluster, so waiting calls must fail. */
   hopeless(error: BalsaError): void;
@@ -71,7 +88,10 @@ export interface Member {
   retryAt: number;
   lastError: BalsaError | null;
   lastFailedAt: number;
-  /** The leader that this member reported during the current search, unless the member reported itself. */
+  /**
+   * The leader that this member reported during the current search, unless the member reported
+   * itself.
+   */
   namedLeader: Pick<StatusResponse, "leader" | "leaderAddress"> | null;
   /** Whether the member has responded as a node of this client's cluster. */
   isOwn: boolean;
@@ -100,7 +120,10 @@ export class Router implements ConnectionOwner {
   #lastRead: Connection | null = null;
   #searchTimer: NodeJS.Timeout | null = null;
   #reopenAt = 0;
-  /** The cluster of the first node that responded. Null if no node has responded or its cluster has not formed yet. */
+  /**
+   * The cluster of the first node that responded. Null if no node has responded or its cluster has
+   * not formed yet.
+   */
   #cluster: SeenCluster | null = null;
   #conflict: BalsaError | null = null;
   /** Endpoints that have neither responded nor failed. */
@@ -118,7 +141,8 @@ export class Router implements ConnectionOwner {
   }
 
   /**
-   * Incremented whenever the known leader changes, so that responses from an earlier epoch do not affect the current leader.
+   * Incremented whenever the known leader changes, so that responses from an earlier epoch do not
+   * affect the current leader.
    */
   get epoch(): number {
     return this.#epoch;
@@ -129,7 +153,9 @@ export class Router implements ConnectionOwner {
     return this.#cluster?.id ?? null;
   }
 
-  /** The error to report if the endpoints belong to two different clusters, or null if they do not. */
+  /**
+   * The error to report if the endpoints belong to two different clusters, or null if they do not.
+   */
   get conflict(): BalsaError | null {
     return this.#conflict;
   }
@@ -188,7 +214,10 @@ export class Router implements ConnectionOwner {
     return this.#leader.connection ?? this.#open(this.#leader, performance.now());
   }
 
-  /** Routes linearizable and session reads to the leader, which needs only one round trip, or to any node as a fallback. */
+  /**
+   * Routes linearizable and session reads to the leader, which needs only one round trip, or to any
+   * node as a fallback.
+   */
   forRead(avoided: ReadonlySet<string> | null): Connection | null {
     const leader = this.#leader;
     if (leader?.connection?.isReady === true && avoided?.has(leader.address) !== true) {
@@ -199,7 +228,10 @@ export class Router implements ConnectionOwner {
     return this.forStaleRead(avoided);
   }
 
-  /** Picks the less busy of two random nodes. Reads from the same turn are batched, because a frame costs more than a read. */
+  /**
+   * Picks the less busy of two random nodes. Reads from the same turn are batched, because a frame
+   * costs more than a read.
+   */
   forStaleRead(avoided: ReadonlySet<string> | null): Connection | null {
     if (this.#ready.length < this.#members.size) this.#reopen();
     let ready = this.#ready;
@@ -225,7 +257,10 @@ export class Router implements ConnectionOwner {
     for (const member of this.#members.values()) this.#open(member, now);
   }
 
-  /** Handles a node's rejection of a call sent in the given epoch. If the node was the leader, it may have been replaced. */
+  /**
+   * Handles a node's rejection of a call sent in the given epoch. If the node was the leader, it
+   * may have been replaced.
+   */
   refuted(from: string, epoch: number, hint: string | undefined): void {
     const wasLeader = epoch === this.#epoch && this.#leader?.address === from;
     const { isIndirect } = this;
@@ -243,7 +278,10 @@ export class Router implements ConnectionOwner {
     this.#adopt(member, 0);
   }
 
-  /** Reconnects to an unusable node's address if it may be a load balancer, since a new connection can reach another node. */
+  /**
+   * Reconnects to an unusable node's address if it may be a load balancer, since a new connection
+   * can reach another node.
+   */
   redial(address: string): void {
     const member = this.#members.get(address);
     const connection = member?.connection;
@@ -430,8 +468,8 @@ export class Router implements ConnectionOwner {
   }
 
   /**
-   * Probes silent nodes that have pending requests. If the leader is silent, probes all nodes to find a new one. Returns the
-   * number of milliseconds until the next check.
+   * Probes silent nodes that have pending requests. If the leader is silent, probes all nodes to
+   * find a new one. Returns the number of milliseconds until the next check.
    */
   checkSilence(now: number): number {
     let nextMs = Number.POSITIVE_INFINITY;
@@ -450,8 +488,8 @@ export class Router implements ConnectionOwner {
   }
 
   /**
-   * Explains why no leader is reachable, including each failed node's error. Returns null if the leader is reachable or
-   * nothing has failed yet.
+   * Explains why no leader is reachable, including each failed node's error. Returns null if the
+   * leader is reachable or nothing has failed yet.
    */
   unavailableError(): BalsaError | null {
     const errors: BalsaError[] = [];
@@ -465,7 +503,8 @@ export class Router implements ConnectionOwner {
       const details = errors.length === 0 ? "" : ` (${join(errors)})`;
       return new BalsaError("NO_LEADER", text + details);
     }
-    // If all reachable nodes belong to another cluster, report only that. The other errors would bury the advice.
+    // If all reachable nodes belong to another cluster, report only that. The other errors would
+    // bury the advice.
     const foreign = errors.find(({ code }) => code === "WRONG_CLUSTER");
     if (foreign !== undefined) return foreign;
     const [first] = errors;
@@ -483,7 +522,10 @@ export class Router implements ConnectionOwner {
     return this.unavailableError();
   }
 
-  /** Whether the member was discovered but has never responded, so its address may be unreachable from this client. */
+  /**
+   * Whether the member was discovered but has never responded, so its address may be unreachable
+   * from this client.
+   */
   #isHidden({ address, isOwn }: Member): boolean {
     return !isOwn && !this.#options.endpoints.includes(address);
   }
@@ -560,13 +602,18 @@ export class Router implements ConnectionOwner {
     this.#greeted([member.address]);
   }
 
-  /** Whether a node belongs to another cluster. The first node to respond pins the cluster, so clusters are never mixed. */
+  /**
+   * Whether a node belongs to another cluster. The first node to respond pins the cluster, so
+   * clusters are never mixed.
+   */
   #isForeign(cluster: SeenCluster): boolean {
     this.#cluster ??= cluster;
     return cluster.id !== this.#cluster.id;
   }
 
-  /** Closes the connection if the node belongs to another cluster. Returns whether it may be used. */
+  /**
+   * Closes the connection if the node belongs to another cluster. Returns whether it may be used.
+   */
   #admit(member: Member, connection: Connection, clusterId: string | null): boolean {
     const { address } = member;
     if (clusterId === null) return true;
@@ -580,7 +627,8 @@ export class Router implements ConnectionOwner {
       connection.close(new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint: address } }));
       return false;
     }
-    // If the node was only discovered, or was replaced by another cluster's node, the client continues with the other nodes.
+    // If the node was only discovered, or was replaced by another cluster's node, the client
+    // continues with the other nodes.
     const own = this.#cluster ?? cluster;
     let conflict: BalsaError | null = null;
     if (!member.isOwn && this.#options.endpoints.includes(address)) {

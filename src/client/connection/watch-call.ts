@@ -1,4 +1,6 @@
-/** The two calls of a live query: one reads its rows, and the other waits for its tables to change. */
+/**
+ * The two calls of a live query: one reads its rows, and the other waits for its tables to change.
+ */
 
 import type { Row } from "../../model/value.ts";
 import { performance } from "../../std/timers.ts";
@@ -13,7 +15,9 @@ import type { Served } from "./served.ts";
 /** How long the first attempt of a run may wait on a node, which may be cut off. */
 const WAIT_MS = 250;
 
-/** Collects all rows, and also keeps them encoded so that they can be compared with the next result. */
+/**
+ * Collects all rows, and also keeps them encoded so that they can be compared with the next result.
+ */
 export class WatchedRowsCall extends AllRowsCall {
   #chunks: Uint8Array[] = [];
 
@@ -25,7 +29,10 @@ export class WatchedRowsCall extends AllRowsCall {
     return { result, link: currentLink(this), encoded: Buffer.concat(this.#chunks) };
   }
 
-  /** Limits the wait on every node, so that another one is tried. The limit grows in case all nodes are slow. */
+  /**
+   * Limits the wait on every node, so that another one is tried. The limit grows in case all nodes
+   * are slow.
+   */
   override body(now: number): RequestBody {
     const maxWaitMs = this.maxWaitMs ?? Math.max(WAIT_MS, Math.ceil(now - this.startedAt));
     return Object.assign(super.body(now), { maxWaitMs });
@@ -65,7 +72,10 @@ export class ChangeCall extends AllRowsCall {
     };
   }
 
-  /** Expires at the next deadline check. The query then runs again, which shows whether the cluster is available. */
+  /**
+   * Expires at the next deadline check. The query then runs again, which shows whether the cluster
+   * is available.
+   */
   override restart(): boolean {
     this.deadline = performance.now();
     return super.restart();

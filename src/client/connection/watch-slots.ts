@@ -1,11 +1,17 @@
-/** Limits the queries of a client's watches that run at once, so that they leave room for its other calls. */
+/**
+ * Limits the queries of a client's watches that run at once, so that they leave room for its other
+ * calls.
+ */
 
 import { MAIN } from "../../model/databases.ts";
 import { Semaphore } from "../../std/semaphore.ts";
 
 export class WatchSlots {
   readonly #all: Semaphore;
-  /** A named database gets only half of the slots, so that its slow queries cannot stop the watches of the others. */
+  /**
+   * A named database gets only half of the slots, so that its slow queries cannot stop the watches
+   * of the others.
+   */
   readonly #share: number;
   readonly #named = new Map<string, { readonly slots: Semaphore; users: number }>();
 

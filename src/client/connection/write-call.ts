@@ -43,7 +43,10 @@ export abstract class NumberedCall extends Call {
   }
 }
 
-/** Executes encoded statements on the leader, atomically and exactly once. The result is not decoded. */
+/**
+ * Executes encoded statements on the leader, atomically and exactly once. The result is not
+ * decoded.
+ */
 export class WriteCall extends NumberedCall {
   readonly kind: "write" = "write";
   readonly promise: Promise<ExecuteResponse>;

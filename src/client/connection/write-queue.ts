@@ -1,9 +1,10 @@
 /**
  * Sends a client's writes to one database, and keeps their order through failed attempts.
  *
- * Writes are pipelined, and each names the pending write that it follows. The leader refuses a write
- * whose predecessor has not run, and the queue then sends everything again from the first write that
- * failed. This is go-back-N, as in Kafka's idempotent producer (docs/decisions/writes.md#order).
+ * Writes are pipelined, and each names the pending write that it follows. The leader refuses a
+ * write whose predecessor has not run, and the queue then sends everything again from the first
+ * write that failed. This is go-back-N, as in Kafka's idempotent producer
+ * (docs/decisions/writes.md#order).
  */
 
 import { CATALOG } from "../../model/databases.ts";
@@ -21,7 +22,10 @@ const WINDOW_BYTES = 8 * 1024 * 1024;
 const BLOB_CHUNKS_MAX = 16;
 
 export interface WriteQueueOwner {
-  /** Tries to open a session for this write until `deadline`, and reports the result through `opened` or `openFailed`. */
+  /**
+   * Tries to open a session for this write until `deadline`, and reports the result through
+   * `opened` or `openFailed`.
+   */
   openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void;
   /** Makes one attempt. The queue must then get the call back through `resend` or `settled`. */
   send(call: NumberedCall): void;
@@ -90,7 +94,9 @@ export class WriteQueue {
     this.resend(call);
   }
 
-  /** Makes a write the next one to send. The later ones wait until their own attempts have ended. */
+  /**
+   * Makes a write the next one to send. The later ones wait until their own attempts have ended.
+   */
   #rewind(to: Place): void {
     if (!to.isSent) return;
     this.#next = to;
@@ -116,12 +122,16 @@ export class WriteQueue {
     this.#pump();
   }
 
-  /** Moves a write from an expired session to a new one. Returns false instead if the write may already have been applied. */
+  /**
+   * Moves a write from an expired session to a new one. Returns false instead if the write may
+   * already have been applied.
+   */
   sessionExpired(call: NumberedCall): boolean {
     if (this.#isAdopted) return false;
     const expired = call.session;
     if (expired === this.#session) this.#session = null;
-    // Beginning a transaction has no effect, so it is safe to retry unless an earlier attempt has opened it.
+    // Beginning a transaction has no effect, so it is safe to retry unless an earlier attempt has
+    // opened it.
     if ((call.uncertain && call.kind === "write") || call.isReplay || expired === null)
       return false;
     call.session = null;
@@ -136,19 +146,27 @@ export class WriteQueue {
     this.#pump();
   }
 
-  /** Uses a session that other clients may use too. It is never replaced, because they may have applied the same write. */
+  /**
+   * Uses a session that other clients may use too. It is never replaced, because they may have
+   * applied the same write.
+   */
   adopt(id: number): void {
     this.#isAdopted = true;
     this.opened(id);
   }
 
-  /** Handles a timeout while opening the session. Retries on behalf of the writes whose deadlines have not expired. */
+  /**
+   * Handles a timeout while opening the session. Retries on behalf of the writes whose deadlines
+   * have not expired.
+   */
   openOverdue(): void {
     this.#isOpening = false;
     this.#pump();
   }
 
-  /** Handles a failure to open a session, by passing each write that was waiting for it to `fail`. */
+  /**
+   * Handles a failure to open a session, by passing each write that was waiting for it to `fail`.
+   */
   openFailed(fail: (call: NumberedCall) => void): void {
     for (const call of this.#unnumbered()) fail(call);
     this.openOverdue();
@@ -184,7 +202,8 @@ export class WriteQueue {
     call.sequence = session.take();
     if (call.sequence === 0) return false;
     call.session = session;
-    // Another client's copy of the write is like an earlier attempt, so it is excluded before an error is reported.
+    // Another client's copy of the write is like an earlier attempt, so it is excluded before an
+    // error is reported.
     if (this.#isAdopted) call.uncertain = true;
     return true;
   }
@@ -203,7 +222,10 @@ export class WriteQueue {
 /** Beyond this many queues, idle ones are discarded. Their sessions expire on the nodes. */
 const QUEUES_MAX = 1_000;
 
-/** The queue of each database that a client writes to. A session is stored in its database's file, so they cannot share one. */
+/**
+ * The queue of each database that a client writes to. A session is stored in its database's file,
+ * so they cannot share one.
+ */
 export class WriteQueues {
   readonly #owner: WriteQueueOwner;
   readonly #main: WriteQueue;

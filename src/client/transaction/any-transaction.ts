@@ -1,8 +1,9 @@
 /**
  * Finds the Balsa transaction behind an ORM's transaction.
  *
- * ORMs hide their connections, but all of them can execute SQL. So a unique statement is sent through the ORM, and the
- * transaction that receives it runs a function in its place. Anywhere else, the statement is a harmless query.
+ * ORMs hide their connections, but all of them can execute SQL. So a unique statement is sent
+ * through the ORM, and the transaction that receives it runs a function in its place. Anywhere
+ * else, the statement is a harmless query.
  */
 
 import { randomUUID } from "node:crypto";
@@ -10,8 +11,10 @@ import { BalsaError } from "../../model/errors.ts";
 import { Transaction } from "./transaction.ts";
 
 /**
- * A transaction of Balsa, or of Drizzle, Kysely, Knex, Prisma, TypeORM or Sequelize on one of Balsa's adapters.
- * For another library on these adapters, pass a function that executes the given SQL in its transaction.
+ * A transaction of Balsa, or of Drizzle, Kysely, Knex, Prisma, TypeORM or Sequelize on one of
+ * Balsa's adapters.
+ * For another library on these adapters, pass a function that executes the given SQL in its
+ * transaction.
  */
 export type AnyTransaction =
   | Transaction
@@ -26,7 +29,10 @@ export type AnyTransaction =
 /** The methods with which Prisma, Knex, Drizzle and TypeORM execute a string. */
 const RAW_METHODS = ["$executeRawUnsafe", "raw", "run", "query"];
 
-/** Calls `use` with the underlying transaction. @throws BalsaError INVALID_ARGUMENT if there is none, or the errors of `use` */
+/**
+ * Calls `use` with the underlying transaction.
+ * @throws BalsaError INVALID_ARGUMENT if there is none, or the errors of `use`
+ */
 export async function withTransaction<T>(
   tx: AnyTransaction,
   use: (tx: Transaction) => Promise<T>,

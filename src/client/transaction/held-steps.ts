@@ -1,10 +1,10 @@
 /**
- * The steps of a transaction that a node holds open. If the node, its writer or the connection is lost, the transaction is
- * replayed: it begins again, and its steps must return the results that the caller has seen
- * (docs/decisions/writes.md#transactions).
+ * The steps of a transaction that a node holds open. If the node, its writer or the connection is
+ * lost, the transaction is replayed: it begins again, and its steps must return the results that
+ * the caller has seen (docs/decisions/writes.md#transactions).
  *
- * All attempts share one sequence number. A node does not open a transaction whose number has committed, so at most one attempt
- * takes effect.
+ * All attempts share one sequence number. A node does not open a transaction whose number has
+ * committed, so at most one attempt takes effect.
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
@@ -36,13 +36,19 @@ type StepError = BalsaError | SqlError;
 type StepOutcome = Uint8Array | StepError;
 
 const NOTHING = new Uint8Array(0);
-/** The size that a step counts for, excluding its batch. It matches the leader's limit on a transaction's size. */
+/**
+ * The size that a step counts for, excluding its batch. It matches the leader's limit on a
+ * transaction's size.
+ */
 const STEP_BYTES = 32;
 /** Maximum number of replayed steps in flight. */
 const REPLAY_WINDOW = 32;
 /** Maximum number of replays that are interrupted before any further step completes. */
 const STALLS_MAX = 5;
-/** Like SQLite's errors, these depend only on the statement and the data, so a replay must reproduce them. */
+/**
+ * Like SQLite's errors, these depend only on the statement and the data, so a replay must reproduce
+ * them.
+ */
 const REPRODUCIBLE: ReadonlySet<string> = new Set([
   "REFUSED",
   "LIMIT_EXCEEDED",
@@ -159,7 +165,10 @@ export class HeldSteps implements TransactionSteps {
     this.#end(this.#notReplayed(why, { reason: "outerRead" }));
   }
 
-  /** Rolls back the transaction if it is still open, fails its pending steps, and releases its sequence number. */
+  /**
+   * Rolls back the transaction if it is still open, fails its pending steps, and releases its
+   * sequence number.
+   */
   close(): void {
     if (this.#seen < this.#steps.length) this.#end(notAwaited());
     this.#stop();
@@ -213,7 +222,8 @@ export class HeldSteps implements TransactionSteps {
   #maySend({ sent, done }: Attempt): boolean {
     if (done < this.#seen) return sent < Math.min(this.#seen, done + REPLAY_WINDOW);
     const kind = this.#steps[sent]?.kind;
-    // A commit waits for all results, because the results of a committed transaction cannot be requested again.
+    // A commit waits for all results, because the results of a committed transaction cannot be
+    // requested again.
     return kind !== undefined && (kind !== "commit" || done === sent);
   }
 
@@ -227,7 +237,10 @@ export class HeldSteps implements TransactionSteps {
     this.#answered(attempt, at, error);
   }
 
-  /** Processes outcomes in order, so that the caller sees a new one only after a replay has confirmed all earlier ones. */
+  /**
+   * Processes outcomes in order, so that the caller sees a new one only after a replay has
+   * confirmed all earlier ones.
+   */
   #answered(attempt: Attempt, at: number, outcome: StepOutcome): void {
     const { outcomes } = attempt;
     if (at > attempt.done) return void outcomes.set(at, outcome);
@@ -284,7 +297,10 @@ export class HeldSteps implements TransactionSteps {
     step.resolve({ result: outcome, rowids: step.rowids });
   }
 
-  /** Replays the transaction after an attempt has ended, if possible, and ends the transaction otherwise. */
+  /**
+   * Replays the transaction after an attempt has ended, if possible, and ends the transaction
+   * otherwise.
+   */
   #failed(attempt: Attempt, error: StepError): void {
     if (!(error instanceof BalsaError)) return this.#end(error);
     const { client, options } = this.#parts;
@@ -310,7 +326,10 @@ export class HeldSteps implements TransactionSteps {
     });
   }
 
-  /** Returns the batch that tells the leader which times and random values the earlier attempts used. */
+  /**
+   * Returns the batch that tells the leader which times and random values the earlier attempts
+   * used.
+   */
   #context(): Uint8Array {
     const runs = (this.#steps.slice(0, this.#seen) as Step[]).filter(({ kind }) => kind === "run");
     const stepTimesMs = runs.map(({ timeMs }) => timeMs);
@@ -356,7 +375,10 @@ export class HeldSteps implements TransactionSteps {
   }
 }
 
-/** Whether the error reports that the node, its writer or the connection was lost, rather than a fault of the transaction. */
+/**
+ * Whether the error reports that the node, its writer or the connection was lost, rather than a
+ * fault of the transaction.
+ */
 function isLoss({ code, facts }: BalsaError): boolean {
   if (code === "TRANSACTION_ABORTED") return (facts["reason"] ?? "statement") !== "statement";
   return code === "NO_LEADER" || RETRY[code] === "same" || RETRY[code] === "elsewhere";
@@ -375,7 +397,10 @@ function summarize(outcome: StepOutcome): { checksum: string; rowids: StepRowids
   return { checksum: JSON.stringify([code, message, statementIndex, facts]), rowids: [] };
 }
 
-/** Whether a replayed step has the outcome that the caller has seen. Unread rowids take their new values. */
+/**
+ * Whether a replayed step has the outcome that the caller has seen. Unread rowids take their new
+ * values.
+ */
 function isReproduced(step: Step, outcome: StepOutcome): boolean {
   const { checksum, rowids } = summarize(outcome);
   if (checksum !== step.checksum) return false;

@@ -1,4 +1,7 @@
-/** Adapts `db.transaction` for clients that control a transaction with explicit BEGIN and COMMIT statements. */
+/**
+ * Adapts `db.transaction` for clients that control a transaction with explicit BEGIN and COMMIT
+ * statements.
+ */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../model/errors.ts";
@@ -16,7 +19,10 @@ interface Started {
 }
 
 export class HeldTransaction {
-  /** Calls a function in the transaction's scope, where writes through `db` are rejected because they would deadlock. */
+  /**
+   * Calls a function in the transaction's scope, where writes through `db` are rejected because
+   * they would deadlock.
+   */
   readonly enter: Started["enter"];
   readonly #tx: Transaction;
   readonly #finish: (end: End) => void;
@@ -46,7 +52,10 @@ export class HeldTransaction {
     return new HeldTransaction(started, finish, outcome);
   }
 
-  /** Executes statements in the transaction. @throws their errors, or BalsaError TRANSACTION_ABORTED if it has ended */
+  /**
+   * Executes statements in the transaction.
+   * @throws their errors, or BalsaError TRANSACTION_ABORTED if it has ended
+   */
   async run<T>(use: (tx: Transaction) => Promise<T>): Promise<T> {
     if (this.#failure !== null) throw this.#over(": send ROLLBACK");
     try {
@@ -91,7 +100,10 @@ export class HeldTransaction {
     }
   }
 
-  /** The error for statements after the transaction has failed, which would otherwise take effect outside it. */
+  /**
+   * The error for statements after the transaction has failed, which would otherwise take effect
+   * outside it.
+   */
   #over(advice: string): BalsaError {
     const message = `the transaction was rolled back after an earlier error${advice}`;
     return new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#failure });

@@ -18,8 +18,9 @@ export class OpenCalls {
   }
 
   /**
-   * Called when the transaction has ended and all of its calls fail. The function may have stopped at the first failure, so
-   * this prevents the remaining failures from crashing the process as unhandled rejections.
+   * Called when the transaction has ended and all of its calls fail. The function may have stopped
+   * at the first failure, so this prevents the remaining failures from crashing the process as
+   * unhandled rejections.
    */
   end(): void {
     this.#isOver = true;

@@ -1,8 +1,8 @@
 /**
  * The steps of an optimistic transaction, which is never held open on a node. Each request
  * validates all steps by executing them again,
- * with a checksum of every result that the function has seen. The leader executes the steps, compares the checksums and, except
- * for the commit, rolls back.
+ * with a checksum of every result that the function has seen. The leader executes the steps,
+ * compares the checksums and, except for the commit, rolls back.
  */
 
 import { NO_BLOB_TABLES } from "../../model/databases.ts";
@@ -28,7 +28,10 @@ import {
 } from "./transaction-steps.ts";
 import type { Turns } from "./turns.ts";
 
-/** Beyond these limits, the transaction needs pessimistic locking because the cost of validating it is quadratic. */
+/**
+ * Beyond these limits, the transaction needs pessimistic locking because the cost of validating it
+ * is quadratic.
+ */
 const STEPS_MAX = 50;
 const BYTES_MAX = 256 * 1024;
 const NOTHING = new Uint8Array(0);
@@ -104,7 +107,9 @@ export class OptimisticSteps implements TransactionSteps {
     });
   }
 
-  /** Returns the whole transaction as an encoded balsa.v1.Batch once all steps have their results. */
+  /**
+   * Returns the whole transaction as an encoded balsa.v1.Batch once all steps have their results.
+   */
   async finish(end: "commit" | "rollback"): Promise<Uint8Array> {
     await this.#sending;
     this.#isFinished = true;
@@ -149,7 +154,10 @@ export class OptimisticSteps implements TransactionSteps {
     }
   }
 
-  /** Queues behind other transactions at the first new step that is contended. Returns null if no new step is contended. */
+  /**
+   * Queues behind other transactions at the first new step that is contended. Returns null if no
+   * new step is contended.
+   */
   #nextTurn(): ReturnType<Turns["take"]> {
     for (const { batch } of this.#steps.slice(this.#answered)) {
       const turn = this.#parts.turns.take(batch, this.#parts.database);
@@ -204,7 +212,8 @@ export class OptimisticSteps implements TransactionSteps {
   }
 
   /**
-   * Rejects the steps one at a time. The function usually stops at the first error, which would leave the others unhandled.
+   * Rejects the steps one at a time. The function usually stops at the first error, which would
+   * leave the others unhandled.
    */
   async #rejectInTurn(steps: readonly Step[], error: BalsaError | SqlError): Promise<void> {
     for (const step of steps) {

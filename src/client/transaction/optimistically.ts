@@ -1,8 +1,9 @@
 /**
  * Runs the transaction of an ORM or query builder optimistically, and reruns it after a conflict.
  *
- * The async context passes the options to the transaction's BEGIN. The decision to retry is made in run-transaction.ts, from the
- * transaction's actual outcome, because the tool or the callback may wrap, replace or swallow errors.
+ * The async context passes the options to the transaction's BEGIN. The decision to retry is made in
+ * run-transaction.ts, from the transaction's actual outcome, because the tool or the callback may
+ * wrap, replace or swallow errors.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -39,24 +40,39 @@ interface Offer {
 const offers = new AsyncLocalStorage<Offer>();
 
 /**
- * Runs a Kysely, Knex, Prisma or TypeORM transaction with optimistic locking, and returns the callback's result.
+ * Runs a Kysely, Knex, Prisma or TypeORM transaction with optimistic locking, and returns the
+ * callback's result.
  *
- * Other writes do not wait for the transaction. After a conflict, the callback runs again up to `retries`
- * times, so it must have no effects outside `tx`. A transaction that committed, or may have committed, is never rerun.
+ * Other writes do not wait for the transaction. After a conflict, the callback runs again up to
+ * `retries` times, so it must have no effects outside `tx`. A transaction that committed, or may
+ * have committed, is never rerun.
  *
- * @param orm a Kysely or Knex instance, a Prisma client or a TypeORM data source that uses Balsa's adapter
+ * @param orm a Kysely or Knex instance, a Prisma client or a TypeORM data source that uses Balsa's
+ *   adapter
  * @param options for Prisma, `totalMs` also sets the transaction's `timeout`
  * @throws the same errors as the tool's own transactions
- * @throws BalsaError INVALID_ARGUMENT, without running the callback, if an option is invalid, or if `orm` does not use Balsa's
- *   adapter or is itself a transaction
+ * @throws BalsaError INVALID_ARGUMENT, without running the callback, if an option is invalid, or if
+ *   `orm` does not use Balsa's adapter or is itself a transaction
  * @example
  * import { Kysely } from "kysely";
  *
  * const kysely = new Kysely<{ city: City }>({ dialect: new BalsaDialect({ database: db }) });
- * await optimistically(kysely, async (trx) => {
- *   const city = await trx.selectFrom("city").selectAll().where("id", "=", id).executeTakeFirstOrThrow();
- *   await trx.updateTable("city").set({ population: city.population + 1 }).where("id", "=", id).execute();
- * }, { retries: 10 });
+ * await optimistically(
+ *   kysely,
+ *   async (trx) => {
+ *     const city = await trx
+ *       .selectFrom("city")
+ *       .selectAll()
+ *       .where("id", "=", id)
+ *       .executeTakeFirstOrThrow();
+ *     await trx
+ *       .updateTable("city")
+ *       .set({ population: city.population + 1 })
+ *       .where("id", "=", id)
+ *       .execute();
+ *   },
+ *   { retries: 10 },
+ * );
  */
 export async function optimistically<
   Orm extends { readonly transaction: unknown } | { readonly $transaction: unknown },
@@ -89,8 +105,9 @@ export async function optimistically<
 }
 
 /**
- * Returns the options for a BEGIN that `optimistically` has requested, or null for any other BEGIN. They are returned only once,
- * before the callback runs, so they cannot reach other work that inherits the async context.
+ * Returns the options for a BEGIN that `optimistically` has requested, or null for any other BEGIN.
+ * They are returned only once, before the callback runs, so they cannot reach other work that
+ * inherits the async context.
  */
 export function takeOptimisticOptions(): TransactionOptions | null {
   const offer = offers.getStore();
@@ -103,7 +120,8 @@ export function takeOptimisticOptions(): TransactionOptions | null {
 /** Calls the tool's own transaction method. */
 function transact(orm: unknown, callback: unknown, { totalMs }: OptimisticOptions): unknown {
   const tool = Object(orm);
-  // Check for Prisma first, because its client has a `transaction` property if a model has that name.
+  // Check for Prisma first, because its client has a `transaction` property if a model has that
+  // name.
   if (typeof tool.$transaction === "function") {
     return tool.$transaction(callback, { timeout: totalMs });
   }

@@ -9,7 +9,10 @@ import type { IntegerMode } from "../../model/value.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 
-/** Values of last_insert_rowid() after a step. Another transaction may change them, unless the function has read any of them. */
+/**
+ * Values of last_insert_rowid() after a step. Another transaction may change them, unless the
+ * function has read any of them.
+ */
 export class StepRowids {
   #values: readonly Rowid[];
   #isRead = false;
@@ -40,10 +43,14 @@ export class StepRowids {
     this.#values = values;
   }
 
-  /** Replaces each result's `lastInsertRowid` with a getter that records reads. Call it before the caller sees the results. */
+  /**
+   * Replaces each result's `lastInsertRowid` with a getter that records reads. Call it before the
+   * caller sees the results.
+   */
   watch(results: readonly StatementResult[], integers: IntegerMode): void {
     for (const [at, result] of results.entries()) {
-      // Before the transaction's first insert, the value is 0 and the result carries the connection's rowid.
+      // Before the transaction's first insert, the value is 0 and the result carries the
+      // connection's rowid.
       const unset = this.#values[at] === 0 ? result.lastInsertRowid : 0;
       const get = (): number | bigint => {
         this.#isRead = true;
@@ -57,7 +64,10 @@ export class StepRowids {
   }
 }
 
-/** Sets a property to the result's `lastInsertRowid`. A provisional rowid is not read until that property is. */
+/**
+ * Sets a property to the result's `lastInsertRowid`. A provisional rowid is not read until that
+ * property is.
+ */
 export function withRowid<T extends object>(
   target: T,
   key: string,

@@ -1,8 +1,10 @@
 /**
- * Implements `db.transaction`: runs the function, commits, and reports the outcome as committed, not applied or unknown.
+ * Implements `db.transaction`: runs the function, commits, and reports the outcome as committed,
+ * not applied or unknown.
  *
- * A pessimistic transaction holds the leader's writer (held-steps.ts). An optimistic transaction is not open on any node, so
- * other writes do not wait for it (optimistic-steps.ts). See docs/decisions/writes.md#transactions.
+ * A pessimistic transaction holds the leader's writer (held-steps.ts). An optimistic transaction is
+ * not open on any node, so other writes do not wait for it (optimistic-steps.ts). See
+ * docs/decisions/writes.md#transactions.
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
@@ -22,10 +24,16 @@ import type { TransactionEnds, TransactionSteps } from "./transaction-steps.ts";
 
 type Run<T> = (tx: Transaction) => Promise<T>;
 
-/** After this many conflicts, the transaction falls back to pessimistic locking, which cannot conflict. */
+/**
+ * After this many conflicts, the transaction falls back to pessimistic locking, which cannot
+ * conflict.
+ */
 const CONFLICTS_MAX = 5;
 
-/** Runs the function in a transaction, and reruns it up to `retries` times if it was aborted without effect. */
+/**
+ * Runs the function in a transaction, and reruns it up to `retries` times if it was aborted without
+ * effect.
+ */
 export async function runTransaction<T>(
   client: Client,
   run: Run<T>,
@@ -75,7 +83,8 @@ async function runAttempts<T>(
       else if (reason === "needsWriter") attempts.conflicts = CONFLICTS_MAX;
       else if (reason === "DEADLINE_EXCEEDED") {
         if (!isOptimistic) throw error;
-        // Fall back to pessimistic locking, so that slow statements are not executed again at each step.
+        // Fall back to pessimistic locking, so that slow statements are not executed again at each
+        // step.
         attempts.conflicts = CONFLICTS_MAX;
       }
       publishRetry(options.call.observed, "transaction", error);
@@ -96,7 +105,8 @@ function unlessInterrupted<T>(client: Client, run: Run<T>): Run<T> {
 }
 
 /**
- * Abort reasons that are not retried. A failed statement would fail again, and the other conditions do not clear by themselves.
+ * Abort reasons that are not retried. A failed statement would fail again, and the other conditions
+ * do not clear by themselves.
  */
 const FINAL_REASONS: ReadonlySet<string> = new Set(["statement", "CLOSED", "OVERLOADED"]);
 
@@ -149,8 +159,8 @@ async function runHeld<T>(
 }
 
 /**
- * Runs the function. Its error may be based on outdated data or on a write that never commits, so the error is rethrown only
- * after a rollback has validated what the function read.
+ * Runs the function. Its error may be based on outdated data or on a write that never commits, so
+ * the error is rethrown only after a rollback has validated what the function read.
  *
  * @throws the function's error, or a BalsaError with that error as its cause
  */
@@ -211,7 +221,8 @@ async function commitAll(
     throw shared.ended ?? error;
   });
   const commit = client.commit(batch, options);
-  // The next transaction need not wait for Raft, because the leader executes its step after this commit.
+  // The next transaction need not wait for Raft, because the leader executes its step after this
+  // commit.
   steps.close();
   try {
     const { result } = await commit.promise.catch((error: unknown) => {
@@ -252,8 +263,9 @@ function share<S extends TransactionSteps>(
 }
 
 /**
- * Returns the response to a commit that was applied despite its error, and throws the error to report otherwise. If the outcome
- * is uncertain, the nodes look it up by the sequence number of `numbered`, and ensure that it can no longer change.
+ * Returns the response to a commit that was applied despite its error, and throws the error to
+ * report otherwise. If the outcome is uncertain, the nodes look it up by the sequence number of
+ * `numbered`, and ensure that it can no longer change.
  */
 async function afterFailedCommit(
   client: Client,

@@ -1,4 +1,7 @@
-/** Handles the savepoint statements that query builders send inside `db.transaction`. Each savepoint is a nested transaction. */
+/**
+ * Handles the savepoint statements that query builders send inside `db.transaction`. Each savepoint
+ * is a nested transaction.
+ */
 
 import { SqlError, withSql } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
@@ -26,7 +29,10 @@ export class Savepoints {
     return this.#names.length === 0;
   }
 
-  /** Executes SAVEPOINT, RELEASE or ROLLBACK TO. For any other statement, does nothing and returns null. */
+  /**
+   * Executes SAVEPOINT, RELEASE or ROLLBACK TO. For any other statement, does nothing and returns
+   * null.
+   */
   run(sql: string): Promise<void> | null {
     const found = STATEMENT.exec(sql);
     if (found === null) return null;
@@ -60,7 +66,9 @@ export class Savepoints {
     await Promise.all(isRelease ? [ended] : [ended, this.#open(name)]);
   }
 
-  /** Ends the savepoints starting at `from`. The steps are sent together and take effect in order. */
+  /**
+   * Ends the savepoints starting at `from`. The steps are sent together and take effect in order.
+   */
   async #end(from: number, kind: Nested): Promise<void> {
     const ended = this.#names.splice(from);
     await Promise.all(ended.map(() => this.#step(kind)));

@@ -1,6 +1,7 @@
 /**
- * The calls of an interactive transaction. The begin call stays pending while the transaction is open, and each step is sent
- * once on the same connection. A separate call queries the outcome of a commit.
+ * The calls of an interactive transaction. The begin call stays pending while the transaction is
+ * open, and each step is sent once on the same connection. A separate call queries the outcome of a
+ * commit.
  */
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
@@ -27,15 +28,19 @@ export interface BeginTerms extends CallTerms {
 }
 
 export interface BeginEvents {
-  /** @param result the first step's result as an encoded balsa.v1.BatchResult, or empty if the step must be sent again */
+  /**
+   * @param result the first step's result as an encoded balsa.v1.BatchResult, or empty if the step
+   *   must be sent again
+   */
   opened(begin: TransactionBeginCall, result: Uint8Array): void;
   /** Called if no node opens the transaction, or if it ends on the node. */
   failed(error: BalsaError | SqlError): void;
 }
 
 /**
- * Begins a transaction. It can be retried on another node until the transaction is open. It then stays pending until the
- * transaction ends, and losing the connection ends the transaction. It keeps its sequence number until the outcome is known.
+ * Begins a transaction. It can be retried on another node until the transaction is open. It then
+ * stays pending until the transaction ends, and losing the connection ends the transaction. It
+ * keeps its sequence number until the outcome is known.
  */
 export class TransactionBeginCall extends NumberedCall {
   readonly kind = "transaction";
@@ -46,7 +51,10 @@ export class TransactionBeginCall extends NumberedCall {
   served: Served = { node: 0, index: 0, lagMs: null };
   #isOpen = false;
 
-  /** @param replayed the begin request of the transaction's first attempt, or null if this is the first attempt */
+  /**
+   * @param replayed the begin request of the transaction's first attempt, or null if this is the
+   *   first attempt
+   */
   constructor(
     owner: CallOwner,
     terms: BeginTerms,
@@ -114,7 +122,10 @@ export interface StepEvents {
   failed(error: BalsaError | SqlError, call: TransactionStepCall): void;
 }
 
-/** A step is never retried by itself, because the outcome of a lost step follows from the outcome of its transaction. */
+/**
+ * A step is never retried by itself, because the outcome of a lost step follows from the outcome of
+ * its transaction.
+ */
 export class TransactionStepCall extends Call {
   readonly kind = "step";
   readonly begin: TransactionBeginCall;
@@ -160,12 +171,17 @@ export class TransactionStepCall extends Call {
   }
 }
 
-/** The commit of an optimistic transaction. It keeps its sequence number until its outcome is known. */
+/**
+ * The commit of an optimistic transaction. It keeps its sequence number until its outcome is known.
+ */
 export class CommitCall extends WriteCall {
   override readonly keepsNumber = true;
 }
 
-/** An idempotent batch, such as the validation of an optimistic transaction. It needs no sequence number. */
+/**
+ * An idempotent batch, such as the validation of an optimistic transaction. It needs no sequence
+ * number.
+ */
 export class IdempotentCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;
@@ -207,7 +223,10 @@ export class IdempotentCall extends Call {
   }
 }
 
-/** Looks up the outcome of a write by its sequence number. A write that has not been applied by then never will be. */
+/**
+ * Looks up the outcome of a write by its sequence number. A write that has not been applied by then
+ * never will be.
+ */
 export class ResolveTransactionCall extends WriteCall {
   override readonly keepsNumber = true;
 
@@ -238,7 +257,8 @@ export function abortedBy(error: BalsaError | SqlError): BalsaError {
   if (error instanceof BalsaError) {
     const { code, facts } = error;
     if (code.startsWith("TRANSACTION_") || FINAL.has(code)) return error;
-    // No node could serve the transaction before the deadline. Report this in the same way as for any other call.
+    // No node could serve the transaction before the deadline. Report this in the same way as for
+    // any other call.
     if (facts["last"] !== undefined) return error;
     const message = `the transaction was rolled back: ${error.message}; it can be retried`;
     const why = { reason: code, ...facts };
@@ -249,7 +269,10 @@ export function abortedBy(error: BalsaError | SqlError): BalsaError {
   return new BalsaError("TRANSACTION_ABORTED", message, { facts, cause: error });
 }
 
-/** Returns SQLite's error if a statement such as INSERT OR ROLLBACK ended the transaction, otherwise null. */
+/**
+ * Returns SQLite's error if a statement such as INSERT OR ROLLBACK ended the transaction, otherwise
+ * null.
+ */
 export function endingError(ended: BalsaError | null): SqlError | null {
   if (ended?.facts["reason"] !== "statement") return null;
   if (ended.cause instanceof SqlError) return ended.cause;

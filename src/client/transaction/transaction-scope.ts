@@ -1,6 +1,7 @@
 /**
- * Detects calls on `db` inside `db.transaction`, at any depth. A write on `db` would deadlock with the transaction, and a
- * read would miss the transaction's writes, and could not be checked by a replay.
+ * Detects calls on `db` inside `db.transaction`, at any depth. A write on `db` would deadlock with
+ * the transaction, and a read would miss the transaction's writes, and could not be checked by a
+ * replay.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -39,18 +40,19 @@ export async function runInScope<T>(
 }
 
 /**
- * Enables async context tracking. Call it well before `reserveScope`: before Node 24, all promises created before the first
- * scope share one context.
+ * Enables async context tracking. Call it well before `reserveScope`: before Node 24, all promises
+ * created before the first scope share one context.
  */
 export function enableScopes(): void {
   scopes.run({ client: null, isOpen: false, outer: undefined }, () => {});
 }
 
 /**
- * Reserves a scope for a transaction that is still beginning. It covers the calling code and everything that this code awaits
- * or starts from now on.
+ * Reserves a scope for a transaction that is still beginning. It covers the calling code and
+ * everything that this code awaits or starts from now on.
  *
- * @returns a function to call inside the transaction, which moves the reserved scope into the transaction's scope
+ * @returns a function to call inside the transaction, which moves the reserved scope into the
+ *   transaction's scope
  */
 export function reserveScope(): () => void {
   const scope: Scope = { client: null, isOpen: false, outer: scopes.getStore() };
@@ -66,7 +68,10 @@ export function outsideScopes<T>(run: () => T): T {
   return scopes.getStore() === undefined ? run() : scopes.run(undefined, run);
 }
 
-/** Returns this client's open read-write transaction whose callback the caller is running in, or null. */
+/**
+ * Returns this client's open read-write transaction whose callback the caller is running in, or
+ * null.
+ */
 function enclosing(client: object): Scope | null {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
     if (scope.client === client && scope.isOpen) return scope;

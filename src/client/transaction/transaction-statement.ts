@@ -22,7 +22,10 @@ type Execute = (
   shape: RowShape,
 ) => Promise<StatementResult>;
 
-/** A statement in a transaction. Results are read in full, because an open cursor would keep the transaction from writing. */
+/**
+ * A statement in a transaction. Results are read in full, because an open cursor would keep the
+ * transaction from writing.
+ */
 export class TransactionStatement<R = Row> {
   /** The text of the statement. */
   readonly source: string;
@@ -40,10 +43,12 @@ export class TransactionStatement<R = Row> {
   }
 
   /**
-   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with duplicate names.
+   * Returns a copy of the statement whose rows are arrays of values, which preserves columns with
+   * duplicate names.
    *
    * @example
-   * const rows = await tx.prepare("SELECT id, name FROM city").raw().all(); // [[1, "Faro"], [2, "Porto"]]
+   * const rows = await tx.prepare("SELECT id, name FROM city").raw().all();
+   * // [[1, "Faro"], [2, "Porto"]]
    */
   raw<V = Value[]>(isOn?: true): TransactionStatement<V> {
     refuseOff(isOn);
@@ -54,7 +59,8 @@ export class TransactionStatement<R = Row> {
    * Returns a copy of the statement whose rows are the values of the first column.
    *
    * @example
-   * const names = await tx.prepare("SELECT name FROM city").pluck<string>().all(); // ["Faro", "Porto"]
+   * const names = await tx.prepare("SELECT name FROM city").pluck<string>().all();
+   * // ["Faro", "Porto"]
    */
   pluck<V = Value>(isOn?: true): TransactionStatement<V> {
     refuseOff(isOn);
@@ -62,7 +68,8 @@ export class TransactionStatement<R = Row> {
   }
 
   /**
-   * Returns a copy of the statement that returns every integer as a bigint. By default, only those beyond 2^53 are bigints.
+   * Returns a copy of the statement that returns every integer as a bigint. By default, only those
+   * beyond 2^53 are bigints.
    *
    * @example
    * const row = await tx.prepare("SELECT 1 AS n").safeIntegers().get(); // { n: 1n }
@@ -77,7 +84,9 @@ export class TransactionStatement<R = Row> {
    *
    * @throws the same errors as `run`
    * @example
-   * const { columns, rows, changes } = await tx.prepare("DELETE FROM city WHERE id = ? RETURNING *").query(id);
+   * const { columns, rows, changes } = await tx
+   *   .prepare("DELETE FROM city WHERE id = ? RETURNING *")
+   *   .query(id);
    */
   query<N>(...args: Given<N>): Promise<StatementResult<R>> {
     const result: Promise<StatementResult<object>> = this.#calls.track(() =>
@@ -87,19 +96,22 @@ export class TransactionStatement<R = Row> {
   }
 
   /**
-   * Executes the statement and returns the number of changed rows. `index` is 0 because nothing is logged before the commit.
+   * Executes the statement and returns the number of changed rows. `index` is 0 because nothing is
+   * logged before the commit.
    *
    * @throws SqlError if SQLite rejects the statement; catch it to continue the transaction
-   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters or the transaction has ended; REFUSED if the
-   *   statement is not allowed; LIMIT_EXCEEDED if it or its result is too large; TRANSACTION_ABORTED or TRANSACTION_TIMEOUT if
-   *   the transaction was rolled back
+   * @throws BalsaError INVALID_ARGUMENT if the arguments do not match the parameters or the
+   *   transaction has ended; REFUSED if the statement is not allowed; LIMIT_EXCEEDED if it or its
+   *   result is too large; TRANSACTION_ABORTED or TRANSACTION_TIMEOUT if the transaction was rolled
+   *   back
    * @example
    * const { changes } = await tx.prepare("UPDATE city SET name = ? WHERE id = ?").run(name, id);
    */
   run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result("run", args);
-      // Copy the properties without reading them, because the transaction records whether its rowid is read.
+      // Copy the properties without reading them, because the transaction records whether its rowid
+      // is read.
       const {
         columns: _columns,
         types: _types,
@@ -147,18 +159,21 @@ export class TransactionStatement<R = Row> {
    *
    * @throws the same errors as `get`, during iteration
    * @example
-   * for await (const city of tx.prepare<City>("SELECT * FROM city").iterate()) console.log(city.name);
+   * for await (const city of tx.prepare<City>("SELECT * FROM city").iterate())
+   *   console.log(city.name);
    */
   iterate<N>(...args: Given<N>): RowIterator<R> {
     return iterateResult(() => this.#calls.track(() => this.#withRows("iterate", args)));
   }
 
   /**
-   * Returns the result columns without executing the statement, like `Statement.columns` but using the transaction's schema.
+   * Returns the result columns without executing the statement, like `Statement.columns` but using
+   * the transaction's schema.
    *
    * @throws the same errors as `run`
    * @example
-   * for (const { name, type } of await tx.prepare("SELECT * FROM city").columns()) console.log(name, type);
+   * for (const { name, type } of await tx.prepare("SELECT * FROM city").columns())
+   *   console.log(name, type);
    */
   columns(): Promise<ColumnDefinition[]> {
     return this.#with<ColumnDefinition>({ mode: "object" }, `DESCRIBE ${this.source}`).all();

@@ -1,4 +1,7 @@
-/** The interface between a transaction and the two ways to execute its steps: held-steps.ts and optimistic-steps.ts. */
+/**
+ * The interface between a transaction and the two ways to execute its steps: held-steps.ts and
+ * optimistic-steps.ts.
+ */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
@@ -8,17 +11,29 @@ import type { StepRowids } from "./rowids.ts";
 export interface StepResponse {
   /** Encoded balsa.v1.BatchResult. */
   readonly result: Uint8Array;
-  /** Values of last_insert_rowid() that may still change, or null if the values in the result are final. */
+  /**
+   * Values of last_insert_rowid() that may still change, or null if the values in the result are
+   * final.
+   */
   readonly rowids: StepRowids | null;
 }
 
 export interface TransactionSteps {
   readonly served: Served;
-  /** Executes a step; steps take effect in call order. `batch` is an encoded balsa.v1.Batch for "run" and empty otherwise. */
+  /**
+   * Executes a step; steps take effect in call order. `batch` is an encoded balsa.v1.Batch for
+   * "run" and empty otherwise.
+   */
   step(kind: InnerStepKind, batch: Uint8Array): Promise<StepResponse>;
-  /** Rolls back. Resolves if all data that the steps have read is confirmed as committed, and rejects otherwise. */
+  /**
+   * Rolls back. Resolves if all data that the steps have read is confirmed as committed, and
+   * rejects otherwise.
+   */
   rollback(): Promise<void>;
-  /** Makes the transaction fail instead of being replayed if it loses its lock. Absent if it has no lock. */
+  /**
+   * Makes the transaction fail instead of being replayed if it loses its lock. Absent if it has no
+   * lock.
+   */
   preventReplay?(): void;
 }
 
@@ -31,7 +46,10 @@ export interface TransactionEnds {
 
 export const NO_NODE: Served = { node: 0, index: 0, lagMs: null };
 
-/** Creates the error for a statement that is still pending or only starts when its transaction's function has finished. */
+/**
+ * Creates the error for a statement that is still pending or only starts when its transaction's
+ * function has finished.
+ */
 export function notAwaited(): BalsaError {
   const message = "the transaction has ended: await each statement in it";
   return new BalsaError("INVALID_ARGUMENT", message);

@@ -1,4 +1,7 @@
-/** The interactive transaction that `db.transaction` passes to its function. Each call is a step, and steps run in order. */
+/**
+ * The interactive transaction that `db.transaction` passes to its function. Each call is a step,
+ * and steps run in order.
+ */
 
 import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, SqlError, withSql } from "../../model/errors.ts";
@@ -43,9 +46,9 @@ export interface Shared<S extends TransactionSteps = TransactionSteps> {
 }
 
 /**
- * The transaction passed to the `db.transaction` callback. It is used like the database, but its writes take effect
- * atomically when the function returns. A failed statement has no effect, and the transaction continues unless the error
- * propagates out of the function.
+ * The transaction passed to the `db.transaction` callback. It is used like the database, but its
+ * writes take effect atomically when the function returns. A failed statement has no effect, and
+ * the transaction continues unless the error propagates out of the function.
  */
 export class Transaction {
   /** Functions that run in place of statements with this text; see `withTransaction`. @internal */
@@ -63,7 +66,10 @@ export class Transaction {
     this.#observed = observed;
   }
 
-  /** The node that runs the transaction, and how fresh its reads are. `node` is 0 until it opens, and while it is optimistic. */
+  /**
+   * The node that runs the transaction, and how fresh its reads are. `node` is 0 until it opens,
+   * and while it is optimistic.
+   */
   get served(): Served {
     return this.#shared.steps.served;
   }
@@ -103,7 +109,8 @@ export class Transaction {
   }
 
   /**
-   * Executes a script atomically. The transaction continues even if the script fails. The result's `index` is 0.
+   * Executes a script atomically. The transaction continues even if the script fails. The result's
+   * `index` is 0.
    *
    * @throws the same errors as `TransactionStatement.run`
    * @example
@@ -129,11 +136,14 @@ export class Transaction {
   }
 
   /**
-   * Executes statements in one round trip, and returns a result for each. If one fails, none of them takes effect.
+   * Executes statements in one round trip, and returns a result for each. If one fails, none of
+   * them takes effect.
    *
    * @throws the same errors as `TransactionStatement.run`
    * @example
-   * await tx.batch(codes.map((code) => ({ sql: "INSERT INTO country (code) VALUES (?)", args: [code] })));
+   * await tx.batch(
+   *   codes.map((code) => ({ sql: "INSERT INTO country (code) VALUES (?)", args: [code] })),
+   * );
    */
   batch(
     statements: readonly StatementInput[],
@@ -158,11 +168,12 @@ export class Transaction {
   }
 
   /**
-   * Runs a nested transaction. If the function throws, its changes are rolled back and the outer transaction continues.
+   * Runs a nested transaction. If the function throws, its changes are rolled back and the outer
+   * transaction continues.
    *
    * @throws any error that the function throws
-   * @throws BalsaError INVALID_ARGUMENT if options are given or another nested transaction is open; TRANSACTION_ABORTED or
-   *   TRANSACTION_TIMEOUT if the outer transaction was rolled back
+   * @throws BalsaError INVALID_ARGUMENT if options are given or another nested transaction is open;
+   *   TRANSACTION_ABORTED or TRANSACTION_TIMEOUT if the outer transaction was rolled back
    * @example
    * try {
    *   await tx.transaction(transfer);

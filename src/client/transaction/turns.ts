@@ -1,7 +1,7 @@
 /**
- * Makes optimistic transactions take turns at a step that recently caused a conflict, such as a read of a hot row. Otherwise,
- * many transactions would be retried for every commit. This only coordinates the transactions of one client, so other
- * clients can still conflict.
+ * Makes optimistic transactions take turns at a step that recently caused a conflict, such as a
+ * read of a hot row. Otherwise, many transactions would be retried for every commit. This only
+ * coordinates the transactions of one client, so other clients can still conflict.
  */
 
 import { MAIN } from "../../model/databases.ts";
@@ -12,7 +12,10 @@ import { splitBatch } from "../../wire/statement-codec.ts";
 /** How long a step is considered contended after its last conflict. */
 const CONTENDED_MS = 1_000;
 const STEPS_MAX = 1_000;
-/** Maximum wait for a turn. After that, a transaction proceeds and risks a conflict, because its predecessor may be idle. */
+/**
+ * Maximum wait for a turn. After that, a transaction proceeds and risks a conflict, because its
+ * predecessor may be idle.
+ */
 const WAIT_MS_MAX = 200;
 
 type EndTurn = () => void;
@@ -48,8 +51,8 @@ export class Turns {
   }
 
   /**
-   * Waits until any other transaction that has reached this step finishes. A transaction must take only one turn, or two
-   * transactions could wait for each other.
+   * Waits until any other transaction that has reached this step finishes. A transaction must take
+   * only one turn, or two transactions could wait for each other.
    *
    * @returns null if the step is not contended
    */
@@ -85,9 +88,10 @@ function waitIn({ waiting }: Contended, end: EndTurn): Promise<EndTurn> {
 }
 
 /**
- * Returns a step's contention key. An INSERT is keyed by its text, because any insert changes the next rowid regardless of its
- * values. Other statements are keyed by their values, because one may read the row that another changes. The key need not be
- * exact, since the leader detects all conflicts.
+ * Returns a step's contention key. An INSERT is keyed by its text, because any insert changes the
+ * next rowid regardless of its values. Other statements are keyed by their values, because one may
+ * read the row that another changes. The key need not be exact, since the leader detects all
+ * conflicts.
  */
 function keyOf(batch: Uint8Array): string {
   const parts = splitBatch(batch);

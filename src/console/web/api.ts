@@ -4,18 +4,26 @@ import type { ConsoleCalls, ConsoleError, ConsoleStreams, WatchEvent } from "../
 
 type Calls = ConsoleCalls & ConsoleStreams;
 
-/** The token lasts as long as the tab. Unlike a cookie, it is never sent on behalf of another site. */
+/**
+ * The token lasts as long as the tab. Unlike a cookie, it is never sent on behalf of another site.
+ */
 export const TOKEN_KEY = "balsa.token";
 /** Dispatched on `window` when the server asks for a token. */
 export const UNAUTHENTICATED = "balsa:unauthenticated";
 
-/** The database in the page's URL. Choosing another one loads the page again, so no result or request can outlive the choice. */
+/**
+ * The database in the page's URL. Choosing another one loads the page again, so no result or
+ * request can outlive the choice.
+ */
 export const DATABASE = new URLSearchParams(location.search).get("database") ?? "main";
 
 /** A live query fails if the server sends nothing for this long. */
 const SILENCE_MS_MAX = 10_000;
 
-/** The errors that the SQL itself causes. The server reports them only if no copy of the request can take effect. */
+/**
+ * The errors that the SQL itself causes. The server reports them only if no copy of the request can
+ * take effect.
+ */
 const SQL_FAULT = /^(SQLITE_|REFUSED|INVALID_ARGUMENT|LIMIT_EXCEEDED)/;
 
 let pendingWrites = 0;
@@ -46,7 +54,10 @@ async function post(name: keyof Calls, request: object, signal: AbortSignal | nu
   throw new CallError(facts);
 }
 
-/** Converts a failure without a response from Balsa, after which a change may or may not have been made. */
+/**
+ * Converts a failure without a response from Balsa, after which a change may or may not have been
+ * made.
+ */
 function toCallError(error: unknown, canWrite = false): CallError {
   if (error instanceof CallError) return error;
   const isCancelled = error instanceof DOMException && error.name === "AbortError";
@@ -70,7 +81,10 @@ export async function call<Name extends keyof ConsoleCalls>(
   }
 }
 
-/** Like `call`, for a request that may write. The write takes effect once, even if the browser resends the request. */
+/**
+ * Like `call`, for a request that may write. The write takes effect once, even if the browser
+ * resends the request.
+ */
 export async function callOnce<Name extends "sql" | "job">(
   name: Name,
   request: Calls[Name]["request"],

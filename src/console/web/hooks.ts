@@ -35,8 +35,8 @@ export interface Loaded<Data> {
 }
 
 /**
- * Calls an endpoint when the request changes and, with `everyMs`, this long after each response. It makes no calls while the tab
- * is hidden or the request is null.
+ * Calls an endpoint when the request changes and, with `everyMs`, this long after each response. It
+ * makes no calls while the tab is hidden or the request is null.
  */
 export function useCall<Name extends keyof ConsoleCalls>(
   name: Name,

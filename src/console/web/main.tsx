@@ -1,4 +1,7 @@
-/** The entry point of the page. It asks for a token if the cluster needs one, and then shows the console. */
+/**
+ * The entry point of the page. It asks for a token if the cluster needs one, and then shows the
+ * console.
+ */
 
 import { render } from "preact";
 import { useEffect, useState } from "preact/hooks";

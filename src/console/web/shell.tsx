@@ -1,4 +1,7 @@
-/** The frame around the pages. It polls the cluster on every page, so that the charts and the timeline have no gaps. */
+/**
+ * The frame around the pages. It polls the cluster on every page, so that the charts and the
+ * timeline have no gaps.
+ */
 
 import { useEffect, useRef, useState } from "preact/hooks";
 import type { ConsoleSession } from "../protocol.ts";

@@ -8,7 +8,8 @@ import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { Abandoned, type FileWorker } from "../supervisor/children/file-worker-client.ts";
 
 /**
- * Runs `makePlain` within a budget. A file whose schema is too costly or cannot be rebuilt only loses Balsa's tables.
+ * Runs `makePlain` within a budget. A file whose schema is too costly or cannot be rebuilt only
+ * loses Balsa's tables.
  * @returns a warning in that case, or null
  */
 export async function toPlainFile(

@@ -1,4 +1,7 @@
-/** Prepares restored files to seed a new cluster. No file is rebuilt, because some usable schemas cannot be. */
+/**
+ * Prepares restored files to seed a new cluster. No file is rebuilt, because some usable schemas
+ * cannot be.
+ */
 
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DamagedDatabase } from "../../ports/snapshot.ts";

@@ -1,4 +1,7 @@
-/** Computes how much CPU time a roll-forward may spend on some entries (docs/decisions/backups.md#damaged-databases). */
+/**
+ * Computes how much CPU time a roll-forward may spend on some entries
+ * (docs/decisions/backups.md#damaged-databases).
+ */
 
 import { LOAD_BYTES_MAX } from "../../model/databases.ts";
 import type { Entry } from "../../raft/entry.ts";

@@ -1,7 +1,8 @@
 /**
- * Applies the log for some of the databases, in a file worker. The entries of the others are skipped, so their files are not
- * needed. A database is quarantined if its entry crashes the worker or is too costly, or if an administrator has repaired it.
- * The roll-forward then continues without it.
+ * Applies the log for some of the databases, in a file worker. The entries of the others are
+ * skipped, so their files are not needed. A database is quarantined if its entry crashes the worker
+ * or is too costly, or if an administrator has repaired it. The roll-forward then continues without
+ * it.
  */
 
 import type Database from "better-sqlite3";
@@ -40,7 +41,10 @@ const NO_PAYLOAD = new Uint8Array(0);
 
 const asNoop = (entry: Entry): Entry => ({ ...entry, kind: "noop", payload: NO_PAYLOAD });
 
-/** Whether an entry can begin or end an outage, or causes work after its commit, which must not be blamed on another entry. */
+/**
+ * Whether an entry can begin or end an outage, or causes work after its commit, which must not be
+ * blamed on another entry.
+ */
 function isAppliedAlone({ kind, payload }: Entry): boolean {
   const action = kind === "command" ? decodeCommand(payload).action.kind : null;
   return action === "catalog" || action === "content" || action === "verdict";
@@ -60,8 +64,8 @@ function repairedText(index: LogIndex): string {
 }
 
 /**
- * Quarantines a database whose entries a roll-forward skips. This replaces any earlier fault, because a verdict would return a
- * diverged database to service without those entries.
+ * Quarantines a database whose entries a roll-forward skips. This replaces any earlier fault,
+ * because a verdict would return a diverged database to service without those entries.
  */
 export function quarantineSkipped(
   catalogFile: Database.Database,
@@ -114,7 +118,8 @@ export class RollForwardClient {
   async #applyStep(entries: readonly Entry[]): Promise<DigestMismatch | null> {
     const result = await this.#send(entries);
     if (!(result instanceof Abandoned)) return result;
-    // The files are as a killed writer leaves them. Single steps find the entry that causes the crash.
+    // The files are as a killed writer leaves them. Single steps find the entry that causes the
+    // crash.
     await this.#sendOrThrow([]);
     for (const entry of entries) {
       const mismatch = entry.index > this.at.index ? await this.#applyOne(entry) : null;
@@ -123,7 +128,10 @@ export class RollForwardClient {
     return null;
   }
 
-  /** Applies an entry. If that is abandoned, it is applied without the part that may have been the cause. */
+  /**
+   * Applies an entry. If that is abandoned, it is applied without the part that may have been the
+   * cause.
+   */
   async #applyOne(entry: Entry): Promise<DigestMismatch | null> {
     const { action, database } = entry.kind === "command" ? decodeCommand(entry.payload) : {};
     const repair = action?.kind === "catalog" && !this.#skipped.has(action.id) ? action : null;
@@ -144,7 +152,9 @@ export class RollForwardClient {
     return this.#continueWithout(id, reason, [entry]);
   }
 
-  /** Applies a verdict on a quarantined database that follows the last entry of the roll-forward. */
+  /**
+   * Applies a verdict on a quarantined database that follows the last entry of the roll-forward.
+   */
   async applyVerdict(id: number, verdict: Verdict): Promise<void> {
     const result = await this.#send([], [], id, verdict);
     if (!(result instanceof Abandoned)) return;
@@ -210,7 +220,10 @@ export class RollForwardClient {
     }
   }
 
-  /** Replaces the entries of skipped databases with no-ops. No change to the catalog may be followed by other entries. */
+  /**
+   * Replaces the entries of skipped databases with no-ops. No change to the catalog may be followed
+   * by other entries.
+   */
   #narrow(entries: readonly Entry[]): Entry[] {
     const commands = entries.map(({ kind, payload }) =>
       kind === "command" ? decodeCommand(payload) : null,
@@ -222,7 +235,8 @@ export class RollForwardClient {
       }
       if (database !== undefined && this.#skipped.has(database)) ids.add(database);
     }
-    // An entry for a database that no longer exists is a divergence of the catalog, which must not be hidden.
+    // An entry for a database that no longer exists is a divergence of the catalog, which must not
+    // be hidden.
     if (ids.size > 0)
       withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) => {
         const catalog = new Catalog(file);

@@ -1,6 +1,8 @@
 /**
- * Detects commits to a database in WAL mode, without taking the locks that `PRAGMA data_version` needs.
- * Every commit rewrites the header of the WAL index before it returns (https://sqlite.org/walformat.html).
+ * Detects commits to a database in WAL mode, without taking the locks that `PRAGMA data_version`
+ * needs.
+ * Every commit rewrites the header of the WAL index before it returns
+ * (https://sqlite.org/walformat.html).
  */
 
 import { closeSync, openSync, readSync } from "node:fs";
@@ -25,7 +27,9 @@ export class CommitWatch {
     return true;
   }
 
-  /** Close the connection first, because this releases all of this process's locks on the WAL index. */
+  /**
+   * Close the connection first, because this releases all of this process's locks on the WAL index.
+   */
   close(): void {
     if (this.#file >= 0) closeSync(this.#file);
     this.#file = -1;

@@ -1,11 +1,17 @@
-/** Makes last_insert_rowid(), changes() and PRAGMA foreign_keys return the client's values on a read-only connection. */
+/**
+ * Makes last_insert_rowid(), changes() and PRAGMA foreign_keys return the client's values on a
+ * read-only connection.
+ */
 
 import type { Database } from "better-sqlite3";
 import { type ConnectionState, unknownValue } from "../../model/connection.ts";
 import { BalsaError } from "../../model/errors.ts";
 
 export class ConnectionFunctions {
-  /** The caller's connection state, or undefined if the caller has no connection. Set it before each query. */
+  /**
+   * The caller's connection state, or undefined if the caller has no connection. Set it before each
+   * query.
+   */
   state: ConnectionState | undefined;
 
   constructor(database: Database) {

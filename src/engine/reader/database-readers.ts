@@ -1,4 +1,7 @@
-/** Executes each query on the connection to its database, and keeps the most recently used connections open. */
+/**
+ * Executes each query on the connection to its database, and keeps the most recently used
+ * connections open.
+ */
 
 import { existsSync } from "node:fs";
 import { MAIN } from "../../model/databases.ts";
@@ -23,13 +26,19 @@ import {
 export interface DatabaseReadersOptions extends ReadExecutorOptions {
   /** Limits the named databases that stay open. By default, 256 do. */
   readonly openLimit?: Partial<OpenLimit> | undefined;
-  /** Whether the process has other connections to the files, whose locks a `CommitWatch` would release. */
+  /**
+   * Whether the process has other connections to the files, whose locks a `CommitWatch` would
+   * release.
+   */
   readonly sharesProcess?: boolean;
 }
 
 interface Use {
   readonly executor: ReadExecutor;
-  /** The catalog's index just before the database was read. The file has all entries up to it, and may have later ones. */
+  /**
+   * The catalog's index just before the database was read. The file has all entries up to it, and
+   * may have later ones.
+   */
   readonly listedIndex: number;
 }
 
@@ -85,7 +94,8 @@ export class DatabaseReaders implements ReaderEngine {
     // main has no tokens of its own, and a read that misses its replaced file is retried.
     if (this.#isHeld && database !== MAIN) this.#catalog.hold();
     this.#use = this.#held.get(database) ?? this.#begin(database);
-    // The name may belong to a new database before the node learns that the token has ended with the old one.
+    // The name may belong to a new database before the node learns that the token has ended with
+    // the old one.
     if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
       throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
     this.#name = database;
@@ -115,7 +125,10 @@ export class DatabaseReaders implements ReaderEngine {
     return { bytes: encodeCatalogAnswer(answer), done: true };
   }
 
-  /** Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the file is not deleted. */
+  /**
+   * Takes the snapshot of the catalog first. While it is held, no checkpoint can complete, so the
+   * file is not deleted.
+   */
   #begin(name: string, isCatalogUnchanged = false): Use {
     const known = this.#open.get(name)?.row;
     const row = this.#find(name, isCatalogUnchanged);
@@ -206,8 +219,8 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   /**
-   * Like `holdDatabase`, for a caller that executes the statements itself, and may keep the snapshot
-   * for long. The catalog is therefore not held.
+   * Like `holdDatabase`, for a caller that executes the statements itself, and may keep the
+   * snapshot for long. The catalog is therefore not held.
    *
    * @param isCatalogUnchanged whether the last lookup of main may be reused
    * @throws BalsaError REFUSED if a tenant could block the application with a slow view
@@ -227,7 +240,10 @@ export class DatabaseReaders implements ReaderEngine {
     return this.#use.executor;
   }
 
-  /** Whether a tenant may have created a view. Its token counts too, because a file commits before the catalog marks it. */
+  /**
+   * Whether a tenant may have created a view. Its token counts too, because a file commits before
+   * the catalog marks it.
+   */
   mayBeHostile(database: string): boolean {
     if (database === MAIN) return false;
     return this.#catalog.isUntrusted(database) ?? this.#catalog.tokens.canWrite(database);

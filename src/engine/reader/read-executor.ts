@@ -53,11 +53,15 @@ export interface ReadChunk {
 }
 
 const CHUNK_BYTES = 64 * 1024;
-/** A chunk also ends at the first row after this much time, so that a slow query delivers its rows steadily. */
+/**
+ * A chunk also ends at the first row after this much time, so that a slow query delivers its rows
+ * steadily.
+ */
 const CHUNK_MS = 250;
 /**
- * If a query's last result fit in this many chunks, its first chunk may be that large. A result in a single chunk needs no flow
- * control, and does not move the queries behind it to other readers. Streams are excluded, because an error discards its chunk.
+ * If a query's last result fit in this many chunks, its first chunk may be that large. A result in
+ * a single chunk needs no flow control, and does not move the queries behind it to other readers.
+ * Streams are excluded, because an error discards its chunk.
  */
 const MERGED_CHUNKS = 4;
 /** A query uses the row callback if it last returned at least this many rows. */
@@ -103,7 +107,10 @@ export class ReadExecutor {
   #fullBytes = 0;
   #dueAtMs = 0;
   #snapshot: ReadSnapshot | null = null;
-  /** Whether the transaction started by `hold` is open. It is cached because querying SQLite would add 10% to each read. */
+  /**
+   * Whether the transaction started by `hold` is open. It is cached because querying SQLite would
+   * add 10% to each read.
+   */
   #isHeld = false;
   /** Whether the cached statements match the schema of the held snapshot. */
   #isCurrent = false;
@@ -185,7 +192,10 @@ export class ReadExecutor {
     return this.#catalog.isUntrusted(name);
   }
 
-  /** Returns the tables of the catalog in a new object, which has no cached limits. Updates `appliedIndex`. */
+  /**
+   * Returns the tables of the catalog in a new object, which has no cached limits. Updates
+   * `appliedIndex`.
+   */
   currentCatalog(): Catalog {
     this.#renewStatements();
     return new Catalog(this.#database);
@@ -197,7 +207,10 @@ export class ReadExecutor {
     return this.appliedIndex;
   }
 
-  /** Drops cached statements if the schema has changed. In a transaction, this query also takes the snapshot. */
+  /**
+   * Drops cached statements if the schema has changed. In a transaction, this query also takes the
+   * snapshot.
+   */
   #renewStatements(): void {
     if (this.#isCurrent) return;
     const version = this.#selectVersion.get();
@@ -239,7 +252,10 @@ export class ReadExecutor {
     return { bytes: this.#writer.finish(), done: true };
   }
 
-  /** Returns the next rows. In a read-only transaction, it instead runs `step`, an encoded balsa.v1.Batch. */
+  /**
+   * Returns the next rows. In a read-only transaction, it instead runs `step`, an encoded
+   * balsa.v1.Batch.
+   */
   next(step?: Uint8Array): ReadChunk {
     if (step !== undefined) {
       invariant(this.#snapshot !== null, "a snapshot is held");
@@ -270,8 +286,8 @@ export class ReadExecutor {
   }
 
   /**
-   * Shares one snapshot among all queries until `release`. Acquiring and releasing a snapshot costs as much as three point
-   * reads.
+   * Shares one snapshot among all queries until `release`. Acquiring and releasing a snapshot costs
+   * as much as three point reads.
    */
   hold(): void {
     if (this.#isHeld) return;
@@ -351,7 +367,10 @@ export class ReadExecutor {
     this.#query = null;
   }
 
-  /** Rejects an oversized row. Rows are never split, so a very large row would block the node for too long. */
+  /**
+   * Rejects an oversized row. Rows are never split, so a very large row would block the node for
+   * too long.
+   */
   #checkRow(chunkBytes: number): void {
     const { resultBytes } = this.#limits;
     if (this.#writer.length <= resultBytes + chunkBytes) return;

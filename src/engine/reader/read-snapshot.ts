@@ -1,4 +1,6 @@
-/** Executes the steps of a read-only transaction. A step that fails does not end the transaction. */
+/**
+ * Executes the steps of a read-only transaction. A step that fails does not end the transaction.
+ */
 
 import { BalsaError, SqlError, toFailure } from "../../model/errors.ts";
 import { checkStatementCount, type Limits, limitExceeded } from "../../model/limits.ts";
@@ -41,7 +43,10 @@ export class ReadSnapshot {
     this.isOwn = isOwn;
   }
 
-  /** Runs an encoded balsa.v1.Batch and returns its encoded result or failure. Unexpected errors are rethrown. */
+  /**
+   * Runs an encoded balsa.v1.Batch and returns its encoded result or failure. Unexpected errors are
+   * rethrown.
+   */
   run(batch: Uint8Array): Buffer {
     this.#index = 0;
     try {
@@ -112,7 +117,10 @@ function withoutArgs(sql: string): BoundStatement {
   return { sql, args: { kind: "positional", values: [] } };
 }
 
-/** Returns a query from the cache, or checks and prepares it. @throws BalsaError, or SQLite's error */
+/**
+ * Returns a query from the cache, or checks and prepares it.
+ * @throws BalsaError, or SQLite's error
+ */
 export function prepareQuery(
   cache: StatementCache,
   text: string,

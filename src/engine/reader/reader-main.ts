@@ -1,8 +1,9 @@
 /**
  * The main loop of a reader process, which executes queries in order, one at a time.
  *
- * A multi-chunk query occupies the process until it finishes, because the connection stays on that query's snapshot.
- * A query error is sent as the query's response. Any other error terminates the process.
+ * A multi-chunk query occupies the process until it finishes, because the connection stays on that
+ * query's snapshot. A query error is sent as the query's response. Any other error terminates the
+ * process.
  */
 
 import { MAIN } from "../../model/databases.ts";
@@ -23,11 +24,14 @@ import {
 } from "../shared/ipc/pipe-messages.ts";
 
 /**
- * After running queries for this long, the reader checks with the node before continuing, because the node may have reassigned or
- * cancelled the remaining queries.
+ * After running queries for this long, the reader checks with the node before continuing, because
+ * the node may have reassigned or cancelled the remaining queries.
  */
 const SLOW_MS = 5;
-/** Responses are buffered for at most this long, so that the node can process them while the reader continues. */
+/**
+ * Responses are buffered for at most this long, so that the node can process them while the reader
+ * continues.
+ */
 const HOLD_MS_MAX = 0.25;
 
 /** The database that a query reads, and the token that it must check, if any. */
@@ -40,7 +44,10 @@ interface Target {
 
 interface Query {
   readonly id: number;
-  /** An encoded balsa.v1.Statement, which is empty for a read-only transaction, or a read of the catalog. */
+  /**
+   * An encoded balsa.v1.Statement, which is empty for a read-only transaction, or a read of the
+   * catalog.
+   */
   readonly request: Uint8Array | CatalogRead;
   readonly target: Target;
   /** The number of chunks that may still be sent. */
@@ -160,7 +167,8 @@ class ReaderLoop {
 
   /**
    * Opens one snapshot for all queries that have arrived.
-   * This pays off even for a single query, because schema facts stay valid within a snapshot and need not be reloaded.
+   * This pays off even for a single query, because schema facts stay valid within a snapshot and
+   * need not be reloaded.
    */
   #holdSnapshot(present: number): void {
     if (this.#snapshotUses > 0) return;
@@ -189,7 +197,8 @@ class ReaderLoop {
     let chunk = this.#step(query, "start");
     if (chunk === null || chunk.done) return false;
     while (chunk !== null && !chunk.done) {
-      // Fetch and cancel frames are received only here, which is often enough because the credit is only a few chunks.
+      // Fetch and cancel frames are received only here, which is often enough because the credit is
+      // only a few chunks.
       while (!mayContinue(query) && !query.cancelled) this.#channel.receive();
       if (query.cancelled) {
         this.#engine.stop();

@@ -1,8 +1,10 @@
 /**
- * Fast path for large results: SQLite passes each row to a JavaScript function, instead of returning it through an iterator.
+ * Fast path for large results: SQLite passes each row to a JavaScript function, instead of
+ * returning it through an iterator.
  *
- * The query becomes a subquery, and the function is the outer query's WHERE clause. When the function returns true, the outer
- * query returns a row, which suspends the statement. Results therefore still stream, one chunk at a time.
+ * The query becomes a subquery, and the function is the outer query's WHERE clause. When the
+ * function returns true, the outer query returns a row, which suspends the statement. Results
+ * therefore still stream, one chunk at a time.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -15,8 +17,9 @@ const FUNCTION = "balsa_row";
 const SUBQUERY = "balsa_rows";
 
 /**
- * Whether the outer query converts integers to floats, as it does for each column of the subquery that has REAL affinity. The
- * query on its own can return integers in such a column, depending on its parameters and its plan.
+ * Whether the outer query converts integers to floats, as it does for each column of the subquery
+ * that has REAL affinity. The query on its own can return integers in such a column, depending on
+ * its parameters and its plan.
  */
 function convertsToReal(program: readonly Instruction[]): boolean {
   const opcodes = program.map(({ opcode }) => opcode);
@@ -36,7 +39,10 @@ export class RowCallback {
     );
   }
 
-  /** Returns a statement that passes the query's rows to the callback, or null if that could change the result. */
+  /**
+   * Returns a statement that passes the query's rows to the callback, or null if that could change
+   * the result.
+   */
   statementFor(query: PreparedStatement): Statement | null {
     let statement = this.#statements.get(query);
     if (statement === undefined) {
@@ -51,13 +57,15 @@ export class RowCallback {
     const { source } = query.statement;
     if (explain || (verb !== "select" && verb !== "with")) return null;
     const columns = query.columns?.map((_, at) => `c${at}`).join();
-    // SQLite does not flatten a subquery that has a LIMIT, or that has an ORDER BY while the outer query selects a function.
+    // SQLite does not flatten a subquery that has a LIMIT, or that has an ORDER BY while the outer
+    // query selects a function.
     const limit = names.has("limit") || names.has("order") ? "" : "LIMIT -1";
     const text = `WITH ${SUBQUERY}(${columns}) AS (${source}\n${limit})
       SELECT random() FROM ${SUBQUERY} WHERE ${FUNCTION}(${columns})`;
     try {
       const steps = planOf(this.#database, query, source);
-      // The query must run unchanged as a coroutine. Otherwise, the function could see rows before they are filtered or sorted.
+      // The query must run unchanged as a coroutine. Otherwise, the function could see rows before
+      // they are filtered or sorted.
       const expected = [`CO-ROUTINE ${SUBQUERY}`, ...steps, `SCAN ${SUBQUERY}`];
       if (planOf(this.#database, query, text).join("\n") !== expected.join("\n")) return null;
       if (convertsToReal(programOf(this.#database, query, text))) return null;

@@ -1,8 +1,8 @@
 /**
  * The production engine: one writer process and a few reader processes that share a data directory.
  *
- * The node's own process must never open the database file, because closing it would release every POSIX lock that the process
- * holds on that file.
+ * The node's own process must never open the database file, because closing it would release every
+ * POSIX lock that the process holds on that file.
  */
 
 import { join } from "node:path";
@@ -44,7 +44,10 @@ import { ProcessSnapshotFiles } from "./snapshots/snapshot-files.ts";
 import { WriterClient } from "./writer-client.ts";
 
 export interface EngineSupervisorOptions {
-  /** The data directory, which contains `catalog.db`, `databases` and `writer.lock`. It must already exist. */
+  /**
+   * The data directory, which contains `catalog.db`, `databases` and `writer.lock`. It must already
+   * exist.
+   */
   readonly dir: string;
   readonly logger: Logger;
   readonly limits?: Limits;
@@ -64,13 +67,22 @@ export interface EngineSupervisorOptions {
   readonly readersMemoryBytes?: number;
   /** Milliseconds after which a streamed read fails with SNAPSHOT_TOO_OLD. Defaults to 60,000. */
   readonly snapshotMsMax?: number;
-  /** Streamed reads fail with SNAPSHOT_TOO_OLD if they cause the WAL to grow to this size in bytes. Defaults to 256 MiB. */
+  /**
+   * Streamed reads fail with SNAPSHOT_TOO_OLD if they cause the WAL to grow to this size in bytes.
+   * Defaults to 256 MiB.
+   */
   readonly snapshotBytesMax?: number;
   /** How long a new writer waits for the old one to exit, in milliseconds. Defaults to 10,000. */
   readonly lockWaitMs?: number;
-  /** A busy writer checkpoints when the WAL reaches this many bytes, or an eighth of that after 2 s. Defaults to 64 MiB. */
+  /**
+   * A busy writer checkpoints when the WAL reaches this many bytes, or an eighth of that after 2 s.
+   * Defaults to 64 MiB.
+   */
   readonly walBytesMax?: number;
-  /** How long a copy made for another node is kept after its last use, in milliseconds. Defaults to 120,000. */
+  /**
+   * How long a copy made for another node is kept after its last use, in milliseconds. Defaults to
+   * 120,000.
+   */
   readonly copyKeepMs?: number;
   /** Whether to keep a spare process, so that a child can be replaced quickly. Defaults to true. */
   readonly reserve?: boolean;
@@ -88,7 +100,9 @@ const MIB = 1024 * 1024;
 /** Timeout for copying or checking a database. A healthy disk needs far less time. */
 const SNAPSHOT_TASK_MS_MAX = 3_600_000;
 
-/** Starts and supervises the child processes that run SQLite: first the writer, then the readers. */
+/**
+ * Starts and supervises the child processes that run SQLite: first the writer, then the readers.
+ */
 export class EngineSupervisor implements Engine, Compactor {
   readonly verdicts = verdictCodec;
   readonly catalogChangeOf = catalogChangeOf;
@@ -164,15 +178,19 @@ export class EngineSupervisor implements Engine, Compactor {
   }
 
   /**
-   * Completes a snapshot installation that a crash interrupted, and removes stale files. Call this before opening a writer.
-   * `base` is the last entry compacted from the log. `holds` returns whether an entry is in the log or is `base`.
+   * Completes a snapshot installation that a crash interrupted, and removes stale files. Call this
+   * before opening a writer. `base` is the last entry compacted from the log. `holds` returns
+   * whether an entry is in the log or is `base`.
    */
   async recover(base: EntryId, holds: (mark: EntryId) => boolean): Promise<void> {
     await this.#directory.recover(base, holds);
     await this.#snapshots.load();
   }
 
-  /** Checks whether catalog.db has changed since a node closed it. Call this before opening a writer. */
+  /**
+   * Checks whether catalog.db has changed since a node closed it. Call this before opening a
+   * writer.
+   */
   checkFile(): FileCheck {
     return this.#seal.check();
   }
@@ -182,7 +200,10 @@ export class EngineSupervisor implements Engine, Compactor {
     return this.#seal.hasChanged();
   }
 
-  /** Checks catalog.db and returns its last applied entry. Call this before opening a writer. @throws Error if the check fails */
+  /**
+   * Checks catalog.db and returns its last applied entry. Call this before opening a writer.
+   * @throws Error if the check fails
+   */
   inspectFile(): Promise<EntryId> {
     return this.#snapshots.inspect();
   }
@@ -302,7 +323,10 @@ export class EngineSupervisor implements Engine, Compactor {
     return writer;
   }
 
-  /** Aborts streamed reads that block complete checkpoints for too long. Overlapping reads could block them indefinitely. */
+  /**
+   * Aborts streamed reads that block complete checkpoints for too long. Overlapping reads could
+   * block them indefinitely.
+   */
   #pinned(writer: WriterClient, bytes: number): void {
     // Computing a digest also holds a snapshot, so aborting the streams would not help.
     if (this.#snapshots.isDigesting) return;

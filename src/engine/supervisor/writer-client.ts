@@ -2,8 +2,8 @@
  * The node's side of the writer process.
  *
  * It sends calls as frames, and emits the responses as events, in order.
- * It also requests a checkpoint when the writer is idle, and kills a writer that cannot finish applying an entry.
- * Deadlines and restarts are left to the node.
+ * It also requests a checkpoint when the writer is idle, and kills a writer that cannot finish
+ * applying an entry. Deadlines and restarts are left to the node.
  */
 
 import type { TrustChanges } from "../../model/database-limits.ts";
@@ -42,7 +42,10 @@ import type { ChildSupply } from "./children/child-supply.ts";
 
 /** A busy writer that has sent nothing for this long is asked to flush its buffered responses. */
 const POKE_MS = 5;
-/** A busy writer's memory use and CPU time are polled each time this many intervals pass without a frame. */
+/**
+ * A busy writer's memory use and CPU time are polled each time this many intervals pass without a
+ * frame.
+ */
 const USAGE_POKES = 5;
 /** How long the writer must be idle after a commit before it checkpoints. */
 const IDLE_MS = 100;
@@ -54,18 +57,26 @@ const CLOSE_MS_PER_WAL = 10;
 const RETRY_MS = 500;
 /** The delay before the next checkpoint while the WAL is being copied in the background. */
 const COPYING_MS = 50;
-/** The interval between checks for external changes to the file. Every transaction also performs this check. */
+/**
+ * The interval between checks for external changes to the file. Every transaction also performs
+ * this check.
+ */
 const CHECK_MS = 1_000;
 /** The id of a requested checkpoint. Checkpoints that the writer starts itself have id 0. */
 const REQUESTED = 1;
-/** The first interrupt makes the watchdog thread load SQLite, so one without a target is sent as soon as any job is slow. */
+/**
+ * The first interrupt makes the watchdog thread load SQLite, so one without a target is sent as
+ * soon as any job is slow.
+ */
 const NO_JOB = -1;
 const SLOW_CPU_MS = 50;
 
 export interface WriterClientEvents extends WriterEvents {
   /** Called when readers have prevented a checkpoint from copying this many bytes of the WAL. */
   pinned(bytes: number): void;
-  /** The background checkpointer has failed, so the writer is copying the WAL itself. Called once. */
+  /**
+   * The background checkpointer has failed, so the writer is copying the WAL itself. Called once.
+   */
   copierFailed(why: string): void;
   namedUsage?(usage: NamedUsage): void;
   trust?(changes: TrustChanges): void;
@@ -98,7 +109,10 @@ export class WriterClient implements Writer {
   /** The memory of the open named databases, which does not count against a request. */
   #cacheBytes = 0;
   #keptWals = 0;
-  /** The process's CPU time at the first and the latest poke since its last response, or null if there has been none. */
+  /**
+   * The process's CPU time at the first and the latest poke since its last response, or null if
+   * there has been none.
+   */
   #cpu: { readonly firstMs: number; readonly latestMs: number } | null = null;
   #canInterrupt = false;
   #timeLimit: Writer["timeLimit"];
@@ -271,7 +285,8 @@ export class WriterClient implements Writer {
     const latestMs = double(0);
     this.#cpu = { firstMs: this.#cpu?.firstMs ?? latestMs, latestMs };
     const applying = [double(1), double(2), double(3)] as const;
-    // During a job, the writer reports its time limit and since when that counts, instead of an entry.
+    // During a job, the writer reports its time limit and since when that counts, instead of an
+    // entry.
     const [index, limitMs, sinceMs] = applying;
     const usedMs = hostMonotonicMs() - sinceMs;
     this.#timeLimit = index === 0 && limitMs > 0 ? { limitMs, usedMs } : undefined;
@@ -341,7 +356,10 @@ export class WriterClient implements Writer {
     this.#events.ready(state);
   }
 
-  /** Handles a change to the file by another program, after which the writer responds only to `close`. */
+  /**
+   * Handles a change to the file by another program, after which the writer responds only to
+   * `close`.
+   */
   #changed(): void {
     this.#stopTimers();
     if (this.#state === "open") this.#state = "changed";

@@ -7,7 +7,9 @@ import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 import { Catalog } from "../shared/tables/catalog.ts";
 import { decodeSettings } from "../shared/tables/cluster-settings.ts";
 
-/** Quarantines databases in a copy of the catalog. One that is already quarantined keeps its fault. */
+/**
+ * Quarantines databases in a copy of the catalog. One that is already quarantined keeps its fault.
+ */
 export function quarantineIn(
   copy: Database.Database,
   databases: readonly Omit<DamagedDatabase, "name">[],

@@ -9,7 +9,10 @@ import { COPY_PAGES } from "../shared/copies/copy-databases.ts";
 import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 
-/** The free space that must remain after making a copy. It is small, because such copies are made when the disk is full. */
+/**
+ * The free space that must remain after making a copy. It is small, because such copies are made
+ * when the disk is full.
+ */
 const RESERVE_BYTES = 4 * 1024 * 1024;
 /** A smaller database is compacted only if it has free pages. */
 const FRAGMENTED_BYTES_MIN = 1024 * 1024;
@@ -21,7 +24,10 @@ export interface FileCompaction {
   readonly keepsMode?: boolean;
 }
 
-/** Copies a database without its free pages, preserving rowids. @returns false if that is not worthwhile */
+/**
+ * Copies a database without its free pages, preserving rowids.
+ * @returns false if that is not worthwhile
+ */
 export function compactFile(
   { path, to, keepsMode = false }: FileCompaction,
   extensions: readonly Extension[] = [],
@@ -40,7 +46,9 @@ export function compactFile(
   });
 }
 
-/** Overwrites a database with its copy in one transaction, which is safe for readers and in a crash. */
+/**
+ * Overwrites a database with its copy in one transaction, which is safe for readers and in a crash.
+ */
 export async function writeBack({ path, to }: FileCompaction): Promise<void> {
   const copy = new Database(to, { readonly: true });
   await copy.backup(path, { progress: () => COPY_PAGES }).finally(() => copy.close());

@@ -1,4 +1,7 @@
-/** The jobs with which a file worker reads one round of a content check. digest-client.ts sends them. */
+/**
+ * The jobs with which a file worker reads one round of a content check. digest-client.ts sends
+ * them.
+ */
 
 import { getPriority, setPriority } from "node:os";
 import type { Extension } from "../../model/extension.ts";

@@ -37,7 +37,10 @@ interface Unpacked {
   readonly throughIndex: LogIndex | null;
 }
 
-/** Durably records in an unpacked catalog what its files are like. @throws Error if the pack lacked a database */
+/**
+ * Durably records in an unpacked catalog what its files are like.
+ * @throws Error if the pack lacked a database
+ */
 export function finishReceiving({ path, ids, damaged, throughIndex }: Unpacked): void {
   const packed = new Set(ids);
   const absent = readCatalog({ path }).find(({ id }) => !packed.has(id));
@@ -63,8 +66,9 @@ interface OwnFile {
 }
 
 /**
- * Replaces a damaged file of a pack with a copy of the receiver's own, if the saved entries in the pack are all that it lacks.
- * The database stays quarantined until a repair has checked the file and applied them.
+ * Replaces a damaged file of a pack with a copy of the receiver's own, if the saved entries in the
+ * pack are all that it lacks. The database stays quarantined until a repair has checked the file
+ * and applied them.
  *
  * @returns whether it has replaced the file
  */

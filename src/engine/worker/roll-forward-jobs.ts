@@ -56,7 +56,10 @@ export function rollForward(
   }
 }
 
-/** Describes an open roll-forward. @param database the database that `checkedIndex` refers to, or undefined for all */
+/**
+ * Describes an open roll-forward.
+ * @param database the database that `checkedIndex` refers to, or undefined for all
+ */
 export function describeRollForward({
   path,
   database,

@@ -1,7 +1,9 @@
 /**
- * Rolls a copy of a database forward: applies archived log entries to it, using the same code as a node's writer.
+ * Rolls a copy of a database forward: applies archived log entries to it, using the same code as a
+ * node's writer.
  *
- * Each entry's effects are checked against the leader's digest, and the database against every content digest in the log.
+ * Each entry's effects are checked against the leader's digest, and the database against every
+ * content digest in the log.
  */
 
 import type { KnownExtension } from "../../model/extension.ts";
@@ -23,7 +25,10 @@ export class RollForward {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
   readonly #engine: StateMachine;
-  /** A snapshot of the content at the start of a content check, held until the log provides the expected digest. */
+  /**
+   * A snapshot of the content at the start of a content check, held until the log provides the
+   * expected digest.
+   */
   #check: { readonly index: number; readonly snapshot: ContentSnapshot } | null = null;
   /** The last entry at which each database matched a logged content digest, by id. */
   readonly #checked = new Map<number, LogIndex>();
@@ -62,8 +67,8 @@ export class RollForward {
   }
 
   /**
-   * Returns the last entry at which a database matched a logged content digest, or null if no digest has been compared.
-   * Without a name, it returns the lowest result of all databases.
+   * Returns the last entry at which a database matched a logged content digest, or null if no
+   * digest has been compared. Without a name, it returns the lowest result of all databases.
    */
   checkedIndex(database?: string): LogIndex | null {
     const indexes = this.catalog()
@@ -73,8 +78,10 @@ export class RollForward {
   }
 
   /**
-   * Applies the next entries. A database is quarantined if their effects differ, or if it does not match a logged content digest.
-   * @returns the first entry whose effects on the catalog differ (it is not applied), or null if all match
+   * Applies the next entries. A database is quarantined if their effects differ, or if it does not
+   * match a logged content digest.
+   * @returns the first entry whose effects on the catalog differ (it is not applied), or null if
+   *   all match
    */
   apply(entries: readonly Entry[]): DigestMismatch | null {
     let done = 0;

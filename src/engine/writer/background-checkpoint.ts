@@ -22,12 +22,17 @@ const PRAGMAS = [
 type CheckpointRow = [busy: number, log: number, checkpointed: number];
 type CopyStatement = Database.Statement<unknown[], CheckpointRow>;
 
-/** Connections to files that have been replaced. They are never closed, because closing could checkpoint into the new file. */
+/**
+ * Connections to files that have been replaced. They are never closed, because closing could
+ * checkpoint into the new file.
+ */
 const ABANDONED = new Set<Database.Database>();
 
 const SUFFIXES = ["", "-wal", "-shm"];
 
-/** Returns the inodes of a database's files, which are used to detect that they have been replaced. */
+/**
+ * Returns the inodes of a database's files, which are used to detect that they have been replaced.
+ */
 export function identifyFiles(path: string): string {
   const inodes = SUFFIXES.map((suffix) => {
     return statSync(path + suffix, { bigint: true, throwIfNoEntry: false })?.ino ?? "none";
@@ -40,7 +45,10 @@ export class WalCopy {
   readonly #files: string;
   #database: Database.Database | null = null;
   #copy: CopyStatement | null = null;
-  /** A descriptor that only `release` closes, because that releases all of this process's locks on the file. */
+  /**
+   * A descriptor that only `release` closes, because that releases all of this process's locks on
+   * the file.
+   */
   #file: number | null = null;
 
   /** @param files the result of `identifyFiles`, obtained while the writer has the files open */
@@ -50,7 +58,8 @@ export class WalCopy {
   }
 
   /**
-   * Copies the current WAL, as far as readers allow, and syncs the file. Does nothing during another checkpoint.
+   * Copies the current WAL, as far as readers allow, and syncs the file. Does nothing during
+   * another checkpoint.
    * @returns the number of pages that readers are pinning
    * @throws an SQLite or file system error, after which the next pass opens a new connection
    */
@@ -68,8 +77,8 @@ export class WalCopy {
   }
 
   /**
-   * Closes the connection. The writer's connection must still be open, because closing the last connection triggers a
-   * checkpoint.
+   * Closes the connection. The writer's connection must still be open, because closing the last
+   * connection triggers a checkpoint.
    */
   close(): void {
     const database = this.#database;

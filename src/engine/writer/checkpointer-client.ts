@@ -18,7 +18,10 @@ const REASON_BYTES = 3;
 export const RELEASING = 4;
 const FILES_BYTES = 5;
 
-/** States. The writer sets COPYING, which it also uses to stop the thread, and the thread sets the others. */
+/**
+ * States. The writer sets COPYING, which it also uses to stop the thread, and the thread sets the
+ * others.
+ */
 const RESTING = 0;
 export const COPYING = 1;
 export const FAILED = 2;
@@ -32,7 +35,10 @@ const RELEASE_MS_MAX = 300_000;
 
 /** The memory that is shared with the thread. */
 export interface CopierMemory {
-  /** The database's path and the result of `identifyFiles` when the thread last had no connection, as JSON. */
+  /**
+   * The database's path and the result of `identifyFiles` when the thread last had no connection,
+   * as JSON.
+   */
   readonly files: Uint8Array;
   readonly control: Int32Array;
   /** The reason for the last failure, in UTF-8. */
@@ -45,7 +51,10 @@ export interface Copier {
   readonly reason: string;
   /** The number of pages that the last pass could not copy because of readers. */
   readonly heldPages: number;
-  /** Starts a pass over the current WAL, unless one is running. Must be called outside a transaction. */
+  /**
+   * Starts a pass over the current WAL, unless one is running. Must be called outside a
+   * transaction.
+   */
   begin(): void;
   /** Blocks until the pass ends. @returns false if it takes longer than `msMax` */
   wait(msMax: number): boolean;
@@ -102,7 +111,10 @@ export class WalCopier implements Copier {
     this.#wake();
   }
 
-  /** Makes the thread close the files, after the writer has closed them. The next pass opens those that have replaced them. */
+  /**
+   * Makes the thread close the files, after the writer has closed them. The next pass opens those
+   * that have replaced them.
+   */
   release(): void {
     if (!this.#isAttached) return;
     this.#isAttached = false;

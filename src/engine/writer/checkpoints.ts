@@ -1,6 +1,8 @@
 /**
- * Schedules the writer's checkpoints and the background copy passes (docs/decisions/nodes.md#latency).
- * Only the writer's own checkpoint, made between two transactions, proves that the database file is complete.
+ * Schedules the writer's checkpoints and the background copy passes
+ * (docs/decisions/nodes.md#latency).
+ * Only the writer's own checkpoint, made between two transactions, proves that the database file is
+ * complete.
  */
 
 import type { WriterEngine } from "../shared/ipc/child-engines.ts";
@@ -13,21 +15,27 @@ import { WAL_FRAME_BYTES, type WalSize } from "./database/wal-state.ts";
 const ATTEMPTS = 3;
 const PAUSE_MS = 1;
 /**
- * If the last checkpoint is old enough, a busy writer checkpoints at this fraction of the maximum WAL size to shorten the
- * stall.
+ * If the last checkpoint is old enough, a busy writer checkpoints at this fraction of the maximum
+ * WAL size to shorten the stall.
  */
 const EARLY_PART = 1 / 8;
 const EARLY_PACE_MS = 2_000;
-/** The minimum interval between checkpoints when disk space is tight. Readers may cause every attempt to fail. */
+/**
+ * The minimum interval between checkpoints when disk space is tight. Readers may cause every
+ * attempt to fail.
+ */
 const TIGHT_PACE_MS = 50;
 /**
- * Background copying starts at this fraction of the maximum WAL size. A pass copies only the latest version of each page, so
- * starting earlier would copy the same index pages more often.
+ * Background copying starts at this fraction of the maximum WAL size. A pass copies only the latest
+ * version of each page, so starting earlier would copy the same index pages more often.
  */
 const COPY_PART = 1 / 2;
 /** If at most this fraction remains to be copied, the writer's own checkpoint will be quick. */
 const SHORT_PART = 1 / 64;
-/** Maximum number of background passes that may delay a due checkpoint while the writer keeps adding pages. */
+/**
+ * Maximum number of background passes that may delay a due checkpoint while the writer keeps adding
+ * pages.
+ */
 const PASSES_MAX = 2;
 /** After a failure, the writer copies the WAL itself for this long. */
 const ALONE_MS = 60_000;
@@ -101,7 +109,10 @@ export class Checkpoints {
     if (!this.#isCopying) this.#attempt(0);
   }
 
-  /** Handles the node's request for a checkpoint. A `copying` response means that the node should ask again. */
+  /**
+   * Handles the node's request for a checkpoint. A `copying` response means that the node should
+   * ask again.
+   */
   request(id: number): void {
     const size = this.#readSize();
     const copier = this.#copierNow();
@@ -117,11 +128,15 @@ export class Checkpoints {
 
   #isEarly(bytes: number): boolean {
     if (this.#nowMs() - this.#attemptedAtMs < EARLY_PACE_MS) return false;
-    // The log cannot be compacted until the databases are synced, however little they have filled this WAL.
+    // The log cannot be compacted until the databases are synced, however little they have filled
+    // this WAL.
     return bytes >= this.#part(EARLY_PART) || this.#parts.engine.hasUnsynced === true;
   }
 
-  /** Whether only a small part of the WAL remains to be copied, not counting pages that readers are pinning. */
+  /**
+   * Whether only a small part of the WAL remains to be copied, not counting pages that readers are
+   * pinning.
+   */
   #isShort({ uncopied }: WalSize): boolean {
     return uncopied <= this.#heldBytes + this.#part(SHORT_PART);
   }
@@ -156,7 +171,9 @@ export class Checkpoints {
     this.#parts.channel.send(FROM_WRITER.copierFailed, 0, Buffer.from(reason));
   }
 
-  /** Blocks the writer until the pass ends, because the WAL is growing faster than it can be copied. */
+  /**
+   * Blocks the writer until the pass ends, because the WAL is growing faster than it can be copied.
+   */
   #awaitPass(copier: Copier): void {
     this.#parts.channel.flush();
     if (!copier.wait(PASS_MS_MAX)) {
@@ -179,7 +196,8 @@ export class Checkpoints {
     this.#attemptedAtBytes = all;
     this.#heldBytes = uncopied;
     this.#passes = 0;
-    // If readers are pinning the remaining pages, postpone the next attempt until more pages have been written.
+    // If readers are pinning the remaining pages, postpone the next attempt until more pages have
+    // been written.
     this.#boundBytes = Math.max(walBytesMax, uncopied + walBytesMax / 2);
     if (complete !== true) {
       return channel.send(FROM_WRITER.pinned, id, encodeJson({ bytes: uncopied }));

@@ -1,11 +1,17 @@
-/** Limits the work between two COMMITs, by returning further writes to the node (docs/decisions/databases.md#taking-turns). */
+/**
+ * Limits the work between two COMMITs, by returning further writes to the node
+ * (docs/decisions/databases.md#taking-turns).
+ */
 
 import { CATALOG, databaseNameOf, MAIN } from "../../model/databases.ts";
 import { overloaded } from "../../model/overload.ts";
 import { isStep, TURN_MS } from "../../model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
 
-/** The limit for all databases together. A replacement writer must redo this work, and reads have to wait for its COMMIT. */
+/**
+ * The limit for all databases together. A replacement writer must redo this work, and reads have to
+ * wait for its COMMIT.
+ */
 const UNCOMMITTED_MS_MAX = 1_000;
 /** Marks a database with a write that must run again, which no later write may overtake. */
 const WAITING = Number.POSITIVE_INFINITY;
@@ -16,16 +22,25 @@ export class DatabaseTurns {
   #isShared = false;
   /** The execution time since the last COMMIT, by database. */
   readonly #usedMs = new Map<string, number>();
-  /** The execution time of the open transactions. It counts when they end, because no COMMIT has included it. */
+  /**
+   * The execution time of the open transactions. It counts when they end, because no COMMIT has
+   * included it.
+   */
   readonly #heldMs = new Map<string, number>();
   readonly #databasesMax: number;
 
-  /** @param openMax see `OpenLimit.count`. A file with a transaction cannot be closed, so each kind gets half. */
+  /**
+   * @param openMax see `OpenLimit.count`. A file with a transaction cannot be closed, so each kind
+   *   gets half.
+   */
   constructor(openMax = Number.POSITIVE_INFINITY) {
     this.#databasesMax = Math.ceil(openMax / 2);
   }
 
-  /** Returns null if the job may run. @param heldCount the number of open interactive transactions */
+  /**
+   * Returns null if the job may run.
+   * @param heldCount the number of open interactive transactions
+   */
   refusal(job: ExecuteJob, heldCount = 0): ExecuteOutcome | null {
     const [database, { kind }] = [databaseNameOf(job), job.action];
     if (kind === "setting" || isStep(job.action)) return null;

@@ -1,7 +1,8 @@
 /**
  * The main loop of the writer process.
  *
- * It executes all received calls in order, writes their responses together, and checkpoints between transactions.
+ * It executes all received calls in order, writes their responses together, and checkpoints between
+ * transactions.
  * Any fault terminates the process, after the reason has been sent to the node.
  */
 
@@ -42,12 +43,18 @@ import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import { DatabaseTurns } from "./turns.ts";
 
-/** A write that finishes within this delay uses its log time as its commit time, which keeps its entry small. */
+/**
+ * A write that finishes within this delay uses its log time as its commit time, which keeps its
+ * entry small.
+ */
 const LOGGED_DELAY_MS_MIN = 20;
 
 /** How long the writer reports which database it is using. Each report costs a system call. */
 const TRACE_MS = 10_000;
-/** The time limit for the checkpointer to stop. The node kills a writer that does not close within 5 s. */
+/**
+ * The time limit for the checkpointer to stop. The node kills a writer that does not close within 5
+ * s.
+ */
 const STOP_MS_MAX = 4_000;
 
 interface Call {
@@ -65,7 +72,10 @@ export interface WriterParts {
   readonly seal: Seal;
   /** Creates the background checkpointer. If this is absent, the writer copies the WAL itself. */
   copier?(engine: WriterEngine): Copier;
-  /** Loads the procedures just before the first call, so a follower never runs their code. Returns the error, if any. */
+  /**
+   * Loads the procedures just before the first call, so a follower never runs their code. Returns
+   * the error, if any.
+   */
   readonly loadProcedures?: (() => Promise<string | null>) | undefined;
 }
 
@@ -94,7 +104,8 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
     parts.seal.opened();
     channel.send(FROM_WRITER.ready, 0, encodeJson(engine.state));
     channel.flush();
-    // Start the watchdog late, because a thread is slow to start and an idle writer notices a closed pipe without it.
+    // Start the watchdog late, because a thread is slow to start and an idle writer notices a
+    // closed pipe without it.
     channel.startWatchdog();
     copier = parts.copier?.(engine) ?? null;
     loop = new WriterLoop(given, channel, { engine, seal: parts.seal, copier });
@@ -182,10 +193,16 @@ class WriterLoop {
   /** The settings that were last sent to the node. */
   #settings: ClusterSettings;
   readonly #turns: DatabaseTurns;
-  /** The log time at which the last job ended. Jobs that were sent before then had to wait in the pipe. */
+  /**
+   * The log time at which the last job ended. Jobs that were sent before then had to wait in the
+   * pipe.
+   */
   #busyUntilMs = 0;
   #reportsTables = false;
-  /** The health that was last sent to the node. Null until the node has passed on the quarantines of earlier writers. */
+  /**
+   * The health that was last sent to the node. Null until the node has passed on the quarantines of
+   * earlier writers.
+   */
   #health: DatabaseHealth | undefined | null = null;
   #traceUntilMs = 0;
   /** The size of main that was last sent to the node. */

@@ -1,7 +1,9 @@
 /**
- * Starts an election as soon as the leader's process dies, instead of waiting for the election timeout.
- * When the kernel closes the dead process's connections, followers forget the leader and start a pre-vote after a short,
- * staggered delay. If the leader turns out to be alive, its followers reject the pre-vote.
+ * Starts an election as soon as the leader's process dies, instead of waiting for the election
+ * timeout.
+ * When the kernel closes the dead process's connections, followers forget the leader and start a
+ * pre-vote after a short, staggered delay. If the leader turns out to be alive, its followers
+ * reject the pre-vote.
  * Partitions and hangs are handled by the election timeout.
  */
 
@@ -14,11 +16,17 @@ export interface FailoverParts {
   readonly id: NodeId;
   readonly environment: Environment;
   readonly raft: Pick<RaftLoop, "status" | "step">;
-  /** Returns false if this node could not serve as leader, or if a node other than `dead` is a better candidate. */
+  /**
+   * Returns false if this node could not serve as leader, or if a node other than `dead` is a
+   * better candidate.
+   */
   mayLead(dead: NodeId): boolean;
 }
 
-/** The delay between the campaigns of successive followers. It is longer than an election takes on a local network. */
+/**
+ * The delay between the campaigns of successive followers. It is longer than an election takes on a
+ * local network.
+ */
 const STAGGER_MS = 30;
 const JITTER_MS = 10;
 
@@ -45,7 +53,9 @@ export class Failover {
     this.#plan();
   }
 
-  /** Called when a connection attempt is refused because nothing is listening at the peer's address. */
+  /**
+   * Called when a connection attempt is refused because nothing is listening at the peer's address.
+   */
   refused(peer: NodeId): void {
     if (peer === this.#dead && this.#parts.raft.status().leader === NO_NODE) this.#plan();
   }
@@ -69,7 +79,8 @@ export class Failover {
     this.#timer = environment.after(delayMs, () => {
       this.#timer = null;
       const { role, leader } = raft.status();
-      // A pre-candidate retries, because voters that still recognized the dead leader ignored its first request.
+      // A pre-candidate retries, because voters that still recognized the dead leader ignored its
+      // first request.
       const isWaiting = role === "follower" || role === "preCandidate";
       if (isWaiting && leader === NO_NODE && !this.#hasVotedForOther()) {
         raft.step({ kind: "campaign" });
@@ -77,13 +88,19 @@ export class Failover {
     });
   }
 
-  /** Whether this node's vote may already have elected a new leader, in which case campaigning would depose that leader. */
+  /**
+   * Whether this node's vote may already have elected a new leader, in which case campaigning would
+   * depose that leader.
+   */
   #hasVotedForOther(): boolean {
     const { currentTerm, votedFor } = this.#parts.raft.status();
     return currentTerm > this.#deadTerm && votedFor !== NO_NODE && votedFor !== this.#parts.id;
   }
 
-  /** Returns this node's position among the followers. The order rotates with the term, so that no node is always first. */
+  /**
+   * Returns this node's position among the followers. The order rotates with the term, so that no
+   * node is always first.
+   */
   #rank(): number {
     const { configuration, currentTerm } = this.#parts.raft.status();
     const others = configuration.voters.filter((voter) => voter !== this.#dead);

@@ -1,7 +1,7 @@
 /**
  * Transfers leadership to another node, either on request or before this node stops.
- * The leader holds back new requests, lets open transactions finish, waits for all writes to commit,
- * and then asks a follower to take over.
+ * The leader holds back new requests, lets open transactions finish, waits for all writes to
+ * commit, and then asks a follower to take over.
  * If no follower takes over in time, this node remains the leader.
  */
 
@@ -28,12 +28,15 @@ export interface HandoverParts {
   runsClusterVersion(peer: NodeId): boolean;
 }
 
-/** The outcome of a handover: `none` means that no node was eligible, and `late` means that no node took over in time. */
+/**
+ * The outcome of a handover: `none` means that no node was eligible, and `late` means that no node
+ * took over in time.
+ */
 export type HandoverEnd = "done" | "none" | "late";
 
 /**
- * Returns the reachable voter with the longest log among those that satisfy `passes`, or NO_NODE if there is none or this node is
- * not the leader.
+ * Returns the reachable voter with the longest log among those that satisfy `passes`, or NO_NODE if
+ * there is none or this node is not the leader.
  */
 export function bestSuccessor(
   { id, role, configuration }: RaftStatus,
@@ -54,7 +57,10 @@ export function bestSuccessor(
 const HANDOVER_MS_MAX = 2_000;
 /** A shutdown waits only this long for the successor, which may be stopping too. */
 const SHUTDOWN_ELECTION_MS_MAX = 1_000;
-/** The transfer starts after this long even if a statement is still running, so that clients cannot block it. */
+/**
+ * The transfer starts after this long even if a statement is still running, so that clients cannot
+ * block it.
+ */
 export const DRAIN_MS_MAX = 1_000;
 /** Open transactions are aborted a little earlier, which leaves time to roll them back. */
 const TRANSACTIONS_MS_MAX = 950;
@@ -72,14 +78,17 @@ export class Handover {
     return this.#done !== null;
   }
 
-  /** Whether this node has stepped down but the new leader is not yet known. Requests wait until the handover ends. */
+  /**
+   * Whether this node has stepped down but the new leader is not yet known. Requests wait until the
+   * handover ends.
+   */
   get isUndecided(): boolean {
     return this.#done !== null && this.#parts.raft.status().leader === NO_NODE;
   }
 
   /**
-   * Starts a handover before shutdown. `done` is called once: when another node takes over, when none is eligible, or on timeout.
-   * Open transactions may finish even if no node can take over.
+   * Starts a handover before shutdown. `done` is called once: when another node takes over, when
+   * none is eligible, or on timeout. Open transactions may finish even if no node can take over.
    */
   start(done: () => void): void {
     this.#end("late");
@@ -87,7 +96,10 @@ export class Handover {
     this.#begin(NO_NODE, HANDOVER_MS_MAX, done, SHUTDOWN_ELECTION_MS_MAX);
   }
 
-  /** Transfers leadership to `target`, or to the best voter if it is NO_NODE. Must not be called during another handover. */
+  /**
+   * Transfers leadership to `target`, or to the best voter if it is NO_NODE. Must not be called
+   * during another handover.
+   */
   to(target: NodeId, timeoutMs: number, done: (end: HandoverEnd) => void): void {
     const { environment, writer } = this.#parts;
     if (this.#best(target) === NO_NODE) return environment.defer(() => done("none"));
@@ -127,7 +139,10 @@ export class Handover {
     if (status.role !== "leader" && status.leader !== NO_NODE) this.#end("done");
   }
 
-  /** Returns the target if it is eligible. Without a target, picks the best voter, preferring those with free disk space. */
+  /**
+   * Returns the target if it is eligible. Without a target, picks the best voter, preferring those
+   * with free disk space.
+   */
   #best(target: NodeId): NodeId {
     const { raft, hasSpace, runsClusterVersion } = this.#parts;
     const among = (passes: (peer: NodeId) => boolean) =>

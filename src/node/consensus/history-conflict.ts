@@ -1,6 +1,7 @@
 /**
- * Detects when the leader's committed entries conflict with this node's (docs/decisions/consensus.md#older-copies).
- * Raft rules this out unless a voter has lost entries, in which case the core would reject the leader's appends forever.
+ * Detects when the leader's committed entries conflict with this node's
+ * (docs/decisions/consensus.md#older-copies). Raft rules this out unless a voter has lost entries,
+ * in which case the core would reject the leader's appends forever.
  */
 
 import type { Log } from "../../ports/log.ts";
@@ -10,7 +11,8 @@ import type { Message } from "../../raft/message.ts";
 type Terms = Pick<Log, "firstIndex" | "lastIndex" | "term">;
 
 /**
- * Compares only entries that both nodes have committed, so the message's term and age do not matter.
+ * Compares only entries that both nodes have committed, so the message's term and age do not
+ * matter.
  *
  * @param committed the index up to which this node's entries are committed and stored
  * @returns an index at which the two logs differ, or 0 if the message reveals no conflict

@@ -1,4 +1,7 @@
-/** Inspects peer messages before Raft receives them, to track lag, disk space and clocks and to detect unusable entries. */
+/**
+ * Inspects peer messages before Raft receives them, to track lag, disk space and clocks and to
+ * detect unusable entries.
+ */
 
 import type { NodeId } from "../../raft/entry.ts";
 import { upgradeAdvice } from "../../std/upgrade-advice.ts";

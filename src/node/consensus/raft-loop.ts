@@ -49,7 +49,10 @@ export interface RaftEvents {
   broken(error: unknown): void;
 }
 
-/** Delay before a new commit index is broadcast to followers, unless it has been piggybacked on an entry by then. */
+/**
+ * Delay before a new commit index is broadcast to followers, unless it has been piggybacked on an
+ * entry by then.
+ */
 const COMMIT_BROADCAST_MS = 2;
 const COMMIT_BROADCAST_EXPECTING_MS = 6;
 /** More than this many rounds of effects without new input indicates a bug. */
@@ -76,7 +79,10 @@ export class RaftLoop {
     this.#events = events;
   }
 
-  /** Starts the core's clock, which also calls `sweep` about five times a second until `stop` is called. */
+  /**
+   * Starts the core's clock, which also calls `sweep` about five times a second until `stop` is
+   * called.
+   */
   tickEvery(tickMs: number, sweep: (lateMs: number) => void): void {
     this.#ticks = new TickTimer({
       environment: this.#parts.environment,
@@ -96,7 +102,9 @@ export class RaftLoop {
     return this.#raft?.status() ?? this.#parts.idleStatus();
   }
 
-  /** Returns each member's replication progress, or an empty list if this node is not the leader. */
+  /**
+   * Returns each member's replication progress, or an empty list if this node is not the leader.
+   */
   progress(): readonly ProgressView[] {
     return this.#raft?.progress() ?? [];
   }
@@ -148,7 +156,10 @@ export class RaftLoop {
     this.#ticks?.stop();
   }
 
-  /** Performs effects once per event loop turn, so that the entries and messages from that turn are batched. */
+  /**
+   * Performs effects once per event loop turn, so that the entries and messages from that turn are
+   * batched.
+   */
   #schedule(): void {
     if (this.#scheduled || this.#stopped || this.#raft === null) return;
     this.#scheduled = true;
@@ -171,7 +182,10 @@ export class RaftLoop {
     }
   }
 
-  /** Schedules a commit broadcast. One timer is reused, since the index is usually sent with the next entry instead. */
+  /**
+   * Schedules a commit broadcast. One timer is reused, since the index is usually sent with the
+   * next entry instead.
+   */
   #planBroadcast(): void {
     if (this.#stopped || this.#raft?.needsCommitBroadcast() !== true) {
       this.#commitUnsentSinceMs = null;
@@ -202,7 +216,8 @@ export class RaftLoop {
     const events = this.#events;
     if (events === null) return;
     const { persist } = effects;
-    // Send first, because the local write is faster than replication. Messages that depend on the write are in `thenSend`.
+    // Send first, because the local write is faster than replication. Messages that depend on the
+    // write are in `thenSend`.
     this.#send(effects.send);
     if (persist !== null) {
       const { seq, snapshot, hardState, entries, last, term, thenSend } = persist;

@@ -9,7 +9,10 @@ import type { NodeConfig } from "../config.ts";
 
 const TICK_MS_MAX = 50;
 
-/** Returns the length of a tick. An election timeout has at least ten, so that the random timeouts of the nodes differ. */
+/**
+ * Returns the length of a tick. An election timeout has at least ten, so that the random timeouts
+ * of the nodes differ.
+ */
 export function tickMs({ heartbeatMs, electionMs }: NodeConfig): number {
   return heartbeatMs / Math.ceil(heartbeatMs / Math.min(TICK_MS_MAX, electionMs / 10));
 }

@@ -1,7 +1,9 @@
 /**
- * Delivers Raft's ticks and runs the node's sweep from one timer, because wake-ups are most of what an idle node costs.
+ * Delivers Raft's ticks and runs the node's sweep from one timer, because wake-ups are most of what
+ * an idle node costs.
  *
- * The timer fires only when a tick can have an effect. The ticks in between are delivered before the next message or read.
+ * The timer fires only when a tick can have an effect. The ticks in between are delivered before
+ * the next message or read.
  */
 
 import type { Environment, Timer } from "../../ports/environment.ts";
@@ -25,7 +27,10 @@ export class TickTimer {
   #lateMs = 0;
   #timer: Timer | null = null;
   #nextTickAtMs = 0;
-  /** The ticks left until the timer fires. No more are delivered, so that a paused process does not blame its peers. */
+  /**
+   * The ticks left until the timer fires. No more are delivered, so that a paused process does not
+   * blame its peers.
+   */
   #ticksLeft = 0;
 
   constructor(parts: TickTimerParts) {
@@ -41,7 +46,10 @@ export class TickTimer {
     this.#timer = environment.after(delayMs, () => this.#fire(delayMs, dueAtMs));
   }
 
-  /** Delivers the ticks that have elapsed, so that they are not counted against a timeout that the next input resets. */
+  /**
+   * Delivers the ticks that have elapsed, so that they are not counted against a timeout that the
+   * next input resets.
+   */
   catchUp(): void {
     const { environment, tickMs, tick } = this.#parts;
     const nowMs = environment.monotonicMs();

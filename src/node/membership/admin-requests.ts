@@ -1,4 +1,7 @@
-/** Validates and executes operator requests: membership changes, leadership transfers, upgrades and setting changes. */
+/**
+ * Validates and executes operator requests: membership changes, leadership transfers, upgrades and
+ * setting changes.
+ */
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
@@ -33,12 +36,18 @@ export interface AdminRequestsParts {
   readonly handover: Handover;
   readonly versions: EngineVersions;
   readonly writes: Pick<Writes, "set">;
-  /** Returns the error for operator requests if this node is not serving or is not the leader, and null otherwise. */
+  /**
+   * Returns the error for operator requests if this node is not serving or is not the leader, and
+   * null otherwise.
+   */
   refusal(): Failure | null;
 }
 
 const NOT_BY_SETTING = failure("REFUSED", "only balsa upgrade can set the engine version");
-/** A node that has just connected counts as reachable only after it has answered a heartbeat, so a transfer waits this long. */
+/**
+ * A node that has just connected counts as reachable only after it has answered a heartbeat, so a
+ * transfer waits this long.
+ */
 const REACHABLE_MS_MAX = 1_000;
 const RETRY_MS = 50;
 

@@ -1,9 +1,10 @@
 /**
- * Determines which nodes may become leader during a rolling upgrade (docs/decisions/execution.md#settings-and-versions).
- * The cluster's engine version is stored in the database and raised by a logged command. A node with a different version votes
- * and applies entries, but does not campaign while a node with the cluster's version could lead. If it is elected anyway, it
- * executes no requests and transfers leadership as soon as possible. It raises the cluster's version itself only if no other
- * node is able to lead.
+ * Determines which nodes may become leader during a rolling upgrade
+ * (docs/decisions/execution.md#settings-and-versions). The cluster's engine version is stored in
+ * the database and raised by a logged command. A node with a different version votes and applies
+ * entries, but does not campaign while a node with the cluster's version could lead. If it is
+ * elected anyway, it executes no requests and transfers leadership as soon as possible. It raises
+ * the cluster's version itself only if no other node is able to lead.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -34,10 +35,14 @@ export interface EngineVersionsParts {
 }
 
 /**
- * A node with a different version campaigns after this long without a leader. These delays are all in election timeouts.
+ * A node with a different version campaigns after this long without a leader. These delays are all
+ * in election timeouts.
  */
 const CAMPAIGN_AFTER = 4;
-/** How long to wait before raising the cluster's version. The longer delay applies if another node might take over. */
+/**
+ * How long to wait before raising the cluster's version. The longer delay applies if another node
+ * might take over.
+ */
 const RAISE_AFTER = 10;
 const RAISE_DESPITE_SUCCESSOR_AFTER = 24;
 /** How long a new leader waits for the first responses from its followers. */
@@ -51,7 +56,10 @@ export class EngineVersions {
   /** The cluster's version according to this node's database, or null if none has been set. */
   #cluster: string | null = null;
   #isEligible = true;
-  /** When this node started waiting for a leader with the cluster's version, or null if it is not waiting. */
+  /**
+   * When this node started waiting for a leader with the cluster's version, or null if it is not
+   * waiting.
+   */
   #waitingSinceMs: number | null = null;
   /** The time of the last handover attempt to each node. */
   readonly #triedAtMs = new Map<NodeId, number>();
@@ -130,7 +138,10 @@ export class EngineVersions {
     if (isKnown) this.#raise();
   }
 
-  /** Transfers leadership or raises the cluster's version if this leader's differs. `waited` is measured in election timeouts. */
+  /**
+   * Transfers leadership or raises the cluster's version if this leader's differs. `waited` is
+   * measured in election timeouts.
+   */
   #leadWithOtherVersion(nowMs: number, waited: number): void {
     const { electionMs, engineVersion: own, handOver } = this.#parts;
     const to = this.#successor();
@@ -142,7 +153,10 @@ export class EngineVersions {
     handOver(to);
   }
 
-  /** Picks the least recently tried node, because a node that is reachable from this one may be unable to reach a majority. */
+  /**
+   * Picks the least recently tried node, because a node that is reachable from this one may be
+   * unable to reach a majority.
+   */
   #successor(): NodeId {
     const { raft } = this.#parts;
     const status = raft.status();
@@ -170,7 +184,7 @@ export class EngineVersions {
     );
   }
 
-  // --- operator requests ------------------------------------------------------------------------------------------
+  // --- operator requests -------------------------------------------------------------------------
 
   /** Sets the cluster's engine version. Must be called on the leader. */
   upgrade({ version, majority, timeoutMs, user, token }: UpgradeCall, sink: UpgradeSink): void {
@@ -195,8 +209,8 @@ export class EngineVersions {
   }
 
   /**
-   * Returns the new version that the voters are running, or the cluster's version if none has been upgraded. Fails if they are
-   * running more than one new version.
+   * Returns the new version that the voters are running, or the cluster's version if none has been
+   * upgraded. Fails if they are running more than one new version.
    */
   #candidate(): string | Failure {
     const others = new Set(
@@ -233,7 +247,7 @@ export class EngineVersions {
     return voters.join(", ");
   }
 
-  // --- node versions ----------------------------------------------------------------------------------------------
+  // --- node versions -----------------------------------------------------------------------------
 
   get #hasClusterVersion(): boolean {
     const own = this.#parts.engineVersion;
@@ -258,7 +272,10 @@ export class EngineVersions {
     return this.#isConnected(id) ? this.#versionOf(id) : null;
   }
 
-  /** Whether all voters are running this version. For disconnected voters, the last known version is used. */
+  /**
+   * Whether all voters are running this version. For disconnected voters, the last known version is
+   * used.
+   */
   #isUnanimous(version: string): boolean {
     return this.#voters().every((id) => this.#versionOf(id) === version);
   }

@@ -1,9 +1,9 @@
 /**
  * Bootstraps a new cluster from blank nodes (docs/decisions/consensus.md#joining).
- * When all listed peers are `blank`, the node with the lowest id proposes a cluster id. Each peer stores the id, enters the
- * `forming` phase and acknowledges. Once all have done so, the proposer enters the `formed` phase and notifies the others.
- * Only `formed` nodes vote. A `blank` node that finds an existing cluster is either new or has lost its disk, so it waits to be
- * admitted.
+ * When all listed peers are `blank`, the node with the lowest id proposes a cluster id. Each peer
+ * stores the id, enters the `forming` phase and acknowledges. Once all have done so, the proposer
+ * enters the `formed` phase and notifies the others. Only `formed` nodes vote. A `blank` node that
+ * finds an existing cluster is either new or has lost its disk, so it waits to be admitted.
  */
 
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
@@ -94,7 +94,10 @@ export class Formation {
     }
   }
 
-  /** Handles this node's admission to the cluster. The node starts voting once it has committed the log up to `votesFrom`. */
+  /**
+   * Handles this node's admission to the cluster. The node starts voting once it has committed the
+   * log up to `votesFrom`.
+   */
   #admitted(from: NodeId, request: FormRequest, { incarnation, votesFrom }: Admission): void {
     const identity = this.#parts.identity();
     const { clusterId, members } = request;
@@ -107,7 +110,10 @@ export class Formation {
     );
   }
 
-  /** Discards a disconnected peer's state, unless it is the evidence that keeps this node from forming a second cluster. */
+  /**
+   * Discards a disconnected peer's state, unless it is the evidence that keeps this node from
+   * forming a second cluster.
+   */
   forget(peer: NodeId): void {
     const isEvidence = this.#mayForm && this.#peers.get(peer)?.phase === "formed";
     if (!isEvidence && !this.#parts.members.includes(peer)) this.#peers.delete(peer);
@@ -127,8 +133,9 @@ export class Formation {
   }
 
   /**
-   * Handles a report that another process is using this node's id. If the incarnation also matches, one data directory is a copy
-   * of the other. This node's log may then lack entries that the other process has acknowledged, so the log must never be used.
+   * Handles a report that another process is using this node's id. If the incarnation also matches,
+   * one data directory is a copy of the other. This node's log may then lack entries that the other
+   * process has acknowledged, so the log must never be used.
    */
   taken({ address, incarnation }: Taken): void {
     const identity = this.#parts.identity();
@@ -151,7 +158,8 @@ export class Formation {
   #explain(peer: PeerHello, membersAgree: boolean): void {
     const { clusterId, phase, seed } = this.#parts.identity();
     const sender = `node ${peer.id} at ${peer.address}`;
-    // The first two messages omit the peer's id so that they are logged only once, rather than once per peer.
+    // The first two messages omit the peer's id so that they are logged only once, rather than once
+    // per peer.
     if (phase === "blank" && peer.phase === "formed" && seed !== null) {
       this.#parts.setUnavailable(
         "this node's directory was prepared by balsa import, but the other nodes belong to the existing cluster " +
@@ -192,7 +200,10 @@ export class Formation {
     }
   }
 
-  /** Reports a conflict with another node. If a leader is known, the conflict is only logged as a warning. */
+  /**
+   * Reports a conflict with another node. If a leader is known, the conflict is only logged as a
+   * warning.
+   */
   #reportOtherCluster(text: string): void {
     if (this.#hasLeader) return this.#parts.logger.warn({}, text);
     this.#hasMetOtherCluster = true;
@@ -229,7 +240,10 @@ export class Formation {
     return phase === "blank" || phase === "forming";
   }
 
-  /** Whether this node has seen another existing cluster, in which case it must never form a new one. */
+  /**
+   * Whether this node has seen another existing cluster, in which case it must never form a new
+   * one.
+   */
   get #knowsOtherCluster(): boolean {
     const { clusterId } = this.#parts.identity();
     const views = [...this.#peers.values()];
@@ -291,7 +305,8 @@ export class Formation {
   #announce(): void {
     if (this.#announced) return;
     this.#announced = true;
-    // Peers still have the old phase from this node's hello message, which a leader would mistake for a lost disk.
+    // Peers still have the old phase from this node's hello message, which a leader would mistake
+    // for a lost disk.
     for (const peer of this.#peers.keys()) this.#answer(peer);
     this.#parts.setUnavailable(null);
     this.#parts.formed();

@@ -1,4 +1,7 @@
-/** Creates and connects the components that decide which cluster this node belongs to, and which peers it accepts. */
+/**
+ * Creates and connects the components that decide which cluster this node belongs to, and which
+ * peers it accepts.
+ */
 
 import type { Failure } from "../../model/errors.ts";
 import type { Identity } from "../../ports/log.ts";

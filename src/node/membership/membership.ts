@@ -1,7 +1,7 @@
 /**
  * Performs membership changes on the leader (docs/decisions/consensus.md).
- * It readmits members that have lost their disk, promotes learners that have caught up, and carries out operator requests, one
- * change at a time.
+ * It readmits members that have lost their disk, promotes learners that have caught up, and carries
+ * out operator requests, one change at a time.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -49,7 +49,10 @@ interface Pending {
 const NOTIFY_MS = 500;
 /** Minimum interval between automatically proposed membership changes. */
 const RETRY_MS = 300;
-/** A member can be replaced by a node with a new data directory once it has not responded for this many election timeouts. */
+/**
+ * A member can be replaced by a node with a new data directory once it has not responded for this
+ * many election timeouts.
+ */
 const SILENT_ELECTIONS = 6;
 
 export class Membership {
@@ -58,22 +61,31 @@ export class Membership {
   readonly #parts: MembershipParts;
   #pending: Pending | null = null;
   readonly #notifiedAtMs = new Map<NodeId, number>();
-  /** When each member last responded to this leader, or when this node became leader if the member has not responded yet. */
+  /**
+   * When each member last responded to this leader, or when this node became leader if the member
+   * has not responded yet.
+   */
   readonly #answeredAtMs = new Map<NodeId, number>();
   #notBeforeMs = 0;
   #configuration: Configuration | null = null;
-  /** Once this entry is committed, a majority has durably recorded that the configuration is in effect. */
+  /**
+   * Once this entry is committed, a majority has durably recorded that the configuration is in
+   * effect.
+   */
   #confirmedAt: LogIndex = 0;
   /** Whether this node is missing from its own latest configuration. */
   #isOut = false;
-  /** The index at which this node was removed, or 0 if it is a member. Older configurations cannot readmit the node. */
+  /**
+   * The index at which this node was removed, or 0 if it is a member. Older configurations cannot
+   * readmit the node.
+   */
   #removedAt: LogIndex = 0;
 
   constructor(parts: MembershipParts) {
     this.#parts = parts;
   }
 
-  // --- the current configuration ----------------------------------------------------------------------------------
+  // --- the current configuration -----------------------------------------------------------------
 
   /** Called at startup and whenever Raft's status changes. */
   changed(status: RaftStatus): void {
@@ -86,7 +98,8 @@ export class Membership {
       this.#parts.peers.configure(configuration);
       this.#parts.driver.configure(configuration);
     }
-    // A new node is also missing from the old configurations that it applies, since they predate its joining.
+    // A new node is also missing from the old configurations that it applies, since they predate
+    // its joining.
     const isBack = this.isRemoved && !this.#isOut && configuration.index >= this.#removedAt;
     if (this.#isOut && commitIndex >= this.#parts.identity().votesFrom) {
       if (!this.isRemoved) this.#setRemoved(configuration.index, removedText(configuration.index));
@@ -98,7 +111,10 @@ export class Membership {
     if (isNew || this.#pending !== null) this.sweep();
   }
 
-  /** Handles a report that this node was removed at `index`, unless this node has already received that configuration. */
+  /**
+   * Handles a report that this node was removed at `index`, unless this node has already received
+   * that configuration.
+   */
   removed(index: LogIndex): void {
     if (this.isRemoved || index <= (this.#configuration?.index ?? 0)) return;
     this.#setRemoved(index, removedText(index));
@@ -113,11 +129,11 @@ export class Membership {
     this.#parts.setUnavailable(reason);
   }
 
-  // --- operator requests ------------------------------------------------------------------------------------------
+  // --- operator requests -------------------------------------------------------------------------
 
   /**
-   * Starts a membership change. The response is sent once a majority has recorded that the change is in effect and the cluster
-   * has left any joint configuration (trap C10).
+   * Starts a membership change. The response is sent once a majority has recorded that the change
+   * is in effect and the cluster has left any joint configuration (trap C10).
    */
   change(call: ChangeMembersRequest, sink: ChangeSink): void {
     const { environment, peers } = this.#parts;
@@ -151,7 +167,10 @@ export class Membership {
     return this.#quorumProblem(steps);
   }
 
-  /** Rejects invalid changes, and removals that would leave the cluster without a reachable majority. */
+  /**
+   * Rejects invalid changes, and removals that would leave the cluster without a reachable
+   * majority.
+   */
   #quorumProblem(steps: readonly MemberStep[]): string | null {
     const removes = steps.some(({ kind }) => kind === "remove");
     const problem = this.#quorumProblemOf(steps.map((step) => this.#step(step)));
@@ -195,7 +214,7 @@ export class Membership {
     return records.find((record) => record.id === id) ?? null;
   }
 
-  // --- periodic leader tasks --------------------------------------------------------------------------------------
+  // --- periodic leader tasks ---------------------------------------------------------------------
 
   /** Called periodically and whenever Raft's status changes. */
   sweep(): void {
@@ -211,7 +230,10 @@ export class Membership {
     for (const id of this.#parts.peers.formerMembers(clusterId)) this.#dismiss(id, status, nowMs);
   }
 
-  /** Notifies a node that was removed or replaced while offline, which would otherwise keep following or campaigning forever. */
+  /**
+   * Notifies a node that was removed or replaced while offline, which would otherwise keep
+   * following or campaigning forever.
+   */
   #dismiss(id: NodeId, { configuration }: RaftStatus, nowMs: number): void {
     if (!this.#isDue(id, nowMs)) return;
     const { clusterId, votesFrom } = this.#parts.identity();
@@ -255,7 +277,10 @@ export class Membership {
     this.#relocate(id, address, identity().incarnation, environment.monotonicMs());
   }
 
-  /** Marks members that have been unresponsive for too long as silent, even if they are still connected. */
+  /**
+   * Marks members that have been unresponsive for too long as silent, even if they are still
+   * connected.
+   */
   #findSilent({ role }: RaftStatus, nowMs: number): void {
     const { peers, electionMs, raft } = this.#parts;
     if (role !== "leader") this.#answeredAtMs.clear();
@@ -275,7 +300,8 @@ export class Membership {
 
   /** Demotes a node that has lost its persistent Raft state to a learner until it has caught up. */
   #readmit(id: NodeId, { address, incarnation }: PeerView, nowMs: number): void {
-    // A second process with the same id must not replace a member that is still acknowledging entries.
+    // A second process with the same id must not replace a member that is still acknowledging
+    // entries.
     if (!this.#parts.peers.silent.has(id)) return;
     const { configuration } = this.#parts.raft.status();
     const awaitsVote = isVoter(configuration, id) || this.#recordOf(id)?.awaitsVote === true;
@@ -298,7 +324,8 @@ export class Membership {
     const { clusterId, members } = this.#parts.identity();
     invariant(clusterId !== null, "a leader must have a cluster id");
     const { commitIndex } = this.#parts.raft.status();
-    // This id may have belonged to a voter before this entry, but from here on the configuration lists it as a learner.
+    // This id may have belonged to a voter before this entry, but from here on the configuration
+    // lists it as a learner.
     const admission = { incarnation, votesFrom: commitIndex };
     this.#parts.logger.info({ id, votesFrom: commitIndex }, "admitting a node");
     this.#parts.transport.sendForm(id, { clusterId, phase: "formed", members, admission });
@@ -318,7 +345,10 @@ export class Membership {
     this.#propose([step], nowMs, "a learner has caught up: promoting it to a voter");
   }
 
-  /** A learner must catch up before promotion, since a lagging voter delays every commit that depends on it (trap C8). */
+  /**
+   * A learner must catch up before promotion, since a lagging voter delays every commit that
+   * depends on it (trap C8).
+   */
   #isCaughtUp(id: NodeId): boolean {
     return this.#parts.raft.progress().find((peer) => peer.id === id)?.isCaughtUp === true;
   }
@@ -333,7 +363,7 @@ export class Membership {
     this.#parts.logger.info({ id: steps[0]?.id, index: result.last.index }, what);
   }
 
-  // --- the pending operator change --------------------------------------------------------------------------------
+  // --- the pending operator change ---------------------------------------------------------------
 
   #advance(): void {
     const pending = this.#pending;

@@ -1,6 +1,7 @@
 /**
  * Detects when a node from another cluster is running at a member's address.
- * If `balsa recover` created the other cluster to replace this one, this node stops serving, because its writes would be lost.
+ * If `balsa recover` created the other cluster to replace this one, this node stops serving,
+ * because its writes would be lost.
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";
@@ -13,7 +14,10 @@ export interface OtherClustersParts {
   /** Returns null until this node's cluster has been formed. */
   clusterId(): string | null;
   isMember(id: NodeId): boolean;
-  /** Returns false until Raft has started. Until then, `isMember` is based on the founding members and may be out of date. */
+  /**
+   * Returns false until Raft has started. Until then, `isMember` is based on the founding members
+   * and may be out of date.
+   */
   knowsMembers(): boolean;
   /** Called when `unavailableReason` has changed. */
   changed(): void;
@@ -21,7 +25,10 @@ export interface OtherClustersParts {
 
 export class OtherClusters {
   readonly #parts: OtherClustersParts;
-  /** The last hello from each node of another cluster. Nodes of a successor cluster are kept even after they disconnect. */
+  /**
+   * The last hello from each node of another cluster. Nodes of a successor cluster are kept even
+   * after they disconnect.
+   */
   readonly #foreign = new Map<NodeId, PeerHello>();
   /** Why this node is not serving, or null if this cluster has not been replaced. */
   unavailableReason: string | null = null;
@@ -30,7 +37,10 @@ export class OtherClusters {
     this.#parts = parts;
   }
 
-  /** Called only for outgoing connections, so that a copy of a node on another machine cannot stop the cluster. */
+  /**
+   * Called only for outgoing connections, so that a copy of a node on another machine cannot stop
+   * the cluster.
+   */
   reached(peer: PeerHello): void {
     const own = this.#parts.clusterId();
     if (own === null || peer.phase !== "formed" || peer.clusterId === own) {
@@ -39,7 +49,10 @@ export class OtherClusters {
     this.sweep();
   }
 
-  /** Discards the entries for non-members and checks for a successor cluster. Called when Raft starts, and then periodically. */
+  /**
+   * Discards the entries for non-members and checks for a successor cluster. Called when Raft
+   * starts, and then periodically.
+   */
   sweep(): void {
     const { knowsMembers, isMember } = this.#parts;
     if (!knowsMembers()) return;

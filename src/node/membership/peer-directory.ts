@@ -24,29 +24,43 @@ export interface PeerDirectoryOptions {
   readonly peers: ReadonlyMap<NodeId, string>;
 }
 
-/** How many incarnations and dialed addresses are kept for each id. A peer can claim any number of them. */
+/**
+ * How many incarnations and dialed addresses are kept for each id. A peer can claim any number of
+ * them.
+ */
 const RECENT_MAX = 8;
 
 export class PeerDirectory {
   readonly #options: PeerDirectoryOptions;
   readonly #setPeers: (peers: ReadonlyMap<NodeId, readonly string[]>) => void;
   readonly #views = new Map<NodeId, PeerView>();
-  /** Each peer's last known incarnation. It is kept after a disconnect, to detect a disk that was replaced in the meantime. */
+  /**
+   * Each peer's last known incarnation. It is kept after a disconnect, to detect a disk that was
+   * replaced in the meantime.
+   */
   readonly #incarnations = new Map<NodeId, string>();
   /**
-   * The log index from which each incarnation may vote. The outer key is the node id, because incarnations can be spoofed.
+   * The log index from which each incarnation may vote. The outer key is the node id, because
+   * incarnations can be spoofed.
    */
   readonly #admittedAt = new Map<NodeId, Map<string, LogIndex>>();
   /** The highest log index at which each node id was admitted to the cluster. */
   readonly #latest = new Map<NodeId, LogIndex>();
-  /** Each peer's per-request memory limit. Like the next three maps, it is kept after a disconnect. */
+  /**
+   * Each peer's per-request memory limit. Like the next three maps, it is kept after a disconnect.
+   */
   readonly #memoryBytes = new Map<NodeId, number>();
   /** The address that each node advertises to clients. */
   readonly #addresses = new Map<NodeId, string>();
-  /** For each node, maps a dialed address to the address that the node advertised there. The two differ behind a proxy. */
+  /**
+   * For each node, maps a dialed address to the address that the node advertised there. The two
+   * differ behind a proxy.
+   */
   readonly #advertisedAt = new Map<NodeId, Map<string, string>>();
   readonly #engineVersions = new Map<NodeId, string | null>();
-  /** Nodes that an operator is adding. The transport connects to them before they become members. */
+  /**
+   * Nodes that an operator is adding. The transport connects to them before they become members.
+   */
   readonly #invited = new Map<NodeId, string>();
   /** Members that have stopped responding. Only the leader tracks this. */
   silent: ReadonlySet<NodeId> = new Set();
@@ -64,7 +78,8 @@ export class PeerDirectory {
   }
 
   /**
-   * Records a peer's hello message. `route` is the dialed address and is omitted for an incoming connection.
+   * Records a peer's hello message. `route` is the dialed address and is omitted for an incoming
+   * connection.
    * @returns true if the peer's incarnation has changed
    */
   hello(peer: PeerHello, route?: string): boolean {
@@ -101,7 +116,10 @@ export class PeerDirectory {
     this.#dial();
   }
 
-  /** Discards what a disconnected peer has reported, unless the peer is a member, invited or listed in the options. */
+  /**
+   * Discards what a disconnected peer has reported, unless the peer is a member, invited or listed
+   * in the options.
+   */
   forget(peer: NodeId): void {
     if (this.isMember(peer) || this.#invited.has(peer) || this.#options.peers.has(peer)) return;
     const identities = [this.#incarnations, this.#admittedAt, this.#latest];
@@ -109,7 +127,10 @@ export class PeerDirectory {
     for (const map of [...identities, ...facts]) map.delete(peer);
   }
 
-  /** Returns a peer's state, or null if the peer is not connected or its data directory has been replaced. */
+  /**
+   * Returns a peer's state, or null if the peer is not connected or its data directory has been
+   * replaced.
+   */
   view(peer: NodeId): PeerView | null {
     const view = this.#views.get(peer);
     if (view === undefined || (view.phase === "formed" && this.#isReplaced(peer, view)))
@@ -124,7 +145,10 @@ export class PeerDirectory {
     );
   }
 
-  /** Returns the connected nodes from this cluster that are no longer members or whose data directory has been replaced. */
+  /**
+   * Returns the connected nodes from this cluster that are no longer members or whose data
+   * directory has been replaced.
+   */
   formerMembers(clusterId: string | null): NodeId[] {
     if (this.#configuration === null) return [];
     const members = memberIds(this.#configuration);
@@ -142,7 +166,10 @@ export class PeerDirectory {
     return this.view(peer)?.phase === "formed" && !this.silent.has(peer);
   }
 
-  /** Returns false if the sender belongs to another cluster or is running on a replaced data directory (trap A12). */
+  /**
+   * Returns false if the sender belongs to another cluster or is running on a replaced data
+   * directory (trap A12).
+   */
   admits(peer: NodeId, incarnation: string, { clusterId }: Identity): boolean {
     const its = this.#views.get(peer)?.clusterId ?? null;
     if (its !== null && its !== clusterId) return false;
@@ -150,8 +177,9 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether this id is in the configuration and the incarnation, if given, has not been replaced. TLS ties the id to the
-   * peer's certificate. Always false until Raft has started, because founding members may since have been removed.
+   * Whether this id is in the configuration and the incarnation, if given, has not been replaced.
+   * TLS ties the id to the peer's certificate. Always false until Raft has started, because
+   * founding members may since have been removed.
    */
   isMember(peer: NodeId, incarnation?: string): boolean {
     if (this.#configuration === null || !isMember(this.#configuration, peer)) return false;
@@ -159,8 +187,10 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether a process may displace a connected process that has the same id and the incarnation `other`.
-   * A replacement data directory takes precedence over the old one, and a member's directory over an empty one.
+   * Whether a process may displace a connected process that has the same id and the incarnation
+   * `other`.
+   * A replacement data directory takes precedence over the old one, and a member's directory over
+   * an empty one.
    */
   outranks({ id, phase, incarnation, votesFrom }: PeerHello, other: string): boolean {
     const isReplaced = this.#isReplaced(id, { incarnation }, votesFrom);
@@ -172,9 +202,10 @@ export class PeerDirectory {
   }
 
   /**
-   * Whether this data directory has been replaced. If two directories share a node id, the one admitted later wins.
-   * This node's configuration may be out of date, so a directory that is not listed in it counts as the replacement if it was
-   * admitted after that configuration, and as replaced if it was admitted before.
+   * Whether this data directory has been replaced. If two directories share a node id, the one
+   * admitted later wins. This node's configuration may be out of date, so a directory that is not
+   * listed in it counts as the replacement if it was admitted after that configuration, and as
+   * replaced if it was admitted before.
    */
   #isReplaced(
     peer: NodeId,
@@ -189,7 +220,9 @@ export class PeerDirectory {
     return expected !== null && !isNamed && votesFrom <= index;
   }
 
-  /** Whether this node knows the log index at which this incarnation was admitted to the cluster. */
+  /**
+   * Whether this node knows the log index at which this incarnation was admitted to the cluster.
+   */
   knowsAdmission(peer: NodeId, incarnation: string): boolean {
     return this.#admittedAt.get(peer)?.has(incarnation) === true;
   }
@@ -204,7 +237,10 @@ export class PeerDirectory {
     return this.#engineVersions.get(id) ?? null;
   }
 
-  /** Returns the lowest per-request memory limit of all members, so that every member can apply the leader's writes. */
+  /**
+   * Returns the lowest per-request memory limit of all members, so that every member can apply the
+   * leader's writes.
+   */
   leastMemoryBytes(own: number): number {
     const members = this.#configuration === null ? [] : memberIds(this.#configuration);
     const limits = members.map((id) => this.#memoryBytes.get(id) ?? Number.POSITIVE_INFINITY);
@@ -223,8 +259,9 @@ export class PeerDirectory {
   }
 
   /**
-   * Returns the addresses to dial. The configured address comes first, because there may be a proxy between the nodes. The peer
-   * may have moved, so its advertised address is also tried until one of the two succeeds.
+   * Returns the addresses to dial. The configured address comes first, because there may be a proxy
+   * between the nodes. The peer may have moved, so its advertised address is also tried until one
+   * of the two succeeds.
    */
   #routesTo(id: NodeId): readonly string[] {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
@@ -235,7 +272,9 @@ export class PeerDirectory {
     return proven === undefined ? routes : [proven];
   }
 
-  /** Returns a peer's new address if the old one no longer works, or null if the peer has not moved. */
+  /**
+   * Returns a peer's new address if the old one no longer works, or null if the peer has not moved.
+   */
   movedTo(id: NodeId): string | null {
     const record = this.#configuration?.records.find((one) => one.id === id)?.address;
     const own = this.#addresses.get(id);

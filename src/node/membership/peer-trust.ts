@@ -1,7 +1,8 @@
 /**
  * Decides which node ids may influence this node (docs/decisions/consensus.md#unknown-ids).
- * A certificate proves an id, but not that the id is a member. A node that missed a membership change must still follow the new
- * members, so it also trusts the ids that a trusted node or an operator has vouched for.
+ * A certificate proves an id, but not that the id is a member. A node that missed a membership
+ * change must still follow the new members, so it also trusts the ids that a trusted node or an
+ * operator has vouched for.
  */
 
 import { type Problem, problem } from "../../model/problems.ts";
@@ -28,11 +29,20 @@ export interface PeerTrustParts {
 }
 
 const NO_REPORT: CurrentMembers = { index: 0, ids: [] };
-/** Minimum interval between requests for the members, so that an unknown node cannot cause a flood of them. */
+/**
+ * Minimum interval between requests for the members, so that an unknown node cannot cause a flood
+ * of them.
+ */
 const ASK_MS = 100;
-/** An unknown node is reported after this many election timeouts, and forgotten after as many without a message. */
+/**
+ * An unknown node is reported after this many election timeouts, and forgotten after as many
+ * without a message.
+ */
 const PROBLEM_ELECTIONS = 3;
-/** The lower limit for that time, which must exceed the interval between a leader's attempts to admit a node. */
+/**
+ * The lower limit for that time, which must exceed the interval between a leader's attempts to
+ * admit a node.
+ */
 const PROBLEM_MS_MIN = 2_000;
 /** How many unknown ids are remembered. */
 const UNKNOWN_MAX = 64;
@@ -57,7 +67,8 @@ export class PeerTrust {
     const { listed, raft, transport, identity } = this.#parts;
     const { leader, configuration } = raft.status();
     const isFormed = identity().phase === "formed";
-    // The configuration is unknown until Raft starts, and the founding members may since have been removed.
+    // The configuration is unknown until Raft starts, and the founding members may since have been
+    // removed.
     if (isFormed && !raft.isStarted) return false;
     // A leader that has removed itself still has to hand over.
     if (peer === leader || this.isVouchedFor(peer)) return true;
@@ -70,12 +81,18 @@ export class PeerTrust {
     return listed.has(peer) || (isFormed && isMember(configuration, peer));
   }
 
-  /** Whether an operator, or a configuration that is newer than this node's, says that the id is a member. */
+  /**
+   * Whether an operator, or a configuration that is newer than this node's, says that the id is a
+   * member.
+   */
   isVouchedFor(peer: NodeId): boolean {
     return this.#vouched.has(peer) || (this.#hasNewerReport && this.#reported.ids.includes(peer));
   }
 
-  /** Like `trusts`, but also asks the trusted nodes about an unknown id, and records that its message is dropped. */
+  /**
+   * Like `trusts`, but also asks the trusted nodes about an unknown id, and records that its
+   * message is dropped.
+   */
   accepts(peer: NodeId): boolean {
     const { environment, logger, raft, transport, identity } = this.#parts;
     if (peer === raft.status().leader) this.#leaderHeardAtMs = environment.monotonicMs();
@@ -116,14 +133,20 @@ export class PeerTrust {
     if (isLeader || current.index > this.#reported.index) this.#reported = current;
   }
 
-  /** Returns the members to report to other nodes, or undefined if this node's configuration predates its admission. */
+  /**
+   * Returns the members to report to other nodes, or undefined if this node's configuration
+   * predates its admission.
+   */
   current(): CurrentMembers | undefined {
     const configuration = this.#configuration;
     if (configuration === null) return undefined;
     return { index: configuration.index, ids: memberIds(configuration) };
   }
 
-  /** Asks the connected, trusted nodes for their members. @returns false if there are none to ask */
+  /**
+   * Asks the connected, trusted nodes for their members.
+   * @returns false if there are none to ask
+   */
   ask(): boolean {
     const { environment, peers, transport, identity } = this.#parts;
     const known = peers.formed().filter(({ id }) => this.trusts(id));

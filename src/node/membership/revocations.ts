@@ -1,6 +1,6 @@
 /**
- * Revokes the certificates of removed members, so that a discarded machine or its key cannot send Raft messages
- * (docs/decisions/consensus.md#unknown-ids).
+ * Revokes the certificates of removed members, so that a discarded machine or its key cannot send
+ * Raft messages (docs/decisions/consensus.md#unknown-ids).
  */
 
 import type { Identity } from "../../ports/log.ts";

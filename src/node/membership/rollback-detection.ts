@@ -1,9 +1,10 @@
 /**
  * Detects a node running on an old copy of its data directory, such as a restored VM snapshot
  * (docs/decisions/consensus.md#older-copies).
- * Every frame includes the sender's count of durable log writes, and every hello includes the highest count known for each node.
- * A crash never loses a durable write, so a node whose count is lower than a member has previously seen must be a copy.
- * Such a node leaves Raft immediately, but discards its log only once the remaining nodes have shown that they have a quorum.
+ * Every frame includes the sender's count of durable log writes, and every hello includes the
+ * highest count known for each node. A crash never loses a durable write, so a node whose count is
+ * lower than a member has previously seen must be a copy. Such a node leaves Raft immediately, but
+ * discards its log only once the remaining nodes have shown that they have a quorum.
  */
 
 import type { Logger } from "../../ports/environment.ts";
@@ -29,7 +30,10 @@ export interface RollbackDetectionParts {
 /** A hello message that is not acted on until its sender is known to be a member. */
 interface PendingHello {
   readonly peer: PeerHello;
-  /** The peer's evidence that this node is running on an old copy, or null if there is no such evidence. */
+  /**
+   * The peer's evidence that this node is running on an old copy, or null if there is no such
+   * evidence.
+   */
   readonly claim: string | null;
   isLogged: boolean;
 }
@@ -41,7 +45,10 @@ export class RollbackDetection {
   readonly #parts: RollbackDetectionParts;
   readonly #known = new Map<NodeId, KnownLog>();
   readonly #pending = new Map<NodeId, PendingHello>();
-  /** The first evidence from a member that this node is running on an old copy, or null if there is none. */
+  /**
+   * The first evidence from a member that this node is running on an old copy, or null if there is
+   * none.
+   */
   #proof: string | null = null;
   /** The current unbroken series of heartbeats received since `#proof` was set. */
   #heartbeats = { term: 0, firstMs: 0, lastMs: 0 };
@@ -68,7 +75,8 @@ export class RollbackDetection {
 
   hello(peer: PeerHello): void {
     const before = this.#pending.get(peer.id);
-    // Keep the earlier claim, because this node's write count keeps growing and a later comparison might miss the rollback.
+    // Keep the earlier claim, because this node's write count keeps growing and a later comparison
+    // might miss the rollback.
     if (before?.claim && before.peer.incarnation === peer.incarnation) return;
     this.#pending.delete(peer.id);
     if (peer.clusterId !== this.#parts.log.identity.clusterId) return;
@@ -76,12 +84,17 @@ export class RollbackDetection {
     this.sweep();
   }
 
-  /** Discards a disconnected peer's hello, unless it has a claim, which a later hello might no longer prove. */
+  /**
+   * Discards a disconnected peer's hello, unless it has a claim, which a later hello might no
+   * longer prove.
+   */
   forget(peer: NodeId): void {
     if (!this.#pending.get(peer)?.claim) this.#pending.delete(peer);
   }
 
-  /** Processes pending hello messages from members. Called when Raft starts, and then periodically. */
+  /**
+   * Processes pending hello messages from members. Called when Raft starts, and then periodically.
+   */
   sweep(): void {
     for (const { peer, claim } of this.#pending.values()) {
       if (!this.#parts.peers.isMember(peer.id, peer.incarnation)) continue;
@@ -92,7 +105,8 @@ export class RollbackDetection {
   }
 
   /**
-   * Whether to drop Raft messages from an apparent non-member (possibly just added) that claims this node is a copy.
+   * Whether to drop Raft messages from an apparent non-member (possibly just added) that claims
+   * this node is a copy.
    */
   ignores(peer: NodeId): boolean {
     const pending = this.#pending.get(peer);
@@ -106,7 +120,8 @@ export class RollbackDetection {
   }
 
   /**
-   * Handles messages from members after this node has left Raft. A stable leader proves that the others have a quorum.
+   * Handles messages from members after this node has left Raft. A stable leader proves that the
+   * others have a quorum.
    */
   received({ kind, term }: Message, nowMs: number): void {
     if (this.#proof === null || kind !== "Heartbeat") return;
@@ -138,7 +153,10 @@ export class RollbackDetection {
     );
   }
 
-  /** Adopts a peer's write counts, including those for other nodes, so that the counts survive a rolling restart. */
+  /**
+   * Adopts a peer's write counts, including those for other nodes, so that the counts survive a
+   * rolling restart.
+   */
   #adopt(peer: PeerHello): void {
     const { log, peers } = this.#parts;
     for (const { id, incarnation, writes } of peer.known?.logs ?? []) {

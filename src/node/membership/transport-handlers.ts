@@ -52,7 +52,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     messages: (from, messages, facts) => {
       const identity = parts.identity();
       if (!peers.admits(from, facts.incarnation, identity)) {
-        // The sender may have been admitted to the cluster even though this node never received the notification.
+        // This node may have missed the notification that the sender was admitted.
         if (!peers.knowsAdmission(from, facts.incarnation)) formation.ask(from);
         return;
       }
@@ -69,10 +69,10 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
         raft.step({ kind: "receiving", peer });
     },
     form: (from, request) => {
-      // A node that has joined a cluster only answers. Any other node would join the cluster that the request describes.
+      // A member only answers. Any other node joins the cluster that the request describes.
       if (isFormed()) return formation.form(from, request);
       if (!trust.accepts(from)) return;
-      // The admitted node must be able to follow the leader, which is not in the first configuration of the log.
+      // The admitted node must follow a leader that is not in its log's first configuration.
       if (request.admission !== undefined) trust.vouch([from]);
       formation.form(from, request);
     },
@@ -102,13 +102,14 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
     },
     outranks: (peer, incarnation) => peers.outranks(peer, incarnation),
     taken: (from, holder) => {
-      // This report can invalidate the log, so once the node has joined a cluster, it accepts the report only from members.
-      // They repeat it on every connection attempt.
+      // This report can invalidate the log, so a member accepts it only from other members, which
+      // repeat it on every connection attempt.
       if (trust.trusts(from) && (!isFormed() || peers.isMember(from))) formation.taken(holder);
     },
     revoked: ({ id, clusterId }) => {
       if (clusterId !== parts.identity().clusterId) return 0;
-      // The id may have been added again. If no member can be asked, the status offers that decision to the operator.
+      // The id may have been added again. If no member can be asked, the status offers that
+      // decision to the operator.
       if (!trust.ask()) trust.accepts(id);
       return raft.status().configuration.index;
     },

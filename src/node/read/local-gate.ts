@@ -1,4 +1,7 @@
-/** The read gate for an application that reads this node's files itself (docs/decisions/reads.md#local-reads). */
+/**
+ * The read gate for an application that reads this node's files itself
+ * (docs/decisions/reads.md#local-reads).
+ */
 
 import type { Failure } from "../../model/errors.ts";
 import type { LogIndex } from "../../raft/entry.ts";
@@ -26,7 +29,9 @@ export class LocalGate {
     this.#parts = parts;
   }
 
-  /** Calls `done` when the files are fresh enough, or with null if they are not within `timeoutMs`. */
+  /**
+   * Calls `done` when the files are fresh enough, or with null if they are not within `timeoutMs`.
+   */
   admit(
     freshness: Freshness,
     timeoutMs: number,
@@ -47,7 +52,10 @@ export class LocalGate {
     if (this.#isServing) this.#parts.explain?.(why);
   }
 
-  /** Call this when the node's availability changes. @param isOpen whether the files are in place and have been checked */
+  /**
+   * Call this when the node's availability changes.
+   * @param isOpen whether the files are in place and have been checked
+   */
   update(isOpen = this.#isOpen): void {
     this.#isOpen = isOpen;
     if (!this.#isServing) this.onRevoked();

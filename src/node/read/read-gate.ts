@@ -1,8 +1,11 @@
 /**
- * Delays each read until this node's database is as fresh as the read requires. Other nodes' clocks are never used.
- * - A linearizable read waits for a majority to confirm a read index (Raft thesis, section 6.4). Concurrent reads share a round.
+ * Delays each read until this node's database is as fresh as the read requires. Other nodes' clocks
+ * are never used.
+ * - A linearizable read waits for a majority to confirm a read index (Raft thesis, section 6.4).
+ *   Concurrent reads share a round.
  * - A session read waits until the highest index that the client has seen is applied.
- * - A stale read runs immediately, unless the last confirmed read index is older than its staleness bound.
+ * - A stale read runs immediately, unless the last confirmed read index is older than its staleness
+ *   bound.
  */
 
 import type { Facts, Failure } from "../../model/errors.ts";
@@ -25,9 +28,15 @@ export interface ReadGateParts {
     readonly isApplyingLongWrite: boolean;
     /** Requests that the entries up to `index` be applied promptly. */
     demand(index: LogIndex): void;
-    /** Requests that all committed entries be applied promptly, because the reads of a new round will need them. */
+    /**
+     * Requests that all committed entries be applied promptly, because the reads of a new round
+     * will need them.
+     */
     demandCommitted(): void;
-    /** Records a read, since more are likely to follow. Returns an index that is overdue and about to be applied, or 0. */
+    /**
+     * Records a read, since more are likely to follow. Returns an index that is overdue and about
+     * to be applied, or 0.
+     */
     recordRead(isStale: boolean): LogIndex;
   };
 }
@@ -58,7 +67,10 @@ interface IndexGroup {
   waiters: Waiter[];
 }
 
-/** Maximum concurrent read index rounds. Each costs a message per node, so additional reads wait and share the next round. */
+/**
+ * Maximum concurrent read index rounds. Each costs a message per node, so additional reads wait and
+ * share the next round.
+ */
 const ROUNDS_MAX = 2;
 /**
  * An unanswered round is retried in case its messages were lost. The timeout adapts to slow links
@@ -124,7 +136,10 @@ export class ReadGate {
     else this.barrier(waiter);
   }
 
-  /** Admits the waiter once all previously acknowledged writes are known to be committed and have been applied locally. */
+  /**
+   * Admits the waiter once all previously acknowledged writes are known to be committed and have
+   * been applied locally.
+   */
   barrier(waiter: Waiter): void {
     this.#gathering.push(waiter);
     this.#schedule();
@@ -137,14 +152,17 @@ export class ReadGate {
     return all.filter(({ cancelled }) => !cancelled);
   }
 
-  /** Returns the time since this node was last confirmed to be up to date, or Infinity if it never was. */
+  /**
+   * Returns the time since this node was last confirmed to be up to date, or Infinity if it never
+   * was.
+   */
   ageMs(): number {
     return this.#parts.environment.monotonicMs() - this.#confirmedAtMs;
   }
 
   /**
-   * Confirms periodically that the data is up to date, even though no read is waiting. If quorum is lost later, this lets the
-   * node serve bounded-staleness reads until its data is too old.
+   * Confirms periodically that the data is up to date, even though no read is waiting. If quorum is
+   * lost later, this lets the node serve bounded-staleness reads until its data is too old.
    */
   start(): void {
     const { environment } = this.#parts;
@@ -163,7 +181,7 @@ export class ReadGate {
     this.#confirmTimer?.cancel();
   }
 
-  // --- rounds -----------------------------------------------------------------------------------------------------
+  // --- rounds ------------------------------------------------------------------------------------
 
   #schedule(): void {
     this.#sweepLater();
@@ -231,7 +249,7 @@ export class ReadGate {
     this.#schedule();
   }
 
-  // --- waiting for an index ---------------------------------------------------------------------------------------
+  // --- waiting for an index ----------------------------------------------------------------------
 
   #awaitIndex(index: LogIndex, startedAtMs: number, waiters: Waiter[]): void {
     const { environment, driver } = this.#parts;
@@ -254,8 +272,8 @@ export class ReadGate {
   }
 
   /**
-   * While entries are not being applied, rejects the reads that need them, since another node may be able to serve those reads.
-   * Passing null ends the pause.
+   * While entries are not being applied, rejects the reads that need them, since another node may
+   * be able to serve those reads. Passing null ends the pause.
    */
   applyPaused(why: Failure | null): void {
     this.#pausedWhy = why;
@@ -271,7 +289,7 @@ export class ReadGate {
     for (const waiter of waiters) if (!waiter.cancelled) waiter.admit(lagMs);
   }
 
-  // --- deadlines --------------------------------------------------------------------------------------------------
+  // --- deadlines ---------------------------------------------------------------------------------
 
   #sweepLater(): void {
     if (this.#sweeping) return;

@@ -1,6 +1,8 @@
 /**
- * A read-only transaction, which waits at the read gate and then reads from a single snapshot in a reader process.
- * It never blocks writes. It is aborted if it stays idle or open for too long, or if its snapshot pins too much of the WAL.
+ * A read-only transaction, which waits at the read gate and then reads from a single snapshot in a
+ * reader process.
+ * It never blocks writes. It is aborted if it stays idle or open for too long, or if its snapshot
+ * pins too much of the WAL.
  */
 
 import { MAIN } from "../../model/databases.ts";
@@ -72,7 +74,10 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     this.#parts = parts;
   }
 
-  /** Counts the transaction as pending until it ends. Returns an error if it is rejected, or null if it is admitted. */
+  /**
+   * Counts the transaction as pending until it ends. Returns an error if it is rejected, or null if
+   * it is admitted.
+   */
   enter(): Failure | null {
     return this.#parts.admission.enterRead(REQUEST_BYTES, this.#parts.user);
   }
@@ -132,7 +137,10 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     };
   }
 
-  /** The first chunk confirms that the snapshot is open, and each later chunk is the response to a step. */
+  /**
+   * The first chunk confirms that the snapshot is open, and each later chunk is the response to a
+   * step.
+   */
   chunk(bytes: Uint8Array, _done: boolean, index: LogIndex): void {
     if (this.#state === "ended") return;
     if (index < this.#admittedIndex) return this.#abort(REPLACED);

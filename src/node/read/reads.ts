@@ -1,4 +1,7 @@
-/** Entry point for reads. Each read is checked against the limits, waits at the read gate, and then runs in a reader process. */
+/**
+ * Entry point for reads. Each read is checked against the limits, waits at the read gate, and then
+ * runs in a reader process.
+ */
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
@@ -68,7 +71,10 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   readonly #deadlineMs: number;
   readonly #sink: QueryCallSink;
   readonly #parts: ReadsParts;
-  /** Number of chunks that the client can accept. Once the read has started, fetches go directly to the reader. */
+  /**
+   * Number of chunks that the client can accept. Once the read has started, fetches go directly to
+   * the reader.
+   */
   #window: number;
   #isHeld = false;
   #waitedMs = 0;
@@ -117,7 +123,10 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     return this.#waitedMs > (this.#call.maxWaitMs ?? Number.POSITIVE_INFINITY);
   }
 
-  /** Returns a waiting read to its client. The metrics do not count this as a failed request, since the client sends it again. */
+  /**
+   * Returns a waiting read to its client. The metrics do not count this as a failed request, since
+   * the client sends it again.
+   */
   handBack(why: Failure): void {
     if (this.#ended) return;
     this.cancelled = true;

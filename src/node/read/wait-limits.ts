@@ -1,6 +1,7 @@
 /**
- * Returns reads that have waited longer than their `maxWaitMs`, so that their clients can try another node
- * (docs/decisions/reads.md#follower-reads). Reads are not registered here. A timer finds them in the queues that hold them.
+ * Returns reads that have waited longer than their `maxWaitMs`, so that their clients can try
+ * another node (docs/decisions/reads.md#follower-reads). Reads are not registered here. A timer
+ * finds them in the queues that hold them.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -21,7 +22,10 @@ export interface LimitedRead {
   handBack(why: Failure): void;
 }
 
-/** Waits are counted in sweeps rather than by the clock, so that a stalled event loop does not make reads overdue. */
+/**
+ * Waits are counted in sweeps rather than by the clock, so that a stalled event loop does not make
+ * reads overdue.
+ */
 const SWEEP_MS = 20;
 
 const NO_READER = returned("reader", "no reader process became free");

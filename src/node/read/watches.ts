@@ -1,6 +1,7 @@
 /**
  * Notifies live queries when their tables may have changed (docs/decisions/reads.md#live-queries).
- * The node remembers the last index at which each table changed, so a change just before a watch arrives is not missed.
+ * The node remembers the last index at which each table changed, so a change just before a watch
+ * arrives is not missed.
  */
 
 import { ALL_DATABASES, isMain, splitTableKey, tableKey } from "../../model/databases.ts";
@@ -26,12 +27,21 @@ export interface WatchesParts {
 
 /** Maximum number of watches that one user can have waiting on a node. */
 const WATCHES_MAX = 10_000;
-/** A watch with more tables, or more characters in their names, waits for any change instead. This bounds its memory. */
+/**
+ * A watch with more tables, or more characters in their names, waits for any change instead. This
+ * bounds its memory.
+ */
 const TABLES_MAX = 16;
 const NAMES_LENGTH_MAX = 512;
-/** The node forgets which tables have changed when their names exceed this length, because tables can be dropped. */
+/**
+ * The node forgets which tables have changed when their names exceed this length, because tables
+ * can be dropped.
+ */
 const CHANGED_LENGTH_MAX = 1_000_000;
-/** How long the writer keeps reporting tables after the last watch, whose client is probably running its query. */
+/**
+ * How long the writer keeps reporting tables after the last watch, whose client is probably running
+ * its query.
+ */
 const LINGER_MS = 10_000;
 /** A node whose data was last confirmed longer ago than this may be cut off from the changes. */
 const AGE_MS_MAX = 3 * CONFIRM_MS;
@@ -55,7 +65,9 @@ interface Waiting {
   readonly sink: WatchSink;
 }
 
-/** Returns the keys that a watch waits for. A named database reports the table "" with every change. */
+/**
+ * Returns the keys that a watch waits for. A named database reports the table "" with every change.
+ */
 function keysOf(tables: readonly string[] | null, database: string | undefined): Waiting["keys"] {
   if (isMain(database)) return tables ?? [ANY];
   return [tableKey(database), ...(tables ?? [""]).map((table) => tableKey(database, table))];
@@ -103,7 +115,10 @@ export class Watches {
     return { cancel: () => void this.#remove(watch) };
   }
 
-  /** Records that readers can see the entries up to `index`, which changed `tables`, or any table if that is null. */
+  /**
+   * Records that readers can see the entries up to `index`, which changed `tables`, or any table if
+   * that is null.
+   */
   applied(index: LogIndex, tables: readonly string[] | null): void {
     // A repair can move the database back to an earlier index.
     const at = Math.max(index, this.#changedAt.get(ANY) ?? this.#allChangedAt);
@@ -147,7 +162,10 @@ export class Watches {
     return [...names];
   }
 
-  /** Called periodically. Rejects the watches if this node might miss a change, so that their clients try another node. */
+  /**
+   * Called periodically. Rejects the watches if this node might miss a change, so that their
+   * clients try another node.
+   */
   sweep(): void {
     const { environment, gate, driver, refuseRead } = this.#parts;
     if (this.#waiting.size > 0) {
@@ -164,7 +182,10 @@ export class Watches {
     for (const watch of [...this.#waiting]) this.#fail(watch, why);
   }
 
-  /** Rejects watches whose index this node should have reached by now. Every commit would visit them without ending them. */
+  /**
+   * Rejects watches whose index this node should have reached by now. Every commit would visit them
+   * without ending them.
+   */
   #rejectAhead(): void {
     const { environment, driver } = this.#parts;
     const overdueAtMs = environment.monotonicMs() - AGE_MS_MAX;

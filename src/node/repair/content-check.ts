@@ -48,7 +48,9 @@ export interface ContentCheckParts extends CheckRoundParts {
   resumeApplying(): void;
 }
 
-/** Time limit for taking the snapshots, while a leader pauses writes or a follower stops applying. */
+/**
+ * Time limit for taking the snapshots, while a leader pauses writes or a follower stops applying.
+ */
 const HOLD_MS_MAX = 2_000;
 /** Time limit for the leader to start its process, and to wait for earlier writes. */
 const BEGIN_MS_MAX = 60_000;
@@ -157,7 +159,10 @@ export class ContentCheck {
     this.#lead(scope, { done() {}, failed() {} });
   }
 
-  /** Returns the time of the next check. It is derived from the cluster id, so that clusters on one machine are staggered. */
+  /**
+   * Returns the time of the next check. It is derived from the cluster id, so that clusters on one
+   * machine are staggered.
+   */
   #nextAfter(delayMs: number): number {
     const { environment, contentCheckMs: intervalMs, clusterId } = this.#parts;
     const offsetMs = (Number.parseInt(clusterId()?.slice(0, 8) ?? "0", 16) / 2 ** 32) * intervalMs;
@@ -233,7 +238,8 @@ export class ContentCheck {
     const { raft, environment, resumeApplying } = this.#parts;
     const { from = CATALOG_ID, deep = false, isRequested = false } = step;
     const scope = { from, deep, isRequested };
-    // A new leader must not pause, because it executes no requests until it has applied all entries.
+    // A new leader must not pause, because it executes no requests until it has applied all
+    // entries.
     if (raft.status().role === "leader") {
       const skipped = this.#add(scope, { ready() {}, resume() {} });
       this.#began(skipped, entry, scope);

@@ -1,8 +1,10 @@
 /**
- * Decides how to repair the databases that this node has quarantined (docs/decisions/repair.md#deciding-which-copy-is-right).
+ * Decides how to repair the databases that this node has quarantined
+ * (docs/decisions/repair.md#deciding-which-copy-is-right).
  *
- * The node asks the other members about each one, and fetches it from one that has it in service. If an entry had other
- * effects here than on its leader, the voters' answers first decide which side is wrong.
+ * The node asks the other members about each one, and fetches it from one that has it in service.
+ * If an entry had other effects here than on its leader, the voters' answers first decide which
+ * side is wrong.
  */
 
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
@@ -42,7 +44,10 @@ export interface DatabaseRepairParts extends FindingPollParts {
   readonly driver: Pick<WriterDriver, "applied" | "quarantine" | "repair" | "reapply" | "expedite">;
   /** Whether the node as a whole is serving. */
   isServing(): boolean;
-  /** The index at which this node last fetched all databases. It did not apply the earlier entries itself. */
+  /**
+   * The index at which this node last fetched all databases. It did not apply the earlier entries
+   * itself.
+   */
   originIndex(): LogIndex;
   handOver(to: NodeId): void;
 }
@@ -93,9 +98,14 @@ const DELAY_MS_MIN = 250;
 const DELAY_MS_MAX = 30_000;
 /** A database that fails again within this time after its repair is repaired with a backoff. */
 const RECURRENCE_MS = 600_000;
-/** Without a healthy node, the own file is tried again this often. Each attempt may crash the writer. */
+/**
+ * Without a healthy node, the own file is tried again this often. Each attempt may crash the
+ * writer.
+ */
 const RETRIES_MAX = 3;
-/** A leader hands over if it has not installed an intact copy this long after a node has offered it. */
+/**
+ * A leader hands over if it has not installed an intact copy this long after a node has offered it.
+ */
 const HAND_OVER_MS = 2_000;
 /** A status names at most this many databases for each problem. */
 const PROBLEMS_MAX = 10;
@@ -135,7 +145,7 @@ export class DatabaseRepair {
     return this.#parts.environment.monotonicMs();
   }
 
-  // --- events from the writer and the readers ---------------------------------------------------------------------
+  // --- events from the writer and the readers ----------------------------------------------------
 
   changed(health: DatabaseHealth): void {
     const { logger } = this.#parts;
@@ -212,8 +222,8 @@ export class DatabaseRepair {
   }
 
   /**
-   * Returns why an administrator may not accept this node's copy of a database now, or null. The content is not logged, so a
-   * node that has the database in service would keep its own.
+   * Returns why an administrator may not accept this node's copy of a database now, or null. The
+   * content is not logged, so a node that has the database in service would keep its own.
    */
   refuseRepair(name: string): Failure | null {
     const { id, raft } = this.#parts;
@@ -241,7 +251,7 @@ export class DatabaseRepair {
     return failure("DATABASE_REPAIRING", message);
   }
 
-  // --- findings ---------------------------------------------------------------------------------------------------
+  // --- findings ----------------------------------------------------------------------------------
 
   received(from: NodeId, finding: Finding): void {
     this.#poll.received(from, finding, this.#outages.get(finding.database)?.index);
@@ -296,7 +306,8 @@ export class DatabaseRepair {
     const voters = healthy.filter((node) => isVoter(configuration, node));
     // A learner is the last resort, because it may be far away.
     const sources = voters.length === 0 && isComplete ? healthy : voters;
-    // The leader is the busiest node, but without a majority, its copy is the one that has answered the clients.
+    // The leader is the busiest node, but without a majority, its copy is the one that has answered
+    // the clients.
     const rank = (voter: NodeId) => Number((voter === leader) !== isDisputed);
     sources.sort((one, other) => rank(one) - rank(other));
     if (sources.length > 0) return { kind: "fetch", sources, isDisputed };
@@ -307,7 +318,10 @@ export class DatabaseRepair {
     return (cause === "failed" || cause === "corrupt") && retries < RETRIES_MAX;
   }
 
-  /** Whether callers should stop waiting. The node may still find later that its own file works again. */
+  /**
+   * Whether callers should stop waiting. The node may still find later that its own file works
+   * again.
+   */
   #isBroken(outage: Outage): boolean {
     const isUntried = outage.retries === 0 && this.#mayRetry(outage);
     if (isUntried || this.#attempt?.outage === outage || this.#mayHaveRecovered(outage))
@@ -323,7 +337,7 @@ export class DatabaseRepair {
     return this.#poll.hasAnswerBefore(id, sinceMs);
   }
 
-  // --- repairing --------------------------------------------------------------------------------------------------
+  // --- repairing ---------------------------------------------------------------------------------
 
   /** Must be called periodically. */
   sweep(): void {
@@ -424,7 +438,10 @@ export class DatabaseRepair {
     );
   }
 
-  /** Moves leadership to a node with an intact copy. It must have fewer quarantined databases, so that leadership settles. */
+  /**
+   * Moves leadership to a node with an intact copy. It must have fewer quarantined databases, so
+   * that leadership settles.
+   */
   #handOver({ quarantine }: Outage, to: NodeId): void {
     const finding = this.#poll.recent(quarantine.id, to);
     const isBetter = (finding?.quarantinedCount ?? Infinity) < this.#outages.size;
@@ -432,7 +449,7 @@ export class DatabaseRepair {
     if (isBetter && role === "leader" && isVoter(configuration, to)) this.#parts.handOver(to);
   }
 
-  // --- status -----------------------------------------------------------------------------------------------------
+  // --- status ------------------------------------------------------------------------------------
 
   problems(): Problem[] {
     const { id } = this.#parts;

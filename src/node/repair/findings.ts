@@ -87,7 +87,8 @@ export class FindingPoll {
     const { environment, transport, raft } = this.#parts;
     const { database, index, asks } = finding;
     if (asks) transport.sendFinding(from, this.#own(database, index));
-    // A question about another entry matters too: it shows that the sender's copy is out of service.
+    // A question about another entry matters too: it shows that the sender's copy is out of
+    // service.
     if (!isMember(raft.status().configuration, from) || (index !== awaited && !asks)) return;
     const answers = this.#answers.get(database) ?? new Map<NodeId, Answer>();
     this.#answers.set(database, answers.set(from, { finding, atMs: environment.monotonicMs() }));

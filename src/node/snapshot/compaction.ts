@@ -1,7 +1,8 @@
 /**
  * Truncates the start of the log once its entries are durable in the database file.
- * A tail is retained so that a node can catch up from a brief outage without a snapshot. The leader retains additional entries
- * for lagging followers. If the log has an age limit, old entries are not retained, so that deleted data leaves the disk.
+ * A tail is retained so that a node can catch up from a brief outage without a snapshot. The leader
+ * retains additional entries for lagging followers. If the log has an age limit, old entries are
+ * not retained, so that deleted data leaves the disk.
  */
 
 import type { Engine } from "../../ports/engine.ts";
@@ -34,14 +35,18 @@ export interface CompactionParts {
   archiveHold?(): LogHold | null;
 }
 
-/** Truncation requires a disk write, so the log is allowed to grow to this multiple of the tail size first. */
+/**
+ * Truncation requires a disk write, so the log is allowed to grow to this multiple of the tail size
+ * first.
+ */
 const SLACK = 1.125;
 
 const TIGHT_TAIL = { tailEntries: 10_000, tailBytes: 2 * 1024 * 1024 };
 
 /**
- * These are fractions of `keepMs`. An entry expires, and at the next check its segment is ended. That segment is deleted when its
- * last entry has expired too, so the total is at most two ages and three intervals.
+ * These are fractions of `keepMs`. An entry expires, and at the next check its segment is ended.
+ * That segment is deleted when its last entry has expired too, so the total is at most two ages and
+ * three intervals.
  */
 const AGE_PART = 1 / 4;
 const INTERVAL_PART = 1 / 8;
@@ -63,7 +68,10 @@ export class Compaction {
     this.#checkpoint = Math.max(this.#checkpoint, index);
   }
 
-  /** Called when a snapshot at `index` has replaced the files. The new writer reports how much of the rest is durable. */
+  /**
+   * Called when a snapshot at `index` has replaced the files. The new writer reports how much of
+   * the rest is durable.
+   */
   replaced(index: LogIndex): void {
     this.#checkpoint = Math.min(this.#checkpoint, index);
   }
@@ -106,7 +114,10 @@ export class Compaction {
     });
   }
 
-  /** Finds the last checkpointed entry up to a log time. An entry without a time counts as old as the one before it. */
+  /**
+   * Finds the last checkpointed entry up to a log time. An entry without a time counts as old as
+   * the one before it.
+   */
   #lastBefore(timeMs: number): LogIndex {
     const { log, engine } = this.#parts;
     const timeOf = (index: LogIndex) => {
@@ -130,7 +141,8 @@ export class Compaction {
     const before = ({ tailEntries, tailBytes }: typeof TIGHT_TAIL) =>
       log.tailFrom(factor * tailEntries, factor * tailBytes) - 1;
     if (isDiskTight?.() !== true) return before(limits);
-    // Keep the normal tail for an offline member, since there may be no space for the snapshot it would otherwise need.
+    // Keep the normal tail for an offline member, since there may be no space for the snapshot it
+    // would otherwise need.
     const stored = raft.progress().map(({ matchIndex }) => matchIndex);
     return Math.max(before(limits), Math.min(before(TIGHT_TAIL), ...stored));
   }
@@ -148,7 +160,8 @@ export class Compaction {
     let index = wanted;
     for (const peer of raft.progress()) {
       if (!peer.isReachable) continue;
-      // A follower that is fetching a snapshot will need the subsequent entries, but the snapshot's index is unknown here.
+      // A follower that is fetching a snapshot will need the subsequent entries, but the snapshot's
+      // index is unknown here.
       index = Math.min(index, peer.state === "snapshot" ? base : peer.matchIndex);
     }
     if (index === wanted) return wanted;

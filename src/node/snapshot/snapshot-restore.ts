@@ -1,8 +1,10 @@
 /**
  * Fetches a snapshot from another node and replaces this node's database with it.
- * During catch-up, the other nodes have truncated entries that this node needs, so its log is reset to the snapshot.
- * During a repair, the log is kept, and the files are swapped once the log has reached the snapshot's index.
- * The steps are ordered so that a crash at any point is safe (docs/decisions/consensus.md#snapshots).
+ * During catch-up, the other nodes have truncated entries that this node needs, so its log is reset
+ * to the snapshot. During a repair, the log is kept, and the files are swapped once the log has
+ * reached the snapshot's index.
+ * The steps are ordered so that a crash at any point is safe
+ * (docs/decisions/consensus.md#snapshots).
  */
 
 import type { Engine } from "../../ports/engine.ts";
@@ -29,7 +31,10 @@ export interface SnapshotRestoreParts {
   broken(error: Error): void;
 }
 
-/** A pending replacement of a diverged database with a copy from one of `sources`, at index `atLeast` or later. */
+/**
+ * A pending replacement of a diverged database with a copy from one of `sources`, at index
+ * `atLeast` or later.
+ */
 interface Repair {
   readonly sources: readonly NodeId[];
   readonly atLeast: LogIndex;
@@ -37,7 +42,10 @@ interface Repair {
   ready: EntryId | null;
 }
 
-/** Delay before a failed repair is retried. Catch-up needs no such delay because Raft repeats its own requests. */
+/**
+ * Delay before a failed repair is retried. Catch-up needs no such delay because Raft repeats its
+ * own requests.
+ */
 const RETRY_MS = 500;
 
 export class SnapshotRestore {
@@ -68,11 +76,11 @@ export class SnapshotRestore {
     this.#cancelFetch();
   }
 
-  // --- catch-up ---------------------------------------------------------------------------------------------------
+  // --- catch-up ----------------------------------------------------------------------------------
 
   /**
-   * Fetches a snapshot for Raft, which repeats the request until it is satisfied. Catch-up takes priority over a repair,
-   * because the repair depends on the same entries.
+   * Fetches a snapshot for Raft, which repeats the request until it is satisfied. Catch-up takes
+   * priority over a repair, because the repair depends on the same entries.
    */
   catchUp({ from: leader, index }: SnapshotRequest): void {
     if (this.#stopped || this.#isReplacing || this.#fetching?.purpose === "catchUp") return;
@@ -92,8 +100,8 @@ export class SnapshotRestore {
   }
 
   /**
-   * Installs the fetched snapshot that Raft has accepted. If the node crashes after the log has been reset, startup completes the
-   * installation.
+   * Installs the fetched snapshot that Raft has accepted. If the node crashes after the log has
+   * been reset, startup completes the installation.
    */
   install({ index, term }: SnapshotMark): void {
     const { log, engine } = this.#parts;
@@ -101,7 +109,7 @@ export class SnapshotRestore {
     this.#replace(mark, (done) => log.restart(mark, () => engine.install(mark, done)));
   }
 
-  // --- repair -----------------------------------------------------------------------------------------------------
+  // --- repair ------------------------------------------------------------------------------------
 
   /** Replaces the database with a copy from one of the given nodes, which are tried in order. */
   repair(sources: readonly NodeId[], atLeast: LogIndex): void {
@@ -135,7 +143,7 @@ export class SnapshotRestore {
     }
   }
 
-  // --- shared -----------------------------------------------------------------------------------------------------
+  // --- shared ------------------------------------------------------------------------------------
 
   #fetch(
     purpose: "catchUp" | "repair",

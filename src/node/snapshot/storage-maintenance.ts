@@ -1,6 +1,6 @@
 /**
- * Coordinates log compaction, snapshot catch-up, repair and vacuum. These tasks replace the database file or truncate the log, so
- * they must never run at the same time.
+ * Coordinates log compaction, snapshot catch-up, repair and vacuum. These tasks replace the
+ * database file or truncate the log, so they must never run at the same time.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -34,14 +34,19 @@ export interface StorageMaintenanceParts {
   replaced(): void;
   /** Returns the reason that this node cannot be vacuumed now, or null if it can. */
   refuseVacuum(): Failure | null;
-  /** Pauses the application of log entries and prevents this node from becoming leader. Pass null to resume. */
+  /**
+   * Pauses the application of log entries and prevents this node from becoming leader. Pass null to
+   * resume.
+   */
   pause(why: Failure | null): void;
   broken(error: Error): void;
 }
 
 /** Compaction takes about a millisecond, so it runs only on every other sweep. */
 const SWEEPS_PER_COMPACTION = 2;
-/** A fetched snapshot may still be installed up to this many sweeps after Raft last requested it. */
+/**
+ * A fetched snapshot may still be installed up to this many sweeps after Raft last requested it.
+ */
 const SWEEPS_BEHIND = 25;
 
 export class StorageMaintenance {
@@ -92,7 +97,10 @@ export class StorageMaintenance {
     });
   }
 
-  /** Replaces a diverged database with a copy from one of these nodes. Log truncation is paused in the meantime. */
+  /**
+   * Replaces a diverged database with a copy from one of these nodes. Log truncation is paused in
+   * the meantime.
+   */
   repair(sources: readonly NodeId[], atLeast: LogIndex): void {
     this.#vacuum.afterwards(() => this.#restore.repair(sources, atLeast));
   }

@@ -18,7 +18,10 @@ export interface VacuumParts {
   readonly driver: Pick<WriterDriver, "suspend" | "resume">;
   /** Returns the reason that the databases cannot be compacted now, or null if it can. */
   refusal(): Failure | null;
-  /** Pauses the application of log entries and prevents this node from becoming leader. Pass null to resume. */
+  /**
+   * Pauses the application of log entries and prevents this node from becoming leader. Pass null to
+   * resume.
+   */
   pause(why: Failure | null): void;
 }
 

@@ -1,4 +1,6 @@
-/** The real clock, random number source and timers. The simulator provides its own implementation. */
+/**
+ * The real clock, random number source and timers. The simulator provides its own implementation.
+ */
 
 import { randomBytes } from "node:crypto";
 import { performance } from "node:perf_hooks";

@@ -1,7 +1,9 @@
 /**
- * Computes log time on the leader: its wall clock, clamped to within a tolerance of the majority's clocks.
- * Every message between nodes carries the sender's time, so a single wrong clock shifts log time by at most the tolerance.
- * Reads do not depend on this clock. The writer driver ensures that log time never decreases.
+ * Computes log time on the leader: its wall clock, clamped to within a tolerance of the majority's
+ * clocks.
+ * Every message between nodes carries the sender's time, so a single wrong clock shifts log time by
+ * at most the tolerance. Reads do not depend on this clock. The writer driver ensures that log time
+ * never decreases.
  */
 
 import { type Problem, problem } from "../../model/problems.ts";
@@ -10,10 +12,16 @@ import type { NodeId } from "../../raft/entry.ts";
 import { memberIds, quorumValue } from "../../raft/quorum.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 
-/** The tolerated clock skew, which is well above normal network latency and the skew between synchronized clocks. */
+/**
+ * The tolerated clock skew, which is well above normal network latency and the skew between
+ * synchronized clocks.
+ */
 export const CLOCK_TOLERANCE_MS = 1_000;
 const COMPARE_MS = 50;
-/** A peer's clock offset is estimated from its fastest message in the last two periods of this length. */
+/**
+ * A peer's clock offset is estimated from its fastest message in the last two periods of this
+ * length.
+ */
 const PERIOD_MS = 2_000;
 
 /** A peer's highest recent offsets, which come from its fastest messages. */
@@ -32,11 +40,16 @@ export interface LogClockParts {
 
 export class LogClock {
   readonly #parts: LogClockParts;
-  /** Each peer's wall clock minus our monotonic clock. The value is kept after the peer disconnects. */
+  /**
+   * Each peer's wall clock minus our monotonic clock. The value is kept after the peer disconnects.
+   */
   readonly #offsets = new Map<NodeId, number>();
   readonly #recent = new Map<NodeId, RecentOffsets>();
   #compareAtMs = Number.NEGATIVE_INFINITY;
-  /** The majority's wall clock minus our monotonic clock. The value is not finite until the offset is known. */
+  /**
+   * The majority's wall clock minus our monotonic clock. The value is not finite until the offset
+   * is known.
+   */
   #offset = Number.NaN;
   #isOff = false;
 
@@ -44,7 +57,10 @@ export class LogClock {
     this.#parts = parts;
   }
 
-  /** Records the peer's wall clock time when it sent a message (0 if unknown). Latency makes that clock appear to be behind. */
+  /**
+   * Records the peer's wall clock time when it sent a message (0 if unknown). Latency makes that
+   * clock appear to be behind.
+   */
   peerReported(peer: NodeId, clockMs: number, nowMs: number): void {
     if (clockMs <= 0) return;
     const offset = clockMs - nowMs;
@@ -58,7 +74,10 @@ export class LogClock {
     }
   }
 
-  /** Reports members with skewed clocks. Only the leader can do this, because no other node hears from every member. */
+  /**
+   * Reports members with skewed clocks. Only the leader can do this, because no other node hears
+   * from every member.
+   */
   problems(nowMs: number): Problem[] {
     const { id, raft, environment } = this.#parts;
     const { role, configuration } = raft.status();
@@ -78,7 +97,10 @@ export class LogClock {
     });
   }
 
-  /** Returns the log time in milliseconds since the Unix epoch. `nowMs` is the current monotonic time. */
+  /**
+   * Returns the log time in milliseconds since the Unix epoch. `nowMs` is the current monotonic
+   * time.
+   */
   timeMs(nowMs: number): number {
     const ownMs = this.#parts.environment.wallMs();
     if (nowMs >= this.#compareAtMs) this.#compare(ownMs, nowMs);
@@ -89,8 +111,8 @@ export class LogClock {
   }
 
   /**
-   * Returns how many milliseconds this node's clock is ahead of the majority's (or the leader's, on a follower), or NaN if
-   * unknown.
+   * Returns how many milliseconds this node's clock is ahead of the majority's (or the leader's, on
+   * a follower), or NaN if unknown.
    * Message latency makes the other clock appear to be behind.
    */
   offsetMs(nowMs: number): number {
@@ -101,7 +123,8 @@ export class LogClock {
   }
 
   /**
-   * Returns the offset of the latest time that a majority of clocks have reached, which a faulty minority cannot advance.
+   * Returns the offset of the latest time that a majority of clocks have reached, which a faulty
+   * minority cannot advance.
    */
   #majority(ownMs: number, nowMs: number): number {
     const { id, raft } = this.#parts;

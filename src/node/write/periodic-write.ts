@@ -1,7 +1,9 @@
 /**
- * Makes the leader write regularly if the archive or its log has an age limit, so that data expires in an idle cluster too.
+ * Makes the leader write regularly if the archive or its log has an age limit, so that data expires
+ * in an idle cluster too.
  *
- * The archive measures ages in log time, which only writes advance, and the log retains the newest archived object's entries.
+ * The archive measures ages in log time, which only writes advance, and the log retains the newest
+ * archived object's entries.
  */
 
 import { CATALOG } from "../../model/databases.ts";

@@ -1,6 +1,7 @@
 /**
  * Proposes executed writes to Raft, and answers each one when its entry is committed.
- * If a request only read data in the writer, its result is held back until every entry it may have seen is committed.
+ * If a request only read data in the writer, its result is held back until every entry it may have
+ * seen is committed.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -34,12 +35,18 @@ type Answer =
 /** A response that is held back until the entry `at` is committed. */
 interface PendingAnswer {
   readonly at: EntryId;
-  /** For a `write`, `at` is the request's own entry. For a `read`, it is the last entry that the request may have seen. */
+  /**
+   * For a `write`, `at` is the request's own entry. For a `read`, it is the last entry that the
+   * request may have seen.
+   */
   readonly kind: "write" | "read";
   readonly request: WriteRequest;
   readonly answer: Answer;
   readonly sinceMs: number;
-  /** For a `read`, the end of the log when it was executed. Only the commit of a later entry proves that this node still led. */
+  /**
+   * For a `read`, the end of the log when it was executed. Only the commit of a later entry proves
+   * that this node still led.
+   */
   readonly lastIndex?: LogIndex;
 }
 
@@ -50,7 +57,8 @@ interface Orphan extends PendingAnswer {
 
 /**
  * How long an orphaned write waits for its outcome on this node.
- * The node may be partitioned, so the client learns the outcome sooner by retrying on the new leader, which deduplicates it.
+ * The node may be partitioned, so the client learns the outcome sooner by retrying on the new
+ * leader, which deduplicates it.
  */
 const ORPHAN_MS_MAX = 500;
 
@@ -65,8 +73,9 @@ const TOO_MUCH_UNCOMMITTED = overloaded(
 );
 
 /**
- * Errors that reveal nothing about uncommitted data, and can therefore be returned without waiting for a commit.
- * REFUSED is not among them: it can depend on the schema, or stand for a constraint violation (conflict-fail.ts).
+ * Errors that reveal nothing about uncommitted data, and can therefore be returned without waiting
+ * for a commit. REFUSED is not among them: it can depend on the schema, or stand for a constraint
+ * violation (conflict-fail.ts).
  */
 const DATA_INDEPENDENT = new Set([
   "INVALID_ARGUMENT",
@@ -103,7 +112,10 @@ export class Proposals {
     return all.map(({ request }) => request).filter(({ isOver }) => !isOver);
   }
 
-  /** Proposes `payload`, and answers the request with `result` once it is committed. Returns null if Raft refuses the entry. */
+  /**
+   * Proposes `payload`, and answers the request with `result` once it is committed. Returns null if
+   * Raft refuses the entry.
+   */
   propose(request: WriteRequest, payload: Uint8Array, result: Uint8Array): EntryId | null {
     const { raft, metrics, notLeader } = this.#parts;
     const proposed = raft.propose(payload);
@@ -120,7 +132,10 @@ export class Proposals {
     return at;
   }
 
-  /** Answers a request that produced no log entry. `seen` is the last entry that was proposed before it. */
+  /**
+   * Answers a request that produced no log entry. `seen` is the last entry that was proposed before
+   * it.
+   */
   respond(request: WriteRequest, outcome: UnloggedOutcome, seen: EntryId): void {
     const { raft, metrics } = this.#parts;
     if (outcome.kind === "answer" && request.isProvisional)
@@ -139,8 +154,9 @@ export class Proposals {
   }
 
   /**
-   * Delivers an answer without a log entry, once no other leader can have committed a write that the request missed.
-   * The barrier also admits waiters on a follower, so it proves this only if the node still leads in the request's `term`.
+   * Delivers an answer without a log entry, once no other leader can have committed a write that
+   * the request missed. The barrier also admits waiters on a follower, so it proves this only if
+   * the node still leads in the request's `term`.
    */
   #confirmLeadership(request: WriteRequest, answer: Answer, term: Term): void {
     this.#parts.barrier({
@@ -155,7 +171,10 @@ export class Proposals {
     });
   }
 
-  /** Answers all requests up to `commitIndex`. `termAt` returns the term of a committed entry, or null if it was compacted. */
+  /**
+   * Answers all requests up to `commitIndex`. `termAt` returns the term of a committed entry, or
+   * null if it was compacted.
+   */
   committed(commitIndex: LogIndex, termAt: (index: LogIndex) => Term | null): void {
     const { metrics } = this.#parts;
     for (;;) {
@@ -169,7 +188,10 @@ export class Proposals {
     if (this.#orphans.length > 0) this.#resolveOrphans(commitIndex, termAt);
   }
 
-  /** Resolves orphaned writes whose index is committed. The term at that index shows whether the write's entry survived. */
+  /**
+   * Resolves orphaned writes whose index is committed. The term at that index shows whether the
+   * write's entry survived.
+   */
   #resolveOrphans(commitIndex: LogIndex, termAt: (index: LogIndex) => Term | null): void {
     const unresolved: Orphan[] = [];
     for (const orphan of this.#orphans) {
@@ -191,7 +213,10 @@ export class Proposals {
     }
   }
 
-  /** Fails requests whose deadline has passed. The outcome of a write is unknown, because its entry may still be committed. */
+  /**
+   * Fails requests whose deadline has passed. The outcome of a write is unknown, because its entry
+   * may still be committed.
+   */
   expire(nowMs: number): void {
     const isExpired = ({ request }: PendingAnswer) => request.deadlineAtMs <= nowMs;
     const expired: PendingAnswer[] = this.#orphans.filter(isExpired);

@@ -1,7 +1,8 @@
 /**
  * An interactive transaction on the leader. It passes its steps to the writer in order.
- * The transaction is aborted if it is idle or open for too long, if its client disconnects, or if the writer process exits.
- * Once the writer has received the commit, the transaction can no longer be aborted, and the response reports the outcome.
+ * The transaction is aborted if it is idle or open for too long, if its client disconnects, or if
+ * the writer process exits. Once the writer has received the commit, the transaction can no longer
+ * be aborted, and the response reports the outcome.
  */
 
 import { databaseNameOf } from "../../model/databases.ts";
@@ -106,7 +107,8 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     if (refusal !== null) {
       environment.defer(() => {
         request.fail(refusal);
-        // No further request will arrive, so the transaction would otherwise hold its lock until its idle timeout.
+        // No further request will arrive, so the transaction would otherwise hold its lock until
+        // its idle timeout.
         if (isLast) this.abort(refusal);
       });
       return { cancel: () => {} };
@@ -177,7 +179,8 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
       this.call;
     const call = {
       action,
-      // The client may replay an aborted transaction, so its rollback must not end its turn in the session.
+      // The client may replay an aborted transaction, so its rollback must not end its turn in the
+      // session.
       session: this.isOver ? 0 : session,
       sequence,
       acknowledgedThrough,
@@ -208,7 +211,8 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
       if (!this.isOver) this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
     };
     if (!this.#begin.isReplay) return admit();
-    // The client concludes that no earlier attempt has committed, which a deposed leader cannot know.
+    // The client concludes that no earlier attempt has committed, which a deposed leader cannot
+    // know.
     const { deadlineAtMs } = this.#begin;
     const refuse = (error: Failure) => this.abort(error);
     this.#parts.gate.barrier({ admit, refuse, deadlineAtMs, cancelled: false });

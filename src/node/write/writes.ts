@@ -1,4 +1,7 @@
-/** The entry point for writes and interactive transactions: checks limits, sets deadlines and queues them for the writer. */
+/**
+ * The entry point for writes and interactive transactions: checks limits, sets deadlines and queues
+ * them for the writer.
+ */
 
 import { databaseOfUser } from "../../model/database-tokens.ts";
 import { CATALOG, databaseNameOf, isMain, MAIN } from "../../model/databases.ts";
@@ -75,7 +78,10 @@ export class Writes {
     this.periodic = new PeriodicWrite({ config, environment, write });
   }
 
-  /** Queues a batch that the writer has asked for, ahead of any write that is sent after the current response. */
+  /**
+   * Queues a batch that the writer has asked for, ahead of any write that is sent after the current
+   * response.
+   */
   followUp(database: string, batch: Uint8Array): void {
     const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs: 0 };
     const action = { kind: "batch", batch } as const;
@@ -117,7 +123,10 @@ export class Writes {
     return reject(sink);
   }
 
-  /** Makes a change to the catalog wait for the lock of the database that it concerns. @returns why it is refused, or null */
+  /**
+   * Makes a change to the catalog wait for the lock of the database that it concerns.
+   * @returns why it is refused, or null
+   */
   #routeCatalogChange(request: WriteRequest): Failure | null {
     const { action, user, session } = request.call;
     const isForCatalog =
@@ -131,7 +140,10 @@ export class Writes {
     return change.verb === "repair" ? this.#parts.refuseRepair(change.name) : null;
   }
 
-  /** Changes a setting, and responds once this node has applied it. The caller must have checked that this node is the leader. */
+  /**
+   * Changes a setting, and responds once this node has applied it. The caller must have checked
+   * that this node is the leader.
+   */
   set({ name: fullName, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
     const { database, name } = parseSettingName(fullName);
     const writeOptions = isMain(database) ? undefined : { database };

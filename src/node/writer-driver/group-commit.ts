@@ -1,14 +1,20 @@
-/** Group commit: decides when the leader commits its open SQLite transaction, so that many writes share one COMMIT. */
+/**
+ * Group commit: decides when the leader commits its open SQLite transaction, so that many writes
+ * share one COMMIT.
+ */
 
 import type { Environment } from "../../ports/environment.ts";
 import { BUSY_WRITES_MIN, UNREAD_TRANSACTION_MS, type WriterProgress } from "./writer-state.ts";
 
 /**
- * How long to delay a COMMIT when nothing is waiting for it, so that it can include a sequential client's next write.
- * Otherwise, the COMMIT would account for a third of each write's latency.
+ * How long to delay a COMMIT when nothing is waiting for it, so that it can include a sequential
+ * client's next write. Otherwise, the COMMIT would account for a third of each write's latency.
  */
 const DELAY_MS = 3;
-/** A COMMIT is forced after this much time or this many requests. Otherwise it is sent when no request is in flight. */
+/**
+ * A COMMIT is forced after this much time or this many requests. Otherwise it is sent when no
+ * request is in flight.
+ */
 const OPEN_MS_MAX = 10;
 const REQUESTS_MAX = 1_000;
 
@@ -52,9 +58,10 @@ export class GroupCommit {
   }
 
   /**
-   * Delays the COMMIT if the group was opened recently, and calls `onExpired` afterwards. Returns true if it was delayed.
-   * The delay is longer if the COMMIT would force an open transaction to rerun (`isHeld`), or if the node serves no reads.
-   * In a long group, the delay starts again after each request.
+   * Delays the COMMIT if the group was opened recently, and calls `onExpired` afterwards. Returns
+   * true if it was delayed. The delay is longer if the COMMIT would force an open transaction to
+   * rerun (`isHeld`), or if the node serves no reads. In a long group, the delay starts again after
+   * each request.
    */
   delay(environment: Environment, isHeld: boolean, onExpired: () => void): boolean {
     const nowMs = environment.monotonicMs();
@@ -73,7 +80,10 @@ export class GroupCommit {
     return true;
   }
 
-  /** Whether the group has reached its limit and must be committed before another request is executed. */
+  /**
+   * Whether the group has reached its limit and must be committed before another request is
+   * executed.
+   */
   isDue(nowMs: number): boolean {
     const openMsMax = this.#isLong(nowMs) ? UNREAD_TRANSACTION_MS : OPEN_MS_MAX;
     return this.#requests >= REQUESTS_MAX || nowMs - this.#sinceMs >= openMsMax;

@@ -1,8 +1,9 @@
 /**
  * Decides when to restart the writer process after it exits.
- * Most exits cause an immediate restart. Exponential backoff applies if the system is out of disk space, file descriptors or
- * processes, or if the same log entry keeps crashing the writer. A request that crashes the writer twice is rejected, and
- * a database that does so is quarantined. The node halts only if it cannot open its catalog at startup.
+ * Most exits cause an immediate restart. Exponential backoff applies if the system is out of disk
+ * space, file descriptors or processes, or if the same log entry keeps crashing the writer. A
+ * request that crashes the writer twice is rejected, and a database that does so is quarantined.
+ * The node halts only if it cannot open its catalog at startup.
  */
 
 import { type Failure, failure } from "../../model/errors.ts";
@@ -17,13 +18,23 @@ import type { WriteRequest } from "./write-request.ts";
 const START_ATTEMPTS_MAX = 5;
 const DELAY_MS_MIN = 1_000;
 const DELAY_MS_MAX = 30_000;
-/** Maximum delay during a resource shortage. It is short because the shortage can end at any moment. */
+/**
+ * Maximum delay during a resource shortage. It is short because the shortage can end at any moment.
+ */
 const SHORTAGE_DELAY_MS_MAX = 4_000;
-/** Matches errors that indicate a full disk, or a process that could not be spawned or could not open its files. */
+/**
+ * Matches errors that indicate a full disk, or a process that could not be spawned or could not
+ * open its files.
+ */
 const SHORTAGE = /\b(NO_SPACE|SQLITE_FULL|EMFILE|ENFILE)\b|\bspawn .*\b(EAGAIN|ENOMEM)\b/;
-/** Matches other errors that a full disk can cause, for example in the WAL index or when a file is created. */
+/**
+ * Matches other errors that a full disk can cause, for example in the WAL index or when a file is
+ * created.
+ */
 const POSSIBLE_SHORTAGE = /\bSQLITE_(IOERR|CANTOPEN)/;
-/** Matches exits that are caused by the state of the catalog or the host rather than by the request. */
+/**
+ * Matches exits that are caused by the state of the catalog or the host rather than by the request.
+ */
 const ENGINE_FAULT = /^(SQLITE_|UNKNOWN_SQLITE_|ENGINE)/;
 /** This many crashes within `CRASHES_MINUTES` are a problem. A single faulty request causes two. */
 const CRASHES_MIN = 3;
@@ -31,9 +42,15 @@ const CRASHES_MINUTES = 5;
 
 export interface WriterExit {
   readonly reason: string;
-  /** The requests that were executing, in order. Empty if the process was applying entries, committing or idle. */
+  /**
+   * The requests that were executing, in order. Empty if the process was applying entries,
+   * committing or idle.
+   */
   readonly executing: readonly WriteRequest[];
-  /** Whether the process is known to have been opening, repairing or applying entries to one database. */
+  /**
+   * Whether the process is known to have been opening, repairing or applying entries to one
+   * database.
+   */
   readonly isInDatabase?: boolean;
   /** Whether that database is quarantined already. */
   readonly isRepairing?: boolean;
@@ -51,18 +68,25 @@ export class RestartBackoff {
   #isActive = false;
   /** The number of consecutive exits without progress. */
   #exits = 0;
-  /** The most recent crashes, latest first. A shortage is not a crash, and is reported as a full disk. */
+  /**
+   * The most recent crashes, latest first. A shortage is not a crash, and is reported as a full
+   * disk.
+   */
   #crashes: readonly { readonly atMs: number; readonly reason: string }[] = [];
 
-  /** `onPaused` receives the reason when a backoff begins, and null when the writer has recovered. */
+  /**
+   * `onPaused` receives the reason when a backoff begins, and null when the writer has recovered.
+   */
   constructor(environment: Environment, onPaused: (error: Failure | null) => void) {
     this.#environment = environment;
     this.#onPaused = onPaused;
   }
 
   /**
-   * Classifies an exit and returns the action to take. A `Failure` means a restart with backoff and explains why.
-   * The requests that were executing are retried one at a time, so that a second crash identifies the culprit.
+   * Classifies an exit and returns the action to take. A `Failure` means a restart with backoff and
+   * explains why.
+   * The requests that were executing are retried one at a time, so that a second crash identifies
+   * the culprit.
    */
   exited(exit: WriterExit): Failure | "restart" | "quarantine" | "halt" {
     const { reason, executing, isLowOnSpace, nextIndex } = exit;
@@ -72,7 +96,8 @@ export class RestartBackoff {
     this.#exits += 1;
     const crash = { atMs: this.#environment.monotonicMs(), reason };
     this.#crashes = [crash, ...this.#crashes].slice(0, CRASHES_MIN);
-    // An operator or the kernel can kill the process at any moment, so that counts only if it recurs without progress.
+    // An operator or the kernel can kill the process at any moment, so that counts only if it
+    // recurs without progress.
     const mayBeChance =
       reason.endsWith("signal SIGKILL") && this.#exits === 1 && exit.isRepairing !== true;
     if (exit.isInDatabase === true && !mayBeChance) {

@@ -1,4 +1,7 @@
-/** The queue of one database's requests that are waiting for the writer. Administrative requests take priority. */
+/**
+ * The queue of one database's requests that are waiting for the writer. Administrative requests
+ * take priority.
+ */
 
 import { type Failure, failure } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";

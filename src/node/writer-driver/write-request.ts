@@ -21,7 +21,9 @@ export function isSameSession(one: SessionCall, other: SessionCall): boolean {
 export interface HoldingTransaction extends Listable {
   readonly call: BeginCall;
   readonly database: string;
-  /** The monotonic time at which the writer opened the transaction, or null if it is not open yet. */
+  /**
+   * The monotonic time at which the writer opened the transaction, or null if it is not open yet.
+   */
   readonly openedAtMs: number | null;
   /** Whether the client has received its final response. */
   readonly isOver: boolean;
@@ -29,13 +31,19 @@ export interface HoldingTransaction extends Listable {
   readonly waiting: Deque<WriteRequest>;
   /** Fails the transaction and rolls it back in the writer. */
   abort(error: Failure): void;
-  /** Fails the transaction without a rollback, because the writer has already discarded it. Nothing was proposed. */
+  /**
+   * Fails the transaction without a rollback, because the writer has already discarded it. Nothing
+   * was proposed.
+   */
   fail(error: Failure): void;
 }
 
 export type WriteStage = "waiting" | "executing" | "proposed" | "answered";
 
-/** Receives a callback when a request is answered or cancelled. A single owner is shared by many requests. */
+/**
+ * Receives a callback when a request is answered or cancelled. A single owner is shared by many
+ * requests.
+ */
 export interface WriteOwner {
   /** Called once per request. `error` is null on success. */
   answered(request: WriteRequest, error: Failure | null): void;
@@ -46,14 +54,22 @@ export interface WriteOwner {
 /** The owner of requests that are not counted and cannot be cancelled. */
 export const NO_OWNER: WriteOwner = { answered: () => {}, cancelled: () => {} };
 
-/** A write request. It doubles as the caller's handle, which saves memory when thousands are queued during an overload. */
+/**
+ * A write request. It doubles as the caller's handle, which saves memory when thousands are queued
+ * during an overload.
+ */
 export class WriteRequest implements Listable {
   readonly id: number;
   readonly call: ExecuteCall;
   readonly bytes: number;
-  /** The database whose lock the request needs. For a change to the catalog, it is the database that is created or dropped. */
+  /**
+   * The database whose lock the request needs. For a change to the catalog, it is the database that
+   * is created or dropped.
+   */
   database: string;
-  /** Whether this is an administrative request, which overtakes the other requests for its database. */
+  /**
+   * Whether this is an administrative request, which overtakes the other requests for its database.
+   */
   isUrgent: boolean;
   /** The monotonic time at which the request times out. */
   deadlineAtMs: number;
@@ -62,13 +78,25 @@ export class WriteRequest implements Listable {
   startedAtMs = 0;
   /** Whether the request must run in its own SQLite transaction. */
   needsOwnTransaction: boolean;
-  /** Whether the request may be slow, and must not delay the COMMIT of earlier writes to any database. */
+  /**
+   * Whether the request may be slow, and must not delay the COMMIT of earlier writes to any
+   * database.
+   */
   needsCleanWriter = false;
-  /** The request's position among all that have been sent to the writer. It is infinite until it is first sent. */
+  /**
+   * The request's position among all that have been sent to the writer. It is infinite until it is
+   * first sent.
+   */
   turn = Number.POSITIVE_INFINITY;
-  /** How many writer processes crashed or ran out of memory with this request in flight. If nonzero, the request runs alone. */
+  /**
+   * How many writer processes crashed or ran out of memory with this request in flight. If nonzero,
+   * the request runs alone.
+   */
   crashes = 0;
-  /** Whether the request was cancelled during execution, in which case its effects must not be proposed. */
+  /**
+   * Whether the request was cancelled during execution, in which case its effects must not be
+   * proposed.
+   */
   isDiscarded = false;
   /** The interactive transaction that this step belongs to, if any. */
   readonly transaction: HoldingTransaction | null;
@@ -111,7 +139,10 @@ export class WriteRequest implements Listable {
     return this.call.action.kind === "begin" && this.transaction?.call.isReplay === true;
   }
 
-  /** Whether this is an intermediate step of a transaction. Only the final step has to wait for Raft. */
+  /**
+   * Whether this is an intermediate step of a transaction. Only the final step has to wait for
+   * Raft.
+   */
   get isProvisional(): boolean {
     const { kind } = this.call.action;
     return this.transaction !== null && kind !== "commit" && kind !== "rollback";
@@ -130,7 +161,10 @@ export class WriteRequest implements Listable {
     return { ...facts, sql, cancel: (error) => this.#owner.cancelled(this, error) };
   }
 
-  /** Builds the job for the writer process. The log time and the random seed ensure the same result on every node. */
+  /**
+   * Builds the job for the writer process. The log time and the random seed ensure the same result
+   * on every node.
+   */
   toJob(timeMs: number, seed: ExecuteJob["seed"], isEarly: boolean): ExecuteJob {
     const { id, call } = this;
     // A batch needs its own transaction only in order to disable foreign keys.

@@ -1,7 +1,8 @@
 /**
  * Chooses the next request for the writer (docs/decisions/databases.md#taking-turns).
  *
- * Each database has a queue and a lock, which an interactive transaction holds from its begin to its last step.
+ * Each database has a queue and a lock, which an interactive transaction holds from its begin to
+ * its last step.
  * The queues are served round-robin. All databases share one group commit.
  */
 
@@ -22,9 +23,15 @@ import {
 const EXECUTING_MAX = 256;
 /** The longest that a database yields to the others after slow writes, by who has sent them. */
 const YIELD_MS_MAX = { token: 2_000, user: 100 };
-/** A database counts as active for this long after a request, because its client may be about to send the next one. */
+/**
+ * A database counts as active for this long after a request, because its client may be about to
+ * send the next one.
+ */
 const ACTIVE_MS = 100;
-/** How long a tenant may not write after causing a writer restart. It doubles if that recurs within `REMEMBER_MS`. */
+/**
+ * How long a tenant may not write after causing a writer restart. It doubles if that recurs within
+ * `REMEMBER_MS`.
+ */
 const SUSPEND_MS_MIN = 2_000;
 const SUSPEND_MS_MAX = 60_000;
 const REMEMBER_MS = 600_000;
@@ -41,7 +48,10 @@ const SUSPENDED = failure(
 class DatabaseQueue {
   readonly waiting = new WaitingWrites();
   holder: HoldingTransaction | null = null;
-  /** The holder's last request, if its later steps must wait: the writer may return it, or other databases need turns. */
+  /**
+   * The holder's last request, if its later steps must wait: the writer may return it, or other
+   * databases need turns.
+   */
   early: WriteRequest | null = null;
   /** Whether the next COMMIT has work to do for this database. */
   isDirty = false;
@@ -51,7 +61,10 @@ class DatabaseQueue {
   isListed = false;
   yieldsUntilMs = 0;
   suspension: { readonly untilMs: number; readonly lengthMs: number } | null = null;
-  /** The transaction that was lost with the last writer. Its replay goes first, because other writes could change its results. */
+  /**
+   * The transaction that was lost with the last writer. Its replay goes first, because other writes
+   * could change its results.
+   */
   lost: Pick<WriteRequest | HoldingTransaction, "call"> | null = null;
 
   first(): WriteRequest | undefined {
@@ -94,7 +107,10 @@ export class WriteScheduler {
     return this.#holders;
   }
 
-  /** Whether there may be writes that SQLite has not committed, apart from the steps of open transactions. */
+  /**
+   * Whether there may be writes that SQLite has not committed, apart from the steps of open
+   * transactions.
+   */
   get isDirty(): boolean {
     return this.#dirty.length > 0;
   }
@@ -104,7 +120,10 @@ export class WriteScheduler {
     return this.#holders.size > 0 && this.#dirty.some(({ holder }) => holder !== null);
   }
 
-  /** Whether a transaction on the catalog has paused all writes and COMMITs, as a content check does. */
+  /**
+   * Whether a transaction on the catalog has paused all writes and COMMITs, as a content check
+   * does.
+   */
   get isLocked(): boolean {
     return this.#catalog.holder !== null;
   }
@@ -134,7 +153,7 @@ export class WriteScheduler {
     return fronts.filter(({ isUrgent }) => isUrgent);
   }
 
-  // --- adding and removing requests ---------------------------------------------------------------------------------
+  // --- adding and removing requests --------------------------------------------------------------
 
   push(request: WriteRequest): void {
     this.#noteActivity(request);
@@ -211,7 +230,10 @@ export class WriteScheduler {
     return true;
   }
 
-  /** Makes a request's database yield to the others for as long as the request has occupied the writer. */
+  /**
+   * Makes a request's database yield to the others for as long as the request has occupied the
+   * writer.
+   */
   charge(request: WriteRequest, usedMs: number): void {
     const queue = this.#queueOf(request);
     const untilMs =
@@ -247,7 +269,10 @@ export class WriteScheduler {
     [this.#blocked, this.#paused] = [[], []];
   }
 
-  /** Fails expired requests, and resumes the databases that have yielded. @returns whether any request waits */
+  /**
+   * Fails expired requests, and resumes the databases that have yielded.
+   * @returns whether any request waits
+   */
   sweep(nowMs: number, explain: (request: WriteRequest) => Failure): boolean {
     let isWaiting = false;
     for (const [name, queue] of this.#queues) {
@@ -269,7 +294,7 @@ export class WriteScheduler {
     return isWaiting;
   }
 
-  // --- choosing -----------------------------------------------------------------------------------------------------
+  // --- choosing ----------------------------------------------------------------------------------
 
   /**
    * Dequeues the next request to execute, or returns undefined if the writer has to wait.
@@ -280,7 +305,8 @@ export class WriteScheduler {
     for (let queue = this.#ready.first(); queue !== undefined; queue = this.#ready.first()) {
       const request = queue.first();
       const head = executing.first();
-      // A suspect in a crash runs alone. A setting stays in its queue, from where it can preempt a slow request.
+      // A suspect in a crash runs alone. A setting stays in its queue, from where it can preempt a
+      // slow request.
       const waits = request !== undefined && (request.crashes > 0 || request.isSetting);
       if (head !== undefined && (head.crashes > 0 || waits)) return undefined;
       this.#ready.shift();
@@ -364,7 +390,10 @@ export class WriteScheduler {
     return queue;
   }
 
-  /** Whether a request may run a tenant's SQL. An administrator must still be able to drop its database. */
+  /**
+   * Whether a request may run a tenant's SQL. An administrator must still be able to drop its
+   * database.
+   */
   #isTenant({ call, database, isUrgent }: WriteRequest): boolean {
     return databaseOfUser(call.user) !== null || (!isUrgent && this.#isUntrusted(database));
   }

@@ -1,7 +1,7 @@
 /**
  * Manages the writer process and keeps its database in sync with the log.
- * This file handles the process's lifecycle and all state transitions. `writer-follower.ts` applies committed entries, and
- * `writer-leader.ts` executes new requests.
+ * This file handles the process's lifecycle and all state transitions. `writer-follower.ts` applies
+ * committed entries, and `writer-leader.ts` executes new requests.
  */
 
 import type { Failure } from "../../model/errors.ts";
@@ -33,7 +33,10 @@ export interface WriterDriverParts extends WriterLeaderParts, WriterFollowerPart
 }
 
 export interface WriterDriverEvents {
-  /** SQLite has committed all entries up to this index. `tables` lists what the new entries changed, if that is known. */
+  /**
+   * SQLite has committed all entries up to this index. `tables` lists what the new entries changed,
+   * if that is known.
+   */
   applied(index: LogIndex, tables: readonly string[] | null): void;
   /** All entries up to this index are durable in the main database file. */
   checkpointed(index: LogIndex): void;
@@ -53,7 +56,10 @@ export interface WriterDriverEvents {
   spaceUsed(bytes: number): void;
   /** The writer process is being replaced. */
   restarted(cause: WriterRestart): void;
-  /** The writer is down and will be restarted after a backoff. Called again with null once the writer has recovered. */
+  /**
+   * The writer is down and will be restarted after a backoff. Called again with null once the
+   * writer has recovered.
+   */
   paused(reason: Failure | null): void;
   /** An unrecoverable error occurred, and the node must halt. */
   broken(error: Error): void;
@@ -61,7 +67,10 @@ export interface WriterDriverEvents {
 
 /** How long SQLite transactions stay short after a read. */
 const READ_MEMORY_MS = 5_000;
-/** How long stale reads may be asked to wait for the entries that were deferred before reads resumed. */
+/**
+ * How long stale reads may be asked to wait for the entries that were deferred before reads
+ * resumed.
+ */
 const OVERDUE_MS_MAX = 50;
 /** Maximum size of the entries in one step of a recovery. */
 const RECOVERY_BYTES = 4 * 1024 * 1024;
@@ -75,20 +84,31 @@ export class WriterDriver {
   readonly #backoff: RestartBackoff;
   #onFirstReady: ((state: EngineState) => void) | null = null;
   #onStopped: (() => void) | null = null;
-  /** The current configuration, and the index of the configuration that is stored in the database. */
+  /**
+   * The current configuration, and the index of the configuration that is stored in the database.
+   */
   #configuration: Configuration | null = null;
   #storedConfiguration: LogIndex = 0;
   #spaceLimit: SpaceLimit | null = null;
   #reportsTables = false;
-  /** Whether a writer has checked all files since the node started. Only a power cut can take commits from them. */
+  /**
+   * Whether a writer has checked all files since the node started. Only a power cut can take
+   * commits from them.
+   */
   #isRecovered = false;
   /** The tables that the writer has reported for its next commit, or null if it has not. */
   #tablesWritten: readonly string[] | null = null;
-  /** The quarantines that each new writer receives, because its predecessor may not have stored them. */
+  /**
+   * The quarantines that each new writer receives, because its predecessor may not have stored
+   * them.
+   */
   #quarantines: readonly QuarantineRequest[] = [];
   /** Whether the previous writer crashed. */
   #isAfterCrash = false;
-  /** The database that the writer is using, or 0. A writer reports this only after a crash and during a repair. */
+  /**
+   * The database that the writer is using, or 0. A writer reports this only after a crash and
+   * during a repair.
+   */
   #using = 0;
   #overdue = { index: 0, untilMs: Number.NEGATIVE_INFINITY };
 
@@ -160,7 +180,10 @@ export class WriterDriver {
     writer?.kill();
   }
 
-  /** Starts a writer after `suspend`. If the new database is at an earlier index (`stored`), reads wait for it to catch up. */
+  /**
+   * Starts a writer after `suspend`. If the new database is at an earlier index (`stored`), reads
+   * wait for it to catch up.
+   */
   resume(stored = this.applied): void {
     this.#progress.applied = Math.min(this.applied, stored);
     this.#backoff.forgetCrashes();
@@ -169,14 +192,20 @@ export class WriterDriver {
     this.#open();
   }
 
-  /** Replaces a working writer to load new procedures. In any other state, the writer executes no requests. */
+  /**
+   * Replaces a working writer to load new procedures. In any other state, the writer executes no
+   * requests.
+   */
   reload(): void {
     const { kind } = this.#progress.state;
     const isWorking = kind === "starting" || kind === "following" || kind === "leading";
     if (isWorking) this.#replace("reload", "the procedures have changed");
   }
 
-  /** Replaces a leading writer, so that an entry which the node has just proposed is applied before any further request. */
+  /**
+   * Replaces a leading writer, so that an entry which the node has just proposed is applied before
+   * any further request.
+   */
   reapply(reason: string): void {
     if (this.#progress.state.kind === "leading") this.#replace("rollback", reason);
   }
@@ -197,7 +226,10 @@ export class WriterDriver {
     return true;
   }
 
-  /** Stores the configuration in the database. Must be called before the corresponding log entry is applied. */
+  /**
+   * Stores the configuration in the database. Must be called before the corresponding log entry is
+   * applied.
+   */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
     this.#storeConfiguration();
@@ -218,7 +250,7 @@ export class WriterDriver {
     if (kind !== "starting") writer?.reportTables?.(isOn);
   }
 
-  // --- Raft events --------------------------------------------------------------------------------------------------
+  // --- Raft events -------------------------------------------------------------------------------
 
   /** Reports that all entries up to `index` are committed and are durable in this node's log. */
   applicable(index: LogIndex): void {
@@ -226,7 +258,10 @@ export class WriterDriver {
     this.#pump();
   }
 
-  /** Reports that this node was elected. Requests are executed once `noop`, the first entry of its term, is applied. */
+  /**
+   * Reports that this node was elected. Requests are executed once `noop`, the first entry of its
+   * term, is applied.
+   */
   lead(noop: EntryId): void {
     this.leader.elected(noop);
     this.#pump();
@@ -247,7 +282,7 @@ export class WriterDriver {
     this.#pump();
   }
 
-  // --- reads --------------------------------------------------------------------------------------------------------
+  // --- reads -------------------------------------------------------------------------------------
 
   /** Expedites the SQLite commit of `index`, because a read is waiting for it. */
   demand(index: LogIndex): void {
@@ -256,14 +291,18 @@ export class WriterDriver {
     this.#pump();
   }
 
-  /** On the leader, expedites the commit of all Raft-committed entries, because reads awaiting confirmation will need them. */
+  /**
+   * On the leader, expedites the commit of all Raft-committed entries, because reads awaiting
+   * confirmation will need them.
+   */
   demandCommitted(): void {
     if (this.leader.isElected) this.demand(this.#progress.applicable);
   }
 
   /**
    * Keeps SQLite transactions short, since more reads are likely to follow.
-   * @returns the last entry that was deferred for longer because there were no reads, or 0 if a stale read should not wait for it
+   * @returns the last entry that was deferred for longer because there were no reads, or 0 if a
+   *   stale read should not wait for it
    */
   recordRead(isStale: boolean): LogIndex {
     const shared = this.#progress;
@@ -284,7 +323,7 @@ export class WriterDriver {
     this.demand(this.#progress.applicable);
   }
 
-  // --- state transitions --------------------------------------------------------------------------------------------
+  // --- state transitions -------------------------------------------------------------------------
 
   /** Sends the writer whatever work is due in the current state. */
   #pump(): void {
@@ -354,7 +393,10 @@ export class WriterDriver {
     this.#progress.state = { kind: "starting", writer };
   }
 
-  /** Tells a new writer what is quarantined, and starts the recovery if its files may have lost commits. */
+  /**
+   * Tells a new writer what is quarantined, and starts the recovery if its files may have lost
+   * commits.
+   */
   #opened(writer: Writer, state: EngineState): void {
     if (this.#isAfterCrash) writer.trace?.();
     this.#isAfterCrash = false;
@@ -364,7 +406,10 @@ export class WriterDriver {
     else writer.recover?.([]);
   }
 
-  /** Sends the entries that a power cut has taken from databases. The node does not start until they are complete. */
+  /**
+   * Sends the entries that a power cut has taken from databases. The node does not start until they
+   * are complete.
+   */
   #recover(opened: EngineState, next: LogIndex | null): void {
     const { kind, writer } = this.#progress.state;
     if (kind !== "starting") return;
@@ -379,7 +424,8 @@ export class WriterDriver {
   #ready(database: EngineState): void {
     const { events } = this.#parts;
     const shared = this.#progress;
-    // Update the indexes first, because the events below can cause entries to be sent to the writer.
+    // Update the indexes first, because the events below can cause entries to be sent to the
+    // writer.
     this.#follower.endBatch();
     const hasAdvanced = database.appliedIndex > shared.applied;
     shared.applied = database.appliedIndex;
@@ -431,13 +477,16 @@ export class WriterDriver {
     this.#pump();
   }
 
-  /** Kills the writer and starts a new one, which re-executes the requests that were not proposed. */
+  /**
+   * Kills the writer and starts a new one, which re-executes the requests that were not proposed.
+   */
   #replace(cause: WriterRestart, reason: string): void {
     const level = cause === "reload" ? "info" : "warn";
     this.#parts.logger[level]({ reason, applied: this.applied }, "replacing the writer process");
     this.#parts.events.restarted(cause);
     const { writer } = this.#progress.state;
-    // A caller whose transaction fails now may send its next request at once, which must not reach the old writer.
+    // A caller whose transaction fails now may send its next request at once, which must not reach
+    // the old writer.
     this.#enter("starting");
     this.leader.requeue(cause !== "crash");
     this.#open();

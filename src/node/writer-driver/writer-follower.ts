@@ -1,6 +1,8 @@
 /**
- * The follower half of the writer driver: sends committed log entries to the writer process in batches.
- * Each batch costs a message, a wake-up and a COMMIT, so batches are throttled unless a read or a new leader is waiting.
+ * The follower half of the writer driver: sends committed log entries to the writer process in
+ * batches.
+ * Each batch costs a message, a wake-up and a COMMIT, so batches are throttled unless a read or a
+ * new leader is waiting.
  */
 
 import type { Environment, Timer } from "../../ports/environment.ts";
@@ -11,9 +13,15 @@ import { BUSY_WRITES_MIN, UNREAD_TRANSACTION_MS, type WriterProgress } from "./w
 export interface WriterFollowerParts {
   readonly log: Log;
   readonly environment: Environment;
-  /** Whether the application reads this node's database file directly. The node cannot observe such reads. */
+  /**
+   * Whether the application reads this node's database file directly. The node cannot observe such
+   * reads.
+   */
   readonly isReadLocally: boolean;
-  /** Returns how many of these entries can be applied now. If any are held back, `applicable` is called again later. */
+  /**
+   * Returns how many of these entries can be applied now. If any are held back, `applicable` is
+   * called again later.
+   */
   admit(entries: readonly Entry[]): number;
   readonly events: { broken(error: Error): void };
 }
@@ -21,15 +29,24 @@ export interface WriterFollowerParts {
 /** Maximum entries and payload bytes that a follower applies per SQLite transaction. */
 const BATCH_ENTRIES_MAX = 4_096;
 const BATCH_BYTES_MAX = 4 * 1024 * 1024;
-/** Minimum interval between throttled batches. The shorter interval applies while this node is serving stale reads. */
+/**
+ * Minimum interval between throttled batches. The shorter interval applies while this node is
+ * serving stale reads.
+ */
 const THROTTLE_MS = 25;
 const THROTTLE_WITH_READS_MS = 5;
-/** Without reads, the interval grows until batches reach this size or duration. A new leader must first apply such a backlog. */
+/**
+ * Without reads, the interval grows until batches reach this size or duration. A new leader must
+ * first apply such a backlog.
+ */
 const UNREAD_BATCH_BYTES = 192 * 1024;
 const UNREAD_BATCH_MS = 30;
 /** How long the shorter interval stays in effect after a stale read. */
 const RECENT_READ_MS = 1_000;
-/** Reads do not wait for a write that runs longer than this (docs/decisions/execution.md#execute-first). */
+/**
+ * Reads do not wait for a write that runs longer than this
+ * (docs/decisions/execution.md#execute-first).
+ */
 export const LONG_WRITE_MS = 500;
 
 export class WriterFollower {
@@ -45,7 +62,10 @@ export class WriterFollower {
   #staleReadAtMs = Number.NEGATIVE_INFINITY;
   /** The upper bound of the most recent batch. */
   #batchEnd: LogIndex = 0;
-  /** Entries up to this index are applied one at a time, to isolate an entry that crashes the writer. */
+  /**
+   * Entries up to this index are applied one at a time, to isolate an entry that crashes the
+   * writer.
+   */
   #isolateThrough: LogIndex = 0;
 
   constructor(parts: WriterFollowerParts, progress: WriterProgress, pump: () => void) {
@@ -59,7 +79,10 @@ export class WriterFollower {
     return sinceMs !== null && this.#parts.environment.monotonicMs() - sinceMs >= LONG_WRITE_MS;
   }
 
-  /** Sends the next batch if one is due. Returns true if the writer is idle and has applied every applicable entry. */
+  /**
+   * Sends the next batch if one is due. Returns true if the writer is idle and has applied every
+   * applicable entry.
+   */
   catchUp(isElected: boolean): boolean {
     const { applied, committing, applicable, demanded } = this.#progress;
     // If this node has just stepped down, its last COMMIT may still be in progress.

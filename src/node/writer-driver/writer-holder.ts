@@ -1,4 +1,7 @@
-/** Describes what a write is waiting for: the running request, or the transaction that has its database's lock. */
+/**
+ * Describes what a write is waiting for: the running request, or the transaction that has its
+ * database's lock.
+ */
 
 import type { HoldingTransaction, WriteRequest } from "./write-request.ts";
 
@@ -9,7 +12,10 @@ export interface WriterHolder {
   readonly state: "running" | "waiting" | "idle";
 }
 
-/** Describes the holder without its user, address or SQL, so that the text is safe to show to any user. */
+/**
+ * Describes the holder without its user, address or SQL, so that the text is safe to show to any
+ * user.
+ */
 export function describeHolder(id: string, { request, heldMs, state }: WriterHolder): string {
   const what = `${state === "idle" ? "idle " : ""}${request.describe().kind} ${id}`;
   return `${what} has held the writer for ${(heldMs / 1_000).toFixed(1)} s`;

@@ -1,9 +1,11 @@
 /**
- * The leader half of the writer driver: executes requests in an open SQLite transaction and proposes the resulting entries.
- * SQLite commits the transaction only after Raft has committed those entries.
+ * The leader half of the writer driver: executes requests in an open SQLite transaction and
+ * proposes the resulting entries. SQLite commits the transaction only after Raft has committed
+ * those entries.
  *
- * Invariant: the open transactions match the log up to the last proposed entry. If a request violates it, the writer restores
- * that database. Failing that, the process is killed, and its replacement applies the whole log before it executes a request.
+ * Invariant: the open transactions match the log up to the last proposed entry. If a request
+ * violates it, the writer restores that database. Failing that, the process is killed, and its
+ * replacement applies the whole log before it executes a request.
  */
 
 import { databaseOfUser, writeTimeout } from "../../model/database-tokens.ts";
@@ -77,20 +79,32 @@ const STOP_REASONS = {
   deadline: "a write exceeded its deadline",
   long_write: "a long write delayed the commit of earlier writes",
 } as const;
-/** How much time and CPU time an interrupt may take. SQLite cannot interrupt a function call, or a procedure's JavaScript. */
+/**
+ * How much time and CPU time an interrupt may take. SQLite cannot interrupt a function call, or a
+ * procedure's JavaScript.
+ */
 const INTERRUPT_MS_MAX = 2_000;
 const INTERRUPT_CPU_MS_MAX = 250;
 const DEADLINE_CHECK_INTERVAL_MS = 50;
-/** A request is allowed to run for at least this long, even if its deadline passed while it was queued. */
+/**
+ * A request is allowed to run for at least this long, even if its deadline passed while it was
+ * queued.
+ */
 const RUN_MS_MIN = 250;
 /**
- * A request counts as slow only once it has used this much CPU time. Until then, it is waiting for a core or for the disk, and
- * a new writer would have to wait too, and would add to the load.
+ * A request counts as slow only once it has used this much CPU time. Until then, it is waiting for
+ * a core or for the disk, and a new writer would have to wait too, and would add to the load.
  */
 const SLOW_CPU_MS_MIN = 100;
-/** How long a setting change waits before preempting an open transaction. The wait is doubled for a running statement. */
+/**
+ * How long a setting change waits before preempting an open transaction. The wait is doubled for a
+ * running statement.
+ */
 const SETTING_WAIT_MS = 2_000;
-/** A blocking request is logged only after this long. If it has run for less, the timeouts are due to a long queue. */
+/**
+ * A blocking request is logged only after this long. If it has run for less, the timeouts are due
+ * to a long queue.
+ */
 const LOG_HOLDER_AFTER_MS = 1_000;
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const MAY_APPLY = "The write may still be applied";
@@ -112,7 +126,10 @@ export class WriterLeader {
   #noop: EntryId | null = null;
   #handover: Handover = { kind: "none" };
   #lastProposed: EntryId = { index: 0, term: 0 };
-  /** The last write that this leader proposed. Other entries, such as configuration changes, do not modify the data. */
+  /**
+   * The last write that this leader proposed. Other entries, such as configuration changes, do not
+   * modify the data.
+   */
   #lastWritten: LogIndex = 0;
   /** The log time of the last request. It never decreases. */
   #timeMs = 0;
@@ -123,7 +140,10 @@ export class WriterLeader {
   readonly #urgentSinceMs = new WeakMap<WriteRequest, number>();
   #stop: Stop | null = null;
   #loggedHolderId: string | null = null;
-  /** Whether the writer has loaded its procedures. The time that this takes does not count against the first call. */
+  /**
+   * Whether the writer has loaded its procedures. The time that this takes does not count against
+   * the first call.
+   */
   #hasProcedures = false;
   /** The call that waited for the import. */
   #firstCall: WriteRequest | undefined;
@@ -142,7 +162,10 @@ export class WriterLeader {
     return this.#noop !== null;
   }
 
-  /** Whether this node is the Raft leader and its database contains the whole log, so that it can execute requests. */
+  /**
+   * Whether this node is the Raft leader and its database contains the whole log, so that it can
+   * execute requests.
+   */
   get isCaughtUp(): boolean {
     const { applied } = this.#progress;
     if (this.#noop === null || applied < this.#noop.index) return false;
@@ -164,7 +187,10 @@ export class WriterLeader {
     return !this.#group.isOpen && this.executing.length === 0;
   }
 
-  /** The highest index whose effects are visible to reads. Reads need not wait for a COMMIT that contains no writes. */
+  /**
+   * The highest index whose effects are visible to reads. Reads need not wait for a COMMIT that
+   * contains no writes.
+   */
   get readable(): LogIndex {
     const { applied } = this.#progress;
     return this.#lastWritten <= applied ? Math.max(applied, this.#lastProposed.index) : applied;
@@ -179,7 +205,10 @@ export class WriterLeader {
     return this.#isHeld && this.#scheduler.holderOf(database) !== null;
   }
 
-  /** Lists the queued and executing requests. For a transaction step, the transaction itself is listed. */
+  /**
+   * Lists the queued and executing requests. For a transaction step, the transaction itself is
+   * listed.
+   */
   requests(): (WriteRequest | HoldingTransaction)[] {
     const all = [...this.executing.toArray(), ...this.#scheduler.waiting()];
     return all.map((request) => request.transaction ?? request).filter(({ isOver }) => !isOver);
@@ -193,7 +222,10 @@ export class WriterLeader {
     return [...all].flatMap((each) => (each === null ? [] : this.#describe(each, sent)));
   }
 
-  /** Returns what a request is waiting for: the transaction in its database, or else the running request. */
+  /**
+   * Returns what a request is waiting for: the transaction in its database, or else the running
+   * request.
+   */
   blockerOf(request: WriteRequest | HoldingTransaction): WriterHolder["request"] | null {
     const holder = this.#scheduler.holderOf(request.database);
     const isBehind = holder !== null && holder !== request && holder.openedAtMs !== null;
@@ -217,7 +249,7 @@ export class WriterLeader {
     return { request, heldMs, state: isIdle ? "idle" : "waiting" };
   }
 
-  // --- requests -----------------------------------------------------------------------------------------------------
+  // --- requests ----------------------------------------------------------------------------------
 
   submit(request: WriteRequest): void {
     this.#scheduler.push(request);
@@ -226,7 +258,10 @@ export class WriterLeader {
     this.#driver.pump();
   }
 
-  /** Aborts an earlier attempt of a replayed transaction. The node may not have noticed that its connection is lost. */
+  /**
+   * Aborts an earlier attempt of a replayed transaction. The node may not have noticed that its
+   * connection is lost.
+   */
   #supersede({ call, database }: WriteRequest): void {
     const holder = this.#scheduler.holderOf(database);
     if (holder?.call.sequence === call.sequence && isSameSession(holder.call, call))
@@ -254,8 +289,9 @@ export class WriterLeader {
 
   /**
    * Cancels a queued or executing request.
-   * Without `error`, the caller has gone away, and an executing request is stopped only if it runs for a long time.
-   * With `error`, the request fails immediately. Earlier requests still complete before it is stopped.
+   * Without `error`, the caller has gone away, and an executing request is stopped only if it runs
+   * for a long time. With `error`, the request fails immediately. Earlier requests still complete
+   * before it is stopped.
    */
   cancel(request: WriteRequest, error?: Failure): void {
     if (request.stage === "waiting") return this.#scheduler.withdraw(request, error);
@@ -288,7 +324,7 @@ export class WriterLeader {
     this.#driver.pump();
   }
 
-  // --- called by the driver -----------------------------------------------------------------------------------------
+  // --- called by the driver ----------------------------------------------------------------------
 
   elected(noop: EntryId): void {
     this.#noop = noop;
@@ -298,18 +334,25 @@ export class WriterLeader {
     this.#scheduler.resume();
   }
 
-  /** Steps down as leader. Returns the requests to reject, and whether the writer can continue as a follower. */
+  /**
+   * Steps down as leader. Returns the requests to reject, and whether the writer can continue as a
+   * follower.
+   */
   stepDown(keepWaiting: boolean): { wasClean: boolean; rejected: WriteRequest[] } {
     this.#noop = null;
     if (this.#isLeading && this.#canCommit()) this.#commit();
-    // An interactive transaction keeps SQLite's transaction open, even if all earlier writes are committed.
+    // An interactive transaction keeps SQLite's transaction open, even if all earlier writes are
+    // committed.
     const wasClean = !this.#isHeld && this.isClean;
     this.#loseTransactions("the node is no longer the leader");
     const rejected = [...this.executing.drain(), ...(keepWaiting ? [] : this.#scheduler.drain())];
     return { wasClean, rejected };
   }
 
-  /** Fails the open transactions without a rollback, because the writer has exited or is about to be replaced. */
+  /**
+   * Fails the open transactions without a rollback, because the writer has exited or is about to be
+   * replaced.
+   */
   #loseTransactions(reason: string): void {
     for (const holder of [...this.#scheduler.holders])
       if (this.#scheduler.release(holder)) holder.fail(aborted(reason));
@@ -332,7 +375,8 @@ export class WriterLeader {
 
   /**
    * Requeues the executing requests for the next writer, and aborts the open transactions.
-   * @param keepsBegins whether a transaction whose `begin` has no outcome keeps its place in the queue
+   * @param keepsBegins whether a transaction whose `begin` has no outcome keeps its place in the
+   *   queue
    */
   requeue(keepsBegins = false): void {
     this.#hasProcedures = false;
@@ -355,7 +399,7 @@ export class WriterLeader {
     this.#group.end();
   }
 
-  // --- execution and commit -----------------------------------------------------------------------------------------
+  // --- execution and commit ----------------------------------------------------------------------
 
   /** Sends queued requests to the writer, and sends a COMMIT when one is possible and due. */
   pump(): void {
@@ -402,7 +446,10 @@ export class WriterLeader {
     this.#scheduler.committed();
   }
 
-  /** Delays the COMMIT so that it can include more writes, unless something is waiting for it. Returns true if delayed. */
+  /**
+   * Delays the COMMIT so that it can include more writes, unless something is waiting for it.
+   * Returns true if delayed.
+   */
   #delayCommit(): boolean {
     const { demanded, committing } = this.#progress;
     if (this.#handover.kind !== "none" || demanded > committing) return false;
@@ -416,7 +463,10 @@ export class WriterLeader {
     );
   }
 
-  /** Includes committed entries that have no associated request, such as configuration changes, in the next COMMIT. */
+  /**
+   * Includes committed entries that have no associated request, such as configuration changes, in
+   * the next COMMIT.
+   */
   #includeOtherEntries(): void {
     const { applicable } = this.#progress;
     if (this.#noop === null || applicable <= this.#lastProposed.index) return;
@@ -510,7 +560,7 @@ export class WriterLeader {
     if (error !== null) transaction.fail(error);
   }
 
-  // --- deadlines and memory -----------------------------------------------------------------------------------------
+  // --- deadlines and memory ----------------------------------------------------------------------
 
   #scheduleDeadlineCheck(): void {
     if (this.#deadlineCheck !== null) return;
@@ -556,7 +606,8 @@ export class WriterLeader {
     if (head.isDiscarded) return { cause: "cancel", error: null };
     const { writeDeadlineMs, procedureDeadlineMs } = this.#parts;
     const ranMs = nowMs - this.#headSinceMs;
-    // A call gets one more interval, because its outcome may be waiting in the pipe if this process has been paused.
+    // A call gets one more interval, because its outcome may be waiting in the pipe if this process
+    // has been paused.
     const isRunaway = this.#overdueCall === head;
     const isOverdue = head.isCall && this.#hasProcedures && ranMs >= procedureDeadlineMs;
     this.#overdueCall = isOverdue ? head : null;
@@ -564,7 +615,8 @@ export class WriterLeader {
       isRunaway && isOverdue ? ["procedure", procedureDeadlineMs] : ["write", writeDeadlineMs];
     const isImporting = head.isCall && !this.#hasProcedures;
     let isExpired = nowMs >= head.deadlineAtMs && ranMs >= RUN_MS_MIN;
-    // Replacing the writer would discard the import, so callers with short deadlines could prevent it from ever completing.
+    // Replacing the writer would discard the import, so callers with short deadlines could prevent
+    // it from ever completing.
     if (isExpired && (isImporting || head === this.#firstCall)) {
       const message = `the call timed out because the leader had to import its procedures. ${MAY_APPLY}`;
       if (!head.isOver) head.fail(failure("DEADLINE_EXCEEDED", message, "unknown"));
@@ -584,14 +636,18 @@ export class WriterLeader {
     }
     // Waiting for a write with a short limit costs less than running it twice.
     if (own !== undefined && own.limitMs <= 2 * LONG_WRITE_MS) return null;
-    // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while `head` is running.
+    // Reads cannot see earlier writes until SQLite commits them, and SQLite cannot commit while
+    // `head` is running.
     const blocksCommit = this.#lastWritten > this.#progress.committing && head.transaction === null;
     return isSlow && ranMs >= LONG_WRITE_MS && blocksCommit
       ? { cause: "long_write", error: null }
       : null;
   }
 
-  /** Fails expired requests that are queued in the writer process behind `head`. Plain writes may still be executed. */
+  /**
+   * Fails expired requests that are queued in the writer process behind `head`. Plain writes may
+   * still be executed.
+   */
   #expireBehind(head: WriteRequest, nowMs: number): void {
     const holder = head.transaction ?? head;
     for (const request of this.executing.toArray()) {
@@ -604,7 +660,9 @@ export class WriterLeader {
     }
   }
 
-  /** Builds the error for a write that timed out in the queue, naming the request that blocked it. */
+  /**
+   * Builds the error for a write that timed out in the queue, naming the request that blocked it.
+   */
   #explainTimeout(request: WriteRequest): Failure {
     const error = queueTimeout();
     const blocker = this.blockerOf(request.transaction ?? request);
@@ -612,7 +670,8 @@ export class WriterLeader {
     if (holder === undefined) return error;
     const id = this.#parts.idOf(holder.request);
     const held = describeHolder(id, holder);
-    // Log the user and client once, because `balsa activity` shows them only while the request is running.
+    // Log the user and client once, because `balsa activity` shows them only while the request is
+    // running.
     if (holder.heldMs >= LOG_HOLDER_AFTER_MS && id !== this.#loggedHolderId) {
       this.#loggedHolderId = id;
       const { user, clientAddress: client } = holder.request.describe().sender;
@@ -622,7 +681,10 @@ export class WriterLeader {
     return { ...error, message, facts: { blockedBy: id } };
   }
 
-  /** Makes way for an administrative request that has waited too long, so that no user can block their own removal. */
+  /**
+   * Makes way for an administrative request that has waited too long, so that no user can block
+   * their own removal.
+   */
   #preemptFor(request: WriteRequest, nowMs: number): void {
     if (!this.#isLeading) return;
     const sinceMs = this.#urgentSinceMs.get(request) ?? nowMs;
@@ -645,7 +707,8 @@ export class WriterLeader {
     if (!this.#isLeading || head === undefined || bytes <= limitBytes) return;
     head.crashes += 1;
     // Earlier requests may account for the memory use, so retry once in a new process.
-    // Only its client can retry a transaction, which is worthwhile if another open transaction may have the memory.
+    // Only its client can retry a transaction, which is worthwhile if another open transaction may
+    // have the memory.
     const { transaction } = head;
     const isShared = [...this.#scheduler.holders].some((holder) => holder !== transaction);
     if (head.crashes > 1 || (transaction !== null && (!isShared || transaction.call.isReplay))) {

@@ -1,4 +1,7 @@
-/** The state that the writer driver shares with its leader and follower halves. docs/ARCHITECTURE.md has a state diagram. */
+/**
+ * The state that the writer driver shares with its leader and follower halves. docs/ARCHITECTURE.md
+ * has a state diagram.
+ */
 
 import type { Writer } from "../../ports/engine.ts";
 import type { LogIndex } from "../../raft/entry.ts";
@@ -8,7 +11,8 @@ import type { LogIndex } from "../../raft/entry.ts";
  * - `starting`: it is opening the database.
  * - `following`: it applies committed entries.
  * - `leading`: it executes requests.
- * - `halted`: it receives no more work, because the data diverged, the file was changed externally, or the node is stopping.
+ * - `halted`: it receives no more work, because the data diverged, the file was changed externally,
+ *   or the node is stopping.
  */
 export type RunningKind = "starting" | "following" | "leading" | "halted";
 
@@ -17,16 +21,22 @@ export type WriterState =
   | { readonly kind: "closed"; readonly writer: null }
   /** The database file is being replaced. */
   | { readonly kind: "suspended"; readonly writer: null }
-  /** The process has exited. Unless the node is stopping, it is restarted, possibly after a backoff. */
+  /**
+   * The process has exited. Unless the node is stopping, it is restarted, possibly after a backoff.
+   */
   | { readonly kind: "exited"; readonly writer: null }
   | { readonly kind: RunningKind; readonly writer: Writer };
 
 /**
- * While a node serves no reads, its SQLite transactions last up to this long. With random keys, most of a COMMIT's time goes into
- * writing index pages, and a longer transaction writes each page for more rows.
+ * While a node serves no reads, its SQLite transactions last up to this long. With random keys,
+ * most of a COMMIT's time goes into writing index pages, and a longer transaction writes each page
+ * for more rows.
  */
 export const UNREAD_TRANSACTION_MS = 100;
-/** A transaction is lengthened only if the node handles at least this many writes at a time. With fewer, it saves little. */
+/**
+ * A transaction is lengthened only if the node handles at least this many writes at a time. With
+ * fewer, it saves little.
+ */
 export const BUSY_WRITES_MIN = 8;
 
 /** The writer's state and how far it has got in the log. */
@@ -41,6 +51,9 @@ export class WriterProgress {
   applicable: LogIndex = 0;
   /** The highest index that a read is waiting for. */
   demanded: LogIndex = 0;
-  /** Until this time, the node counts as serving reads. It is infinite if the application reads the file directly. */
+  /**
+   * Until this time, the node counts as serving reads. It is infinite if the application reads the
+   * file directly.
+   */
   readUntilMs = Number.NEGATIVE_INFINITY;
 }

@@ -1,6 +1,6 @@
 /**
- * Access control for gRPC and HTTP: authenticates the caller and checks that the user's role permits the call. A node without
- * TLS cannot identify callers, so it allows all calls.
+ * Access control for gRPC and HTTP: authenticates the caller and checks that the user's role
+ * permits the call. A node without TLS cannot identify callers, so it allows all calls.
  */
 
 import type { IncomingMessage } from "node:http";
@@ -37,7 +37,10 @@ import { remoteOf, Strangers } from "./strangers.ts";
 import { TokenCache } from "./token-cache.ts";
 import { type UserConnection, UserConnections } from "./user-connections.ts";
 
-/** The role that each method requires, or null if it needs no credentials. Unlisted methods require an administrator. */
+/**
+ * The role that each method requires, or null if it needs no credentials. Unlisted methods require
+ * an administrator.
+ */
 const REQUIRED_ROLES: { readonly [path: string]: Role | null } = {
   [SQL_METHODS.connect.path]: "read",
   [SQL_METHODS.query.path]: "read",
@@ -56,7 +59,10 @@ const REQUIRED_ROLES: { readonly [path: string]: Role | null } = {
   "/grpc.health.v1.Health/List": null,
 };
 
-/** The only methods that a token for one database can call. Their handlers check the database, and redact what they return. */
+/**
+ * The only methods that a token for one database can call. Their handlers check the database, and
+ * redact what they return.
+ */
 const DATABASE_METHODS: ReadonlySet<string> = new Set([
   SQL_METHODS.connect.path,
   SQL_METHODS.query.path,
@@ -69,8 +75,8 @@ const DATABASE_METHODS: ReadonlySet<string> = new Set([
 ]);
 
 /**
- * Methods that a removed node must refuse, because it would answer them from local files and no longer learns of revoked
- * credentials. The other methods depend on Raft and fail anyway.
+ * Methods that a removed node must refuse, because it would answer them from local files and no
+ * longer learns of revoked credentials. The other methods depend on Raft and fail anyway.
  */
 const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.export.path,
@@ -83,11 +89,20 @@ const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
 
 export interface Caller extends Sender {
   readonly role: Role;
-  /** The only database that the caller may use. It is absent if the role applies to the whole cluster. */
+  /**
+   * The only database that the caller may use. It is absent if the role applies to the whole
+   * cluster.
+   */
   readonly database?: string;
-  /** The token that this node uses to call other nodes on the caller's behalf, or null if no token is needed. */
+  /**
+   * The token that this node uses to call other nodes on the caller's behalf, or null if no token
+   * is needed.
+   */
   readonly delegation: string | null;
-  /** Whether the caller may send requests on behalf of another client. True for nodes and if no credentials are required. */
+  /**
+   * Whether the caller may send requests on behalf of another client. True for nodes and if no
+   * credentials are required.
+   */
   readonly isRelay?: boolean;
 }
 
@@ -97,16 +112,28 @@ export const ADDRESS_MAX = 80;
 const ANYONE: Caller = { user: ANONYMOUS, role: "admin", delegation: null };
 const NO_CHARGE: Charge = () => {};
 
-/** Maximum rate at which authentication failures are answered across all clients, to slow down brute-force attacks. */
+/**
+ * Maximum rate at which authentication failures are answered across all clients, to slow down
+ * brute-force attacks.
+ */
 const REFUSALS_PER_SECOND = 20;
 const REFUSAL_MS_MAX = 5_000;
 /** Minimum delay before an authentication failure is answered. */
 const REFUSAL_MS_MIN = 250;
-/** Timeout for catching up with the leader before refusing a call, since a token may be newer than this node's data. */
+/**
+ * Timeout for catching up with the leader before refusing a call, since a token may be newer than
+ * this node's data.
+ */
 const CATCH_UP_MS = 1_000;
-/** Maximum number of delayed rejections. Further calls are rejected immediately, without rechecking their credentials. */
+/**
+ * Maximum number of delayed rejections. Further calls are rejected immediately, without rechecking
+ * their credentials.
+ */
 const WAITING_MAX = 1_000;
-/** How often open calls are checked for expired tokens. Any change to the users also triggers an immediate check. */
+/**
+ * How often open calls are checked for expired tokens. Any change to the users also triggers an
+ * immediate check.
+ */
 const SWEEP_MS = 500;
 
 interface OpenCall {
@@ -162,17 +189,22 @@ export class Access {
     this.#stopWatching();
   }
 
-  /** Registers a new connection. If credentials are required, it is tracked in `strangers` until it authenticates. */
+  /**
+   * Registers a new connection. If credentials are required, it is tracked in `strangers` until it
+   * authenticates.
+   */
   connected(socket: Socket): void {
     if (this.#parts.tls?.allowsPlain !== false) return;
     const remote = remoteOf(socket);
-    // A client can connect to two addresses of this node from the same port, which would let one connection evade its limits.
+    // A client can connect to two addresses of this node from the same port, which would let one
+    // connection evade its limits.
     if (this.strangers.has(remote) || this.#connections.get(remote) !== undefined) socket.destroy();
     else this.strangers.add(socket);
   }
 
   /**
-   * Closes an unauthenticated connection or, failing that, a connection belonging to the user who has the most.
+   * Closes an unauthenticated connection or, failing that, a connection belonging to the user who
+   * has the most.
    * @returns false if no connection could be closed
    */
   makeRoom(): boolean {
@@ -180,8 +212,9 @@ export class Access {
   }
 
   /**
-   * Authorizes each call before gRPC reads its messages, so that unauthorized callers cannot exhaust memory. It patches a
-   * method of the call because gRPC's own interceptor class adds latency to every message.
+   * Authorizes each call before gRPC reads its messages, so that unauthorized callers cannot
+   * exhaust memory. It patches a method of the call because gRPC's own interceptor class adds
+   * latency to every message.
    */
   readonly interceptor: ServerInterceptor = ({ path, responseStream }, call) => {
     const start = call.start.bind(call);
@@ -223,7 +256,8 @@ export class Access {
         },
         onReceiveMessage: (message) => listener.onReceiveMessage(message),
         onReceiveHalfClose: () => {
-          // A unary handler starts at this point. Aborting the call later would leave its outcome unknown, so stop tracking it.
+          // A unary handler starts at this point. Aborting the call later would leave its outcome
+          // unknown, so stop tracking it.
           if (stream !== null && !responseStream) {
             this.#check(stream);
             this.#calls.delete(stream);
@@ -255,7 +289,10 @@ export class Access {
     return caller;
   }
 
-  /** Returns an error if a call's credentials have been revoked or changed since it started, and null otherwise. */
+  /**
+   * Returns an error if a call's credentials have been revoked or changed since it started, and
+   * null otherwise.
+   */
   denialSince({ metadata }: { readonly metadata: Metadata }): Failure | null {
     const call = this.#admitted.get(metadata);
     return call === undefined ? null : this.#revocation(call);
@@ -273,8 +310,10 @@ export class Access {
   }
 
   /**
-   * Authenticates an HTTP request. Resolves with the caller, or with the reason for refusing the request.
-   * @param scope "database" also admits a token for one database. The handler must then send all requests with its `delegation`.
+   * Authenticates an HTTP request. Resolves with the caller, or with the reason for refusing the
+   * request.
+   * @param scope "database" also admits a token for one database. The handler must then send all
+   *   requests with its `delegation`.
    */
   async http(
     { socket, headers, url = "" }: IncomingMessage,
@@ -360,13 +399,19 @@ export class Access {
     this.#lookUpOrRefuse(credentials, found, remote, { remote, method: path }, decide);
   }
 
-  /** A node that needs a voucher may not know which users, tokens and nodes were removed. Only `admin` cannot be removed. */
+  /**
+   * A node that needs a voucher may not know which users, tokens and nodes were removed. Only
+   * `admin` cannot be removed.
+   */
   #deniesVouch(path: string, credentials: Credentials): boolean {
     if (path !== CLUSTER_METHODS.vouch.path || this.#parts.tls?.allowsPlain !== false) return false;
     return credentials.kind !== "certificate" || credentials.user !== FIRST_ADMIN;
   }
 
-  /** Handles credentials that are unknown in memory. A token for one database is admitted as soon as it has been read. */
+  /**
+   * Handles credentials that are unknown in memory. A token for one database is admitted as soon as
+   * it has been read.
+   */
   #lookUpOrRefuse(
     credentials: Credentials,
     why: Failure,
@@ -422,7 +467,10 @@ export class Access {
     );
   }
 
-  /** Builds a rejection that the leader has not confirmed. It must be retryable if this node's user list may be stale. */
+  /**
+   * Builds a rejection that the leader has not confirmed. It must be retryable if this node's user
+   * list may be stale.
+   */
   #unconfirmed(credentials: Credentials, why: Failure): Failure {
     if (credentials.kind === "none") return why;
     if (this.#parts.node.isRemoved) return this.#removed();
@@ -491,7 +539,8 @@ export class Access {
 
   #sweep(): void {
     for (const call of this.#calls) this.#check(call);
-    // Revoked connections are treated as unauthenticated, so they stay open just long enough to deliver the reason.
+    // Revoked connections are treated as unauthenticated, so they stay open just long enough to
+    // deliver the reason.
     const isRevoked = ({ credentials, isAdmin }: UserConnection) => {
       const now = this.#callerOf(credentials);
       return "role" in now ? isAdmin && now.role !== "admin" : now.code === "UNAUTHENTICATED";
@@ -501,7 +550,10 @@ export class Access {
     this.#tokens.sweep(() => this.#sweep());
   }
 
-  /** Aborts a call if its token has expired, its user or node was removed, or the user's role has changed. */
+  /**
+   * Aborts a call if its token has expired, its user or node was removed, or the user's role has
+   * changed.
+   */
   #check(call: OpenCall): void {
     const why = this.#revocation(call);
     if (why === null) return;
@@ -526,7 +578,10 @@ function redactErrors(call: Pick<ServerInterceptingCall, "sendStatus">): void {
   };
 }
 
-/** Determines a call's client address. Only nodes and callers that need no credentials may act for another client. */
+/**
+ * Determines a call's client address. Only nodes and callers that need no credentials may act for
+ * another client.
+ */
 function originOf(
   { user }: Caller,
   credentials: Credentials,
@@ -537,11 +592,14 @@ function originOf(
   if (!isTrusted || relayedFor === undefined) {
     return { clientAddress: clientAddressOf(remote), isRelay: isTrusted };
   }
-  // The messages of a relayed call come straight from the client, so they cannot be trusted to specify an address.
+  // The messages of a relayed call come straight from the client, so they cannot be trusted to
+  // specify an address.
   return { clientAddress: relayedFor.slice(0, ADDRESS_MAX), isRelay: user === ANONYMOUS };
 }
 
-/** Formats a socket address as clients do: IPv6 in brackets, and IPv4 without the dual-stack prefix. */
+/**
+ * Formats a socket address as clients do: IPv6 in brackets, and IPv4 without the dual-stack prefix.
+ */
 function clientAddressOf(remote: string): string {
   return remote.replace(/^::ffff:(?=\d+\.)/, "").replace(/^([^[]*:.*):(\d+)$/, "[$1]:$2");
 }

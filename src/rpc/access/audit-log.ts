@@ -1,4 +1,7 @@
-/** Logs rejected and administrative calls with `audit: true`. Rejections are rate-limited so that they cannot fill the disk. */
+/**
+ * Logs rejected and administrative calls with `audit: true`. Rejections are rate-limited so that
+ * they cannot fill the disk.
+ */
 
 import type { Logger } from "../../ports/environment.ts";
 
@@ -19,12 +22,18 @@ export class AuditLog {
     this.#logger.info({ audit: true, ...facts }, "received an administrative call");
   }
 
-  /** Logs that `user` cancelled a request made by `owner` from `client`. These lines are never rate-limited. */
+  /**
+   * Logs that `user` cancelled a request made by `owner` from `client`. These lines are never
+   * rate-limited.
+   */
   cancelled(facts: { readonly [name in "user" | "activity" | "owner" | "client"]: string }): void {
     this.#logger.info({ audit: true, ...facts }, "cancelled a request");
   }
 
-  /** Logs at most 20 lines per second. The number of omitted lines is reported in the next line that is logged. */
+  /**
+   * Logs at most 20 lines per second. The number of omitted lines is reported in the next line that
+   * is logged.
+   */
   write(level: "info" | "warn", facts: { readonly [name: string]: string }, message: string): void {
     const second = Math.floor(performance.now() / 1000);
     if (second !== this.#second) {

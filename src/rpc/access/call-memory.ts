@@ -1,6 +1,7 @@
 /**
- * Limits the memory held by gRPC calls: the call itself, received bytes that are not yet processed, and responses that the
- * client has not read. grpc-js only limits individual messages, so bytes are counted on the underlying HTTP/2 stream.
+ * Limits the memory held by gRPC calls: the call itself, received bytes that are not yet processed,
+ * and responses that the client has not read. grpc-js only limits individual messages, so bytes are
+ * counted on the underlying HTTP/2 stream.
  */
 
 import type { ServerHttp2Stream } from "node:http2";
@@ -15,7 +16,10 @@ const CALL_BYTES = 16 * 1024;
 /** Delay before the stream is reset, so that the error can reach the client. */
 const RESET_MS = 100;
 
-/** Charges bytes to a call and aborts the call if the limit is exceeded. A negative number releases bytes. */
+/**
+ * Charges bytes to a call and aborts the call if the limit is exceeded. A negative number releases
+ * bytes.
+ */
 export type Charge = (bytes: number) => void;
 
 export interface MeteredCall {
@@ -35,7 +39,10 @@ export class CallMemory {
     this.#exceeded = overloaded("callMemoryBytes", limitBytes, "unknown");
   }
 
-  /** Meters the bytes that a call receives and sends until it closes. The handler must release the bytes it has processed. */
+  /**
+   * Meters the bytes that a call receives and sends until it closes. The handler must release the
+   * bytes it has processed.
+   */
   meter(call: MeteredCall): Charge {
     const { stream } = call;
     let user: string | undefined;

@@ -1,4 +1,7 @@
-/** Extracts the credentials of a call from its client certificate or from the API token in its `authorization` header. */
+/**
+ * Extracts the credentials of a call from its client certificate or from the API token in its
+ * `authorization` header.
+ */
 
 import type { CallerIdentity } from "../../tls/identity.ts";
 import { hashToken } from "../../tls/token.ts";
@@ -9,7 +12,10 @@ export type Credentials =
   | { readonly kind: "node"; readonly id: number | null }
   | { readonly kind: "certificate"; readonly user: string }
   | { readonly kind: "token"; readonly sha256: string }
-  /** A node acting on behalf of a client, e.g. to forward a write or serve libSQL. Both credentials must be valid. */
+  /**
+   * A node acting on behalf of a client, e.g. to forward a write or serve libSQL. Both credentials
+   * must be valid.
+   */
   | { readonly kind: "delegated"; readonly node: number | null; readonly client: Credentials };
 
 const BEARER = /^Bearer +(\S+) *$/i;
@@ -33,7 +39,10 @@ export function credentialsOf(
   return { kind: "certificate", user: identity.name };
 }
 
-/** Returns the bearer token for calling another node on a client's behalf, or null if the client needed no credentials. */
+/**
+ * Returns the bearer token for calling another node on a client's behalf, or null if the client
+ * needed no credentials.
+ */
 export function delegationOf(credentials: Credentials): string | null {
   switch (credentials.kind) {
     case "none":

@@ -1,12 +1,16 @@
 /**
- * Reduces failures and the status to what a token that is limited to one database may see. A node's description of its own
- * problems can quote the name, SQL or data of any database, so only the codes and fields that are listed here pass.
+ * Reduces failures and the status to what a token that is limited to one database may see. A node's
+ * description of its own problems can quote the name, SQL or data of any database, so only the
+ * codes and fields that are listed here pass.
  */
 
 import { BALSA_CODES, type BalsaCode, type Failure, isBalsaCode } from "../../model/errors.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
 
-/** The codes whose messages describe only the request itself or the cluster's leadership. So do all of SQLite's. */
+/**
+ * The codes whose messages describe only the request itself or the cluster's leadership. So do all
+ * of SQLite's.
+ */
 const SHOWN_CODES: ReadonlySet<string> = new Set<BalsaCode>([
   "CANCELLED",
   "DATABASE_BROKEN",

@@ -1,20 +1,40 @@
-/** Tracks unauthenticated connections ("strangers"). Their traffic and lifetime are limited, and they are evicted first. */
+/**
+ * Tracks unauthenticated connections ("strangers"). Their traffic and lifetime are limited, and
+ * they are evicted first.
+ */
 
 import type { Socket } from "node:net";
 
-/** Maximum bytes that an unauthenticated client may send. This is enough for many health checks or a client's first calls. */
+/**
+ * Maximum bytes that an unauthenticated client may send. This is enough for many health checks or a
+ * client's first calls.
+ */
 const BYTES_MAX = 64 * 1024;
-/** Maximum open calls per unauthenticated connection. A call costs the client a few bytes but costs the node kilobytes. */
+/**
+ * Maximum open calls per unauthenticated connection. A call costs the client a few bytes but costs
+ * the node kilobytes.
+ */
 const CALLS_MAX = 32;
 /** A connection is closed after this many refused calls, because refusing them also takes time. */
 const REFUSED_MAX = 128;
-/** Above this limit, the oldest connection is closed. Legitimate clients authenticate almost immediately. */
+/**
+ * Above this limit, the oldest connection is closed. Legitimate clients authenticate almost
+ * immediately.
+ */
 const CONNECTIONS_MAX = 512;
-/** The lifetime exceeds the maximum rejection delay, so that the client still receives the reason. */
+/**
+ * The lifetime exceeds the maximum rejection delay, so that the client still receives the reason.
+ */
 const LIFETIME_MS = 10_000;
-/** Byte counts are polled at this interval because HTTP/2 reads from its socket without emitting events. */
+/**
+ * Byte counts are polled at this interval because HTTP/2 reads from its socket without emitting
+ * events.
+ */
 const SWEEP_MS = 50;
-/** How long the limit on bytes is suspended for a lookup, since a client does not wait before it sends a large request. */
+/**
+ * How long the limit on bytes is suspended for a lookup, since a client does not wait before it
+ * sends a large request.
+ */
 const LOOKUP_MS = 250;
 
 export type StrangerSocket = Pick<
@@ -37,7 +57,10 @@ interface Stranger {
 }
 
 export class Strangers {
-  /** Keyed by `HOST:PORT`, which is all that gRPC exposes about a connection. Entries are ordered oldest first. */
+  /**
+   * Keyed by `HOST:PORT`, which is all that gRPC exposes about a connection. Entries are ordered
+   * oldest first.
+   */
   readonly #open = new Map<string, Stranger>();
   #sweeper: NodeJS.Timeout | undefined;
 
@@ -62,7 +85,10 @@ export class Strangers {
     return this.#open.has(remote);
   }
 
-  /** Counts a call until it closes. @returns false if the connection is unauthenticated and has too many open calls */
+  /**
+   * Counts a call until it closes.
+   * @returns false if the connection is unauthenticated and has too many open calls
+   */
   admitsCall(remote: string, call: Pick<StrangerSocket, "once">): boolean {
     const stranger = this.#open.get(remote);
     if (stranger === undefined) return true;
@@ -78,20 +104,29 @@ export class Strangers {
     return true;
   }
 
-  /** Records that the node has to read its database to authenticate a call. Only a connection's first lookup counts. */
+  /**
+   * Records that the node has to read its database to authenticate a call. Only a connection's
+   * first lookup counts.
+   */
   lookingUp(remote: string): void {
     const stranger = this.#open.get(remote);
     if (stranger !== undefined) stranger.lookupAtMs ??= performance.now();
   }
 
-  /** Marks the connection from this `HOST:PORT` as authenticated. @returns its socket, unless it was already authenticated */
+  /**
+   * Marks the connection from this `HOST:PORT` as authenticated.
+   * @returns its socket, unless it was already authenticated
+   */
   authenticated(remote: string): StrangerSocket | undefined {
     const socket = this.#open.get(remote)?.socket;
     this.#open.delete(remote);
     return socket;
   }
 
-  /** Closes the oldest unauthenticated connection to make room for a new one. @returns false if there is none */
+  /**
+   * Closes the oldest unauthenticated connection to make room for a new one.
+   * @returns false if there is none
+   */
   closeOldest(): boolean {
     const [oldest] = this.#open.keys();
     if (oldest !== undefined) this.#close(oldest);

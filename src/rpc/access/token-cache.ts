@@ -1,8 +1,9 @@
 /**
- * The tokens that are limited to one database and are in use on this node. The others exist only in catalog.db.
+ * The tokens that are limited to one database and are in use on this node. The others exist only in
+ * catalog.db.
  *
- * An entry can outlive its token by the time that one read takes. That exposes no data, because the writer and the readers check
- * the token again in the transaction that serves the request.
+ * An entry can outlive its token by the time that one read takes. That exposes no data, because the
+ * writer and the readers check the token again in the transaction that serves the request.
  */
 
 import type { DatabaseToken } from "../../model/database-tokens.ts";
@@ -12,11 +13,17 @@ import type { NodeService } from "../../ports/node-service.ts";
 import { decodeCatalogAnswer } from "../../wire/catalog-codec.ts";
 import { NO_BYTES } from "../../wire/codec.ts";
 
-/** An entry is removed when it has not been used for this long. Each check of an open call or connection counts as a use. */
+/**
+ * An entry is removed when it has not been used for this long. Each check of an open call or
+ * connection counts as a use.
+ */
 const IDLE_MS = 60_000;
 /** Maximum number of tokens that one read looks up. */
 const KEYS_MAX = 1_000;
-/** Timeout for a lookup. It exceeds the time after which a waiting read takes a reader from another user. */
+/**
+ * Timeout for a lookup. It exceeds the time after which a waiting read takes a reader from another
+ * user.
+ */
 const LOOKUP_MS = 2_000;
 /** Lookups have a share of their own, because unauthenticated clients can cause them. */
 const LOOKUP_USER = "(tokens)";
@@ -55,14 +62,20 @@ export class TokenCache {
     return cached.token;
   }
 
-  /** Adds a token to the cache if this node's database has it. Rejects if the database cannot be read. */
+  /**
+   * Adds a token to the cache if this node's database has it. Rejects if the database cannot be
+   * read.
+   */
   async load(sha256: string): Promise<void> {
     const revocations = this.#revocations;
     for (const token of await readTokens(this.#node, [sha256], "stale"))
       this.#cached.set(token.sha256, { token, revocations, usedAtMs: Date.now() });
   }
 
-  /** Removes idle entries, and reads the others again if any token has been revoked. Calls `refreshed` after those reads. */
+  /**
+   * Removes idle entries, and reads the others again if any token has been revoked. Calls
+   * `refreshed` after those reads.
+   */
   sweep(refreshed: () => void): void {
     if (this.#isRefreshing) return;
     const [revocations, nowMs] = [this.#revocations, Date.now()];

@@ -9,7 +9,10 @@ export interface UserConnection {
   credentials: Credentials;
   /** Whether the most recent call was made by an administrator. */
   isAdmin: boolean;
-  /** The first non-administrator to use the connection. Undefined if there has been none or the connection belongs to a node. */
+  /**
+   * The first non-administrator to use the connection. Undefined if there has been none or the
+   * connection belongs to a node.
+   */
   user: string | undefined;
 }
 
@@ -36,7 +39,8 @@ export class UserConnections {
   }
 
   /**
-   * Closes the newest connection of the user with the most connections, but never a user's only connection.
+   * Closes the newest connection of the user with the most connections, but never a user's only
+   * connection.
    * @returns false if no connection was closed
    */
   closeExcess(): boolean {

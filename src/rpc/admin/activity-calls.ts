@@ -1,6 +1,7 @@
 /**
- * Implements Activity and CancelActivity of balsa.v1.Cluster. Administrators can see and cancel every request. Other users can
- * cancel only their own requests, and see the rest with the user, client and SQL redacted.
+ * Implements Activity and CancelActivity of balsa.v1.Cluster. Administrators can see and cancel
+ * every request. Other users can cancel only their own requests, and see the rest with the user,
+ * client and SQL redacted.
  */
 
 import { BalsaError, failure } from "../../model/errors.ts";
@@ -15,12 +16,17 @@ import type {
 import { textOf } from "../../wire/statement-text.ts";
 import type { Access, Caller } from "../access/access.ts";
 
-/** Maximum number of requests per response. It is limited because their SQL is tokenized on the node's main thread. */
+/**
+ * Maximum number of requests per response. It is limited because their SQL is tokenized on the
+ * node's main thread.
+ */
 const LISTED_MAX = 200;
 
 type Node = Pick<NodeService, "activity" | "status">;
 
-/** Lists the oldest requests, with running and idle requests ahead of those that are only waiting. */
+/**
+ * Lists the oldest requests, with running and idle requests ahead of those that are only waiting.
+ */
 export function listActivity(node: Node, caller: Caller): ActivityResponse {
   const rank = ({ state }: ActiveRequest) => Number(state === "waiting" || state === "committing");
   const all = node.activity.list();

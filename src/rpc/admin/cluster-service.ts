@@ -42,7 +42,9 @@ const NO_ARCHIVE = "the node has no archive: start all nodes of the cluster with
 /** The part of a node's archiver that is exposed to clients. */
 export interface ServedArchiver {
   readonly state: ArchiveProgress;
-  /** Uploads the log immediately. Resolves when the archive can restore the database up to `index`. */
+  /**
+   * Uploads the log immediately. Resolves when the archive can restore the database up to `index`.
+   */
   archived(index: number, timeoutMs: number, database?: string): Promise<void>;
   /** Lists the archive, and returns the periods that can be restored. */
   ranges(): Promise<ArchiveRangesResponse>;
@@ -155,7 +157,10 @@ function checkCalls(node: NodeService): UntypedServiceImplementation {
   };
 }
 
-/** Returns a gRPC handler that decodes the request, encodes the response, and reports exceptions to the client. */
+/**
+ * Returns a gRPC handler that decodes the request, encodes the response, and reports exceptions to
+ * the client.
+ */
 function unary<R, T>(
   method: Method<R, T>,
   handle: (

@@ -18,7 +18,10 @@ export type ExportCall = ServerWritableStream<Buffer, Buffer>;
 const PIECE_BYTES = 256 * 1024;
 /** Timeout for the node to confirm that it is up to date. */
 const READ_MS_MAX = 10_000;
-/** The export is aborted if the client reads nothing for this long, so that the copy can be released. */
+/**
+ * The export is aborted if the client reads nothing for this long, so that the copy can be
+ * released.
+ */
 const STALL_MS_MAX = 60_000;
 
 /** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
@@ -54,7 +57,10 @@ export async function serveExport(
   }
 }
 
-/** Returns a log index that has been applied to the database file and covers every write acknowledged so far. */
+/**
+ * Returns a log index that has been applied to the database file and covers every write
+ * acknowledged so far.
+ */
 export function currentIndex(
   node: Pick<NodeService, "query">,
   timeoutMs = READ_MS_MAX,
@@ -93,7 +99,10 @@ async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Pro
   }
 }
 
-/** Resolves when the stream can accept more data. @throws BalsaError if the client has disconnected or stopped reading */
+/**
+ * Resolves when the stream can accept more data.
+ * @throws BalsaError if the client has disconnected or stopped reading
+ */
 function write(call: ExportCall, message: Uint8Array): Promise<void> {
   return new Promise((resolve, reject) => {
     const fail = (code: "CANCELLED" | "DEADLINE_EXCEEDED", why: string) => {

@@ -1,4 +1,7 @@
-/** Enforces authentication, limits and connection deadlines for requests that are passed to an `HttpHandler`. */
+/**
+ * Enforces authentication, limits and connection deadlines for requests that are passed to an
+ * `HttpHandler`.
+ */
 
 import { isUtf8 } from "node:buffer";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
@@ -16,16 +19,25 @@ import type { NodeTls } from "../node-tls.ts";
 import type { HttpAnswer, HttpHandler } from "./http-handler.ts";
 import { HttpRelay } from "./http-relay.ts";
 
-/** This exceeds the maximum client request (7 MiB) because JSON is more verbose and base64 makes blobs a third larger. */
+/**
+ * This exceeds the maximum client request (7 MiB) because JSON is more verbose and base64 makes
+ * blobs a third larger.
+ */
 const BODY_BYTES_MAX = 12 * 1024 * 1024;
 /** Limits on all pending requests, shared among the users. Bytes are estimated by `parsedBytes`. */
 const PENDING_BYTES_MAX = 192 * 1024 * 1024;
 const PENDING_MAX = 4_096;
-/** Maximum total size of the responses that clients have not read yet. It exceeds the largest possible response. */
+/**
+ * Maximum total size of the responses that clients have not read yet. It exceeds the largest
+ * possible response.
+ */
 const UNSENT_BYTES_MAX = 128 * 1024 * 1024;
 /** Timeout for receiving a request body. */
 const BODY_MS_MAX = 30_000;
-/** Time a client has to read a response and send the next request's headers. It exceeds the server's `keepAliveTimeout`. */
+/**
+ * Time a client has to read a response and send the next request's headers. It exceeds the server's
+ * `keepAliveTimeout`.
+ */
 const IDLE_MS_MAX = 90_000;
 
 const TOO_MANY = overloaded("httpRequests", PENDING_MAX);
@@ -73,7 +85,8 @@ export class HandledRequests {
       const { status, body } = await this.#answerTo(request, path);
       const length = Buffer.byteLength(body);
       this.#endWithin(socket, IDLE_MS_MAX);
-      // Drain the rest of a rejected request's body, because closing the connection now could cause the response to be lost.
+      // Drain the rest of a rejected request's body, because closing the connection now could cause
+      // the response to be lost.
       request.resume();
       response.writeHead(status, {
         "Content-Type": "application/json",
@@ -108,7 +121,8 @@ export class HandledRequests {
     if (isFromWebPage(headers)) {
       return handler.refusal(403, "REFUSED", "requests from web pages are not accepted");
     }
-    // libsql-server selects a database with these headers, so ignoring them would send the request to main.
+    // libsql-server selects a database with these headers, so ignoring them would send the request
+    // to main.
     if ("x-namespace" in headers || "x-namespace-bin" in headers) {
       const message = "the x-namespace header is not supported: use the path /db/NAME/";
       return handler.refusal(400, "INVALID_ARGUMENT", message);
@@ -206,7 +220,10 @@ export class HandledRequests {
     if (this.#unsentBytes > UNSENT_BYTES_MAX) this.#closeSlowest();
   }
 
-  /** Closes connections until the unsent bytes are within the limit, starting with the largest backlog of the slowest user. */
+  /**
+   * Closes connections until the unsent bytes are within the limit, starting with the largest
+   * backlog of the slowest user.
+   */
   #closeSlowest(): void {
     const totals = new Map<string, number>();
     for (const { user, unsentBytes } of this.#connections.values()) {
@@ -245,9 +262,9 @@ export class HandledRequests {
 }
 
 /**
- * Detects requests from web pages, which must not be able to reach a node on the visitor's machine. Browsers add headers that a
- * page cannot remove. Very old browsers do not, but they send a preflight request before posting JSON. Other clients may send
- * any content type, or none.
+ * Detects requests from web pages, which must not be able to reach a node on the visitor's machine.
+ * Browsers add headers that a page cannot remove. Very old browsers do not, but they send a
+ * preflight request before posting JSON. Other clients may send any content type, or none.
  */
 function isFromWebPage(headers: IncomingHttpHeaders): boolean {
   const { origin, "content-type": type = "", "user-agent": agent = "" } = headers;
@@ -255,7 +272,10 @@ function isFromWebPage(headers: IncomingHttpHeaders): boolean {
   return /^(?:Mozilla|Opera)/i.test(agent) && !/^application\/json\b/i.test(type);
 }
 
-/** Estimates how much memory a piece of JSON occupies once parsed. For example, the three bytes `{},` grow to nearly 100. */
+/**
+ * Estimates how much memory a piece of JSON occupies once parsed. For example, the three bytes
+ * `{},` grow to nearly 100.
+ */
 function parsedBytes(json: Buffer): number {
   let bytes = 3 * json.length;
   for (let at = 0; at < json.length; at += 1) {

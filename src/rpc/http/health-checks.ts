@@ -1,6 +1,6 @@
 /**
- * Health checks for load balancers, Kubernetes and deploy scripts. They require no credentials, so they reveal only the state
- * of each check.
+ * Health checks for load balancers, Kubernetes and deploy scripts. They require no credentials, so
+ * they reveal only the state of each check.
  */
 
 import type { ProblemCode } from "../../model/problems.ts";
@@ -22,7 +22,10 @@ const PREVENTS_READS: readonly string[] = [
   "CERTIFICATE_INVALID",
 ] satisfies ProblemCode[];
 
-/** Whether this node can serve at least stale reads, which is still possible with a full disk or an outdated backup. */
+/**
+ * Whether this node can serve at least stale reads, which is still possible with a full disk or an
+ * outdated backup.
+ */
 export function isServing(node: Pick<NodeService, "status" | "problems">): boolean {
   if (OUTSIDE.includes(node.status().role)) return false;
   return !node.problems().some(({ code }) => PREVENTS_READS.includes(code));
@@ -44,7 +47,10 @@ export class HealthChecks {
     this.#unsubscribe();
   }
 
-  /** Fails only if the node has halted and a restart could help, which is not the case while its directory is missing. */
+  /**
+   * Fails only if the node has halted and a restart could help, which is not the case while its
+   * directory is missing.
+   */
   live(): HealthCheck[] {
     const needsOperator = () =>
       this.#node.problems().some(({ code }) => code === "DIRECTORY_MISSING");
@@ -53,8 +59,9 @@ export class HealthChecks {
   }
 
   /**
-   * Checks whether clients should use this node. A leader is not required, because the node can serve stale reads without a
-   * majority. The node also need not be fully up to date, since under load it rarely is.
+   * Checks whether clients should use this node. A leader is not required, because the node can
+   * serve stale reads without a majority. The node also need not be fully up to date, since under
+   * load it rarely is.
    */
   ready(): HealthCheck[] {
     this.#observe(this.#node.status());
@@ -67,7 +74,10 @@ export class HealthChecks {
     ];
   }
 
-  /** Checks that a linearizable read succeeds, which proves that the cluster has a leader and a majority. */
+  /**
+   * Checks that a linearizable read succeeds, which proves that the cluster has a leader and a
+   * majority.
+   */
   leader(): Promise<HealthCheck> {
     this.#read ??= currentIndex(this.#node, READ_MS)
       .then(() => check("leader", null))
@@ -78,7 +88,10 @@ export class HealthChecks {
     return this.#read;
   }
 
-  /** Remembers that the node has caught up, because the lag is briefly unknown after the node steps down as leader. */
+  /**
+   * Remembers that the node has caught up, because the lag is briefly unknown after the node steps
+   * down as leader.
+   */
   #observe({ lagMs }: LocalStatus): void {
     if (lagMs >= 0) this.#hasCaughtUp = true;
   }

@@ -1,4 +1,7 @@
-/** Interfaces for serving web pages, and an additional protocol with POST requests to its own paths, on the node's port. */
+/**
+ * Interfaces for serving web pages, and an additional protocol with POST requests to its own paths,
+ * on the node's port.
+ */
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Failure } from "../../model/errors.ts";
@@ -15,7 +18,10 @@ export interface HttpAnswer {
   readonly status: number;
   /** JSON text. */
   readonly body: string;
-  /** The id of another node that should handle the request. This response is used only if that node is unreachable. */
+  /**
+   * The id of another node that should handle the request. This response is used only if that node
+   * is unreachable.
+   */
   readonly node?: number | undefined;
 }
 
@@ -28,7 +34,10 @@ export interface HttpHandler {
   close(): Promise<void>;
 }
 
-/** Serves requests from browsers. It enforces its own limits, and refuses requests from other websites. */
+/**
+ * Serves requests from browsers. It enforces its own limits, and refuses requests from other
+ * websites.
+ */
 export interface PageHandler {
   has(request: IncomingMessage): boolean;
   answer(

@@ -1,4 +1,7 @@
-/** Relays an HTTP request, with the caller's credentials, to the node that owns its stream. See `../relay.ts` for gRPC. */
+/**
+ * Relays an HTTP request, with the caller's credentials, to the node that owns its stream. See
+ * `../relay.ts` for gRPC.
+ */
 
 import { Agent, type IncomingMessage, request } from "node:http";
 import https from "node:https";
@@ -31,7 +34,10 @@ export class HttpRelay {
     this.#parts = parts;
   }
 
-  /** Resolves with the other node's response, or with null if the request never reached that node. Never rejects. */
+  /**
+   * Resolves with the other node's response, or with null if the request never reached that node.
+   * Never rejects.
+   */
   async answer(id: number, { path, body, caller }: HttpRequest): Promise<HttpAnswer | null> {
     const { handler, node, tls } = this.#parts;
     const { connected, address } = node.status().members.find((one) => one.id === id) ?? {};

@@ -1,4 +1,7 @@
-/** Serves HTTP/1.1 on the node's port: health checks and metrics (one request per connection), and protocols such as libSQL's. */
+/**
+ * Serves HTTP/1.1 on the node's port: health checks and metrics (one request per connection), and
+ * protocols such as libSQL's.
+ */
 
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from "node:http";
 import type { Socket } from "node:net";
@@ -16,14 +19,22 @@ import { HandledRequests } from "./handled-requests.ts";
 import { type HealthCheck, HealthChecks } from "./health-checks.ts";
 import type { HttpHandler, PageHandler } from "./http-handler.ts";
 
-/** Above this many connections, the oldest is closed, so that slow clients cannot block monitoring. */
+/**
+ * Above this many connections, the oldest is closed, so that slow clients cannot block monitoring.
+ */
 const CONNECTIONS_MAX = 64;
 /** Maximum time from the first byte of a request to the last byte of its response. */
 const CONNECTION_MS_MAX = 10_000;
-/** Maximum pending requests per connection. Clients rarely pipeline, and Node imposes no limit of its own. */
+/**
+ * Maximum pending requests per connection. Clients rarely pipeline, and Node imposes no limit of
+ * its own.
+ */
 const PIPELINED_MAX = 32;
 const HEAD_BYTES_MAX = 8 * 1024;
-/** Idle timeout for connections that use other protocols. Clients such as `fetch` reuse a connection until it times out. */
+/**
+ * Idle timeout for connections that use other protocols. Clients such as `fetch` reuse a connection
+ * until it times out.
+ */
 const KEEP_ALIVE_MS = 60_000;
 
 interface Answer {
@@ -90,7 +101,8 @@ export class HttpService {
 
   /**
    * Takes over a paused socket whose first bytes have not been consumed.
-   * @param admit counts the socket as a client, or closes it and returns false if there are too many clients
+   * @param admit counts the socket as a client, or closes it and returns false if there are too
+   *   many clients
    */
   accept(socket: Socket, admit: () => boolean): void {
     if (this.#connections.size >= CONNECTIONS_MAX) {
@@ -154,7 +166,10 @@ export class HttpService {
     return count;
   }
 
-  /** Counts the socket as a client on its first request. Returns false if it was closed because there are too many clients. */
+  /**
+   * Counts the socket as a client on its first request. Returns false if it was closed because
+   * there are too many clients.
+   */
   #isClient(socket: Socket): boolean {
     const connection = this.#connections.get(socket);
     if (connection === undefined) return true;

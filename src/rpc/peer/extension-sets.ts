@@ -1,6 +1,6 @@
 /**
- * Compares the SQLite extensions that two nodes list in their hello messages. Paths are ignored, because nodes may store the
- * same file in different locations.
+ * Compares the SQLite extensions that two nodes list in their hello messages. Paths are ignored,
+ * because nodes may store the same file in different locations.
  */
 
 import type { Extension } from "../../model/extension.ts";
@@ -15,7 +15,9 @@ export function describeExtensions(extensions: readonly Extension[]): string[] {
   );
 }
 
-/** Describes how two sets of extensions differ and how to fix that, or returns null if they match. */
+/**
+ * Describes how two sets of extensions differ and how to fix that, or returns null if they match.
+ */
 export function extensionConflict(
   mine: readonly string[],
   other: readonly string[],

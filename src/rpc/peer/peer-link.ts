@@ -1,4 +1,7 @@
-/** The outgoing connection to one peer, which carries this node's messages. Reconnects with exponential backoff. */
+/**
+ * The outgoing connection to one peer, which carries this node's messages. Reconnects with
+ * exponential backoff.
+ */
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
@@ -29,15 +32,23 @@ export type PeerConnection = FrameConnection<PeerMessage>;
 
 /** Timing parameters, all in milliseconds. */
 export interface PeerTiming {
-  /** Initial delay before reconnecting. It doubles after each failure, with jitter. Defaults to 20. */
+  /**
+   * Initial delay before reconnecting. It doubles after each failure, with jitter. Defaults to 20.
+   */
   readonly redialMinMs: number;
-  /** Maximum delay after a refused connection, kept short because failover depends on it. Defaults to 100. */
+  /**
+   * Maximum delay after a refused connection, kept short because failover depends on it. Defaults
+   * to 100.
+   */
   readonly refusedMaxMs: number;
   /** Maximum delay after any other failure. Defaults to 500. */
   readonly redialMaxMs: number;
   /** Timeout for connecting and exchanging hellos. Defaults to 3,000. */
   readonly helloMs: number;
-  /** Interval between pings. A peer that misses three pings is considered disconnected. Defaults to 1,000. */
+  /**
+   * Interval between pings. A peer that misses three pings is considered disconnected. Defaults to
+   * 1,000.
+   */
   readonly pingMs: number;
   /** Timeout for closing a connection gracefully. Defaults to 500. */
   readonly goodbyeMs: number;
@@ -50,7 +61,10 @@ export interface PeerLinkEvents {
   established(hello: Hello, route: string): void;
   /** Called when the peer reports that another process is using this node's id. */
   taken(holder: Taken): void;
-  /** Called when the peer refuses this node because it was removed from the cluster at log entry `index`. */
+  /**
+   * Called when the peer refuses this node because it was removed from the cluster at log entry
+   * `index`.
+   */
   removed(index: LogIndex): void;
   /** Called when an established connection ends. */
   lost(how: "crashed" | "goodbye"): void;
@@ -100,12 +114,21 @@ type State =
       readonly sinceMs: number;
     };
 
-/** Maximum size of a batch of messages in one frame, so that large batches do not hold up other messages. */
+/**
+ * Maximum size of a batch of messages in one frame, so that large batches do not hold up other
+ * messages.
+ */
 const BATCH_BYTES = 900_000;
-/** Maximum bytes queued while connecting to a peer. This is enough for votes and cluster formation, but not for a backlog. */
+/**
+ * Maximum bytes queued while connecting to a peer. This is enough for votes and cluster formation,
+ * but not for a backlog.
+ */
 const HELD_BYTES_MAX = 64 * 1024;
 const PINGS_UNANSWERED_MAX = 3;
-/** Grace period before an unreachable peer is logged, because the nodes of a cluster start at different times. */
+/**
+ * Grace period before an unreachable peer is logged, because the nodes of a cluster start at
+ * different times.
+ */
 const STARTING_MS = 10_000;
 /** The backoff is reset once a connection has lasted this long. */
 const GOOD_AFTER_MS = 1000;
@@ -116,7 +139,10 @@ export class PeerLink {
   /** Index of the address currently being dialed. */
   #at = 0;
   #state: State = { kind: "stopped" };
-  /** The incarnation of the peer's data directory on the last connection, or null before the first connection. */
+  /**
+   * The incarnation of the peer's data directory on the last connection, or null before the first
+   * connection.
+   */
   #incarnation: string | null = null;
   #failures = 0;
   /** The time of the first in a series of failed connection attempts, or null while connected. */
@@ -163,7 +189,9 @@ export class PeerLink {
     this.#dial();
   }
 
-  /** Reconnects if the link is connected to a process other than `run`, the peer's current process. */
+  /**
+   * Reconnects if the link is connected to a process other than `run`, the peer's current process.
+   */
   expect(run: string | undefined): void {
     if (this.#state.kind !== "established" || this.#state.hello.run === run) return;
     this.#lose("crashed", "another process has replaced the peer");
@@ -179,7 +207,10 @@ export class PeerLink {
     this.#write({ frame, count: 1 });
   }
 
-  /** Updates the peer's addresses. An established connection is kept, because it already reaches the peer. */
+  /**
+   * Updates the peer's addresses. An established connection is kept, because it already reaches the
+   * peer.
+   */
   redirect(addresses: readonly Address[]): void {
     const isSame =
       addresses.length === this.#addresses.length &&
@@ -191,7 +222,10 @@ export class PeerLink {
     this.nudge();
   }
 
-  /** Stops reconnecting. Returns the open connection, if any, so that the caller can send a goodbye message. */
+  /**
+   * Stops reconnecting. Returns the open connection, if any, so that the caller can send a goodbye
+   * message.
+   */
   stop(): PeerConnection | null {
     const state = this.#state;
     this.#state = { kind: "stopped" };
@@ -205,7 +239,7 @@ export class PeerLink {
     return state.connection;
   }
 
-  // --- sending -------------------------------------------------------------------------------------------------
+  // --- sending -----------------------------------------------------------------------------------
 
   #write(held: RaftFrame): void {
     const state = this.#state;
@@ -236,7 +270,7 @@ export class PeerLink {
     logger.warn(facts, "the peer is reading too slowly: dropping messages until it catches up");
   }
 
-  // --- dialing -------------------------------------------------------------------------------------------------
+  // --- dialing -----------------------------------------------------------------------------------
 
   #text(at: number): string {
     const address = this.#addresses[at];
@@ -249,7 +283,8 @@ export class PeerLink {
       const what = explainSlowLookup(this.#text(this.#at)) ?? "no hello";
       if (this.#state === state) this.#fail("other", `${what} within ${timing.helloMs} ms`);
     };
-    // If this process was suspended, timers fire before pending data is read, so allow the hello to be read first.
+    // If this process was suspended, timers fire before pending data is read, so allow the hello to
+    // be read first.
     const timer = setTimeout(() => setImmediate(giveUp), timing.helloMs);
     const dialing = dialNode(peer, this.#addresses[this.#at] as Address, tls, {
       failed: (error) => {
@@ -337,7 +372,8 @@ export class PeerLink {
     this.#reported = null;
     this.#unanswered = 0;
     this.#complained = false;
-    // Drop messages meant for a replaced data directory, since a heartbeat could commit entries that the new one lacks.
+    // Drop messages meant for a replaced data directory, since a heartbeat could commit entries
+    // that the new one lacks.
     const isReplaced = this.#incarnation !== null && this.#incarnation !== hello.incarnation;
     this.#incarnation = hello.incarnation;
     for (const one of held) {
@@ -347,7 +383,10 @@ export class PeerLink {
     this.#parts.events.established(hello, route);
   }
 
-  /** Pings the peer. Timer ticks are counted instead of elapsed time, so that a local pause is not blamed on the peer. */
+  /**
+   * Pings the peer. Timer ticks are counted instead of elapsed time, so that a local pause is not
+   * blamed on the peer.
+   */
   #ping(): void {
     if (this.#state.kind !== "established") return;
     const { connection } = this.#state;
@@ -360,14 +399,16 @@ export class PeerLink {
     connection.write(encodePeerFrame("ping", { answer: false }));
   }
 
-  // --- disconnecting -------------------------------------------------------------------------------------------
+  // --- disconnecting -----------------------------------------------------------------------------
 
   #ended(reason: string): void {
     if (this.#state.kind === "dialing") this.#fail("other", reason);
     else if (this.#state.kind === "established") this.#lose("crashed", reason);
   }
 
-  /** Fails the attempt because the remote process is not the expected peer or has refused this node. */
+  /**
+   * Fails the attempt because the remote process is not the expected peer or has refused this node.
+   */
   #reject(reason: string): void {
     this.#fail("other", reason, reason);
   }
@@ -386,7 +427,10 @@ export class PeerLink {
     this.#parts.events.failed(how);
   }
 
-  /** Logs each distinct failure once, regardless of retries. A peer that may still be starting is only logged at debug level. */
+  /**
+   * Logs each distinct failure once, regardless of retries. A peer that may still be starting is
+   * only logged at debug level.
+   */
   #report(failure: { readonly how: string; readonly error: string }, answer: string | null): void {
     const { peer, logger } = this.#parts;
     const nowMs = performance.now();
@@ -423,7 +467,10 @@ export class PeerLink {
   }
 }
 
-/** @param isTrusted whether to decode a large frame, which can take many times its size in memory. Otherwise it is ignored. */
+/**
+ * @param isTrusted whether to decode a large frame, which can take many times its size in memory.
+ *   Otherwise it is ignored.
+ */
 export function peerConnection(
   socket: Socket,
   events: FrameConnectionEvents<PeerMessage>,

@@ -1,7 +1,8 @@
 /**
- * The TCP transport between nodes (see ports/transport.ts). Each node opens a connection to every peer for its outgoing
- * messages, and both ends start by sending a hello. Delivery is best effort: messages that exceed a limit are dropped and
- * counted. If several processes use the same id, the first process keeps the id for as long as it remains responsive.
+ * The TCP transport between nodes (see ports/transport.ts). Each node opens a connection to every
+ * peer for its outgoing messages, and both ends start by sending a hello. Delivery is best effort:
+ * messages that exceed a limit are dropped and counted. If several processes use the same id, the
+ * first process keeps the id for as long as it remains responsive.
  */
 
 import { randomBytes } from "node:crypto";
@@ -50,7 +51,10 @@ export interface PeerTransportOptions {
   readonly peers: ReadonlyMap<NodeId, string>;
   readonly logger: Logger;
   readonly timing?: Partial<PeerTiming>;
-  /** Maximum bytes queued per peer before messages are dropped. Defaults to 16 MiB; Raft has at most 4 MiB in flight. */
+  /**
+   * Maximum bytes queued per peer before messages are dropped. Defaults to 16 MiB; Raft has at most
+   * 4 MiB in flight.
+   */
   readonly maxQueueBytes?: number;
   /** Source of randomness for jitter. Defaults to Math.random. */
   readonly random?: () => number;
@@ -99,7 +103,10 @@ export class PeerTransport implements Transport {
   readonly #incoming = new Set<Incoming>();
   /** A random id that identifies this process. */
   readonly #run = randomBytes(8).toString("hex");
-  /** The most recently refused process for each id, so that its repeated attempts are logged only once. */
+  /**
+   * The most recently refused process for each id, so that its repeated attempts are logged only
+   * once.
+   */
   readonly #refused = new Map<NodeId, string>();
   #events: TransportEvents | null = null;
   #hello: (() => PeerHello) | null = null;
@@ -107,7 +114,10 @@ export class PeerTransport implements Transport {
   #strays = 0;
   #stopping = false;
 
-  /** Creates the transport without connecting. @throws BalsaError INVALID_ARGUMENT if a peer's address is invalid */
+  /**
+   * Creates the transport without connecting.
+   * @throws BalsaError INVALID_ARGUMENT if a peer's address is invalid
+   */
   constructor(options: PeerTransportOptions) {
     this.#options = options;
     this.#platform = options.platform ?? ownPlatform();
@@ -117,7 +127,7 @@ export class PeerTransport implements Transport {
     }
   }
 
-  // --- Transport -----------------------------------------------------------------------------------------------
+  // --- Transport ---------------------------------------------------------------------------------
 
   get isAuthenticated(): boolean {
     return this.#options.tls?.allowsPlain === false;
@@ -143,7 +153,10 @@ export class PeerTransport implements Transport {
     }
   }
 
-  /** Adds or updates a peer. Invalid addresses are only logged, because they are validated where they are set. */
+  /**
+   * Adds or updates a peer. Invalid addresses are only logged, because they are validated where
+   * they are set.
+   */
   #setPeer(peer: NodeId, texts: readonly string[]): void {
     try {
       const known = this.#links.get(peer);
@@ -214,9 +227,12 @@ export class PeerTransport implements Transport {
     }
   }
 
-  // --- for the listener ----------------------------------------------------------------------------------------
+  // --- for the listener --------------------------------------------------------------------------
 
-  /** Accepts a connection that began with PEER_MAGIC. The bytes after the magic number must not have been consumed. */
+  /**
+   * Accepts a connection that began with PEER_MAGIC. The bytes after the magic number must not have
+   * been consumed.
+   */
   accept(socket: Socket): void {
     if (this.#events === null) {
       socket.destroy();
@@ -268,7 +284,7 @@ export class PeerTransport implements Transport {
     return counts;
   }
 
-  // --- outgoing ------------------------------------------------------------------------------------------------
+  // --- outgoing ----------------------------------------------------------------------------------
 
   #link(peer: NodeId, texts: readonly string[]): PeerLink {
     const { logger, maxQueueBytes = 16 * MIB, random = Math.random, tls = null } = this.#options;
@@ -313,7 +329,7 @@ export class PeerTransport implements Transport {
     });
   }
 
-  // --- incoming ------------------------------------------------------------------------------------------------
+  // --- incoming ----------------------------------------------------------------------------------
 
   #receive(incoming: Incoming, frame: PeerMessage): void {
     const { hello, isAdmitted } = incoming;
@@ -401,7 +417,10 @@ export class PeerTransport implements Transport {
     else this.#limitClaimants(hello.id);
   }
 
-  /** Closes the oldest of the connections that are waiting for an id. Each keeps its decoded hello in memory. */
+  /**
+   * Closes the oldest of the connections that are waiting for an id. Each keeps its decoded hello
+   * in memory.
+   */
   #limitClaimants(peer: NodeId): void {
     const waiting = [...this.#incoming].filter((one) => !one.isAdmitted && one.hello?.id === peer);
     for (const claimant of waiting.slice(0, -CLAIMANTS_MAX)) this.#close(claimant);
@@ -411,7 +430,10 @@ export class PeerTransport implements Transport {
     }
   }
 
-  /** Refuses the connection if its certificate belongs to a removed node. @returns whether it was refused */
+  /**
+   * Refuses the connection if its certificate belongs to a removed node.
+   * @returns whether it was refused
+   */
   #refuseRevoked(incoming: Incoming, hello: Hello): boolean {
     const { identity, connection } = incoming;
     const { id, run = "" } = hello;
@@ -446,17 +468,17 @@ export class PeerTransport implements Transport {
     link?.nudge();
   }
 
-  // --- several processes with one id ---------------------------------------------------------------------------
+  // --- several processes with one id -------------------------------------------------------------
 
   #admitted(peer: NodeId): Incoming[] {
     return [...this.#incoming].filter(({ isAdmitted, hello }) => isAdmitted && hello?.id === peer);
   }
 
   /**
-   * Decides whether a process may use its id, which it may if no other process holds the id or if it outranks the holder.
-   * Otherwise the holder is pinged: `claimant` is refused if the holder replies, and admitted if the holder's connection
-   * ends. This also covers a peer that reconnects after dropping its old connection. `claimant` is null for an outgoing
-   * connection.
+   * Decides whether a process may use its id, which it may if no other process holds the id or if
+   * it outranks the holder. Otherwise the holder is pinged: `claimant` is refused if the holder
+   * replies, and admitted if the holder's connection ends. This also covers a peer that reconnects
+   * after dropping its old connection. `claimant` is null for an outgoing connection.
    */
   #mayClaim(hello: Hello, claimant: Incoming | null): boolean {
     const isOther = (one: Hello | null | undefined) => one != null && one.run !== hello.run;
@@ -475,7 +497,9 @@ export class PeerTransport implements Transport {
     return false;
   }
 
-  /** Lets a waiting process take over the peer's id after one of the peer's connections has ended. */
+  /**
+   * Lets a waiting process take over the peer's id after one of the peer's connections has ended.
+   */
   #admitNext(peer: NodeId): void {
     for (const incoming of [...this.#incoming]) {
       const { hello, isAdmitted } = incoming;

@@ -1,6 +1,7 @@
 /**
- * Checks that two nodes will compute the same results. They must have the same SQLite extensions, and the same CPU architecture,
- * C library and results of math functions. The SQLite version is checked separately, as part of the engine version.
+ * Checks that two nodes will compute the same results. They must have the same SQLite extensions,
+ * and the same CPU architecture, C library and results of math functions. The SQLite version is
+ * checked separately, as part of the engine version.
  */
 
 import { ownHost } from "../../engine/shared/sqlite/math-fingerprint.ts";
@@ -10,7 +11,10 @@ import { PEER_VERSION } from "../../wire/peer-codec.ts";
 import { extensionConflict } from "./extension-sets.ts";
 
 export interface Platform {
-  /** The architecture, the C library and the fingerprint of its math functions, such as `x64 glibc (math 3f0a91c2)`. */
+  /**
+   * The architecture, the C library and the fingerprint of its math functions, such as
+   * `x64 glibc (math 3f0a91c2)`.
+   */
   readonly host: string;
   /** The SQLite binding and its version, which determines SQLite's version. */
   readonly engine: string;
@@ -28,7 +32,10 @@ export function ownPlatform(extensions: readonly string[] = []): Platform {
   return { ...own, extensions };
 }
 
-/** Returns why the sender of the hello `other` cannot be a peer, or null if it can. A hello may omit its host. */
+/**
+ * Returns why the sender of the hello `other` cannot be a peer, or null if it can. A hello may omit
+ * its host.
+ */
 export function platformConflict(
   mine: Platform,
   other: Pick<Hello, keyof Platform>,
@@ -42,7 +49,10 @@ export function platformConflict(
   return extensionConflict(mine.extensions, other.extensions);
 }
 
-/** Returns the reason why a node with another protocol version cannot be a peer, or null if the versions match. */
+/**
+ * Returns the reason why a node with another protocol version cannot be a peer, or null if the
+ * versions match.
+ */
 export function versionConflict({ version }: Pick<Hello, "version">): string | null {
   if (version === PEER_VERSION) return null;
   return (

@@ -1,6 +1,7 @@
 /**
- * Receives a snapshot from another node. It requests a few chunks at a time, and only the pages that differ from the local
- * file. Each chunk is verified here, and the caller verifies the complete file.
+ * Receives a snapshot from another node. It requests a few chunks at a time, and only the pages
+ * that differ from the local file. Each chunk is verified here, and the caller verifies the
+ * complete file.
  */
 
 import { createHash } from "node:crypto";
@@ -128,7 +129,8 @@ export class SnapshotReceiver {
       );
     this.#manifest = manifest;
     this.#counts.chunks = manifest.chunks.length;
-    // Preparing the local file may take a long time, so send keepalives to stop the source from timing out.
+    // Preparing the local file may take a long time, so send keepalives to stop the source from
+    // timing out.
     this.#waiting = setInterval(
       () => this.#send({ kind: "keepAlive", keepAlive: {} }),
       KEEP_ALIVE_MS,
@@ -248,7 +250,10 @@ export class SnapshotReceiver {
   }
 }
 
-/** Rebuilds a chunk by overlaying the received pages on the local contents. Returns null if the data has the wrong length. */
+/**
+ * Rebuilds a chunk by overlaying the received pages on the local contents. Returns null if the data
+ * has the wrong length.
+ */
 function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer | null {
   if (whole) return bytes.length === length ? bytes : null;
   const content = Buffer.alloc(length);

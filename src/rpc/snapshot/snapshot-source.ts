@@ -1,4 +1,7 @@
-/** Sends a snapshot to one receiver, one response at a time. Releases the file when the connection ends. */
+/**
+ * Sends a snapshot to one receiver, one response at a time. Releases the file when the connection
+ * ends.
+ */
 
 import type { Socket } from "node:net";
 import type { Logger } from "../../ports/environment.ts";
@@ -153,7 +156,8 @@ export class SnapshotSource {
     if (chunk >= snapshot.manifest.chunks.length) return this.destroy();
     this.#answering = true;
     const answer = (frame: SnapshotMessage): void => {
-      // Read the next chunk only after the kernel has accepted this one, so that at most one is in memory.
+      // Read the next chunk only after the kernel has accepted this one, so that at most one is in
+      // memory.
       this.#send(frame, () => {
         this.#answering = false;
         this.#answerNext();
@@ -195,7 +199,10 @@ function refuse(want: GetSnapshot, status: LocalStatus): string | null {
   return whyNotSource(status);
 }
 
-/** Returns why a node's files must not be copied now, or null. Until Raft starts, they may lack what a power cut has taken. */
+/**
+ * Returns why a node's files must not be copied now, or null. Until Raft starts, they may lack what
+ * a power cut has taken.
+ */
 export function whyNotSource({ role, unavailableReason }: LocalStatus): string | null {
   if (unavailableReason !== undefined) return `it is not serving: ${unavailableReason}`;
   const ready = role === "leader" || role === "follower" || role === "candidate";

@@ -1,6 +1,6 @@
 /**
- * Transfers snapshots between nodes on dedicated connections, so that they do not delay heartbeats. It also limits the number
- * of concurrent transfers.
+ * Transfers snapshots between nodes on dedicated connections, so that they do not delay heartbeats.
+ * It also limits the number of concurrent transfers.
  */
 
 import type { Socket } from "node:net";

@@ -1,6 +1,7 @@
 /**
- * The server side of a client stream (Sql.Connect), which limits pending work. It stops reading when
- * too many rows are pending, and stops fetching rows from the node when the client reads too slowly.
+ * The server side of a client stream (Sql.Connect), which limits pending work. It stops reading
+ * when too many rows are pending, and stops fetching rows from the node when the client reads too
+ * slowly.
  * Pending writes and idle reads never pause the stream, because the step, Fetch or Cancel that they
  * wait for must get through. The node limits their number instead.
  */
@@ -62,7 +63,9 @@ const CHUNKS_FIRST = 1;
 
 const STOPPING = failure("UNAVAILABLE", "the node is stopping");
 const NO_ROWS = new Uint8Array(0);
-/** The requests that name no database, because they continue an earlier request on the same stream. */
+/**
+ * The requests that name no database, because they continue an earlier request on the same stream.
+ */
 const CONTINUING: readonly Request["body"]["kind"][] = ["step", "fetch", "cancel"];
 
 type Complete = (write: StreamWrite, body: ResponseBody) => void;
@@ -100,7 +103,10 @@ interface QueryOwner {
 class StreamQuery implements QueryCallSink {
   readonly id: number;
   running: RunningQuery | null = null;
-  /** Number of additional chunks that the client will accept, or Infinity if it did not set a window. */
+  /**
+   * Number of additional chunks that the client will accept, or Infinity if it did not set a
+   * window.
+   */
   credit: number;
   /** Number of chunks requested from the node that have not arrived yet. */
   granted: number;
@@ -148,7 +154,10 @@ export class ConnectStream implements QueryOwner {
   readonly #forwardRead: ForwardRead;
   /** A transaction is not idle while its next step may be arriving. */
   readonly #arrival = new SlowArrival(() => this.#transactions.keepAlive());
-  /** While requests keep arriving and none is answered, the client's status requests may be stuck behind them. */
+  /**
+   * While requests keep arriving and none is answered, the client's status requests may be stuck
+   * behind them.
+   */
   readonly #unanswered = new SlowArrival(() => this.#sendEmpty());
   /** Size of the messages in `#inbox`. */
   #inboxBytes = 0;
@@ -157,13 +166,19 @@ export class ConnectStream implements QueryOwner {
   /** Total size of `#answers` and of the frames that the socket has not accepted yet. */
   #answerBytes = 0;
   #flushing = false;
-  /** Set while the client is reading too slowly. In the meantime, no rows are fetched and no requests are read. */
+  /**
+   * Set while the client is reading too slowly. In the meantime, no rows are fetched and no
+   * requests are read.
+   */
   #congested = false;
   #paused = false;
   /** Number of requests refused since the stream was last throttled. */
   #refused = 0;
   #isThrottled = false;
-  /** Whether the client has finished sending. The stream becomes half-closed once all of its requests have started. */
+  /**
+   * Whether the client has finished sending. The stream becomes half-closed once all of its
+   * requests have started.
+   */
   #endSeen = false;
   #halfClosed = false;
   #draining = false;
@@ -194,7 +209,8 @@ export class ConnectStream implements QueryOwner {
   start(): void {
     const call = this.#call;
     holdOneMessage(call);
-    // Send the headers immediately, so that the client can confirm that the stream is open before sending a write.
+    // Send the headers immediately, so that the client can confirm that the stream is open before
+    // sending a write.
     const { id, address, clusterId } = this.#parts.node.status();
     const metadata = metadataFor(id);
     if (clusterId !== undefined) metadata.set(CLUSTER_ID_KEY, clusterId);
@@ -225,7 +241,10 @@ export class ConnectStream implements QueryOwner {
     this.#endIfIdle();
   }
 
-  /** Whether received requests may start. Pending writes never block them, since a write may be waiting for a queued step. */
+  /**
+   * Whether received requests may start. Pending writes never block them, since a write may be
+   * waiting for a queued step.
+   */
   #mayBegin(): boolean {
     return !this.#congested && this.#granted <= this.#parts.bounds.chunks;
   }
@@ -239,7 +258,10 @@ export class ConnectStream implements QueryOwner {
     else this.#endIfIdle();
   }
 
-  /** Handles the end of the client's input. No more Fetch messages can arrive, so open reads are given unlimited credit. */
+  /**
+   * Handles the end of the client's input. No more Fetch messages can arrive, so open reads are
+   * given unlimited credit.
+   */
   #halfClose(): void {
     this.#endSeen = true;
     if (this.#over || !this.#inbox.isEmpty) return;
@@ -253,7 +275,7 @@ export class ConnectStream implements QueryOwner {
     this.#endIfIdle();
   }
 
-  // --- requests ------------------------------------------------------------------------------------------------
+  // --- requests ----------------------------------------------------------------------------------
 
   #receive(bytes: Buffer): void {
     if (this.#over) return;
@@ -295,7 +317,10 @@ export class ConnectStream implements QueryOwner {
     }
   }
 
-  /** Refuses a request unless it is for a database that the caller may use. Returns false if it was refused. */
+  /**
+   * Refuses a request unless it is for a database that the caller may use. Returns false if it was
+   * refused.
+   */
   #admitToDatabase(id: number, body: Request["body"]): boolean {
     if (CONTINUING.includes(body.kind)) return true;
     const { access, caller } = this.#parts;
@@ -314,7 +339,10 @@ export class ConnectStream implements QueryOwner {
     return false;
   }
 
-  /** Refuses the request with `failure` unless it is null. @returns whether the request was refused */
+  /**
+   * Refuses the request with `failure` unless it is null.
+   * @returns whether the request was refused
+   */
   #isRefused(id: number, failure: Failure | null): boolean {
     if (failure === null) return false;
     keepEncoded(failure);
@@ -472,7 +500,7 @@ export class ConnectStream implements QueryOwner {
     if (this.#mayBegin()) this.#inbox.resume();
   }
 
-  // --- answers -------------------------------------------------------------------------------------------------
+  // --- answers -----------------------------------------------------------------------------------
 
   #answer(id: number, body: ResponseBody): void {
     if (this.#over) return;
@@ -483,7 +511,10 @@ export class ConnectStream implements QueryOwner {
     this.#gathered(this.#answers.add(id, { kind: "failure", failure }));
   }
 
-  /** Accounts for a queued response and schedules a flush, so that all responses from one event loop turn are sent together. */
+  /**
+   * Accounts for a queued response and schedules a flush, so that all responses from one event loop
+   * turn are sent together.
+   */
   #gathered(bytes: number): void {
     this.#answerBytes += bytes;
     if (this.#answerBytes > this.#parts.bounds.answerBytes) this.#congest(true);
@@ -502,7 +533,10 @@ export class ConnectStream implements QueryOwner {
     this.#endIfIdle();
   }
 
-  /** Sends a sign of life, unless other frames are waiting or a third-party client might not expect it. */
+  /**
+   * Sends a sign of life, unless other frames are waiting or a third-party client might not expect
+   * it.
+   */
   #sendEmpty(): void {
     const call = this.#call;
     if (this.#over || call.writableLength > 0) return;
@@ -535,9 +569,12 @@ export class ConnectStream implements QueryOwner {
     for (const { running } of this.#queries.values()) running?.hold?.(isCongested);
   }
 
-  // --- backpressure and end ------------------------------------------------------------------------------------
+  // --- backpressure and end ----------------------------------------------------------------------
 
-  /** Pauses or resumes reading. Reads that are waiting for a Fetch are not counted, since pausing would deadlock them. */
+  /**
+   * Pauses or resumes reading. Reads that are waiting for a Fetch are not counted, since pausing
+   * would deadlock them.
+   */
   #regulate(): void {
     if (this.#over) return;
     const utilization = this.#granted / this.#parts.bounds.chunks;
@@ -552,7 +589,10 @@ export class ConnectStream implements QueryOwner {
     }
   }
 
-  /** Pauses reading after many refusals, unless a transaction is open, because other writes are waiting for its next step. */
+  /**
+   * Pauses reading after many refusals, unless a transaction is open, because other writes are
+   * waiting for its next step.
+   */
   #throttle(): void {
     const restMs = this.#parts.pace.rest(this.#refused);
     this.#refused = 0;

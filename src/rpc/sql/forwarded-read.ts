@@ -1,4 +1,7 @@
-/** A read that a follower has forwarded to the leader. The leader's chunks are passed on to the client. */
+/**
+ * A read that a follower has forwarded to the leader. The leader's chunks are passed on to the
+ * client.
+ */
 
 import {
   type Carried,

@@ -1,6 +1,7 @@
 /**
- * Forwards writes from a follower to the leader. It also forwards reads while the follower is applying a long write. Each set
- * of client credentials gets its own connection, so that the leader can check them.
+ * Forwards writes from a follower to the leader. It also forwards reads while the follower is
+ * applying a long write. Each set of client credentials gets its own connection, so that the leader
+ * can check them.
  */
 
 import {
@@ -31,13 +32,24 @@ import { ForwardedRead } from "./forwarded-read.ts";
 const NO_BATCH = new Uint8Array(0);
 /** Time limit for the leader to confirm a new connection. */
 const CONNECT_MS = 5_000;
-/** How long to wait for a former leader to respond, since it may still know the outcome of its writes. */
+/**
+ * How long to wait for a former leader to respond, since it may still know the outcome of its
+ * writes.
+ */
 const DEPOSED_MS = 300;
-/** Extra time added to a write's deadline, because the leader's own timeout error is more detailed. */
+/**
+ * Extra time added to a write's deadline, because the leader's own timeout error is more detailed.
+ */
 const GRACE_MS = 500;
-/** How often deadlines are checked. A periodic sweep is less precise but much cheaper than thousands of timers. */
+/**
+ * How often deadlines are checked. A periodic sweep is less precise but much cheaper than thousands
+ * of timers.
+ */
 const SWEEP_MS = 100;
-/** A connection that has been idle for this long is closed when another is opened, since there can be thousands of tokens. */
+/**
+ * A connection that has been idle for this long is closed when another is opened, since there can
+ * be thousands of tokens.
+ */
 const IDLE_MS = 10_000;
 
 export interface ForwardedCall extends ExecuteCall {
@@ -97,7 +109,8 @@ export class Forwarder {
   }
 
   /**
-   * Forwards a read. No limit applies here, because the node has already admitted it. @returns null if the forwarder is closed
+   * Forwards a read. No limit applies here, because the node has already admitted it. @returns null
+   * if the forwarder is closed
    */
   forwardRead(
     leader: string,
@@ -111,13 +124,19 @@ export class Forwarder {
     return read;
   }
 
-  /** Returns the reason why another write of this size would be refused, or null if it would be accepted. */
+  /**
+   * Returns the reason why another write of this size would be refused, or null if it would be
+   * accepted.
+   */
   full(bytes: number, user: string): Failure | null {
     if (this.#count.isExceeded(user, 1)) return this.#tooMany;
     return this.#bytes.isExceeded(user, bytes) ? this.#tooManyBytes : null;
   }
 
-  /** Records the leader's address, if known. Writes sent to an unresponsive former leader fail shortly afterwards. */
+  /**
+   * Records the leader's address, if known. Writes sent to an unresponsive former leader fail
+   * shortly afterwards.
+   */
   leads(address: string | undefined): void {
     if (address === undefined || address === this.#leader) return;
     this.#leader = address;
@@ -192,7 +211,7 @@ export class Forwarder {
     this.#bytes.add(user, -bytes);
   }
 
-  // --- events of a connection -----------------------------------------------------------------------------------
+  // --- events of a connection --------------------------------------------------------------------
 
   answered(write: ForwardedWrite): void {
     this.#release(write);
@@ -216,7 +235,10 @@ export class Forwarder {
   }
 }
 
-/** A forwarded write awaiting its response. All state is kept in one object, because thousands may be pending under overload. */
+/**
+ * A forwarded write awaiting its response. All state is kept in one object, because thousands may
+ * be pending under overload.
+ */
 class ForwardedWrite implements Carried, RunningWrite {
   id = 0;
   connection: Carrier | null = null;

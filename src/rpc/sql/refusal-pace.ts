@@ -1,7 +1,7 @@
 /**
- * Throttles streams whose requests were refused because of overload. Clients retry immediately, so a flood of refusals could
- * saturate the CPU. A throttled stream is not read for a while, which pushes the backlog back to the sender. The rate is
- * measured across all of the node's streams.
+ * Throttles streams whose requests were refused because of overload. Clients retry immediately, so
+ * a flood of refusals could saturate the CPU. A throttled stream is not read for a while, which
+ * pushes the backlog back to the sender. The rate is measured across all of the node's streams.
  */
 
 import type { StreamBounds } from "./stream-bounds.ts";
@@ -16,7 +16,10 @@ export class RefusalPace {
     this.#restMs = restMs;
   }
 
-  /** Records refused requests on a stream. @returns how long to pause the stream, in milliseconds */
+  /**
+   * Records refused requests on a stream.
+   * @returns how long to pause the stream, in milliseconds
+   */
   rest(refused: number, nowMs = performance.now()): number {
     const fromMs = Math.max(this.#untilMs, nowMs);
     const untilMs = fromMs + (refused * 1_000) / this.#perSecond;

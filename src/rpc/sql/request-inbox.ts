@@ -1,17 +1,22 @@
 /**
- * Queues the frames received on one stream, and decodes and starts their requests in time slices. Under heavy load, all streams
- * together use only a few milliseconds per event loop turn, so that heartbeats are not delayed and the node keeps its
- * leadership.
+ * Queues the frames received on one stream, and decodes and starts their requests in time slices.
+ * Under heavy load, all streams together use only a few milliseconds per event loop turn, so that
+ * heartbeats are not delayed and the node keeps its leadership.
  */
 
 import type { Request } from "../../wire/generated/messages.ts";
 import { ClientFrameReader } from "../../wire/sql-codec.ts";
 
 const TURN_MS = 5;
-/** Number of requests that a stream starts between clock checks, since reading the clock also has a cost. */
+/**
+ * Number of requests that a stream starts between clock checks, since reading the clock also has a
+ * cost.
+ */
 const REQUESTS_BETWEEN = 32;
 
-/** The time budget for starting requests in one event loop turn, shared by all of a node's streams. */
+/**
+ * The time budget for starting requests in one event loop turn, shared by all of a node's streams.
+ */
 export class TurnBudget {
   #untilMs = 0;
   #running = false;
@@ -43,7 +48,10 @@ export class RequestInbox {
   readonly #owner: InboxOwner;
   readonly #budget: TurnBudget;
   readonly #frames: ClientFrameReader[] = [];
-  /** `due` means that the next slice is scheduled, and `waiting` means that the inbox is paused until `resume` is called. */
+  /**
+   * `due` means that the next slice is scheduled, and `waiting` means that the inbox is paused
+   * until `resume` is called.
+   */
   #state: "idle" | "due" | "waiting" = "idle";
 
   constructor(owner: InboxOwner, budget: TurnBudget) {
@@ -101,10 +109,12 @@ export class RequestInbox {
 }
 
 /**
- * Copies a small slice of a frame, so that a waiting request does not retain more memory than it is charged for.
+ * Copies a small slice of a frame, so that a waiting request does not retain more memory than it is
+ * charged for.
  */
 export function detached(part: Uint8Array): Uint8Array {
-  // Copying gains nothing for frames up to 8 KiB, because the copy would retain a slab of Node's buffer pool.
+  // Copying gains nothing for frames up to 8 KiB, because the copy would retain a slab of Node's
+  // buffer pool.
   const isWasteful = part.buffer.byteLength > Math.max(2 * part.length, 8 * 1024);
   return isWasteful ? Buffer.from(part) : part;
 }

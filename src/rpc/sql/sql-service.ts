@@ -63,7 +63,9 @@ export class SqlService {
     };
   }
 
-  /** Ends each stream once its pending requests have finished. New streams are ended immediately. */
+  /**
+   * Ends each stream once its pending requests have finished. New streams are ended immediately.
+   */
   drain(): void {
     this.#draining = true;
     for (const stream of this.#streams) stream.drain();
@@ -165,7 +167,8 @@ export class SqlService {
             if (call.cancelled) return;
             settled = done;
             charge(chunk.length);
-            // Fetch the next chunk only after this one is sent, so that a slow client applies backpressure to the reader.
+            // Fetch the next chunk only after this one is sent, so that a slow client applies
+            // backpressure to the reader.
             call.write(
               QueryResponseCodec.encode({ chunk, done, ...served, lagMs: lagOnWire(served.lagMs) }),
               () => {
@@ -189,8 +192,9 @@ export class SqlService {
 }
 
 /**
- * Runs a handler and reports any error to the caller. A BalsaError means that the request was malformed. Any other error is a
- * bug, so it is also rethrown asynchronously, where gRPC cannot swallow it.
+ * Runs a handler and reports any error to the caller. A BalsaError means that the request was
+ * malformed. Any other error is a bug, so it is also rethrown asynchronously, where gRPC cannot
+ * swallow it.
  */
 function guarded(fail: (reason: unknown) => void, run: () => void): void {
   try {

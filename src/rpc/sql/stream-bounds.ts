@@ -1,17 +1,35 @@
 /** The limits that apply to a single client stream. */
 
 export interface StreamBounds {
-  /** Maximum number of row chunks requested from the node but not yet sent to the client. Defaults to 512. */
+  /**
+   * Maximum number of row chunks requested from the node but not yet sent to the client. Defaults
+   * to 512.
+   */
   readonly chunks: number;
-  /** Maximum total size of unread responses before the stream stops fetching rows. Defaults to 2 MiB. */
+  /**
+   * Maximum total size of unread responses before the stream stops fetching rows. Defaults to 2
+   * MiB.
+   */
   readonly answerBytes: number;
-  /** Maximum open reads per stream, including idle ones. Further reads fail with OVERLOADED. Defaults to 20,000. */
+  /**
+   * Maximum open reads per stream, including idle ones. Further reads fail with OVERLOADED.
+   * Defaults to 20,000.
+   */
   readonly openQueries: number;
-  /** Maximum open or queued read-only transactions per stream. Any more fail with OVERLOADED. Defaults to 1,000. */
+  /**
+   * Maximum open or queued read-only transactions per stream. Any more fail with OVERLOADED.
+   * Defaults to 1,000.
+   */
   readonly transactions: number;
-  /** The rate of rejected requests, across all streams, above which the affected streams are throttled. Defaults to 50,000. */
+  /**
+   * The rate of rejected requests, across all streams, above which the affected streams are
+   * throttled. Defaults to 50,000.
+   */
   readonly refusalsPerSecond: number;
-  /** Maximum time a throttled stream is paused, in milliseconds. It is short because a Cancel may be waiting. Defaults to 500. */
+  /**
+   * Maximum time a throttled stream is paused, in milliseconds. It is short because a Cancel may be
+   * waiting. Defaults to 500.
+   */
   readonly restMs: number;
 }
 

@@ -1,4 +1,7 @@
-/** Tracks the interactive transactions on one client stream. They are rolled back when the stream ends. */
+/**
+ * Tracks the interactive transactions on one client stream. They are rolled back when the stream
+ * ends.
+ */
 
 import { failure } from "../../model/errors.ts";
 import { overloaded } from "../../model/overload.ts";

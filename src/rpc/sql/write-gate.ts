@@ -1,6 +1,6 @@
 /**
- * The entry point for all writes from the network. It checks their size and then executes them or forwards them to the leader.
- * A write is forwarded at most once.
+ * The entry point for all writes from the network. It checks their size and then executes them or
+ * forwards them to the leader. A write is forwarded at most once.
  */
 
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
@@ -23,7 +23,10 @@ export interface GatedWrite extends ForwardedCall {
   readonly noForward: boolean;
 }
 
-/** Converts a wire request to a write. It avoids spreads, which are slow in V8, because it runs for every write. */
+/**
+ * Converts a wire request to a write. It avoids spreads, which are slow in V8, because it runs for
+ * every write.
+ */
 export function toWrite(
   request: ExecuteRequest,
   caller: Caller,
@@ -83,7 +86,10 @@ export class WriteGate {
     this.#parts = parts;
   }
 
-  /** Returns a failure if this write cannot be accepted because too many forwarded writes are pending, or null otherwise. */
+  /**
+   * Returns a failure if this write cannot be accepted because too many forwarded writes are
+   * pending, or null otherwise.
+   */
   overloaded({ noForward, action, user }: GatedWrite): Failure | null {
     return noForward ? null : this.#parts.forwarder.full(batchBytes(action), user);
   }
@@ -130,7 +136,10 @@ export class WriteGate {
     };
   }
 
-  /** Returns the address of the leader to forward a failed write to, or null if it cannot be forwarded. */
+  /**
+   * Returns the address of the leader to forward a failed write to, or null if it cannot be
+   * forwarded.
+   */
   #leaderFor(failure: Failure): string | null {
     if (failure.code !== "NOT_LEADER" || failure.outcome !== "not-applied") return null;
     const { leaderAddress, address } = this.#parts.node.status();

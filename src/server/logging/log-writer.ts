@@ -1,6 +1,6 @@
 /**
- * Writes log lines through pino's asynchronous destination, so that a stalled pipe or a full disk never blocks the node.
- * The buffer is bounded; lines that do not fit are dropped and counted.
+ * Writes log lines through pino's asynchronous destination, so that a stalled pipe or a full disk
+ * never blocks the node. The buffer is bounded; lines that do not fit are dropped and counted.
  */
 
 import pino from "pino";
@@ -21,7 +21,8 @@ export class LogWriter {
       sync: false,
       maxLength: BUFFER_BYTES_MAX,
     });
-    // pino calls this on exit, where it would retry forever if the pipe is stalled or the disk is full.
+    // pino calls this on exit, where it would retry forever if the pipe is stalled or the disk is
+    // full.
     destination.flushSync = () => {};
     destination.on("drop", () => {
       this.#dropped += 1;
@@ -40,7 +41,10 @@ export class LogWriter {
     this.#destination = destination;
   }
 
-  /** Escapes control characters, because a log quotes users and is read on a terminal sooner or later. */
+  /**
+   * Escapes control characters, because a log quotes users and is read on a terminal sooner or
+   * later.
+   */
   write(line: string): void {
     this.#destination.write(terminalText(withSourcePositions(line)));
   }
@@ -58,7 +62,10 @@ export class LogWriter {
     });
   }
 
-  /** Restarts a destination that is idle or has stopped after an error, so that it emits `drain` or `error`. */
+  /**
+   * Restarts a destination that is idle or has stopped after an error, so that it emits `drain` or
+   * `error`.
+   */
   #resume(): void {
     this.write("");
   }

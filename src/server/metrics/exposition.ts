@@ -1,12 +1,16 @@
 /**
  * Renders a node's metrics for Prometheus with prom-client.
- * Counters and histograms use our own implementation (std/metrics.ts), because updates on the hot path must not allocate.
+ * Counters and histograms use our own implementation (std/metrics.ts), because updates on the hot
+ * path must not allocate.
  */
 
 import { BUCKET_BOUNDS_MS } from "../../std/metrics.ts";
 import { METRICS, type MetricSources, type Sample } from "./metric-list.ts";
 
-/** Renders all metrics that have samples. Each call uses a new registry, so nothing is shared with the application. */
+/**
+ * Renders all metrics that have samples. Each call uses a new registry, so nothing is shared with
+ * the application.
+ */
 export async function renderMetrics(sources: MetricSources): Promise<string> {
   const { AggregatorRegistry } = await import("prom-client");
   const families = METRICS.map(({ read, ...family }) => {

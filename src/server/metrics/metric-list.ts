@@ -1,4 +1,7 @@
-/** Defines every metric that a node exports. Tests check the dashboard and the alerts against this list. */
+/**
+ * Defines every metric that a node exports. Tests check the dashboard and the alerts against this
+ * list.
+ */
 
 import type { ArchiveState } from "../../archive/archiver/archiver.ts";
 import { PROBLEMS, type Problem } from "../../model/problems.ts";

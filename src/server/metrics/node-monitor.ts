@@ -82,7 +82,9 @@ export class NodeMonitor implements Monitor {
     };
   }
 
-  /** Measures for the next call of `usage`, so that a stalled disk cannot delay the node's status. */
+  /**
+   * Measures for the next call of `usage`, so that a stalled disk cannot delay the node's status.
+   */
   async #measureDisk(atMs: number): Promise<void> {
     if (this.#isMeasuring) return;
     this.#isMeasuring = true;
@@ -127,7 +129,10 @@ export class NodeMonitor implements Monitor {
     };
   }
 
-  /** Returns the longest delay in the current and the previous window, so that one scraper cannot hide a delay from another. */
+  /**
+   * Returns the longest delay in the current and the previous window, so that one scraper cannot
+   * hide a delay from another.
+   */
   #eventLoopLagMs(): number {
     const { metrics } = this.#parts.node;
     const nowMs = metrics.nowMs();

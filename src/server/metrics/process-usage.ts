@@ -26,7 +26,10 @@ export interface ChildPids {
 const TICKS_PER_SECOND = 100;
 
 export class ProcessUsageReader {
-  /** Reader numbers by process id. A reader keeps its number for life, so that its counters do not jump. */
+  /**
+   * Reader numbers by process id. A reader keeps its number for life, so that its counters do not
+   * jump.
+   */
   readonly #readers = new Map<number, number>();
 
   async read({ writer, readers }: ChildPids): Promise<ProcessUsage[]> {
@@ -60,7 +63,9 @@ async function ownUsage(): Promise<ProcessUsage> {
   };
 }
 
-/** Reads a child's usage from /proc. Returns null if the process has exited or /proc is unavailable. */
+/**
+ * Reads a child's usage from /proc. Returns null if the process has exited or /proc is unavailable.
+ */
 async function childUsage(name: string, pid: number): Promise<ProcessUsage | null> {
   try {
     const files = ["stat", "status"].map((file) => readFile(`/proc/${pid}/${file}`, "utf8"));

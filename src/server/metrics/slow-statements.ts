@@ -6,7 +6,10 @@ import { textOf } from "../../wire/statement-text.ts";
 
 const STATEMENTS_MAX = 100;
 const THRESHOLD_MS_MIN = 10;
-/** The threshold doubles after this many slow requests in one second, because under load every request is slow. */
+/**
+ * The threshold doubles after this many slow requests in one second, because under load every
+ * request is slow.
+ */
 const RATE_MAX = 100;
 
 export class SlowStatements {

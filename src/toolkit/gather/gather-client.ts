@@ -1,4 +1,7 @@
-/** The rows that `gather` has collected. A worker thread stores and queries them, so that the application is not blocked. */
+/**
+ * The rows that `gather` has collected. A worker thread stores and queries them, so that the
+ * application is not blocked.
+ */
 
 import { Worker } from "node:worker_threads";
 import { toBinding } from "../../client/args.ts";
@@ -58,7 +61,10 @@ export class GatheredRows {
     });
   }
 
-  /** Fails the pending calls immediately. The thread ends, and SQLite deletes its file, when the current statement finishes. */
+  /**
+   * Fails the pending calls immediately. The thread ends, and SQLite deletes its file, when the
+   * current statement finishes.
+   */
   close(reason: unknown = new BalsaError("INTERNAL", "the thread of gather has exited")): void {
     if (this.isClosed) return;
     this.#closedBy = reason;

@@ -1,4 +1,7 @@
-/** Entry point of the worker thread that stores the rows of `gather` in a temporary SQLite file, and runs the final query. */
+/**
+ * Entry point of the worker thread that stores the rows of `gather` in a temporary SQLite file, and
+ * runs the final query.
+ */
 
 import { parentPort } from "node:worker_threads";
 import Sqlite from "better-sqlite3";
@@ -8,7 +11,10 @@ import type { Row, Value } from "../../model/value.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { invariant } from "../../std/invariant.ts";
 
-/** Some of the rows that one database has for one table. Integers are bigints, so that a number is always REAL. */
+/**
+ * Some of the rows that one database has for one table. Integers are bigints, so that a number is
+ * always REAL.
+ */
 export interface GatheredPart {
   readonly database: string;
   readonly table: string;
@@ -34,7 +40,8 @@ interface Table {
 
 const port = parentPort;
 invariant(port !== null, "this module runs in a worker thread");
-// Without a path, SQLite moves the data to a file when it outgrows the cache, and unlinks that file at once.
+// Without a path, SQLite moves the data to a file when it outgrows the cache, and unlinks that file
+// at once.
 const file = new Sqlite("").defaultSafeIntegers();
 file.exec("BEGIN");
 const tables = new Map<string, Table>();

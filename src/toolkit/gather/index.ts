@@ -1,4 +1,7 @@
-/** Entry point "balsa/gather": runs a query across databases by copying rows from each into a local SQLite file. */
+/**
+ * Entry point "balsa/gather": runs a query across databases by copying rows from each into a local
+ * SQLite file.
+ */
 
 import { type Database, Databases } from "../../client/index.ts";
 import { invalid } from "../../client/options.ts";
@@ -17,11 +20,17 @@ import { GatheredRows } from "./gather-client.ts";
 export interface GatherOptions {
   /** The query that runs on every database, by the name of the table that receives its rows. */
   readonly tables: { readonly [name: string]: string | StatementInput };
-  /** The query that runs on those tables. Each has the additional column `database`, which names the source of the row. */
+  /**
+   * The query that runs on those tables. Each has the additional column `database`, which names the
+   * source of the row.
+   */
   readonly sql: string | StatementInput;
   /** Reads only the databases whose names begin with this. */
   readonly prefix?: string | undefined;
-  /** The call fails if the streamed rows of one database are larger than this, as an endless view's are. Defaults to 256 MiB. */
+  /**
+   * The call fails if the streamed rows of one database are larger than this, as an endless view's
+   * are. Defaults to 256 MiB.
+   */
   readonly bytesPerDatabase?: number | undefined;
   /** Aborting this signal makes the call fail with CANCELLED. */
   readonly signal?: AbortSignal | undefined;
@@ -40,17 +49,20 @@ const PART_BYTES = 256 * 1024;
  * Queries all named databases, and returns the rows of `sql`. It does not read main.
  *
  * Each database is read from one snapshot, with the client's options. There is no common snapshot.
- * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their storage class, but columns lose
- * their affinity and collation.
+ * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their
+ * storage class, but columns lose their affinity and collation.
  *
  * @param database a client from `connect` or `connectShards`, or a connection URL
- * @throws SqlError or BalsaError if any read fails, naming `facts.database` and its `facts.shard`; SqlError if `sql` fails
- * @throws BalsaError INVALID_ARGUMENT if a query writes, or its columns differ between databases; NO_SUCH_DATABASE if no name
- *   begins with `prefix`
+ * @throws SqlError or BalsaError if any read fails, naming `facts.database` and its `facts.shard`;
+ *   SqlError if `sql` fails
+ * @throws BalsaError INVALID_ARGUMENT if a query writes, or its columns differ between databases;
+ *   NO_SUCH_DATABASE if no name begins with `prefix`
  * @example
  * const rows = await gather(db, {
  *   prefix: "tenant-",
- *   tables: { sales: "SELECT country, total(price) AS amount, count(price) AS n FROM orders GROUP BY 1" },
+ *   tables: {
+ *     sales: "SELECT country, total(price) AS amount, count(price) AS n FROM orders GROUP BY 1",
+ *   },
  *   sql: "SELECT country, sum(amount) / sum(n) AS average FROM sales GROUP BY 1",
  * });
  */
@@ -78,7 +90,8 @@ async function gatherFrom<R>(client: Database, options: GatherOptions): Promise<
       if (gathered.isClosed) return;
       const db = client.database(name).with({ signal, raw: true, integers: "bigint" });
       await copy(db, tables, gathered, bytesMax).catch(async (error: unknown) => {
-        // A database that was dropped after it was listed is skipped. A read can fail in this way only before its first row.
+        // A database that was dropped after it was listed is skipped. A read can fail in this way
+        // only before its first row.
         const isListed = async () =>
           (await databases.list({ prefix: name, signal, consistency: "linearizable" })).includes(
             name,
@@ -102,7 +115,10 @@ async function gatherFrom<R>(client: Database, options: GatherOptions): Promise<
   }
 }
 
-/** Copies the rows of one database. Only a single query can be streamed, because several need a transaction. */
+/**
+ * Copies the rows of one database. Only a single query can be streamed, because several need a
+ * transaction.
+ */
 async function copy(
   db: Database,
   tables: readonly Table[],
@@ -138,7 +154,10 @@ async function copy(
   await gathered.add({ database, table, columns: source.columns, rows });
 }
 
-/** Runs queries on one snapshot. A node takes it away if this process stalls while its other reads wait, so that is retried. */
+/**
+ * Runs queries on one snapshot. A node takes it away if this process stalls while its other reads
+ * wait, so that is retried.
+ */
 async function readTogether(db: Database, queries: readonly StatementInput[]) {
   for (let attempt = 1; ; attempt += 1) {
     try {
@@ -177,7 +196,10 @@ function queryOf(option: string, given: string | StatementInput): StatementInput
   return query;
 }
 
-/** Converts a row from the thread, whose integers are all bigints and whose blobs are no longer Buffers. */
+/**
+ * Converts a row from the thread, whose integers are all bigints and whose blobs are no longer
+ * Buffers.
+ */
 function toRow(row: Row, integers: IntegerMode): Row {
   const convert = (value: Value): Value => {
     if (value instanceof Uint8Array) return Buffer.from(value);

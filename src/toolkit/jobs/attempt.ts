@@ -21,7 +21,10 @@ export interface Claimed extends Omit<Job<string>, "attempt" | "runAt" | "databa
   readonly token: number;
 }
 
-/** Returns why a job cannot run, or null. SQL can store any value, including text and 64-bit integers. */
+/**
+ * Returns why a job cannot run, or null. SQL can store any value, including text and 64-bit
+ * integers.
+ */
 export function rowProblem(row: Claimed): string | null {
   const isCount = (value: number) => Number.isSafeInteger(value) && value >= 0;
   const checks = {
@@ -39,7 +42,9 @@ export function rowProblem(row: Claimed): string | null {
 
 export type AttemptOutcome =
   | { readonly kind: "completed" | "released" }
-  /** `error` is null if there is no space for it, and `delayMs` is null if the failure is permanent. */
+  /**
+   * `error` is null if there is no space for it, and `delayMs` is null if the failure is permanent.
+   */
   | { readonly kind: "failed"; readonly error: string | null; readonly delayMs: number | null };
 
 export interface Attempt {

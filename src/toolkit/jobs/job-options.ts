@@ -10,18 +10,21 @@ import { ATTEMPTS_DEFAULT, PAYLOAD_BYTES_MAX } from "./job-tables.ts";
 /** Options for `new Jobs`. */
 export interface JobsOptions {
   /**
-   * Serves all named databases that begin with `prefix`, including future ones, instead of the database of `db`.
+   * Serves all named databases that begin with `prefix`, including future ones, instead of the
+   * database of `db`.
    * The default prefix is "". `main` is never included.
    */
   readonly databases?: { readonly prefix?: string | undefined } | undefined;
   /**
-   * Receives the database errors of workers and schedules, which keep retrying, and report a lasting error once.
-   * `database` is null if the databases could not be listed. By default, the errors become process warnings.
+   * Receives the database errors of workers and schedules, which keep retrying, and report a
+   * lasting error once. `database` is null if the databases could not be listed. By default, the
+   * errors become process warnings.
    */
   readonly onError?: ((error: Error, database: string | null) => void) | undefined;
   /**
    * Called for each failed attempt with what the handler threw, or with an error that describes a
-   * timeout or an invalid row. By default, the innermost cause becomes the process warning `BALSA_JOB_FAILED`.
+   * timeout or an invalid row. By default, the innermost cause becomes the process warning
+   * `BALSA_JOB_FAILED`.
    */
   readonly onFailure?: ((error: unknown, attempt: FailedAttempt) => void) | undefined;
 }
@@ -32,13 +35,16 @@ export interface NewJob<Payload = unknown> {
   /** The job is not added if another one with the same name holds this key. */
   readonly key?: string | undefined;
   /**
-   * The other job holds the key until it has `started` running, has `finished`, or is `deleted` at the end of its retention,
-   * which is the default. After that, this job takes the key, and the other job's `key` becomes null.
+   * The other job holds the key until it has `started` running, has `finished`, or is `deleted` at
+   * the end of its retention, which is the default. After that, this job takes the key, and the
+   * other job's `key` becomes null.
    */
   readonly keyUntil?: "started" | "finished" | "deleted" | undefined;
   /**
-   * Overwrites the waiting or delayed job with this key, including its start time, so with `delayMs` it debounces.
-   * A running job gives up the key instead, and is not started again if its attempt fails or is interrupted. Default false.
+   * Overwrites the waiting or delayed job with this key, including its start time, so with
+   * `delayMs` it debounces.
+   * A running job gives up the key instead, and is not started again if its attempt fails or is
+   * interrupted. Default false.
    */
   readonly replace?: boolean | undefined;
   /** Jobs with a higher priority start first. Default 0. */
@@ -59,13 +65,24 @@ export interface AddJobOptions extends Omit<NewJob, "payload"> {
 
 /** Options for `work`. */
 export interface WorkOptions {
-  /** Maximum number of jobs that this worker runs at once, in all its databases together. Default 1. */
+  /**
+   * Maximum number of jobs that this worker runs at once, in all its databases together. Default 1.
+   */
   readonly concurrency?: number | undefined;
-  /** An attempt fails after this many milliseconds: its signal aborts, and its slot is freed. By default there is no limit. */
+  /**
+   * An attempt fails after this many milliseconds: its signal aborts, and its slot is freed. By
+   * default there is no limit.
+   */
   readonly timeoutMs?: number | undefined;
-  /** An unresponsive worker loses its job after 1.25 leases. Leases are renewed automatically. Default 20,000. */
+  /**
+   * An unresponsive worker loses its job after 1.25 leases. Leases are renewed automatically.
+   * Default 20,000.
+   */
   readonly leaseMs?: number | undefined;
-  /** Returns the delay after a failed attempt. By default it starts at about a second and doubles up to an hour. */
+  /**
+   * Returns the delay after a failed attempt. By default it starts at about a second and doubles up
+   * to an hour.
+   */
   readonly backoffMs?: ((attempt: number) => number) | undefined;
   /** How long completed jobs are retained, to within a minute. Default one day. */
   readonly keepCompletedMs?: number | undefined;
@@ -128,7 +145,10 @@ export function checkFunctionOption<F>(option: string, value: F): F {
   throw invalid(option, "must be a function");
 }
 
-/** Returns the states in which another job gives up its key to this one. A "retrying" job waits for a later attempt. */
+/**
+ * Returns the states in which another job gives up its key to this one. A "retrying" job waits for
+ * a later attempt.
+ */
 export function statesThatFreeKey({
   key,
   keyUntil,

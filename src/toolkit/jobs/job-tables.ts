@@ -1,7 +1,8 @@
 /**
  * The job tables and the statements that read and write them (docs/decisions/writes.md#jobs).
  *
- * Times are milliseconds of log time. Searches name their index, because the distribution of states changes constantly.
+ * Times are milliseconds of log time. Searches name their index, because the distribution of states
+ * changes constantly.
  */
 
 import type { Database, Transaction } from "../../client/index.ts";
@@ -10,13 +11,18 @@ import { JOB_STATES } from "./job.ts";
 
 export const ATTEMPTS_DEFAULT = 20;
 export const PAYLOAD_BYTES_MAX = 128 * 1024;
-/** Maximum size of the payloads in one claim. All workers of a client share its 16 MiB of unacknowledged results. */
+/**
+ * Maximum size of the payloads in one claim. All workers of a client share its 16 MiB of
+ * unacknowledged results.
+ */
 const CLAIM_BYTES_MAX = 4 * PAYLOAD_BYTES_MAX;
 /** Maximum number of jobs that one request claims or reports. */
 export const BATCH_JOBS = 250;
 /** Maximum number of rows that one maintenance statement changes. */
 export const MAINTENANCE_ROWS = 1_000;
-/** A job is suspected of crashing its worker after this many of its leases have expired in a row. */
+/**
+ * A job is suspected of crashing its worker after this many of its leases have expired in a row.
+ */
 export const LOSSES_TO_SUSPECT = 2;
 /** After this many, it runs alone in its process, where another expired lease makes it fail. */
 export const LOSSES_TO_ISOLATE = 4;
@@ -27,8 +33,10 @@ const NOW = `(SELECT ${CLOCK})`;
 const IS_SUSPECT = `(losses >= ${LOSSES_TO_SUSPECT})`;
 
 /**
- * `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be reused.
- * Until `turn_ends_at`, the attempt's process starts no other job. `alone` means that none was running either.
+ * `token` is random for each claim, so it identifies an attempt even if a restore causes ids to be
+ * reused.
+ * Until `turn_ends_at`, the attempt's process starts no other job. `alone` means that none was
+ * running either.
  * The triggers apply a `run_at` that is set with SQL.
  */
 const JOB_TABLES = `
@@ -100,9 +108,12 @@ export async function withJobTables<T>(
   }
 }
 
-// --- adding and managing ---------------------------------------------------------------------------------------------
+// --- adding and managing -------------------------------------------------------------------------
 
-/** :jobs is a JSON array of [key, priority, maxAttempts, runAt, delayMs, payload]. Ids increase in that order. */
+/**
+ * :jobs is a JSON array of [key, priority, maxAttempts, runAt, delayMs, payload]. Ids increase in
+ * that order.
+ */
 const INSERT = `INSERT INTO db_job(name, key, priority, max_attempts, run_at, state, due_at, payload)
 SELECT :name, value ->> 0, value ->> 1, value ->> 2, at, iif(at > ${NOW}, 'delayed', 'waiting'),
   iif(at > ${NOW}, at, NULL), value ->> 5
@@ -114,7 +125,10 @@ export const ADD = `${INSERT} ON CONFLICT DO NOTHING RETURNING id, key`;
 const REPLACED = "'a newer job has replaced this one'";
 const IS_REPLACED = `instr(error, ${REPLACED}) IS 1`;
 
-/** :keys is a JSON array of keys. It keeps a running job from starting again, which could be after its replacement. */
+/**
+ * :keys is a JSON array of keys. It keeps a running job from starting again, which could be after
+ * its replacement.
+ */
 export const SUPERSEDE = `UPDATE db_job SET error = ${REPLACED} WHERE id IN (
   SELECT db_job.id FROM json_each(:keys) CROSS JOIN db_job INDEXED BY db_job_key
   WHERE name = :name AND db_job.key = value AND state = 'running')`;
@@ -125,7 +139,10 @@ export const FREE_KEYS = `UPDATE db_job SET key = NULL WHERE id IN (
   WHERE name = :name AND db_job.key = value ->> 0
     AND (instr(value ->> 1, state) OR instr(value ->> 1, 'retrying') AND failures + losses > 0))`;
 
-/** Follows FREE_KEYS and ADD, so each key belongs to a job that has not started. It changes `token` as RETRY does. */
+/**
+ * Follows FREE_KEYS and ADD, so each key belongs to a job that has not started. It changes `token`
+ * as RETRY does.
+ */
 export const REPLACE = `${INSERT} ON CONFLICT (name, key) WHERE key IS NOT NULL DO UPDATE
 SET priority = excluded.priority, max_attempts = excluded.max_attempts, run_at = excluded.run_at, state = excluded.state,
   due_at = excluded.due_at, payload = excluded.payload, failures = 0, token = token + 1, progress = NULL`;
@@ -152,9 +169,12 @@ export const RETRY = `UPDATE db_job SET state = 'waiting', due_at = NULL, finish
   token = token + 1, progress = NULL, error = iif(${IS_REPLACED}, NULL, error)
 WHERE id = :id AND state IN ('delayed', 'failed', 'cancelled')`;
 
-// --- working ---------------------------------------------------------------------------------------------------------
+// --- working -------------------------------------------------------------------------------------
 
-/** :skipped is a JSON array of the jobs whose changes were rejected. :only is null, or an array of the jobs to change. */
+/**
+ * :skipped is a JSON array of the jobs whose changes were rejected. :only is null, or an array of
+ * the jobs to change.
+ */
 const NOT_SKIPPED = "id NOT IN (SELECT value FROM json_each(:skipped))";
 const IS_SELECTED = "(:only IS NULL OR +id IN (SELECT value FROM json_each(:only)))";
 
@@ -193,8 +213,9 @@ const SET_COMPLETED = `SET state = 'completed', due_at = NULL, progress = 1, fin
 export const COMPLETE = `UPDATE db_job ${SET_COMPLETED} WHERE ${ARE_HELD}`;
 
 /**
- * Completes a job in an ORM's transaction. ORMs differ in how they bind parameters and report changes, so this statement has no
- * parameters, and violates a constraint unless the attempt holds the job.
+ * Completes a job in an ORM's transaction. ORMs differ in how they bind parameters and report
+ * changes, so this statement has no parameters, and violates a constraint unless the attempt holds
+ * the job.
  */
 export function completeOrFail(id: number, token: number): string {
   return `INSERT INTO db_job(id, name, state)
@@ -228,7 +249,10 @@ WHERE ${ARE_HELD} AND ${NOT_SKIPPED} AND ${IS_SELECTED}`;
 
 export const START_TURN = `UPDATE db_job SET turn_ends_at = ${NOW} + :turnMs, alone = :isAlone WHERE ${IS_HELD}`;
 
-/** Returns the positions of the attempts that have lost their job. A handler may continue after completing its job. */
+/**
+ * Returns the positions of the attempts that have lost their job. A handler may continue after
+ * completing its job.
+ */
 export const LOST = `SELECT attempt.key AS position FROM json_each(:attempts) AS attempt WHERE NOT EXISTS (
   SELECT 1 FROM db_job WHERE id = value ->> 0 AND token = value ->> 1 AND state IN ('running', 'completed'))`;
 
@@ -240,7 +264,10 @@ const TO_MARK = `SELECT id ${due("running")} AND due_at <= ${NOW} AND NOT overdu
 const TO_PROMOTE = `SELECT id ${due("delayed")} AND due_at <= ${NOW} ORDER BY due_at LIMIT ${MAINTENANCE_ROWS}`;
 
 const IS_CULPRIT = "turn_ends_at IS NOT NULL AND alone";
-/** A job that outlived its turn restarts later, so that the job that started after it gets a turn alone. */
+/**
+ * A job that outlived its turn restarts later, so that the job that started after it gets a turn
+ * alone.
+ */
 const MUST_YIELD = `turn_ends_at IS NULL AND losses >= ${LOSSES_TO_ISOLATE}`;
 
 export const EXPIRE = `UPDATE db_job SET losses = losses + 1, error = iif(${IS_REPLACED}, error, '${LEASE_ERROR}'),
@@ -251,7 +278,8 @@ export const EXPIRE = `UPDATE db_job SET losses = losses + 1, error = iif(${IS_R
 WHERE ${IS_SELECTED} AND id IN (${TO_EXPIRE})`;
 
 /**
- * Extends an expired lease once, because an outage or a long transaction may have blocked its renewal.
+ * Extends an expired lease once, because an outage or a long transaction may have blocked its
+ * renewal.
  * A turn that ended before the lease is no evidence against the job, and is cleared.
  */
 export const MARK_OVERDUE = `UPDATE db_job SET overdue = 1, due_at = ${NOW} + :renewalMs,
@@ -285,8 +313,8 @@ export const PRUNE = `DELETE FROM db_job WHERE id IN (${expired.join(" UNION ALL
 const dueTimes = ["delayed", "running"].map((state) => `SELECT min(due_at) AS at ${due(state)}`);
 
 /**
- * What there is to do for one job name. A live query skips results that equal the previous one, so `next` and `suspect`
- * identify the first job instead of being booleans.
+ * What there is to do for one job name. A live query skips results that equal the previous one, so
+ * `next` and `suspect` identify the first job instead of being booleans.
  */
 export const STATUS = `SELECT (SELECT id || '.' || token ${waiting("0")} LIMIT 1) AS next,
   (SELECT id || '.' || token ${waiting("1")} LIMIT 1) AS suspect,
@@ -300,7 +328,7 @@ const pruneTimes = RETENTION.map(([state, keepMs]) => {
 export const TIMED_STATUS = `${STATUS}, ${CLOCK} AS now,
   (SELECT min(at) FROM (${pruneTimes.join(" UNION ALL ")})) AS pruneAt`;
 
-// --- schedules -------------------------------------------------------------------------------------------------------
+// --- schedules -----------------------------------------------------------------------------------
 
 /** A schedule whose time is not between the years 1970 and 3000 starts again as if it were new. */
 const HAS_VALID_TIME = `last_at BETWEEN 0 AND ${Date.UTC(3000, 0)}`;
@@ -308,7 +336,10 @@ const HAS_VALID_TIME = `last_at BETWEEN 0 AND ${Date.UTC(3000, 0)}`;
 export const REGISTER_SCHEDULE = `INSERT INTO db_job_schedule(id, last_at) VALUES (:id, ${NOW})
 ON CONFLICT DO UPDATE SET last_at = excluded.last_at WHERE NOT ${HAS_VALID_TIME}`;
 
-/** True if the run at :runAt is due, and no other instance has advanced the schedule since :lastAt was read. */
+/**
+ * True if the run at :runAt is due, and no other instance has advanced the schedule since :lastAt
+ * was read.
+ */
 const IS_RUN_DUE = `id = :id AND last_at = :lastAt AND :runAt <= ${NOW}`;
 
 export const ADD_SCHEDULED = `INSERT INTO db_job(name, payload, priority, max_attempts, run_at)

@@ -23,7 +23,10 @@ export interface Job<Payload = unknown> {
   readonly name: string;
   readonly payload: Payload;
   readonly key: string | null;
-  /** The number of this attempt, starting at 1. An attempt that was interrupted by a crash or a shutdown keeps its number. */
+  /**
+   * The number of this attempt, starting at 1. An attempt that was interrupted by a crash or a
+   * shutdown keeps its number.
+   */
   readonly attempt: number;
   readonly maxAttempts: number;
   /** When the job was first due. */
@@ -35,13 +38,18 @@ export type FailedAttempt = Pick<Job, "id" | "database" | "name" | "attempt">;
 
 /** A handler's access to its current attempt. */
 export interface JobContext {
-  /** Aborts when the job is cancelled, the attempt times out or loses its lease, or the grace period of a shutdown ends. */
+  /**
+   * Aborts when the job is cancelled, the attempt times out or loses its lease, or the grace period
+   * of a shutdown ends.
+   */
   readonly signal: AbortSignal;
   /**
-   * Completes the job as part of a transaction, so that the transaction's writes take effect exactly once.
+   * Completes the job as part of a transaction, so that the transaction's writes take effect
+   * exactly once.
    * The transaction can be an ORM's, and must be in the job's database.
    *
-   * @throws BalsaError CANCELLED if the attempt no longer holds the job. Let the error propagate to roll back the transaction.
+   * @throws BalsaError CANCELLED if the attempt no longer holds the job. Let the error propagate to
+   *   roll back the transaction.
    * @example
    * new Jobs(db).work("census", {}, async (job, { complete }) => {
    *   await db.transaction(async (tx) => {
@@ -52,8 +60,8 @@ export interface JobContext {
    */
   complete(tx: AnyTransaction): Promise<void>;
   /**
-   * Reports progress as a number from 0 to 1. The latest value is stored in the background, about once per second.
-   * Completing the job sets its progress to 1.
+   * Reports progress as a number from 0 to 1. The latest value is stored in the background, about
+   * once per second. Completing the job sets its progress to 1.
    *
    * @throws BalsaError INVALID_ARGUMENT if the number is out of range
    * @example
@@ -62,11 +70,14 @@ export interface JobContext {
   progress(fraction: number): void;
 }
 
-/** Runs a job. The job is completed when the function returns, and the attempt fails if it throws. */
+/**
+ * Runs a job. The job is completed when the function returns, and the attempt fails if it throws.
+ */
 export type JobHandler<Payload = unknown> = (job: Job<Payload>, context: JobContext) => unknown;
 
 /**
- * An error that a handler throws to fail its job without further attempts. `retry` can still restart the job.
+ * An error that a handler throws to fail its job without further attempts. `retry` can still
+ * restart the job.
  *
  * @example
  * new Jobs<{ mail: string }>(db).work("mail", {}, ({ payload }) => {
@@ -80,7 +91,10 @@ export class PermanentJobError extends Error {
 /** The result of adding a job. */
 export interface AddedJob {
   readonly id: number;
-  /** False if another job holds the key, in which case `id` identifies that job, even if it was replaced. */
+  /**
+   * False if another job holds the key, in which case `id` identifies that job, even if it was
+   * replaced.
+   */
   readonly added: boolean;
 }
 
@@ -91,7 +105,10 @@ export interface JobInfo extends Omit<Job, "attempt"> {
   /** The number of attempts in which the handler threw an error or timed out. */
   readonly failures: number;
   readonly progress: number | null;
-  /** The most recent error, beginning with its innermost cause. It is kept even if a later attempt succeeds. */
+  /**
+   * The most recent error, beginning with its innermost cause. It is kept even if a later attempt
+   * succeeds.
+   */
   readonly error: string | null;
   /** When a delayed job becomes ready, or when the lease of a running job expires. */
   readonly dueAt: Date | null;

@@ -110,8 +110,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Creates the job tables if they do not exist. The other methods do this on first use, so call it only before you add jobs
-   * with SQL or in an optimistic transaction.
+   * Creates the job tables if they do not exist. The other methods do this on first use, so call it
+   * only before you add jobs with SQL or in an optimistic transaction.
    *
    * @throws the same errors as `db.exec`
    * @example
@@ -124,8 +124,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   /**
    * Adds a job. With `tx`, the job is added to that transaction's database, and only if it commits.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the payload is not plain JSON data of at most 128 KiB, or an option is invalid;
-   *   or the same errors as `db.batch`
+   * @throws BalsaError INVALID_ARGUMENT if the payload is not plain JSON data of at most 128 KiB,
+   *   or an option is invalid; or the same errors as `db.batch`
    * @example
    * await new Jobs(db).add("invoice", { order: 7 }, { key: "invoice-7", tx });
    */
@@ -141,9 +141,11 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Adds several jobs atomically, which is much faster than adding them one by one. Returns a result for each, in order.
+   * Adds several jobs atomically, which is much faster than adding them one by one. Returns a
+   * result for each, in order.
    *
-   * @throws the same errors as `add`; BalsaError LIMIT_EXCEEDED if the jobs together exceed `valueBytes`
+   * @throws the same errors as `add`; BalsaError LIMIT_EXCEEDED if the jobs together exceed
+   *   `valueBytes`
    * @example
    * await new Jobs(db).addMany("census", codes.map((code) => ({ payload: { code }, key: code })));
    */
@@ -201,10 +203,12 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Adds a job each time a cron pattern is due, until the schedule is stopped. Each run is added once, however many instances
-   * call this method. Runs that were missed while no instance was running are combined into one job.
+   * Adds a job each time a cron pattern is due, until the schedule is stopped. Each run is added
+   * once, however many instances call this method. Runs that were missed while no instance was
+   * running are combined into one job.
    *
-   * @throws BalsaError INVALID_ARGUMENT if the pattern or an option is invalid, or the schedule's `id` is already in use
+   * @throws BalsaError INVALID_ARGUMENT if the pattern or an option is invalid, or the schedule's
+   *   `id` is already in use
    * @example
    * new Jobs(db).schedule("report", "0 6 * * *", { timezone: "Europe/Lisbon" });
    */
@@ -237,7 +241,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   /**
    * Lists jobs, newest first.
    *
-   * @throws BalsaError INVALID_ARGUMENT if an option is invalid; or the same errors as `Statement.all`
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid; or the same errors as
+   *   `Statement.all`
    * @example
    * for (const job of await new Jobs(db).list({ state: "failed" })) console.log(job.id, job.error);
    */
@@ -256,7 +261,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Makes a failed, cancelled or delayed job ready to run, and resets its attempts. Returns false for any other job.
+   * Makes a failed, cancelled or delayed job ready to run, and resets its attempts. Returns false
+   * for any other job.
    *
    * @throws the same errors as `Statement.run`
    * @example
@@ -267,8 +273,8 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Cancels a job. If it is running, it can no longer be completed, and the next lease renewal aborts its signal
-   * and frees its slot.
+   * Cancels a job. If it is running, it can no longer be completed, and the next lease renewal
+   * aborts its signal and frees its slot.
    * Returns false if the job has finished or does not exist.
    *
    * @throws the same errors as `Statement.run`
@@ -280,9 +286,11 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
   }
 
   /**
-   * Stops all workers and schedules of this object, and waits for running handlers. After `graceMs`, their signals abort and
-   * their jobs return to the queue without losing an attempt. Call it before `db.close`.
-   * If the cluster is unreachable, returning the jobs can take up to the client's `deadlineMs` longer.
+   * Stops all workers and schedules of this object, and waits for running handlers. After
+   * `graceMs`, their signals abort and their jobs return to the queue without losing an attempt.
+   * Call it before `db.close`.
+   * If the cluster is unreachable, returning the jobs can take up to the client's `deadlineMs`
+   * longer.
    *
    * @throws BalsaError INVALID_ARGUMENT if an option is invalid
    * @example

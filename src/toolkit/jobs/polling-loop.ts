@@ -8,7 +8,10 @@ import { DAY_MS } from "./job-options.ts";
 /** How long a loop pauses after its first database error. */
 export const ERROR_PAUSE_MS = 1_000;
 const ERROR_PAUSE_MS_MAX = 30_000;
-/** The other databases stop waiting for a request after this long, because its database may be locked or out of service. */
+/**
+ * The other databases stop waiting for a request after this long, because its database may be
+ * locked or out of service.
+ */
 export const STALL_MS = 250;
 export const NEVER = Number.POSITIVE_INFINITY;
 
@@ -23,14 +26,20 @@ export interface PollingLoop {
 export interface LoopParts {
   readonly db: Database;
   onError(error: unknown): void;
-  /** Null if the loop is the only one. Otherwise it waits for `changed`, and neither polls nor watches. */
+  /**
+   * Null if the loop is the only one. Otherwise it waits for `changed`, and neither polls nor
+   * watches.
+   */
   readonly group: LoopGroup | null;
 }
 
 export interface LoopGroup {
   /** Aborts when the group stops. */
   readonly signal: AbortSignal;
-  /** Runs requests that can wait, a few at a time, because each may open a file. They are skipped once the group stops. */
+  /**
+   * Runs requests that can wait, a few at a time, because each may open a file. They are skipped
+   * once the group stops.
+   */
   throttle(run: () => Promise<void>): Promise<void>;
   /** Removes the loop, whose database is gone. */
   leave(): void;
@@ -40,7 +49,10 @@ export interface LoopGroup {
 export class Alarm {
   #wake: () => void = () => {};
 
-  /** Resolves after the delay, which is limited to 20 days, or when `wake` is called. Only one caller may sleep at a time. */
+  /**
+   * Resolves after the delay, which is limited to 20 days, or when `wake` is called. Only one
+   * caller may sleep at a time.
+   */
   sleep(delayMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, Math.min(Math.max(1, Math.ceil(delayMs)), 20 * DAY_MS));
@@ -66,7 +78,10 @@ export class ErrorBackoff {
     this.#onError = onError;
   }
 
-  /** Returns how long to pause. The pause stays short in an outage, so that work resumes as soon as it ends. */
+  /**
+   * Returns how long to pause. The pause stays short in an outage, so that work resumes as soon as
+   * it ends.
+   */
   failed(error: unknown): number {
     if (!this.#reported.has(codeOf(error))) this.#onError(error);
     this.#reported.add(codeOf(error));

@@ -17,7 +17,10 @@ import {
   type PollingLoop,
 } from "./polling-loop.ts";
 
-/** A single loop reads log time at least this often, because local timers drift and stop while the machine is suspended. */
+/**
+ * A single loop reads log time at least this often, because local timers drift and stop while the
+ * machine is suspended.
+ */
 const SLEEP_MS_MAX = 600_000;
 
 interface ScheduleTerms {
@@ -113,7 +116,10 @@ class Schedule implements PollingLoop {
     return this.#next;
   }
 
-  /** Adds the job for `run` if it is due and no other instance has added it, and returns the schedule's state. */
+  /**
+   * Adds the job for `run` if it is due and no other instance has added it, and returns the
+   * schedule's state.
+   */
   async #advance(run: Run | null): Promise<ScheduleState> {
     const { db } = this.#parts;
     const { id, job } = this.#terms;

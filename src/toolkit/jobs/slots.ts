@@ -4,7 +4,10 @@ import { clearTimeout, setTimeout } from "../../std/timers.ts";
 
 /** The loop of one database. */
 export interface Claimant {
-  /** Whether it could send a claim now. Otherwise it keeps its place in the queue, and others go first. */
+  /**
+   * Whether it could send a claim now. Otherwise it keeps its place in the queue, and others go
+   * first.
+   */
   readonly isReady: boolean;
   wake(): void;
 }
@@ -34,7 +37,10 @@ export class Slots {
     return Math.ceil(available / Math.max(1, this.#queue.size));
   }
 
-  /** Uses a loop's turn, and reserves slots for its claim until the returned function is called, or for at most `limitMs`. */
+  /**
+   * Uses a loop's turn, and reserves slots for its claim until the returned function is called, or
+   * for at most `limitMs`.
+   */
   reserve(claimant: Claimant, count: number, limitMs: number): () => void {
     if (count === 0) return () => {};
     let held = count;
@@ -50,7 +56,10 @@ export class Slots {
     return release;
   }
 
-  /** Occupies a slot for a claimed job. Returns false if there is none, which can happen after a reservation has expired. */
+  /**
+   * Occupies a slot for a claimed job. Returns false if there is none, which can happen after a
+   * reservation has expired.
+   */
   acquire(): boolean {
     if (this.#free === 0) return false;
     this.#free -= 1;

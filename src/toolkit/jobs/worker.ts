@@ -1,8 +1,9 @@
 /**
  * Runs the jobs of one name in one database.
  *
- * A worker has at most one request in flight. Each of these rounds is an atomic batch that reports outcomes, renews leases,
- * performs any maintenance that is due, and claims jobs for the free slots. Batches therefore grow with the load.
+ * A worker has at most one request in flight. Each of these rounds is an atomic batch that reports
+ * outcomes, renews leases, performs any maintenance that is due, and claims jobs for the free
+ * slots. Batches therefore grow with the load.
  */
 
 import { randomInt } from "node:crypto";
@@ -55,7 +56,10 @@ import { type Claimant, Slots } from "./slots.ts";
 
 const RENEWALS_PER_LEASE = 4;
 const PROGRESS_MS = 1_000;
-/** A single worker reads log time at least this often, because local timers drift and stop while the machine is suspended. */
+/**
+ * A single worker reads log time at least this often, because local timers drift and stop while the
+ * machine is suspended.
+ */
 const IDLE_MS_MAX = 60_000;
 const RESERVE_MS_MAX = 2_000;
 const PRUNE_INTERVAL_MS = 60_000;
@@ -124,13 +128,15 @@ export function planWork(
 /** All workers in this process. A crash affects them all, even if they use different clients. */
 const workers = new Set<Worker>();
 /**
- * The worker that is claiming or running a suspect: a job that has lost several leases, and may be crashing its process.
- * Suspects take turns in a process, so a faulty job stops harming the others once they have become suspects too.
+ * The worker that is claiming or running a suspect: a job that has lost several leases, and may be
+ * crashing its process. Suspects take turns in a process, so a faulty job stops harming the others
+ * once they have become suspects too.
  */
 let suspectOwner: Worker | null = null;
 /**
- * The number of handlers that are executing in this process by database, and an alarm for when the suspect's has none.
- * A suspect is isolated only from its own database, because a tenant can write any number of losses.
+ * The number of handlers that are executing in this process by database, and an alarm for when the
+ * suspect's has none. A suspect is isolated only from its own database, because a tenant can write
+ * any number of losses.
  */
 const handlerCounts = new Map<string, number>();
 const drained = new Alarm();
@@ -146,13 +152,22 @@ class Worker implements PollingLoop, Claimant {
   readonly #running = new Set<Attempt>();
   /** Attempts that have ended, until the database has recorded their outcome. */
   readonly #ended = new Map<Attempt, AttemptOutcome>();
-  /** The attempt of the suspect that this worker runs, until its outcome is recorded or its turn is over. */
+  /**
+   * The attempt of the suspect that this worker runs, until its outcome is recorded or its turn is
+   * over.
+   */
   #suspect: Attempt | null = null;
-  /** The ids of the jobs whose changes were rejected, with the time on the monotonic clock at which to try again. */
+  /**
+   * The ids of the jobs whose changes were rejected, with the time on the monotonic clock at which
+   * to try again.
+   */
   readonly #skipped = new Map<string, number>();
   /** Whether a request is in flight, or waits to be sent. */
   #isBusy = false;
-  /** How long a claim reserves its slots. It grows after a slow round, so that a slow database gets its turns too. */
+  /**
+   * How long a claim reserves its slots. It grows after a slow round, so that a slow database gets
+   * its turns too.
+   */
   #reserveMs = STALL_MS;
   #pruneRows = sql.MAINTENANCE_ROWS;
   #hasTrigger = false;
@@ -160,7 +175,8 @@ class Worker implements PollingLoop, Claimant {
   #graceTimer: NodeJS.Timeout | undefined;
   #graceEndsAt = NEVER;
 
-  // These are cleared before a round is sent, so that its response cannot overwrite a newer result of the live query.
+  // These are cleared before a round is sent, so that its response cannot overwrite a newer result
+  // of the live query.
   #hasNext = false;
   #hasSuspect = false;
   /** The log time at which maintenance is due. */
@@ -168,7 +184,10 @@ class Worker implements PollingLoop, Claimant {
   /** Whether the queue may have changed since its status was last requested. */
   #isStale = true;
 
-  /** Log time minus the monotonic clock. It only decides when to send a round; the statements compare log time. */
+  /**
+   * Log time minus the monotonic clock. It only decides when to send a round; the statements
+   * compare log time.
+   */
   #clockOffset = 0;
   // These are times on the monotonic clock.
   #renewAt = 0;
@@ -188,7 +207,10 @@ class Worker implements PollingLoop, Claimant {
     this.#pollAt = group === null ? 0 : NEVER;
   }
 
-  /** Runs until `stop` is called and every outcome is recorded, or the grace period is over. Never rejects. */
+  /**
+   * Runs until `stop` is called and every outcome is recorded, or the grace period is over. Never
+   * rejects.
+   */
   async run(): Promise<void> {
     const done = new AbortController();
     workers.add(this);
@@ -257,7 +279,10 @@ class Worker implements PollingLoop, Claimant {
     this.#queue.slots.request(this, this.#hasWork);
   }
 
-  /** Sends a round if one is due. Otherwise it only reads, so that a database without jobs is never written. */
+  /**
+   * Sends a round if one is due. Otherwise it only reads, so that a database without jobs is never
+   * written.
+   */
   async #step(): Promise<void> {
     if (this.#nextRoundAt() <= performance.now()) {
       await this.#round()
@@ -328,7 +353,9 @@ class Worker implements PollingLoop, Claimant {
     this.#pruneAt = NEVER;
   }
 
-  /** Wakes the worker when its queue changes. While the live query fails, the worker polls instead. */
+  /**
+   * Wakes the worker when its queue changes. While the live query fails, the worker polls instead.
+   */
   async #watch(signal: AbortSignal): Promise<void> {
     const status = this.#db.prepare<QueueStatus>(sql.STATUS).with({ signal });
     const pause = new Alarm();
@@ -355,7 +382,10 @@ class Worker implements PollingLoop, Claimant {
     }
   }
 
-  /** Deletes old jobs. This is not part of a round, so that a foreign key that prevents it cannot stop the queue. */
+  /**
+   * Deletes old jobs. This is not part of a round, so that a foreign key that prevents it cannot
+   * stop the queue.
+   */
   async #prune(): Promise<void> {
     const { name, retention } = this.#queue;
     const count = this.#pruneRows;
@@ -525,8 +555,9 @@ class Worker implements PollingLoop, Claimant {
   }
 
   /**
-   * Starts a suspect's turn, and returns whether its handler should still run. An isolated job first waits for its database's
-   * handlers to end. Both the wait and the turn are limited, so that jobs that wait for each other cannot deadlock.
+   * Starts a suspect's turn, and returns whether its handler should still run. An isolated job
+   * first waits for its database's handlers to end. Both the wait and the turn are limited, so that
+   * jobs that wait for each other cannot deadlock.
    */
   async #startTurn(attempt: Attempt, { id, token, losses }: Claimed): Promise<boolean> {
     const { signal } = attempt.abort;
@@ -556,7 +587,10 @@ class Worker implements PollingLoop, Claimant {
     setTimeout(endTurn, ms).unref();
   }
 
-  /** Repeats a round that an application's trigger or constraint rejected, in parts. @throws if the worker should pause */
+  /**
+   * Repeats a round that an application's trigger or constraint rejected, in parts.
+   * @throws if the worker should pause
+   */
   async #recover(error: unknown): Promise<void> {
     if (!isRejection(error)) throw error;
     await this.#sendOutcomesSeparately();
@@ -583,7 +617,8 @@ class Worker implements PollingLoop, Claimant {
   }
 
   /**
-   * Skips a job that a statement should have changed, but whose change a trigger has ignored or undone.
+   * Skips a job that a statement should have changed, but whose change a trigger has ignored or
+   * undone.
    * @param job null, or its id as in `QueueStatus.next`
    * @throws if the worker should pause instead
    */
@@ -620,8 +655,10 @@ class Worker implements PollingLoop, Claimant {
   }
 
   /**
-   * Sends the outcomes separately, so that one that an application's trigger rejects cannot block every round.
-   * A rejected completion becomes a failure. Any other rejected outcome is dropped, which lets its lease expire.
+   * Sends the outcomes separately, so that one that an application's trigger rejects cannot block
+   * every round.
+   * A rejected completion becomes a failure. Any other rejected outcome is dropped, which lets its
+   * lease expire.
    */
   async #sendOutcomesSeparately(): Promise<void> {
     for (const [attempt, outcome] of [...this.#ended]) {
@@ -644,7 +681,10 @@ class Worker implements PollingLoop, Claimant {
     if (attempt === this.#suspect) this.#suspect = null;
   }
 
-  /** Reports the errors of failed attempts instead of storing them, so that they cannot block the changes that need no space. */
+  /**
+   * Reports the errors of failed attempts instead of storing them, so that they cannot block the
+   * changes that need no space.
+   */
   #omitErrors(): void {
     for (const [attempt, outcome] of this.#ended) {
       if (outcome.kind !== "failed" || outcome.error === null) continue;
@@ -721,7 +761,10 @@ class Worker implements PollingLoop, Claimant {
     }, timeoutMs);
   }
 
-  /** Ends an attempt and frees its slot, even if its handler is still running. Returns false if it has ended before. */
+  /**
+   * Ends an attempt and frees its slot, even if its handler is still running. Returns false if it
+   * has ended before.
+   */
   #end(attempt: Attempt, outcome: AttemptOutcome): boolean {
     if (!this.#running.delete(attempt)) return false;
     clearTimeout(attempt.timeout);

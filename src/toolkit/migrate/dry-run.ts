@@ -69,7 +69,10 @@ async function endRequest(tx: Transaction, { sql }: Migration): Promise<void> {
   if (/defer_foreign_keys/i.test(sql)) await tx.exec("PRAGMA defer_foreign_keys = OFF");
 }
 
-/** Counts orphaned rows. A foreign key that does not match its parent's columns counts as one orphan. */
+/**
+ * Counts orphaned rows. A foreign key that does not match its parent's columns counts as one
+ * orphan.
+ */
 async function countOrphans(tx: Transaction): Promise<number> {
   const check = tx.prepare("SELECT count(*) FROM pragma_foreign_key_check").raw();
   try {

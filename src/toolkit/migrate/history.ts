@@ -80,7 +80,9 @@ export async function readHistory(db: Database): Promise<History> {
   };
 }
 
-/** Whether a table belongs to the application, rather than to Balsa or to a history that it reads. */
+/**
+ * Whether a table belongs to the application, rather than to Balsa or to a history that it reads.
+ */
 export function isOwnTable(name: string): boolean {
   return name !== DRIZZLE && name !== PRISMA && !LIBRARY_TABLE.test(name);
 }

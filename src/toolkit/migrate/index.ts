@@ -1,7 +1,8 @@
 /**
  * Entry point "balsa/migrate": applies each migration atomically and exactly once.
  *
- * `migration-files.ts` reads the folder, `history.ts` reads the database, and `plan.ts` compares them.
+ * `migration-files.ts` reads the folder, `history.ts` reads the database, and `plan.ts` compares
+ * them.
  * A migration and the row that records it are sent as one script, and therefore form one log entry.
  * The script fails if another instance has changed the history, so there is no lock to go stale.
  */
@@ -20,17 +21,22 @@ import { isStatementError, withLocation } from "./statement-errors.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
-  /** Time limit for each migration, in milliseconds. Default 60,000. The nodes' `--write-deadline-ms` also applies. */
+  /**
+   * Time limit for each migration, in milliseconds. Default 60,000. The nodes'
+   * `--write-deadline-ms` also applies.
+   */
   readonly deadlineMs?: number | undefined;
   /**
    * The name of the last migration that an existing database already has, or `"none"`. Migrations
-   * up to that one are recorded without running. Required if the database has tables, but no history
-   * that shows which migrations created them, as after a squash. Ignored otherwise, so a new database gets all of them.
+   * up to that one are recorded without running. Required if the database has tables, but no
+   * history that shows which migrations created them, as after a squash. Ignored otherwise, so a
+   * new database gets all of them.
    */
   readonly baseline?: string | undefined;
   /**
    * The name of a pending migration that runs although the database may already have it, for
-   * example because applied files are missing from the folder. The error says when this is required.
+   * example because applied files are missing from the folder. The error says when this is
+   * required.
    */
   readonly assumeNew?: string | undefined;
   /** Called after each migration that this call applies. */
@@ -83,19 +89,25 @@ const DEADLINE_MS = 60_000;
 const SPARE_ATTEMPTS = 10;
 
 /**
- * Applies the pending migrations in a folder, in name order. It is safe to call at application startup:
+ * Applies the pending migrations in a folder, in name order. It is safe to call at application
+ * startup:
  * if several instances call it at once, one applies each migration while the others wait.
  *
- * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates orphaned rows.
- * If a migration rebuilds a table and thereby loses a trigger, the process emits the warning `BALSA_LOST_TRIGGER`.
+ * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates
+ * orphaned rows.
+ * If a migration rebuilds a table and thereby loses a trigger, the process emits the warning
+ * `BALSA_LOST_TRIGGER`.
  *
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
  * @throws SqlError with the file and line of the failed statement; that migration is rolled back
- * @throws BalsaError INVALID_ARGUMENT, before anything is changed, if the folder cannot be read, an applied file has changed,
- *   a pending file is refused, or `baseline` is required; otherwise the same codes as `db.exec`
+ * @throws BalsaError INVALID_ARGUMENT, before anything is changed, if the folder cannot be read, an
+ *   applied file has changed, a pending file is refused, or `baseline` is required; otherwise the
+ *   same codes as `db.exec`
  * @example
- * await migrate(process.env.DATABASE_URL, "migrations", { onApplied: (name) => console.log(`applied ${name}`) });
+ * await migrate(process.env.DATABASE_URL, "migrations", {
+ *   onApplied: (name) => console.log(`applied ${name}`),
+ * });
  */
 export function migrate(
   database: DatabaseOrUrl,
@@ -109,12 +121,14 @@ export function migrate(
 }
 
 /**
- * Runs `migrate` on each named database, one at a time, so that other writes can proceed in between. It does not migrate main.
- * A database that fails does not stop the others, so check `failed`. To resume, call this function again.
+ * Runs `migrate` on each named database, one at a time, so that other writes can proceed in
+ * between. It does not migrate main. A database that fails does not stop the others, so check
+ * `failed`. To resume, call this function again.
  *
  * @param database a client, or a connection URL from which a temporary client is created
- * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read or an option is invalid; or the same errors as
- *   `Databases.list`, which end the run if the cluster becomes unavailable or the client's signal aborts
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read or an option is invalid; or the
+ *   same errors as `Databases.list`, which end the run if the cluster becomes unavailable or the
+ *   client's signal aborts
  * @example
  * const { failed } = await migrateAll(db, "migrations", {
  *   prefix: "tenant-",
@@ -203,7 +217,8 @@ async function applyPending(
     throw error;
   }
   await triggers.warn();
-  // With `node.db`, this waits until the local node has also caught up with migrations that other instances applied.
+  // With `node.db`, this waits until the local node has also caught up with migrations that other
+  // instances applied.
   await db.ready({ deadlineMs });
   return done;
 }
@@ -235,8 +250,9 @@ function notRecorded({ path }: Migration): BalsaError {
 }
 
 /**
- * Dry-runs all pending migrations in one transaction, then rolls it back. Other writes are blocked until it finishes.
- * If a migration cannot run with foreign keys on, they are off for all, and the process emits a warning.
+ * Dry-runs all pending migrations in one transaction, then rolls it back. Other writes are blocked
+ * until it finishes. If a migration cannot run with foreign keys on, they are off for all, and the
+ * process emits a warning.
  *
  * @returns the names of the pending migrations
  * @throws the same errors as `migrate`
@@ -290,9 +306,11 @@ export function recordMigrations(
 /**
  * Lists the applied migrations in the order they were applied, followed by the pending ones.
  *
- * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read; DEADLINE_EXCEEDED if the cluster is unavailable
+ * @throws BalsaError INVALID_ARGUMENT if the folder cannot be read; DEADLINE_EXCEEDED if the
+ *   cluster is unavailable
  * @example
- * for (const { name, appliedAt } of await migrationStatus(db, "migrations")) console.log(name, appliedAt ?? "pending");
+ * for (const { name, appliedAt } of await migrationStatus(db, "migrations"))
+ *   console.log(name, appliedAt ?? "pending");
  */
 export function migrationStatus(
   database: DatabaseOrUrl,
@@ -340,7 +358,8 @@ async function write(
   migration: Migration | null,
 ): Promise<boolean> {
   const guard = `SELECT json(iif(count(*) = ${rowCount}, '0', 'malformed')) FROM ${TABLE}`;
-  // The pragma makes the request check for new orphans, and lets it run with foreign keys off if the migration requires it.
+  // The pragma makes the request check for new orphans, and lets it run with foreign keys off if
+  // the migration requires it.
   const own =
     migration === null
       ? []

@@ -1,4 +1,7 @@
-/** Detects triggers that a migration loses by rebuilding their table, as Drizzle and Prisma do to alter a column. */
+/**
+ * Detects triggers that a migration loses by rebuilding their table, as Drizzle and Prisma do to
+ * alter a column.
+ */
 
 import type { Database, Transaction } from "../../client/index.ts";
 import { foldCase, nameAt, splitStatements, wordOf } from "../../model/tokenizer.ts";
@@ -17,7 +20,10 @@ const emitted = new Set<string>();
 export class LostTriggers {
   readonly #db: Database | Transaction;
   readonly #migrations: readonly Migration[];
-  /** The triggers of dropped tables by name, except those that the same or a later migration drops explicitly. */
+  /**
+   * The triggers of dropped tables by name, except those that the same or a later migration drops
+   * explicitly.
+   */
   readonly #atRisk = new Map<string, { readonly table: string; readonly path: string }>();
 
   constructor(db: Database | Transaction, migrations: readonly Migration[]) {

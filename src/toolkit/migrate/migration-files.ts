@@ -1,4 +1,6 @@
-/** Reads a folder of migrations, and decides for each file whether to apply, ignore or refuse it. */
+/**
+ * Reads a folder of migrations, and decides for each file whether to apply, ignore or refuse it.
+ */
 
 import { createHash } from "node:crypto";
 import { readdir, readFile, realpath, stat } from "node:fs/promises";

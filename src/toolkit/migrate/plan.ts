@@ -1,4 +1,6 @@
-/** Compares a folder with a database's history. It finds every reason to refuse before any write. */
+/**
+ * Compares a folder with a database's history. It finds every reason to refuse before any write.
+ */
 
 import { BalsaError } from "../../model/errors.ts";
 import { isLater, isMisordered, labelOf } from "./file-names.ts";
@@ -18,7 +20,9 @@ import { Schema } from "./statements.ts";
 /** The baseline of a database that has none of the migrations. */
 const NONE = "none";
 
-/** What the caller has said about migrations that the history leaves in doubt; see `MigrateOptions`. */
+/**
+ * What the caller has said about migrations that the history leaves in doubt; see `MigrateOptions`.
+ */
 interface Choices {
   readonly baseline?: string | undefined;
   readonly assumeNew?: string | undefined;
@@ -139,7 +143,8 @@ export class Plan {
     }
     const { applied } = this.history;
     const doubt = this.#doubtAboutAll() ?? this.#doubt(assumeNew);
-    // A baseline may be left over in the code. It must not skip what another instance is about to run.
+    // A baseline may be left over in the code. It must not skip what another instance is about to
+    // run.
     const isIncomplete =
       this.#missing.length > 0 || (applied.length === 0 && this.#adopted.size > 0);
     const namesPending = this.pending.some(({ name }) => name === nameOf(baseline));

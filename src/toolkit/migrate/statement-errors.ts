@@ -12,7 +12,10 @@ export function isStatementError(error: unknown): error is StatementError {
   return error instanceof BalsaError && ["REFUSED", "LIMIT_EXCEEDED"].includes(error.code);
 }
 
-/** Adds the statement's file and line to an error. `first` is the index of the migration's first statement in the script. */
+/**
+ * Adds the statement's file and line to an error. `first` is the index of the migration's first
+ * statement in the script.
+ */
 export function withLocation(
   error: StatementError,
   { path, sql }: Migration,

@@ -1,4 +1,6 @@
-/** What the statements of a migration say about its tables and foreign keys, without running them. */
+/**
+ * What the statements of a migration say about its tables and foreign keys, without running them.
+ */
 
 import { controlOf } from "../../model/control-statement.ts";
 import {
@@ -38,7 +40,9 @@ function headOf({ text, tokens }: SplitStatement): Head | null {
 
 /** Follows the tables and views that statements create. */
 export class Schema {
-  /** The parts of each, such as `column a`, `index b` and `trigger c`. All names are in lower case. */
+  /**
+   * The parts of each, such as `column a`, `index b` and `trigger c`. All names are in lower case.
+   */
   readonly tables = new Map<string, Set<string>>();
 
   apply(sql: string): this {

@@ -1,4 +1,7 @@
-/** Decides whether a database file is redirected or stays local, from BALSA_URL, BALSA_FILES and BALSA_LOCAL_FILES. */
+/**
+ * Decides whether a database file is redirected or stays local, from BALSA_URL, BALSA_FILES and
+ * BALSA_LOCAL_FILES.
+ */
 
 import { existsSync } from "node:fs";
 import { normalize, resolve, sep } from "node:path";
@@ -16,7 +19,10 @@ import { checkTimeZone } from "./statements.ts";
 export interface Redirection {
   readonly path: string;
   readonly options: ConnectOptions;
-  /** Call this before a connection's first statement. @throws SqlError SQLITE_CANTOPEN for a new file, unless `mayCreate` */
+  /**
+   * Call this before a connection's first statement.
+   * @throws SqlError SQLITE_CANTOPEN for a new file, unless `mayCreate`
+   */
   prepare(db: Database, mayCreate: boolean): Promise<void>;
 }
 
@@ -44,7 +50,10 @@ export class FileRoutes {
     });
   }
 
-  /** Returns null if the application's own driver should open this name. @throws BalsaError REFUSED if it has no place */
+  /**
+   * Returns null if the application's own driver should open this name.
+   * @throws BalsaError REFUSED if it has no place
+   */
   redirect(filename: unknown): Redirection | null {
     const path = this.#replicatedPath(filename);
     if (path === null) return null;
@@ -63,7 +72,10 @@ export class FileRoutes {
     return redirection;
   }
 
-  /** Call this before a driver that cannot be redirected opens a name. @throws BalsaError REFUSED unless it may stay local */
+  /**
+   * Call this before a driver that cannot be redirected opens a name.
+   * @throws BalsaError REFUSED unless it may stay local
+   */
   requireLocal(filename: unknown, driver: string): void {
     const path = this.#replicatedPath(filename);
     if (path === null) return;
@@ -126,10 +138,13 @@ function redirectionOf(path: string, options: ConnectOptions): Redirection {
   return { path, options, prepare };
 }
 
-/** Checks that the file and the database belong to one installation, and creates both for a new one. */
+/**
+ * Checks that the file and the database belong to one installation, and creates both for a new one.
+ */
 async function prepareDatabase(db: Database, path: string, mayCreate: boolean): Promise<void> {
   const name = db.databaseName;
-  // Another process of the application may be creating the database, the placeholder and the schema, in that order.
+  // Another process of the application may be creating the database, the placeholder and the
+  // schema, in that order.
   const hadFile = existsSync(path);
   const schema = await db
     .prepare("SELECT sql FROM sqlite_schema")

@@ -1,6 +1,7 @@
 /**
  * Keeps the drivers that cannot be redirected from opening a file unnoticed.
- * A native driver is guarded at its addon, which is a file of its own even if the application is bundled.
+ * A native driver is guarded at its addon, which is a file of its own even if the application is
+ * bundled.
  */
 
 import { readFileSync } from "node:fs";

@@ -1,8 +1,10 @@
 /**
- * Entry point "balsa/register": a preload that moves an unchanged application's SQLite files to a cluster.
+ * Entry point "balsa/register": a preload that moves an unchanged application's SQLite files to a
+ * cluster.
  * See docs/guides/applications.md.
  *
- * files.ts decides where each file belongs, sqlite3.ts and knex.ts redirect it, and guards.ts stops all other drivers.
+ * files.ts decides where each file belongs, sqlite3.ts and knex.ts redirect it, and guards.ts stops
+ * all other drivers.
  */
 
 import Module from "node:module";
@@ -12,7 +14,10 @@ import { guardDrivers, warnAboutModule } from "./guards.ts";
 import { redirectBetterSqlite3, reportFailedCommits } from "./knex.ts";
 import { redirectingSqlite3 } from "./sqlite3.ts";
 
-/** The parts of Node's CommonJS loader that its types omit. ES modules also load CommonJS packages through `load`. */
+/**
+ * The parts of Node's CommonJS loader that its types omit. ES modules also load CommonJS packages
+ * through `load`.
+ */
 interface Loader {
   _load(request: string, ...rest: unknown[]): unknown;
   prototype: { load(this: Module, path: string): void };

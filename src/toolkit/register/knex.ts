@@ -1,4 +1,7 @@
-/** Patches the application's own copy of Knex. Its `sqlite3` dialect needs no redirection, because it loads that package. */
+/**
+ * Patches the application's own copy of Knex. Its `sqlite3` dialect needs no redirection, because
+ * it loads that package.
+ */
 
 import { throwAsSqliteError, toParameter, withNumbers } from "../../client/better-sqlite3.ts";
 import { connect } from "../../client/index.ts";
@@ -36,7 +39,10 @@ interface KnexTransaction {
   commit(connection: unknown, value: unknown): Promise<unknown>;
 }
 
-/** Makes `trx.commit()` reject if COMMIT fails. Knex resolves it, so a lost transaction would look committed. */
+/**
+ * Makes `trx.commit()` reject if COMMIT fails. Knex resolves it, so a lost transaction would look
+ * committed.
+ */
 export function reportFailedCommits(prototype: KnexTransaction): void {
   const { commit } = prototype;
   prototype.commit = function (connection, value) {
@@ -77,7 +83,9 @@ export function redirectBetterSqlite3(prototype: Dialect, routes: FileRoutes): v
   };
 }
 
-/** Stands in for a better-sqlite3 database in Knex's pool, and in the application's `afterCreate`. */
+/**
+ * Stands in for a better-sqlite3 database in Knex's pool, and in the application's `afterCreate`.
+ */
 class PooledConnection {
   readonly #sql: SqlConnection;
   readonly #options: DriverOptions;
@@ -128,7 +136,10 @@ class PooledConnection {
     this.exec(`PRAGMA ${text}`);
   }
 
-  /** Queues pragmas that set a value. Nothing else is possible, because the caller does not wait for the result. */
+  /**
+   * Queues pragmas that set a value. Nothing else is possible, because the caller does not wait for
+   * the result.
+   */
   exec(script: string): this {
     for (const { text } of splitStatements(script)) {
       if (!/^pragma\b[^=]*(=|optimize)/i.test(text)) throw notSynchronous();

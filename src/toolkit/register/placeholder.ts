@@ -1,6 +1,7 @@
 /**
- * The text that takes the place of a redirected file. An application that does not find its file may install itself again, and
- * a process without the preload could write to an empty one. SQLite refuses this file with SQLITE_NOTADB.
+ * The text that takes the place of a redirected file. An application that does not find its file
+ * may install itself again, and a process without the preload could write to an empty one. SQLite
+ * refuses this file with SQLITE_NOTADB.
  */
 
 import {
@@ -17,7 +18,10 @@ import { fileSize } from "../../std/files.ts";
 
 export type LocalDatabaseFile =
   | { readonly kind: "missing" | "empty" | "data" }
-  /** `earlierPath` is where it was written, if that is another place. It `isCopy` if that place still has a placeholder. */
+  /**
+   * `earlierPath` is where it was written, if that is another place. It `isCopy` if that place
+   * still has a placeholder.
+   */
   | {
       readonly kind: "placeholder";
       readonly database: string;
@@ -64,7 +68,10 @@ function readHeader(path: string): Buffer {
   }
 }
 
-/** Overwrites the file without emptying it first, because other processes of the application may be reading it. */
+/**
+ * Overwrites the file without emptying it first, because other processes of the application may be
+ * reading it.
+ */
 export function writePlaceholder(path: string, database: string): void {
   const file = openSync(path, constants.O_WRONLY | constants.O_CREAT);
   try {

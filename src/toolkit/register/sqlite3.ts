@@ -1,4 +1,7 @@
-/** The replacement for the `sqlite3` package. The original is loaded only for a database that stays local. */
+/**
+ * The replacement for the `sqlite3` package. The original is loaded only for a database that stays
+ * local.
+ */
 
 import { BalsaError } from "../../model/errors.ts";
 import { redirectFile } from "../adapters/sqlite3/connection.ts";
@@ -49,7 +52,10 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
   return driver;
 }
 
-/** Retries until the cluster answers, because applications do not open a database again after that has failed. */
+/**
+ * Retries until the cluster answers, because applications do not open a database again after that
+ * has failed.
+ */
 async function whenAvailable(prepare: () => Promise<void>): Promise<void> {
   for (;;) {
     try {
@@ -61,7 +67,10 @@ async function whenAvailable(prepare: () => Promise<void>): Promise<void> {
   }
 }
 
-/** Gives a local database the methods that the application has added to the class, or defined in a subclass. */
+/**
+ * Gives a local database the methods that the application has added to the class, or defined in a
+ * subclass.
+ */
 function withAddedMethods(local: object, prototype: object | null): object {
   if (prototype === null) return local;
   for (const [name, descriptor] of Object.entries(Object.getOwnPropertyDescriptors(prototype)))

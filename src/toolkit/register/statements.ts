@@ -1,4 +1,7 @@
-/** Checks an application's statements, whose errors it may swallow and whose author has never read Balsa's rules. */
+/**
+ * Checks an application's statements, whose errors it may swallow and whose author has never read
+ * Balsa's rules.
+ */
 
 import { BalsaError } from "../../model/errors.ts";
 import { isOperator, nameAt, tokenize, wordOf } from "../../model/tokenizer.ts";
@@ -23,7 +26,10 @@ export async function checked<T>(
   }
 }
 
-/** @throws BalsaError REFUSED if SQL depends on the local time zone, and this process is not in UTC as the nodes are */
+/**
+ * @throws BalsaError REFUSED if SQL depends on the local time zone, and this process is not in UTC
+ *   as the nodes are
+ */
 export function checkTimeZone(sql: string, values: readonly unknown[] = []): void {
   if (!usesTimeZone(sql, values)) return;
   const year = new Date().getFullYear();

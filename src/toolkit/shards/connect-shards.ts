@@ -1,4 +1,7 @@
-/** A client for the databases of all shards. It keeps a copy of the directory, so it does not depend on the first shard. */
+/**
+ * A client for the databases of all shards. It keeps a copy of the directory, so it does not depend
+ * on the first shard.
+ */
 
 import { Client } from "../../client/client.ts";
 import { Database } from "../../client/database.ts";
@@ -12,15 +15,20 @@ import type { ConnectTarget } from "../../client/url.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { Directory, resolveShardOptions } from "./directory.ts";
 
-/** How often the directory is checked for changes. Moves do not wait for this, because the source redirects its clients. */
+/**
+ * How often the directory is checked for changes. Moves do not wait for this, because the source
+ * redirects its clients.
+ */
 const REFRESH_MS = 1_000;
 
 /**
- * Like `connect`, but `database(name)` and `databases` cover all shards (docs/guides/shards.md). This is a preview.
- * `ready()` also loads the locations of all databases, after which the first shard may go down without affecting the others.
+ * Like `connect`, but `database(name)` and `databases` cover all shards (docs/guides/shards.md).
+ * This is a preview. `ready()` also loads the locations of all databases, after which the first
+ * shard may go down without affecting the others.
  *
  * @param target the first shard, whose main database the returned object uses
- * @throws BalsaError INVALID_ARGUMENT as `connect` does, or for a token, because it would be valid on one cluster only
+ * @throws BalsaError INVALID_ARGUMENT as `connect` does, or for a token, because it would be valid
+ *   on one cluster only
  * @example
  * const shards = connectShards(process.env.DATABASE_URL);
  * await shards.databases.create("acme");

@@ -1,7 +1,8 @@
 /**
  * The list of shards and their databases, which is a hidden database on the first shard.
  *
- * It keeps names unique. Its record of where a database lives is only a hint: the shards' catalogs decide that.
+ * It keeps names unique. Its record of where a database lives is only a hint: the shards' catalogs
+ * decide that.
  */
 
 import { randomUUID } from "node:crypto";
@@ -33,8 +34,9 @@ import { type Placement, place } from "./placement.ts";
 import { hasCode, type Inventory, onShard, refusal, Shard, type ShardRow } from "./shard.ts";
 
 /**
- * A placement gets a new version whenever clients must learn of it, which is why it is replaced rather than updated.
- * Versions start at the log time in microseconds, so that running clients find those of a rebuilt directory newer.
+ * A placement gets a new version whenever clients must learn of it, which is why it is replaced
+ * rather than updated. Versions start at the log time in microseconds, so that running clients find
+ * those of a rebuilt directory newer.
  */
 const SCHEMA = `
   CREATE TABLE IF NOT EXISTS directory AS SELECT hex(randomblob(16)) AS id;
@@ -108,9 +110,12 @@ export class Directory implements DatabasePlacer {
     await Promise.all([this.#home, ...this.#clients.values()].map((client) => client.close()));
   }
 
-  // --- shards -------------------------------------------------------------------------------------------------
+  // --- shards ------------------------------------------------------------------------------------
 
-  /** Returns the shards without the checks of `shards`. There are none if the cluster has no directory. */
+  /**
+   * Returns the shards without the checks of `shards`. There are none if the cluster has no
+   * directory.
+   */
   async listedShards(options = this.#options): Promise<Shard[]> {
     try {
       const rows = await shardRows(this.db(options));
@@ -187,7 +192,10 @@ export class Directory implements DatabasePlacer {
     await publishShards(await this.shards(), this.cluster ?? "");
   }
 
-  /** Builds the statements that record a shard and its databases. With `INSERT`, they fail if a name is taken. */
+  /**
+   * Builds the statements that record a shard and its databases. With `INSERT`, they fail if a name
+   * is taken.
+   */
   registration(
     { shard, names }: Pick<Inventory, "shard" | "names">,
     verb: "INSERT" | "REPLACE",
@@ -205,7 +213,7 @@ export class Directory implements DatabasePlacer {
     ];
   }
 
-  // --- databases ----------------------------------------------------------------------------------------------
+  // --- databases ---------------------------------------------------------------------------------
 
   placements(): Promise<Placement[]> {
     return this.db().sql<Placement>`SELECT * FROM placement ORDER BY name`.all();
@@ -235,7 +243,9 @@ export class Directory implements DatabasePlacer {
       WHERE version > ${after} AND created ORDER BY version`.all();
   }
 
-  /** Records that a database exists on a shard, unless its placement has changed since it was read. */
+  /**
+   * Records that a database exists on a shard, unless its placement has changed since it was read.
+   */
   async point({ version }: Placement, shard: string, options = this.#options): Promise<void> {
     await this.db(options).sql`
       REPLACE INTO placement SELECT NULL, name, ${shard}, id, 1, pinned FROM placement WHERE version = ${version}`.run();
@@ -253,7 +263,10 @@ export class Directory implements DatabasePlacer {
     return rows.map(({ name }) => name);
   }
 
-  /** Reserves the name first. All attempts to create it then go to the same shard, even after a crash. */
+  /**
+   * Reserves the name first. All attempts to create it then go to the same shard, even after a
+   * crash.
+   */
   async create(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void> {
     if (name === MAIN) throw databaseExists(name);
     const chosen = place(name, await this.shards(options));
@@ -296,7 +309,10 @@ export class Directory implements DatabasePlacer {
     return isMain(name) ? run(this.#home) : this.follow(name, ({ client }) => run(client), options);
   }
 
-  /** Calls `run` for the shard that the directory names, and again for the next shard whenever it throws DATABASE_MOVED. */
+  /**
+   * Calls `run` for the shard that the directory names, and again for the next shard whenever it
+   * throws DATABASE_MOVED.
+   */
   async follow<T>(
     name: string,
     run: (shard: Shard) => Promise<T>,
@@ -322,7 +338,10 @@ function shardRows(directory: Database): Promise<ShardRow[]> {
   return rowsIfAny(directory.sql<ShardRow>`SELECT * FROM shard ORDER BY name`.all());
 }
 
-/** @throws BalsaError REFUSED if a cluster holds a directory. A restored copy does not count: it lists another cluster. */
+/**
+ * @throws BalsaError REFUSED if a cluster holds a directory. A restored copy does not count: it
+ *   lists another cluster.
+ */
 export async function requireNoDirectory(shard: Shard): Promise<void> {
   const rows = await shard.named(shardRows(shard.database(DIRECTORY)));
   if (rows.some(({ cluster }) => cluster === shard.cluster))

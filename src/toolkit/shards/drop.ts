@@ -1,4 +1,7 @@
-/** Drops a database and its hidden copies on all shards, and recognizes it if a restored shard brings it back. */
+/**
+ * Drops a database and its hidden copies on all shards, and recognizes it if a restored shard
+ * brings it back.
+ */
 
 import type { Database } from "../../client/database.ts";
 import type { ResolvedCallOptions } from "../../client/options.ts";
@@ -42,7 +45,8 @@ export async function dropEverywhere(
     // Nothing is deleted unless all shards can record the drop.
     if (round === 0) await Promise.all(shards.map(requireMark));
     const inventories = await survey(shards);
-    // If another call has finished the drop, the inventories may show a new database with this name.
+    // If another call has finished the drop, the inventories may show a new database with this
+    // name.
     if ((await directory.find(name, options))?.id !== placement.id) return;
     const other = findRevived(inventories, [placement], new Set());
     if (other.length > 0) throw refusal(other.map(describeRevived).join("\n"));
@@ -63,7 +67,10 @@ export async function dropEverywhere(
   throw refusal(`the database "${name}" keeps moving: stop the moves, and drop it again`);
 }
 
-/** The owner checks this too, but between the release and the activation of a move, only hidden copies exist. */
+/**
+ * The owner checks this too, but between the release and the activation of a move, only hidden
+ * copies exist.
+ */
 async function requireUnprotected(name: string, { shard, names, moves }: Inventory): Promise<void> {
   const arriving = moves.filter((move) => move.name === name && move.state === "arriving");
   for (const copy of [name, ...arriving.map(({ ticket }) => copyName(ticket))]) {
@@ -87,7 +94,10 @@ export function removalOf({ name, state, ticket }: MoveRecord): CatalogChange {
   return moveChange(name, { step: state === "left" ? "forget" : "cancel", ticket });
 }
 
-/** Every shard records the drop, because any of them may be restored to an earlier point, including the first. */
+/**
+ * Every shard records the drop, because any of them may be restored to an earlier point, including
+ * the first.
+ */
 async function forget(
   directory: Listing,
   { name, id }: Placement,

@@ -5,7 +5,8 @@ import { Directory, resolveShardOptions } from "./directory.ts";
 import { ShardAdmin } from "./shard-admin.ts";
 
 /**
- * Does nothing if the shard is listed under other addresses than its nodes', such as that of a load balancer.
+ * Does nothing if the shard is listed under other addresses than its nodes', such as that of a load
+ * balancer.
  *
  * @param options connect to the shard
  * @param addresses those of its members before the change

@@ -1,7 +1,8 @@
 /**
  * The hidden database that marks a cluster as a shard.
  *
- * It repeats what the directory knows and the catalogs do not: the list of shards, and the identities of dropped databases.
+ * It repeats what the directory knows and the catalogs do not: the list of shards, and the
+ * identities of dropped databases.
  */
 
 import type { Database } from "../../client/database.ts";
@@ -22,7 +23,10 @@ export const DROPPED_SCHEMA =
 
 const IDENTITIES_PER_WRITE = 10_000;
 
-/** Makes a cluster create databases only through this directory. @throws BalsaError REFUSED if it belongs to another */
+/**
+ * Makes a cluster create databases only through this directory.
+ * @throws BalsaError REFUSED if it belongs to another
+ */
 export async function markShard(shard: Shard, directoryId: string): Promise<void> {
   const db = await shard.createIfMissing(SHARD_MARK);
   const [, , , found] = await db.batch([

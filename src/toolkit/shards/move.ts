@@ -1,7 +1,8 @@
 /**
  * Moves one database to another shard while it is in use (docs/decisions/databases.md#shards).
  *
- * The nodes check every step, so a mover may die or stall at any point, and several may run at once.
+ * The nodes check every step, so a mover may die or stall at any point, and several may run at
+ * once.
  */
 
 import { randomBytes } from "node:crypto";
@@ -37,12 +38,16 @@ export interface MoveProgress extends PlannedMove {
 
 export interface MoveOptions {
   /**
-   * The longest time that a database's writes may wait, in milliseconds. After it, they resume and the move fails. Default 8,000,
-   * range 100 to 600,000. Keep it below the `deadlineMs` of the database's clients.
+   * The longest time that a database's writes may wait, in milliseconds. After it, they resume and
+   * the move fails. Default 8,000, range 100 to 600,000. Keep it below the `deadlineMs` of the
+   * database's clients.
    */
   readonly maxPauseMs?: number | undefined;
   readonly onProgress?: ((progress: MoveProgress) => void) | undefined;
-  /** Aborting this signal makes the call fail with CANCELLED, once the current move has been rolled back or completed. */
+  /**
+   * Aborting this signal makes the call fail with CANCELLED, once the current move has been rolled
+   * back or completed.
+   */
   readonly signal?: AbortSignal | undefined;
 }
 
@@ -108,7 +113,10 @@ export async function moveDatabase(
   await finishMove(task, { ticket, secret });
 }
 
-/** Rolls a move back unless it has been committed. @returns the state that it had on the source, if any */
+/**
+ * Rolls a move back unless it has been committed.
+ * @returns the state that it had on the source, if any
+ */
 async function abandon({ name, source, target }: MoveTask, ticket: string) {
   const readState = async () =>
     (await source.inventory()).moves.find((move) => move.ticket === ticket)?.state;
@@ -147,13 +155,19 @@ export async function finishMove(
   await source.dropIfExists(copyName(ticket));
 }
 
-/** Describes a committed move that its target does not know, because the target has been rolled back. */
+/**
+ * Describes a committed move that its target does not know, because the target has been rolled
+ * back.
+ */
 export function lostMove(name: string, source: Shard, target: Shard): string {
   const advice = `run balsa shards replace ${target.name}=${target.endpoints}, so that shard "${source.name}" takes it back`;
   return `shard "${target.name}" has lost the database "${name}", which was moving to it: ${advice}`;
 }
 
-/** @throws BalsaError REFUSED if a database would lose its backups or users on the target, or behave differently there */
+/**
+ * @throws BalsaError REFUSED if a database would lose its backups or users on the target, or behave
+ *   differently there
+ */
 export async function checkCompatible(source: Shard, target: Shard): Promise<void> {
   const describe = (shard: Shard) =>
     shard.askLeader(async (admin) => ({ ...(await admin.leader()), users: await admin.users() }));

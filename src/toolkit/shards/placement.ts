@@ -1,4 +1,7 @@
-/** Weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted Distributed Hash Tables", 2005). */
+/**
+ * Weighted rendezvous hashing (Schindelhauer and Schomaker, "Weighted Distributed Hash Tables",
+ * 2005).
+ */
 
 import { createHash } from "node:crypto";
 import { BalsaError } from "../../model/errors.ts";
@@ -18,8 +21,9 @@ export interface Placement {
 const HASH_BYTES = 6;
 
 /**
- * Returns the shard with the highest score for a database. A score does not depend on the other shards, so adding one moves
- * databases only to it. Changing this function would move most databases at the next rebalance.
+ * Returns the shard with the highest score for a database. A score does not depend on the other
+ * shards, so adding one moves databases only to it. Changing this function would move most
+ * databases at the next rebalance.
  *
  * @throws BalsaError REFUSED if all weights are 0
  */

@@ -1,7 +1,9 @@
 /**
- * Compares the shards' catalogs with each other and with the directory, after interrupted moves and restores.
+ * Compares the shards' catalogs with each other and with the directory, after interrupted moves and
+ * restores.
  *
- * The catalogs are not read at the same instant, so a database that is moving can appear on two shards or on none.
+ * The catalogs are not read at the same instant, so a database that is moving can appear on two
+ * shards or on none.
  */
 
 import { isDeepStrictEqual } from "node:util";
@@ -46,7 +48,10 @@ function arrivalOf({ route, ticket }: MoveRecord, inventories: readonly Inventor
   };
 }
 
-/** Completes the moves that were committed, removes the remains of those that were aborted, and corrects all routes. */
+/**
+ * Completes the moves that were committed, removes the remains of those that were aborted, and
+ * corrects all routes.
+ */
 export async function reconcile(directory: Directory): Promise<void> {
   const shards = await directory.shards();
   const before = await survey(shards);
@@ -73,7 +78,10 @@ export async function reconcile(directory: Directory): Promise<void> {
   }
 }
 
-/** Points the redirects of finished moves straight to the present owners, so that they depend on no other shard. */
+/**
+ * Points the redirects of finished moves straight to the present owners, so that they depend on no
+ * other shard.
+ */
 async function updateRedirects(
   before: readonly Inventory[],
   after: readonly Inventory[],
@@ -92,7 +100,10 @@ async function updateRedirects(
   }
 }
 
-/** A move begins on its source. If the target knew it `before` and it is not running `after`, it can never be committed. */
+/**
+ * A move begins on its source. If the target knew it `before` and it is not running `after`, it can
+ * never be committed.
+ */
 function remainsOfMoves(before: readonly Inventory[], after: readonly Inventory[]) {
   const running = new Set(after.flatMap(unfinished).map(({ ticket }) => ticket));
   const hasEnded = (ticket: string | undefined) => ticket !== undefined && !running.has(ticket);
@@ -104,7 +115,10 @@ function remainsOfMoves(before: readonly Inventory[], after: readonly Inventory[
   }));
 }
 
-/** Whether a leftover copy may hold the latest data. If its source has been lost, nothing shows whether it was committed. */
+/**
+ * Whether a leftover copy may hold the latest data. If its source has been lost, nothing shows
+ * whether it was committed.
+ */
 function isInDoubt(
   { name, route }: MoveRecord,
   inventories: readonly Inventory[],
@@ -116,7 +130,10 @@ function isInDoubt(
   );
 }
 
-/** Serves or deletes a leftover copy. @throws BalsaError REFUSED if there is no such copy, or it would be a second owner */
+/**
+ * Serves or deletes a leftover copy.
+ * @throws BalsaError REFUSED if there is no such copy, or it would be a second owner
+ */
 export async function resolveCopy(
   directory: Directory,
   ticket: string,
@@ -146,7 +163,10 @@ function isMissing(name: string, inventories: readonly Inventory[]): boolean {
   );
 }
 
-/** Describes the databases that are on several shards or none, that the directory lacks, or that were dropped. */
+/**
+ * Describes the databases that are on several shards or none, that the directory lacks, or that
+ * were dropped.
+ */
 export function findProblems(
   placements: readonly Placement[],
   inventories: readonly Inventory[],
@@ -188,10 +208,11 @@ function duplicate(name: string, owners: readonly string[]): string {
 }
 
 /**
- * Gives each database one owner after some shards have been restored, and records the shards in the directory.
+ * Gives each database one owner after some shards have been restored, and records the shards in the
+ * directory.
  * @param keep the names of dropped databases that are to be served again
- * @throws BalsaError REFUSED if a shard has another dropped database, or two have the same one, because only the operator
- *   knows which data to give up
+ * @throws BalsaError REFUSED if a shard has another dropped database, or two have the same one,
+ *   because only the operator knows which data to give up
  */
 export async function adoptShards(
   directory: Directory,

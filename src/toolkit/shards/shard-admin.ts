@@ -36,7 +36,10 @@ export interface ShardsStatus {
   readonly moves: readonly PlannedMove[];
   /** The databases that `rebalance` leaves in place. */
   readonly pinned: readonly string[];
-  /** Describes each shard that is down or has outdated endpoints or a broken mark, and each database without one owner. */
+  /**
+   * Describes each shard that is down or has outdated endpoints or a broken mark, and each database
+   * without one owner.
+   */
   readonly problems: readonly string[];
 }
 
@@ -81,12 +84,14 @@ export class ShardAdmin {
   }
 
   /**
-   * Adds a cluster with its databases, or changes a shard's weight. Nothing moves until `rebalance`. The first shard must be the
-   * cluster to which this object connects.
+   * Adds a cluster with its databases, or changes a shard's weight. Nothing moves until
+   * `rebalance`. The first shard must be the cluster to which this object connects.
    *
    * @param endpoints addresses that all clients can reach
-   * @param options `weight` is the shard's relative share of the databases, from 1 to 1,000,000. A new shard's default is 1.
-   * @throws BalsaError REFUSED if the name, the cluster or the name of one of its databases is taken
+   * @param options `weight` is the shard's relative share of the databases, from 1 to 1,000,000. A
+   *   new shard's default is 1.
+   * @throws BalsaError REFUSED if the name, the cluster or the name of one of its databases is
+   *   taken
    * @example
    * await shardAdmin.add("c", "db-7,db-8,db-9", { weight: 2 });
    */
@@ -139,12 +144,14 @@ export class ShardAdmin {
   }
 
   /**
-   * Records the shards' new addresses, or the clusters that were restored in their place. Pass all that have changed.
-   * Null removes a shard that no longer exists. If that is the first, the shard to which this object connects rebuilds the
-   * directory, and becomes the first. A directory or a shard's mark that is broken on all nodes is rebuilt too.
+   * Records the shards' new addresses, or the clusters that were restored in their place. Pass all
+   * that have changed. Null removes a shard that no longer exists. If that is the first, the shard
+   * to which this object connects rebuilds the directory, and becomes the first. A directory or a
+   * shard's mark that is broken on all nodes is rebuilt too.
    *
    * @param options `keep` names the dropped databases that a restored shard is to serve again
-   * @throws BalsaError REFUSED if a replaced cluster is still running, a database is on two shards, or a shard has a dropped one
+   * @throws BalsaError REFUSED if a replaced cluster is still running, a database is on two shards,
+   *   or a shard has a dropped one
    * @example
    * await shardAdmin.replace({ b: "db-10,db-11,db-12" });
    */
@@ -201,7 +208,10 @@ export class ShardAdmin {
     await reconcile(directory);
   }
 
-  /** Returns the mark of the cluster to which this object connects, or else that of one of the given shards. */
+  /**
+   * Returns the mark of the cluster to which this object connects, or else that of one of the given
+   * shards.
+   */
   async #findMark(endpoints: Parameters<ShardAdmin["replace"]>[0]): Promise<Mark> {
     let mark = await this.#directory.ownMark().catch(ignore("DATABASE_BROKEN"));
     for (const [name, given] of Object.entries(endpoints)) {
@@ -219,9 +229,11 @@ export class ShardAdmin {
   }
 
   /**
-   * Serves or deletes a leftover copy that `status` reports. It remains from a move whose source was lost or restored.
+   * Serves or deletes a leftover copy that `status` reports. It remains from a move whose source
+   * was lost or restored.
    *
-   * @throws BalsaError REFUSED if there is no such copy, or if it is to be used while a shard has the database
+   * @throws BalsaError REFUSED if there is no such copy, or if it is to be used while a shard has
+   *   the database
    * @example
    * await shardAdmin.resolve("5f1c9a0e7b3d4c2a8e6f0b1d9c7a5e3f", "discard");
    */
@@ -234,9 +246,11 @@ export class ShardAdmin {
   /**
    * Returns each shard's databases, and any problems.
    *
-   * @throws BalsaError DEADLINE_EXCEEDED if the first shard is unavailable, or REFUSED if the cluster is not the first shard
+   * @throws BalsaError DEADLINE_EXCEEDED if the first shard is unavailable, or REFUSED if the
+   *   cluster is not the first shard
    * @example
-   * for (const { name, databases } of (await shardAdmin.status()).shards) console.log(name, databases?.length);
+   * for (const { name, databases } of (await shardAdmin.status()).shards)
+   *   console.log(name, databases?.length);
    */
   async status(): Promise<ShardsStatus> {
     const first = await this.#status();
@@ -286,11 +300,13 @@ export class ShardAdmin {
   }
 
   /**
-   * Moves a database while it is in use, and pins it to its new shard. It takes over any other move of that database.
+   * Moves a database while it is in use, and pins it to its new shard. It takes over any other move
+   * of that database.
    *
-   * @param to the name of a shard, or null to unpin the database and move it to where `rebalance` would
-   * @throws BalsaError NO_SUCH_DATABASE; LIMIT_EXCEEDED beyond 1 GiB; REFUSED if the shards are not set up alike, the pause would
-   *   exceed `maxPauseMs`, or another move took over
+   * @param to the name of a shard, or null to unpin the database and move it to where `rebalance`
+   *   would
+   * @throws BalsaError NO_SUCH_DATABASE; LIMIT_EXCEEDED beyond 1 GiB; REFUSED if the shards are not
+   *   set up alike, the pause would exceed `maxPauseMs`, or another move took over
    * @example
    * await shardAdmin.move("acme", "c");
    */
@@ -307,10 +323,12 @@ export class ShardAdmin {
   }
 
   /**
-   * Rolls back the move of a database, or completes it if the source has already given the database up.
+   * Rolls back the move of a database, or completes it if the source has already given the database
+   * up.
    *
    * @returns the name of the shard that has the database
-   * @throws BalsaError NO_SUCH_DATABASE; DEADLINE_EXCEEDED if a shard is down, though writes resume if the source is up
+   * @throws BalsaError NO_SUCH_DATABASE; DEADLINE_EXCEEDED if a shard is down, though writes resume
+   *   if the source is up
    * @example
    * console.log(`acme is on ${await shardAdmin.abort("acme")}`);
    */
@@ -334,7 +352,8 @@ export class ShardAdmin {
   }
 
   /**
-   * Moves each database that is not pinned to the shard that weighted rendezvous hashing chooses, one at a time.
+   * Moves each database that is not pinned to the shard that weighted rendezvous hashing chooses,
+   * one at a time.
    *
    * @throws the same errors as `move`, except that it skips a database that exceeds a limit
    * @example

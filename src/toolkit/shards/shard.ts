@@ -95,8 +95,9 @@ export class Shard implements ShardRow {
   }
 
   /**
-   * Returns the endpoints that the shard should be listed under: those that are still members, and all other voters.
-   * If none is a member's address, they are those of a load balancer, and stay as they are.
+   * Returns the endpoints that the shard should be listed under: those that are still members, and
+   * all other voters. If none is a member's address, they are those of a load balancer, and stay as
+   * they are.
    */
   async currentEndpoints(): Promise<string> {
     const { members } = await this.askLeader((admin) => admin.leader());
@@ -107,7 +108,10 @@ export class Shard implements ShardRow {
     return kept.length === 0 ? this.endpoints : [...new Set([...kept, ...voters])].join();
   }
 
-  /** Retries a read-only admin call until the deadline. `ClusterAdmin` itself does not retry if the leader fails mid-call. */
+  /**
+   * Retries a read-only admin call until the deadline. `ClusterAdmin` itself does not retry if the
+   * leader fails mid-call.
+   */
   async askLeader<T>(ask: (admin: ClusterAdmin) => Promise<T>): Promise<T> {
     for (const beganMs = performance.now(); ; ) {
       try {
@@ -146,7 +150,10 @@ export function ownedBy({ names }: Inventory): string[] {
   return [...names.keys()].filter((name) => !isStagingName(name));
 }
 
-/** Returns the moves that have begun on a shard and not ended. The last step of a move drops the source's copy. */
+/**
+ * Returns the moves that have begun on a shard and not ended. The last step of a move drops the
+ * source's copy.
+ */
 export function unfinished({ names, moves }: Inventory): MoveRecord[] {
   return moves.filter(
     ({ state, ticket }) => state === "leaving" || (state === "left" && names.has(copyName(ticket))),

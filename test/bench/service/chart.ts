@@ -1,4 +1,7 @@
-/** Draws the README's chart: for each workload and number of callers, which system is faster and by what factor. */
+/**
+ * Draws the README's chart: for each workload and number of callers, which system is faster and by
+ * what factor.
+ */
 
 import type { Workload } from "./comparisons.ts";
 import { BALSA, POSTGRES, type RecordedReport, type Recording } from "./report.ts";
@@ -40,7 +43,9 @@ const FACTOR_WIDTH = 42;
 const ROWS_TOP = 112;
 const ROW_HEIGHT = 24;
 
-/** The chart has its own background, because the theme of the page may differ from the browser's. */
+/**
+ * The chart has its own background, because the theme of the page may differ from the browser's.
+ */
 const STYLE = `<style>
 text { font: 13px system-ui, "Segoe UI", Helvetica, Arial, sans-serif; fill: #1f2328 }
 .title { font-size: 16px } .title, .heading { font-weight: 600 } .note { font-size: 11.5px; fill: #59636e }
@@ -63,7 +68,10 @@ function text(style: string, x: number, y: number, content: string, anchor = "st
   return `<text class="${style}" x="${round(x)}" y="${y}" text-anchor="${anchor}">${escaped}</text>`;
 }
 
-/** Draws a bar from the axis at `x`, with its factor at the tip and Balsa's rate on the other side of the axis. */
+/**
+ * Draws a bar from the axis at `x`, with its factor at the tip and Balsa's rate on the other side
+ * of the axis.
+ */
 function bar(x: number, y: number, rate: number, ratio: number, scale: number): string[] {
   const factor = Math.max(ratio, 1 / ratio);
   const length = Math.log(factor) * scale;

@@ -51,8 +51,9 @@ export type Workload = keyof typeof COMPARISONS;
 export const WORKLOADS = Object.keys(COMPARISONS) as Workload[];
 
 /**
- * The workloads of a group take turns, and share the measurements of operations that they have in common. Interactive
- * transactions come last, because they turn on async context tracking in Balsa's client.
+ * The workloads of a group take turns, and share the measurements of operations that they have in
+ * common. Interactive transactions come last, because they turn on async context tracking in
+ * Balsa's client.
  */
 export const GROUPS: readonly (readonly Workload[])[] = [
   ["read"],

@@ -1,7 +1,9 @@
 /**
- * A slow network or a slow disk, simulated by a library that is preloaded into the clients and all servers (delay.cc).
+ * A slow network or a slow disk, simulated by a library that is preloaded into the clients and all
+ * servers (delay.cc).
  *
- * Unlike netem or device-mapper, this needs neither root nor kernel modules, and it does not affect other processes.
+ * Unlike netem or device-mapper, this needs neither root nor kernel modules, and it does not affect
+ * other processes.
  */
 
 import { execFileSync } from "node:child_process";
@@ -14,7 +16,10 @@ const DELAY_MS = 1;
 /** Long enough that an operation does not take this long by itself. */
 const PROBE_MS = 25;
 
-/** How many delays an operation must wait for. A write needs one round trip to the leader and one to a follower. */
+/**
+ * How many delays an operation must wait for. A write needs one round trip to the leader and one to
+ * a follower.
+ */
 const WAITS = { network: { read: 1, insert: 2 }, disk: { read: 0, insert: 1 } };
 
 export class Delay {
@@ -41,7 +46,8 @@ export class Delay {
   /**
    * Turns the delay on, and returns a sentence for each system with its latencies before and after.
    *
-   * @throws Error if a system bypasses the library, which shows when the delay is briefly made much longer
+   * @throws Error if a system bypasses the library, which shows when the delay is briefly made much
+   *   longer
    */
   async start(systems: readonly System[], seconds: number): Promise<string[]> {
     const before = [];

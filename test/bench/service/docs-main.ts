@@ -1,4 +1,7 @@
-/** `npm run bench-docs` regenerates the chart and the tables from the recorded results, without measuring. */
+/**
+ * `npm run bench-docs` regenerates the chart and the tables from the recorded results, without
+ * measuring.
+ */
 
 import { readRecording, writeRecording } from "./recording.ts";
 

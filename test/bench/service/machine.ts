@@ -13,13 +13,19 @@ export async function run(program: string, args: readonly string[], options = {}
   return (await promisify(execFile)(program, args, options)).stdout;
 }
 
-/** Waits for the end of its input, stops PostgreSQL, and removes the directory once nothing writes to it anymore. */
+/**
+ * Waits for the end of its input, stops PostgreSQL, and removes the directory once nothing writes
+ * to it anymore.
+ */
 const CLEAN_UP = `
   read -r _
   for file in "$0"/postgres-*/*/postmaster.pid; do kill -QUIT "$(head -n 1 "$file")"; done
   for _ in 1 2 3 4 5; do rm -rf "$0" && break; sleep 1; done`;
 
-/** Creates a directory that a separate process cleans up, so that this also happens if the benchmark is killed. */
+/**
+ * Creates a directory that a separate process cleans up, so that this also happens if the benchmark
+ * is killed.
+ */
 export function scratchDirectory(): { readonly dir: string; remove(): Promise<unknown> } {
   const dir = mkdtempSync(join(tmpdir(), "balsa-service-"));
   // PostgreSQL may run as another user.
@@ -43,7 +49,10 @@ export function scratchDirectory(): { readonly dir: string; remove(): Promise<un
 
 const SAMPLE_MS = 50;
 
-/** Flushes dirty pages, and waits until less than half a core is busy. Returns false if that takes over `limitMs`. */
+/**
+ * Flushes dirty pages, and waits until less than half a core is busy. Returns false if that takes
+ * over `limitMs`.
+ */
 export async function becomesIdle(limitMs: number): Promise<boolean> {
   const busyMs = () =>
     cpus().reduce((sum, { times }) => sum + times.user + times.nice + times.sys, 0);

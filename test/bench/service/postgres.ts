@@ -1,4 +1,7 @@
-/** A PostgreSQL primary with two standbys and quorum commit, and a pool of 32 connections that prepares every statement. */
+/**
+ * A PostgreSQL primary with two standbys and quorum commit, and a pool of 32 connections that
+ * prepares every statement.
+ */
 
 import { execFileSync } from "node:child_process";
 import { appendFileSync, chownSync, existsSync, mkdirSync, readdirSync } from "node:fs";
@@ -66,7 +69,10 @@ function unprivilegedUser(): { uid: number; gid: number } | null {
   return { uid: id("-u"), gid: id("-g") };
 }
 
-/** Loads the primary, copies it, and starts all three servers. They run until the scratch directory is removed (machine.ts). */
+/**
+ * Loads the primary, copies it, and starts all three servers. They run until the scratch directory
+ * is removed (machine.ts).
+ */
 export async function startPostgres(
   bin: string,
   dir: string,

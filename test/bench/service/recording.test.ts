@@ -1,4 +1,6 @@
-/** Tests that the README's chart and the tables of docs/PERFORMANCE.md show the recorded results. */
+/**
+ * Tests that the README's chart and the tables of docs/PERFORMANCE.md show the recorded results.
+ */
 
 import { cpSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -12,7 +14,10 @@ import { BALSA, POSTGRES, type Report } from "./report.ts";
 const ROOT = join(import.meta.dirname, "../../..");
 const FILES = filesOf(readRecording());
 
-/** Balsa runs 1,000 operations per second. PostgreSQL runs 4,000 reads, 1,100 pages, and 500 of everything else. */
+/**
+ * Balsa runs 1,000 operations per second. PostgreSQL runs 4,000 reads, 1,100 pages, and 500 of
+ * everything else.
+ */
 const REPORT: Report = {
   condition: "base",
   versions: { [POSTGRES]: "99" },

@@ -1,4 +1,7 @@
-/** The recorded results of the service benchmark, and the chart and tables that are generated from them. */
+/**
+ * The recorded results of the service benchmark, and the chart and tables that are generated from
+ * them.
+ */
 
 import { readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -21,7 +24,10 @@ export function readRecording(root = ROOT): Recording {
   return JSON.parse(readFileSync(join(root, RESULTS), "utf8"));
 }
 
-/** Returns the contents of each generated file by path. In the page, only the text between the markers is replaced. */
+/**
+ * Returns the contents of each generated file by path. In the page, only the text between the
+ * markers is replaced.
+ */
 export function filesOf(recording: Recording, root = ROOT): Record<string, string> {
   let page = readFileSync(join(root, PAGE), "utf8");
   for (const [condition, report] of Object.entries(recording)) {

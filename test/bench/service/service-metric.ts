@@ -1,4 +1,7 @@
-/** Compares Balsa with PostgreSQL on the work that services do. docs/PERFORMANCE.md describes the method. */
+/**
+ * Compares Balsa with PostgreSQL on the work that services do. docs/PERFORMANCE.md describes the
+ * method.
+ */
 
 import { writeFileSync } from "node:fs";
 import { resolve } from "node:path";

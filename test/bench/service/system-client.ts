@@ -1,8 +1,8 @@
 /**
  * A system under test, whose client runs in a child process (system-main.ts).
  *
- * Clients that shared a process would slow each other down. For example, Balsa's transactions turn on async context tracking,
- * which makes every promise more expensive before Node 24.
+ * Clients that shared a process would slow each other down. For example, Balsa's transactions turn
+ * on async context tracking, which makes every promise more expensive before Node 24.
  */
 
 import { type ChildProcess, fork } from "node:child_process";

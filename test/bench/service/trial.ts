@@ -1,4 +1,7 @@
-/** Measures all systems under one condition. They take short turns, because the speed of a machine drifts within seconds. */
+/**
+ * Measures all systems under one condition. They take short turns, because the speed of a machine
+ * drifts within seconds.
+ */
 
 import { type Figure, median } from "../measure.ts";
 import type { ServiceSettings } from "../settings.ts";
@@ -153,7 +156,10 @@ export class Trial {
     this.#progress(`${workload} × ${callers}: ${rates.join(", ")}`);
   }
 
-  /** Reads each leader's copy of a large database. Otherwise, chance would decide which system has to wait for the disk. */
+  /**
+   * Reads each leader's copy of a large database. Otherwise, chance would decide which system has
+   * to wait for the disk.
+   */
   async #fillCache(): Promise<void> {
     if (this.report.condition !== "large") return;
     const fill = async (system: System) =>

@@ -23,7 +23,10 @@ export interface Dataset {
 
 export const SMALL: Dataset = { accounts: 10_000, posts: 200_000, name: "user", body: TEXT };
 
-/** Half accounts and half posts. Rows take 1 KiB each, because narrow rows would take ten times as long to load. */
+/**
+ * Half accounts and half posts. Rows take 1 KiB each, because narrow rows would take ten times as
+ * long to load.
+ */
 export function datasetOfSize(mib: number): Dataset {
   const rows = Math.ceil(mib / 2) * 1_000;
   return { accounts: rows, posts: rows, name: "x".repeat(950), body: "x".repeat(950) };
@@ -35,7 +38,10 @@ function authorsOf({ accounts, posts }: Dataset) {
   return { authors, stride: accounts / authors };
 }
 
-/** Returns the script that creates and fills the tables. `key` is the type of a generated primary key. */
+/**
+ * Returns the script that creates and fills the tables. `key` is the type of a generated primary
+ * key.
+ */
 export function seedScript(data: Dataset, key: string): string {
   const { authors, stride } = authorsOf(data);
   const series = (last: number) =>
@@ -77,13 +83,19 @@ export interface Driver extends Session {
   readonly version: string;
   /** The features that an older build lacks. */
   readonly lacks: readonly string[];
-  /** The ways to transfer money. A batch has only the three writes; the others first read and check the balance. */
+  /**
+   * The ways to transfer money. A batch has only the three writes; the others first read and check
+   * the balance.
+   */
   readonly transfers: Record<"held" | "optimistic" | "kysely" | "procedure" | "batch", Transfer>;
   /** Returns the data directories, starting with the leader's. */
   directories(): Promise<string[]>;
   /** Waits until all replicas have applied every write. */
   caughtUp(): Promise<void>;
-  /** Does the maintenance that would otherwise start in the background, during another system's turn. */
+  /**
+   * Does the maintenance that would otherwise start in the background, during another system's
+   * turn.
+   */
   maintain?(): Promise<void>;
 }
 
@@ -121,7 +133,10 @@ export type Operation = keyof ReturnType<typeof workloadsOn>["operations"];
 
 const pick = (last: number) => 1 + Math.floor(Math.random() * last);
 
-/** Binds the operations to a cluster, and counts their effects so that `verify` can compare them with the database. */
+/**
+ * Binds the operations to a cluster, and counts their effects so that `verify` can compare them
+ * with the database.
+ */
 export function workloadsOn(db: Driver, data: Dataset) {
   const { authors, stride } = authorsOf(data);
   const done = { events: 0, comments: 0, likes: 0, transfers: 0, moved: 0 };

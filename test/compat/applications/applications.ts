@@ -1,7 +1,9 @@
 /**
- * Runs npm applications through a life cycle on both a three-node cluster and a plain file, and compares results and rows.
+ * Runs npm applications through a life cycle on both a three-node cluster and a plain file, and
+ * compares results and rows.
  *
- * programs/life-cycle.mjs defines the steps, and the other programs in that folder are the applications. They run on Node 24.
+ * programs/life-cycle.mjs defines the steps, and the other programs in that folder are the
+ * applications. They run on Node 24.
  */
 
 import { deepStrictEqual, ok } from "node:assert";
@@ -63,13 +65,15 @@ export const APPLICATIONS: readonly Application[] = [
 async function install(): Promise<string> {
   console.log("--- installing the applications; the first time takes a few minutes");
   const dir = await cachedPackages("applications", PACKAGES);
-  // Copy Balsa instead of linking it, so that its adapters import the same classes as the applications.
+  // Copy Balsa instead of linking it, so that its adapters import the same classes as the
+  // applications.
   const balsa = join(dir, "node_modules/balsa");
   rmSync(balsa, { recursive: true, force: true });
   for (const name of ["package.json", "dist", "proto/balsa"]) {
     cpSync(join(ROOT, name), join(balsa, name), { recursive: true });
   }
-  // The applications use other versions of Balsa's dependencies. Share only their better-sqlite3, which works on Node 24.
+  // The applications use other versions of Balsa's dependencies. Share only their better-sqlite3,
+  // which works on Node 24.
   for (const name of Object.keys(manifest.dependencies)) {
     if (name === "better-sqlite3") continue;
     const link = join(balsa, "node_modules", name);
@@ -79,7 +83,9 @@ async function install(): Promise<string> {
   return dir;
 }
 
-/** Runs both versions of an application in a new folder, and returns the results of its final reads. */
+/**
+ * Runs both versions of an application in a new folder, and returns the results of its final reads.
+ */
 async function runLifeCycle(
   packages: string,
   name: string,

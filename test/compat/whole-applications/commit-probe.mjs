@@ -1,13 +1,15 @@
 /**
- * A preload that delays the COMMIT of the first transaction that writes COMMIT_MARKER, until the test has killed the leader.
- * It also reports whether the transaction was replayed, which proves that the leader died while it was open.
+ * A preload that delays the COMMIT of the first transaction that writes COMMIT_MARKER, until the
+ * test has killed the leader. It also reports whether the transaction was replayed, which proves
+ * that the leader died while it was open.
  */
 
 import { subscribe } from "node:diagnostics_channel";
 import { once } from "node:events";
 import { readFileSync } from "node:fs";
 
-// The class is not public, so it is imported from the same chunk of the bundle as in balsa/register.
+// The class is not public, so it is imported from the same chunk of the bundle as in
+// balsa/register.
 const register = new URL(import.meta.resolve("balsa/register"));
 const [, chunk] = /\bSqlConnection\b[^}]*} from "(.+)"/.exec(readFileSync(register, "utf8"));
 const { prototype } = (await import(new URL(chunk, register))).SqlConnection;

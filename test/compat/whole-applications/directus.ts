@@ -1,4 +1,7 @@
-/** Directus, on Knex and `sqlite3`. Its API creates two related collections, and later rebuilds the parent's table. */
+/**
+ * Directus, on Knex and `sqlite3`. Its API creates two related collections, and later rebuilds the
+ * parent's table.
+ */
 
 import { cpSync } from "node:fs";
 import { join } from "node:path";
@@ -35,7 +38,8 @@ export const DIRECTUS: WholeApplication = {
       TELEMETRY: "false",
       PRESSURE_LIMITER_ENABLED: "false",
     };
-    // Directus loads isolated-vm, which this test does not use. Its version has no binary on npm, so a later one supplies it.
+    // Directus loads isolated-vm, which this test does not use. Its version has no binary on npm,
+    // so a later one supplies it.
     const prebuilt = join(
       await cachedPackages("isolated-vm", ["isolated-vm@7.0.2"]),
       "node_modules/isolated-vm/prebuilds",

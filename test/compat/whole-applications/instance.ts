@@ -1,4 +1,6 @@
-/** The description of an application, and an instance of it with its own folder, port and processes. */
+/**
+ * The description of an application, and an instance of it with its own folder, port and processes.
+ */
 
 import { ok } from "node:assert";
 import { type ChildProcess, fork } from "node:child_process";
@@ -26,7 +28,9 @@ export interface WholeApplication {
   readonly isInGuide?: boolean;
   /** Matches `table.column` if it holds times or random values. Only their types are compared. */
   readonly varying: RegExp;
-  /** Matches the random parts of other values, in a row that is written as `table: column=value …`. */
+  /**
+   * Matches the random parts of other values, in a row that is written as `table: column=value …`.
+   */
   readonly random?: RegExp;
   /** Tables whose number of rows depends on the clock. Only their schema is compared. */
   readonly timed?: readonly string[];

@@ -1,4 +1,7 @@
-/** n8n, on its fork of TypeORM and `sqlite3`. Each write creates a workflow, and executes another one through its webhook. */
+/**
+ * n8n, on its fork of TypeORM and `sqlite3`. Each write creates a workflow, and executes another
+ * one through its webhook.
+ */
 
 import { ADMIN, type WholeApplication } from "./instance.ts";
 

@@ -1,4 +1,7 @@
-/** Strapi, on Knex and better-sqlite3. Each write publishes a document with two components through the admin panel's API. */
+/**
+ * Strapi, on Knex and better-sqlite3. Each write publishes a document with two components through
+ * the admin panel's API.
+ */
 
 import { ADMIN, type WholeApplication } from "./instance.ts";
 

@@ -1,4 +1,7 @@
-/** Uptime Kuma, on Knex and its fork of `sqlite3`. Each write pushes a heartbeat, and saves a tag and a status page. */
+/**
+ * Uptime Kuma, on Knex and its fork of `sqlite3`. Each write pushes a heartbeat, and saves a tag
+ * and a status page.
+ */
 
 import { ok } from "node:assert";
 import { cpSync, symlinkSync } from "node:fs";
@@ -33,7 +36,8 @@ export const UPTIME_KUMA: WholeApplication = {
   random: /(?<=key='jwtSecret'.* value=).*/g,
   async start(app) {
     const { modules, dir, port } = app.options;
-    // The server reads these from its working directory. The package has seven migrations in db/ that belong in old_migrations/.
+    // The server reads these from its working directory. The package has seven migrations in db/
+    // that belong in old_migrations/.
     const source = join(modules, "uptime-kuma");
     for (const name of ["server", "dist"]) symlinkSync(join(source, name), join(dir, name));
     for (const name of ["db", "db/old_migrations"])

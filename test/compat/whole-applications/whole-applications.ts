@@ -1,4 +1,7 @@
-/** Installs and uses unchanged applications on a file and on three nodes, kills two leaders, and compares the databases. */
+/**
+ * Installs and uses unchanged applications on a file and on three nodes, kills two leaders, and
+ * compares the databases.
+ */
 
 import { deepStrictEqual, ok } from "node:assert";
 import { execFile } from "node:child_process";
@@ -27,11 +30,16 @@ import { UPTIME_KUMA } from "./uptime-kuma.ts";
 const ROOT = join(import.meta.dirname, "../../..");
 const PRELOAD = ["--import", "balsa/register"];
 const NAMES = Array.from({ length: 30 }, (_, n) => `item-${n + 10}`);
-/** The leader is killed while the first of these is written, and before the COMMIT of the second. */
+/**
+ * The leader is killed while the first of these is written, and before the COMMIT of the second.
+ */
 const [LOAD_MARKER, COMMIT_MARKER] = ["item-15", "item-30"];
 const UUID_OR_TIME = /[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}|\d{4}-\d\d-\d\d[T ][\d:.]{8,}/g;
 
-/** Installs the packages unless they are cached, and returns the options of the control, which runs on a file. */
+/**
+ * Installs the packages unless they are cached, and returns the options of the control, which runs
+ * on a file.
+ */
 async function install({ name, packages, addon }: WholeApplication): Promise<InstanceOptions> {
   console.log(`--- installing ${name}; the first time takes a few minutes`);
   const node = join(await cachedPackages("node-24", [NODE_24.packages[0]]), NODE_24.bin, "node");
@@ -67,7 +75,10 @@ async function withServer(
   }
 }
 
-/** Writes while another client reads. There is one writer, so that generated ids can be compared. No request is retried. */
+/**
+ * Writes while another client reads. There is one writer, so that generated ids can be compared. No
+ * request is retried.
+ */
 async function runLoad(
   api: ApplicationApi,
   duringWrite?: (name: string) => Promise<void>,
@@ -85,7 +96,10 @@ async function runLoad(
   await api.finish(NAMES);
 }
 
-/** Runs the commands of the guide, and returns the URL. If none is needed, the preload creates the database. */
+/**
+ * Runs the commands of the guide, and returns the URL. If none is needed, the preload creates the
+ * database.
+ */
 async function prepareDatabase(
   cluster: TestCluster,
   name: string,
@@ -156,7 +170,10 @@ async function moveFile(
   ok(readLocalFile(file).kind === "placeholder", "data went to the local file");
 }
 
-/** Lists the schema and all rows. They are trimmed, because only SQLite stores the spaces that follow CREATE INDEX. */
+/**
+ * Lists the schema and all rows. They are trimmed, because only SQLite stores the spaces that
+ * follow CREATE INDEX.
+ */
 async function contentOf(
   db: Parameters<typeof storedRows>[0],
   { varying, random, timed }: WholeApplication,

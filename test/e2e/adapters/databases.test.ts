@@ -1,4 +1,7 @@
-/** Everything that is built on the client uses the database that it is given, and keeps no state across databases. */
+/**
+ * Everything that is built on the client uses the database that it is given, and keeps no state
+ * across databases.
+ */
 
 import { join } from "node:path";
 import { createClient } from "@libsql/client";

@@ -27,20 +27,28 @@ type Send = (sql: string, args?: readonly unknown[]) => Promise<unknown>;
 export interface Driver {
   readonly all: Send;
   readonly run: Send;
-  /** Executes the statements using the driver's own transaction API. The first error rolls it back. */
+  /**
+   * Executes the statements using the driver's own transaction API. The first error rolls it back.
+   */
   transaction(statements: readonly string[]): Promise<unknown>;
   close(): unknown;
 }
 
 export interface Pair {
   readonly name: string;
-  /** Parameters that the client library converts before they reach Balsa, or that only Balsa accepts. */
+  /**
+   * Parameters that the client library converts before they reach Balsa, or that only Balsa
+   * accepts.
+   */
   readonly unsendable?: readonly unknown[];
   original(file: string): Driver | Promise<Driver>;
   balsa(endpoints: readonly string[], database?: string): Driver | Promise<Driver>;
 }
 
-/** Installs the original drivers that this project does not depend on, and returns a `require` for them. */
+/**
+ * Installs the original drivers that this project does not depend on, and returns a `require` for
+ * them.
+ */
 export async function originals(): Promise<NodeJS.Require> {
   const names = ["@prisma/adapter-better-sqlite3@7.10.1", "objection@4.4.3", "sqlite3@6.0.1"];
   return createRequire(join(await cachedPackages("drivers", names), "index.js"));
@@ -201,7 +209,8 @@ function onLibsql(url: string): Driver {
     },
     async run(sql, args) {
       const { rowsAffected, lastInsertRowid } = await execute(sql, args);
-      // Over HTTP the client opens a new connection for each statement, so earlier inserts are unknown to it.
+      // Over HTTP the client opens a new connection for each statement, so earlier inserts are
+      // unknown to it.
       return sql.startsWith("INSERT") && rowsAffected > 0
         ? { rowsAffected, lastInsertRowid }
         : { rowsAffected };
@@ -262,7 +271,8 @@ export const PAIRS: readonly Pair[] = [
   },
   {
     name: "libSQL's client",
-    // The client sends -0 as 0 and booleans as INTEGER to any server, but binds them as REAL on a local file.
+    // The client sends -0 as 0 and booleans as INTEGER to any server, but binds them as REAL on a
+    // local file.
     unsendable: [-0, true, false],
     original: (file) => onLibsql(`file:${file}`),
     balsa: ([endpoint], database) =>

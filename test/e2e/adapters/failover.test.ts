@@ -1,4 +1,7 @@
-/** Tests that the transactions of every adapter survive a failover, and that they end cleanly when they cannot. */
+/**
+ * Tests that the transactions of every adapter survive a failover, and that they end cleanly when
+ * they cannot.
+ */
 
 import { join } from "node:path";
 import { createClient } from "@libsql/client/http";
@@ -23,7 +26,10 @@ import { writerOf } from "../../support/process-tree.ts";
 
 const CALLERS = 16;
 const KILLS = isSoak ? 10 : 1;
-/** The idle limit of a transaction that is meant to be lost. Its first statement must arrive within this time. */
+/**
+ * The idle limit of a transaction that is meant to be lost. Its first statement must arrive within
+ * this time.
+ */
 const IDLE_MS = 700;
 
 let cluster: TestCluster;
@@ -163,7 +169,10 @@ const ids = async () => (await db.prepare("SELECT id FROM item ORDER BY id").raw
 /** Resolves once a transaction no longer holds the writer. */
 const writerReleased = () => db.exec("DELETE FROM item WHERE 0");
 
-/** Queues an insert behind the open transaction, and kills the leader's writer, so that the insert runs before the replay. */
+/**
+ * Queues an insert behind the open transaction, and kills the leader's writer, so that the insert
+ * runs before the replay.
+ */
 async function overtake(): Promise<void> {
   const write = db.exec("INSERT INTO named VALUES ('other')");
   await expect.poll(async () => (await cluster.admin.activity()).requests).toHaveLength(2);
@@ -178,7 +187,10 @@ async function overtake(): Promise<void> {
   await write;
 }
 
-/** Inserts row 1 in a transaction, and calls `rest` inside it once the node has rolled it back for being idle. */
+/**
+ * Inserts row 1 in a transaction, and calls `rest` inside it once the node has rolled it back for
+ * being idle.
+ */
 function loseTransaction(tool: Tool, rest: (send: Send) => unknown = () => {}): Promise<unknown> {
   const opened = gate();
   const released = opened.opened.then(writerReleased);

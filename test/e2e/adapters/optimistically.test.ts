@@ -1,4 +1,7 @@
-/** Tests `optimistically` with each tool on a cluster. The test of docs/guides/prisma.md uses the real Prisma client. */
+/**
+ * Tests `optimistically` with each tool on a cluster. The test of docs/guides/prisma.md uses the
+ * real Prisma client.
+ */
 
 import { AsyncResource } from "node:async_hooks";
 import Sqlite from "better-sqlite3";
@@ -140,7 +143,10 @@ async function read(send: Send): Promise<number> {
   return n;
 }
 
-/** Returns a callback that increments the counter, and whose first run conflicts between its read and `afterRead`. */
+/**
+ * Returns a callback that increments the counter, and whose first run conflicts between its read
+ * and `afterRead`.
+ */
 function conflicting(
   afterRead = (send: Send, n: number) => send(`UPDATE counter SET n = ${n + 1}`),
 ) {

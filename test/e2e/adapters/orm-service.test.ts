@@ -1,4 +1,7 @@
-/** Drizzle and Kysely as a service uses them: with live queries, and with an instance for each customer's database. */
+/**
+ * Drizzle and Kysely as a service uses them: with live queries, and with an instance for each
+ * customer's database.
+ */
 
 import { eq, relations, sql } from "drizzle-orm";
 import { integer, sqliteTable, text } from "drizzle-orm/sqlite-core";
@@ -57,7 +60,9 @@ beforeAll(async () => {
 beforeEach(() => db.exec("DELETE FROM ticket; DELETE FROM note"));
 afterAll(() => cluster.stop());
 
-/** Compares a watch with executing its query, before and after a write, and returns the last rows. */
+/**
+ * Compares a watch with executing its query, before and after a write, and returns the last rows.
+ */
 async function follow<T>(
   live: AsyncIterableIterator<OrmWatchResult<T>>,
   execute: () => PromiseLike<unknown>,

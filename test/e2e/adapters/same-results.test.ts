@@ -1,4 +1,7 @@
-/** Runs one scenario through every adapter and its original driver, and compares results, errors and stored rows. */
+/**
+ * Runs one scenario through every adapter and its original driver, and compares results, errors and
+ * stored rows.
+ */
 
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -96,7 +99,10 @@ const SCENARIO: readonly Step[] = [
   ["all", "SELECT town.name, street.name AS street FROM town JOIN street ON town = id ORDER BY 2"],
 ];
 
-/** The fields an application uses to distinguish errors. The libSQL client puts the extended code in one of two fields. */
+/**
+ * The fields an application uses to distinguish errors. The libSQL client puts the extended code in
+ * one of two fields.
+ */
 function classOf(error: unknown): object {
   const { name, code, extendedCode, errno, cause } = error as Record<string, unknown>;
   const prisma = name === "DriverAdapterError" ? cause : undefined;

@@ -1,4 +1,7 @@
-/** Tests that the callback API of balsa/sqlite3 behaves on a cluster as the `sqlite3` package does on a file. */
+/**
+ * Tests that the callback API of balsa/sqlite3 behaves on a cluster as the `sqlite3` package does
+ * on a file.
+ */
 
 import { join } from "node:path";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
@@ -179,7 +182,8 @@ test("calls made in the open callback run before queued calls and before close",
   expect(await observe(sqlite3, "app.db")).toEqual(await observe(original, ":memory:"));
 });
 
-// The package delivers rows and traces from another thread, so their order relative to other callbacks varies.
+// The package delivers rows and traces from another thread, so their order relative to other
+// callbacks varies.
 test("each() delivers the rows and then the row count, and trace events include parameter values", async () => {
   const observe = async (db: Database) => {
     await new Promise((resolve) => db.exec(SETUP, resolve));

@@ -1,4 +1,7 @@
-/** Tests the spans of the client and its adapters, and the SQL attached to errors, against a real node. */
+/**
+ * Tests the spans of the client and its adapters, and the SQL attached to errors, against a real
+ * node.
+ */
 
 import { trace } from "@opentelemetry/api";
 import {

@@ -1,4 +1,7 @@
-/** Tests transaction membership and schema changes in balsa/typeorm, with TypeORM on better-sqlite3 as the control. */
+/**
+ * Tests transaction membership and schema changes in balsa/typeorm, with TypeORM on better-sqlite3
+ * as the control.
+ */
 
 import { DataSource, EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";

@@ -1,5 +1,6 @@
 /**
- * Tests how named databases are forked, imported, exported, sent to new nodes, and restored from the archive.
+ * Tests how named databases are forked, imported, exported, sent to new nodes, and restored from
+ * the archive.
  * The tests run in order.
  */
 

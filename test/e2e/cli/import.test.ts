@@ -111,7 +111,8 @@ describe("a cluster with an imported file", () => {
     expect(found).toEqual([{ id: 9 }, { id: 12 }]);
     const endpoints = ["--endpoints", cluster.endpoints.join(",")];
 
-    // A node that lost its disk needs a snapshot, because the log does not contain the imported file.
+    // A node that lost its disk needs a snapshot, because the log does not contain the imported
+    // file.
     const lost = ((await cluster.leader()).id % 3) + 1;
     await cluster.node(lost).kill();
     rmSync(join(home, "data", `node${lost}`), { recursive: true });

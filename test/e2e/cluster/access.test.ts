@@ -1,4 +1,7 @@
-/** Tests access control on real nodes: which callers may use each endpoint, and what happens when their rights change. */
+/**
+ * Tests access control on real nodes: which callers may use each endpoint, and what happens when
+ * their rights change.
+ */
 
 import { readFileSync } from "node:fs";
 import { connect as connectHttp2 } from "node:http2";
@@ -162,7 +165,10 @@ describe("a node with certificates", () => {
   });
   afterAll(() => cluster?.stop());
 
-  /** Keeps a transaction open until the node has closed a connection without credentials, and then reads in it. */
+  /**
+   * Keeps a transaction open until the node has closed a connection without credentials, and then
+   * reads in it.
+   */
   function outlastStranger(): Promise<unknown> {
     const ca = readFileSync(join(cluster.dir, "certs/ca.pem"));
     return cluster.connect().transaction(

@@ -62,7 +62,10 @@ function listed(matches: (request: Activity) => boolean): Promise<Activity> {
   });
 }
 
-/** Cancels a matching request. Retries if the request was resent in the meantime, for example after a leader change. */
+/**
+ * Cancels a matching request. Retries if the request was resent in the meantime, for example after
+ * a leader change.
+ */
 function cancel(matches: (request: Activity) => boolean): Promise<Activity> {
   return cluster.until("the request was not cancelled", 60_000, async () => {
     const request = await listed(matches);

@@ -1,4 +1,7 @@
-/** Tests on real nodes that a token for one database cannot see or change anything else, and how such a token ends. */
+/**
+ * Tests on real nodes that a token for one database cannot see or change anything else, and how
+ * such a token ends.
+ */
 
 import { readFileSync } from "node:fs";
 import type { IncomingMessage } from "node:http";
@@ -115,7 +118,9 @@ describe.each(ROUTES)("through %s", (route) => {
     endpoint = (route === "the leader" ? leader : follower)?.endpoint ?? "";
   });
 
-  /** Sends one message. Resolves with the first response, or with the failure that ends the call. */
+  /**
+   * Sends one message. Resolves with the first response, or with the failure that ends the call.
+   */
   function call(token: string, path: string, message: Uint8Array): Promise<Buffer | Failure> {
     const client = openChannel(endpoint, openCredentials({ tls: { ca }, token }), {});
     const metadata = metadataFor(route.includes("relays") ? "leader" : undefined);

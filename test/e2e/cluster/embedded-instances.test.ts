@@ -1,4 +1,7 @@
-/** Tests apps that each embed a node: cluster formation, what `node.local` sees, and Node.js command-line options. */
+/**
+ * Tests apps that each embed a node: cluster formation, what `node.local` sees, and Node.js
+ * command-line options.
+ */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";

@@ -1,4 +1,6 @@
-/** Tests the package that `npm pack` builds: its contents, and that it runs after npm installs it. */
+/**
+ * Tests the package that `npm pack` builds: its contents, and that it runs after npm installs it.
+ */
 
 import { execFile } from "node:child_process";
 import {
@@ -285,7 +287,8 @@ test("without a binary of Balsa's extension, a node compiles it, or says what to
   expect((await balsa("sql", "--endpoints", listen, "CREATE TABLE t (a)")).code).toBe(0);
 });
 
-// In every run, deployment/image.test.ts installs the package with npm 12, and guides/ follows the README.
+// In every run, deployment/image.test.ts installs the package with npm 12, and guides/ follows the
+// README.
 if (isSoak) {
   test("on Node 24, npm 12 installs the package with its dependencies, and the README's example runs", {
     timeout: 300_000,

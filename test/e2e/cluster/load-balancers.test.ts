@@ -1,5 +1,6 @@
 /**
- * Tests clients and CLI commands behind the load balancers in docs/guides/load-balancers.md, with no direct route to the nodes.
+ * Tests clients and CLI commands behind the load balancers in docs/guides/load-balancers.md, with
+ * no direct route to the nodes.
  */
 
 import { randomBytes } from "node:crypto";
@@ -31,7 +32,9 @@ const tokens = { admin: "", app: "", reader: "" };
 /** Accepts connections and sends nothing, like a firewall that drops packets. */
 const silent = createServer((socket) => socket.on("error", () => {}).resume());
 let cluster: TestCluster;
-/** The port to which this process's connections to a node are redirected, or 0 to connect directly. */
+/**
+ * The port to which this process's connections to a node are redirected, or 0 to connect directly.
+ */
 let detour = 0;
 const original = Socket.prototype.connect;
 let balancer: LoadBalancer;
@@ -160,7 +163,8 @@ function testClients(name: string): void {
   });
 
   test("a libSQL transaction can continue on any node, but only for the user who started it", async () => {
-    // A node starts a thread on a user's first request. Trigger that now, so it does not count as the transaction's idle time.
+    // A node starts a thread on a user's first request. Trigger that now, so it does not count as
+    // the transaction's idle time.
     const users = [tokens.app, tokens.admin];
     for (const token of users)
       await Promise.all([1, 2, 3].map(() => pipeline("SELECT 1", null, token)));

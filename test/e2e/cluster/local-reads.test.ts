@@ -1,4 +1,7 @@
-/** Tests the option `localReads`: node 3 of a cluster runs in this process, and serves the reads of `node.db`. */
+/**
+ * Tests the option `localReads`: node 3 of a cluster runs in this process, and serves the reads of
+ * `node.db`.
+ */
 
 import { readFileSync, statSync } from "node:fs";
 import { join } from "node:path";
@@ -63,7 +66,9 @@ afterAll(async () => {
 
 const lead = (id: number) => vi.waitFor(() => cluster.admin.transferLeadership(id), WAIT);
 
-/** Runs a read until it completes within one turn of the event loop, which only a local read can. */
+/**
+ * Runs a read until it completes within one turn of the event loop, which only a local read can.
+ */
 function locally<T>(read: () => Promise<T>): Promise<T> {
   const turn = () =>
     new Promise<never>((_, reject) => setImmediate(reject, new Error("the read was not local")));
@@ -168,7 +173,10 @@ test.for([
   await remote.databases.drop("tenant");
 });
 
-/** Checks session and stale reads against a counter that another client increments. @returns the violations */
+/**
+ * Checks session and stale reads against a counter that another client increments.
+ * @returns the violations
+ */
 async function checkWeakReads(name: string, signal: AbortSignal): Promise<string[]> {
   const violations: string[] = [];
   const written: { n: number; atMs: number }[] = [];

@@ -89,7 +89,10 @@ async function copyData(node: NodeProcess): Promise<void> {
   await write();
 }
 
-/** Starts a duplicate of the node in the directory "second", and checks that it is refused without any effect. */
+/**
+ * Starts a duplicate of the node in the directory "second", and checks that it is refused without
+ * any effect.
+ */
 async function startRefused(node: NodeProcess): Promise<NodeProcess> {
   const before = await cluster.admin.leader();
   const second = await start(node.id, "second");
@@ -232,7 +235,8 @@ describe("a node that moved to another address", () => {
     await write();
     leader.start();
     await cluster.voter(leader.id);
-    // Kill each of the other nodes in turn, so that the remaining one needs the moved node for a majority.
+    // Kill each of the other nodes in turn, so that the remaining one needs the moved node for a
+    // majority.
     for (const absent of [other, leader]) {
       await absent.kill();
       await write();

@@ -15,7 +15,10 @@ const INSERT = "INSERT INTO t(n) VALUES (?)";
 
 const same = (bytes: Buffer): Buffer => bytes;
 
-/** Sends many concurrent writes on one stream, and retries rejected ones until `enough` have succeeded. */
+/**
+ * Sends many concurrent writes on one stream, and retries rejected ones until `enough` have
+ * succeeded.
+ */
 function flood(endpoint: string, writes: number, enough: number, noForward = true) {
   const client = new Client(endpoint, credentials.createInsecure(), {
     "grpc.use_local_subchannel_pool": 1,
@@ -71,8 +74,8 @@ const WIDE = `WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHE
   SELECT i, hex(zeroblob(512)) FROM n`;
 
 /**
- * Sends reads and writes but never reads the responses. Uses raw HTTP/2, because the gRPC library would read ahead.
- * Resolves when the connection is full.
+ * Sends reads and writes but never reads the responses. Uses raw HTTP/2, because the gRPC library
+ * would read ahead. Resolves when the connection is full.
  */
 async function stopReading(endpoint: string, requests: number): Promise<() => void> {
   const session = connect(`http://${endpoint}`);

@@ -1,4 +1,7 @@
-/** Tests that only the owner can read Balsa's files under the usual umask, and that copies of the data contain no tokens. */
+/**
+ * Tests that only the owner can read Balsa's files under the usual umask, and that copies of the
+ * data contain no tokens.
+ */
 
 import { createHash } from "node:crypto";
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, statSync } from "node:fs";

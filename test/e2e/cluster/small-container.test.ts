@@ -7,7 +7,10 @@ import { childrenOf } from "../../support/process-tree.ts";
 
 const MIB = 1024 * 1024;
 const LIMIT_MIB = 512;
-/** Creating a cgroup needs privileges, so the node is only told of the limit, and the test measures whether it is kept. */
+/**
+ * Creating a cgroup needs privileges, so the node is only told of the limit, and the test measures
+ * whether it is kept.
+ */
 const PRELOAD = `data:text/javascript,process.constrainedMemory=()=>${LIMIT_MIB * MIB}`;
 
 /** A query that builds a string of this many MiB, and holds it while it counts. */

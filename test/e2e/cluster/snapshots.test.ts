@@ -32,7 +32,10 @@ beforeEach(async () => {
 
 afterEach((context) => cluster.finish(context));
 
-/** Writes `mebibytes` of data in more entries than the log retains, and waits until the log is compacted. */
+/**
+ * Writes `mebibytes` of data in more entries than the log retains, and waits until the log is
+ * compacted.
+ */
 async function writeBeyondTheTail(mebibytes: number): Promise<void> {
   for (let at = 0; at < mebibytes; at += 1) await db.prepare(MEBIBYTE).run();
   const small = db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))");

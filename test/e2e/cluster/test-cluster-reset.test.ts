@@ -1,4 +1,7 @@
-/** Tests `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as an app's tests would. */
+/**
+ * Tests `TestCluster.reset`, and the helpers right after a fault. All tests share one cluster, as
+ * an app's tests would.
+ */
 
 import { PassThrough } from "node:stream";
 import { Kysely, sql } from "kysely";

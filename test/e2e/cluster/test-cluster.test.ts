@@ -241,7 +241,10 @@ interface Script {
   readonly running: () => readonly number[];
 }
 
-/** Runs a script that starts a cluster and uses it, but does not stop it. Resolves when the cluster is in use. */
+/**
+ * Runs a script that starts a cluster and uses it, but does not stop it. Resolves when the cluster
+ * is in use.
+ */
 async function runScript(flags: readonly string[], options: string, end: string): Promise<Script> {
   const home = mkdtempSync(join(tmpdir(), "balsa-script-"));
   onTestFinished(() => removeDirectory(home));

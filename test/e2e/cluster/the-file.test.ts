@@ -1,5 +1,6 @@
 /**
- * Tests that other programs can open the main.db of a running or stopped node. The sqlite3 shell is used too, if it is installed.
+ * Tests that other programs can open the main.db of a running or stopped node. The sqlite3 shell is
+ * used too, if it is installed.
  */
 
 import { execFileSync } from "node:child_process";

@@ -1,4 +1,6 @@
-/** Tests TLS on real nodes: certificate rotation, embedded nodes, and migrating a cluster to TLS. */
+/**
+ * Tests TLS on real nodes: certificate rotation, embedded nodes, and migrating a cluster to TLS.
+ */
 
 import { copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -25,7 +27,10 @@ function logged(node: NodeProcess, pattern: RegExp): Promise<void> {
   });
 }
 
-/** Creates a new CA and certificates in `next`. Each step replaces some files, and waits until all nodes have loaded them. */
+/**
+ * Creates a new CA and certificates in `next`. Each step replaces some files, and waits until all
+ * nodes have loaded them.
+ */
 async function planRotation(cluster: TestCluster) {
   const [dir, next] = [join(cluster.dir, "certs"), join(cluster.dir, "next")];
   const nodes = new Map(cluster.nodes.map(({ id }) => [id, []]));
@@ -94,7 +99,8 @@ test("a follower relays with its new certificate after the previous CA was remov
     const connect = () => cluster.connect({ endpoints, discover: false, deadlineMs: 30_000 });
     const [trustBoth, replaceCertificates, removePrevious] = (await planRotation(cluster)).steps;
     await trustBoth();
-    // The follower connects to the leader with its previous certificate, and keeps the channel after the client has left.
+    // The follower connects to the leader with its previous certificate, and keeps the channel
+    // after the client has left.
     const db = connect();
     await db.exec("CREATE TABLE t (n)");
     await replaceCertificates();
@@ -169,10 +175,15 @@ function read(dir: string, name: string): string {
   return readFileSync(join(dir, name), "utf8");
 }
 
-/** Throttles each client, so that the load leaves most of the CPU to the nodes that are starting. */
+/**
+ * Throttles each client, so that the load leaves most of the CPU to the nodes that are starting.
+ */
 const PAUSE_MS = 50;
 
-/** Writes through one client that uses all nodes and through one client per node, so that followers forward writes too. */
+/**
+ * Writes through one client that uses all nodes and through one client per node, so that followers
+ * forward writes too.
+ */
 class Load {
   leader = 0;
   #isOver = false;

@@ -3,7 +3,10 @@
 import axe from "axe-core";
 import type { Page } from "playwright-core";
 
-/** Lists the serious and critical violations in the light theme on a wide screen, and in the dark theme on a narrow one. */
+/**
+ * Lists the serious and critical violations in the light theme on a wide screen, and in the dark
+ * theme on a narrow one.
+ */
 export async function violations(page: Page): Promise<string[]> {
   const found: string[] = [];
   if (await page.evaluate("!window.axe")) await page.evaluate(axe.source);

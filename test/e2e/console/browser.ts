@@ -37,7 +37,10 @@ export async function startPlayground(dir: string) {
   return { url, endpoints: [0, 1, 2].map((at) => `127.0.0.1:${port + at}`), stop };
 }
 
-/** `faults` collects uncaught errors, violations of the content security policy, and requests to other origins. */
+/**
+ * `faults` collects uncaught errors, violations of the content security policy, and requests to
+ * other origins.
+ */
 export async function openConsole(
   browser: Browser,
   url: string,

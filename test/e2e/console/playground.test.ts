@@ -110,7 +110,8 @@ describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, 
       "CREATE TABLE city (name TEXT, size); INSERT INTO city VALUES (NULL, 9007199254740993)",
     );
     await shows(page, "Result", "2 statements succeeded, and changed 1 row.");
-    // Completion needs the new schema and CodeMirror's parse tree, which both arrive in the background.
+    // Completion needs the new schema and CodeMirror's parse tree, which both arrive in the
+    // background.
     const complete = async () => {
       await typeSql(page, "SELECT * FROM cit");
       await page.keyboard.press("Control+Space");

@@ -1,4 +1,7 @@
-/** `npm run screenshot` records the README's picture: the console after the leader was killed under load. */
+/**
+ * `npm run screenshot` records the README's picture: the console after the leader was killed under
+ * load.
+ */
 
 import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";

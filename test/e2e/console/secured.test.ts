@@ -1,4 +1,7 @@
-/** Tests the console that a secured node serves, in Chromium: roles, activity, jobs, backups and accessibility. */
+/**
+ * Tests the console that a secured node serves, in Chromium: roles, activity, jobs, backups and
+ * accessibility.
+ */
 
 import { execSync } from "node:child_process";
 import { mkdirSync, mkdtempSync, readdirSync } from "node:fs";

@@ -1,6 +1,6 @@
 /**
- * Tests what happens when another program modifies the files of a running or stopped follower, leader or single node. The
- * sqlite3 shell is used too, if it is installed.
+ * Tests what happens when another program modifies the files of a running or stopped follower,
+ * leader or single node. The sqlite3 shell is used too, if it is installed.
  */
 
 import { execFileSync } from "node:child_process";
@@ -304,7 +304,8 @@ describe("a single node", () => {
     utimesSync(fileOf(node), new Date(0), new Date(0));
     node.start();
     await expectAccepted(50);
-    // A node that cannot write the seal logs the failure, and later starts as if it had been killed.
+    // A node that cannot write the seal logs the failure, and later starts as if it had been
+    // killed.
     before = [logOf(node)];
     const obstacle = join(node.dir, "catalog.db.seal.new");
     mkdirSync(obstacle);

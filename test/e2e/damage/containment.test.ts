@@ -1,6 +1,6 @@
 /**
- * Breaks main or a named database in several ways, on one follower, on the leader and on all nodes. Another database is written
- * throughout, and restored from the archive.
+ * Breaks main or a named database in several ways, on one follower, on the leader and on all nodes.
+ * Another database is written throughout, and restored from the archive.
  */
 
 import { existsSync, mkdirSync, mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
@@ -85,7 +85,10 @@ const HARMS = {
 
 type Victim = "main" | "a named database";
 
-/** Creates a database or replaces main, inserts the rows 1 and 2, and harms it behind the backs of some nodes. */
+/**
+ * Creates a database or replaces main, inserts the rows 1 and 2, and harms it behind the backs of
+ * some nodes.
+ */
 async function broken(
   victim: Victim,
   harm: keyof typeof HARMS | null,
@@ -123,7 +126,10 @@ async function expectRepaired(name: string, rows: readonly number[]): Promise<vo
   expect((await db.database(name).sql`SELECT n FROM t`.raw()).flat()).toEqual(rows);
 }
 
-/** Restores the good database from the archive, and checks that it has every acknowledged write. @returns the file */
+/**
+ * Restores the good database from the archive, and checks that it has every acknowledged write.
+ * @returns the file
+ */
 async function restoreGood(): Promise<string> {
   await db.database("good").archived((await writeGood()).index);
   const file = join(home, `good-${goodRows}.db`);
@@ -133,7 +139,10 @@ async function restoreGood(): Promise<string> {
   return file;
 }
 
-/** Causes a base copy by repairing another database by hand, and waits until the archive has it and marks `name`. */
+/**
+ * Causes a base copy by repairing another database by hand, and waits until the archive has it and
+ * marks `name`.
+ */
 async function expectBaseCopy(name: string, mark: string): Promise<void> {
   const other = await broken("a named database", "has a corrupt index", "all nodes");
   await expect(other.write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
@@ -164,7 +173,10 @@ test("a follower abandons an entry that never ends, and fetches the database", a
   await expectRepaired(name, [1, 2, 0]);
 });
 
-/** Both kinds take the same code path, apart from the place of their files. A short run harms each kind in every way. */
+/**
+ * Both kinds take the same code path, apart from the place of their files. A short run harms each
+ * kind in every way.
+ */
 const SHORT_RUN = { "a named database": ONE_NODE.slice(2, 5), main: ONE_NODE.slice(0, 4) };
 
 describe.each<Victim>(["a named database", "main"])("%s", (victim) => {

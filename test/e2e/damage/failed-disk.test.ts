@@ -1,6 +1,6 @@
 /**
- * Tests a disk that fails one write or sync of a node's log. The node halts and refuses to restart with a log that may be
- * incomplete. The other nodes continue, and no acknowledged write is lost.
+ * Tests a disk that fails one write or sync of a node's log. The node halts and refuses to restart
+ * with a log that may be incomplete. The other nodes continue, and no acknowledged write is lost.
  */
 
 import { execFileSync } from "node:child_process";
@@ -86,7 +86,8 @@ describe("a failed disk", { tags: ["power-cut"], timeout: 300_000 }, () => {
       await load.readAll();
       load.expectLinearizable();
       await cluster.caughtUp();
-      // Without a reboot, the node discarded its log and was readmitted. After a reboot, it kept its log.
+      // Without a reboot, the node discarded its log and was readmitted. After a reboot, it kept
+      // its log.
       const kept = readdirSync(cluster.dirOf(1)).filter((name) => name.startsWith("log.damaged"));
       expect(kept).toHaveLength(restarted === "node" ? 1 : 0);
       const [first, ...others] = await cluster.contents();

@@ -1,4 +1,6 @@
-/** Tests nodes whose data directory is empty, damaged, outdated, or that of another node or cluster. */
+/**
+ * Tests nodes whose data directory is empty, damaged, outdated, or that of another node or cluster.
+ */
 
 import { cpSync, readdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
@@ -63,7 +65,8 @@ describe("an incorrect data directory", () => {
       const [leader, wiped] = await byRole();
       await wipe(wiped);
       await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
-      // Only two nodes have the committed entries, so a majority cannot be formed without one of them.
+      // Only two nodes have the committed entries, so a majority cannot be formed without one of
+      // them.
       await leader.kill();
       wiped.start();
       const status = await statusWhere(

@@ -30,7 +30,10 @@ async function restartLog({ id, dir }: NodeProcess, mark: EntryId): Promise<void
   await new Promise<void>((resolve) => log.close(resolve));
 }
 
-/** Recreates the state after a crash: the good copy is stored under `name`, and main.db has incorrect rows. */
+/**
+ * Recreates the state after a crash: the good copy is stored under `name`, and main.db has
+ * incorrect rows.
+ */
 async function interrupt(node: NodeProcess, name: "ready" | "chosen"): Promise<void> {
   const main = join(node.dir, "main.db");
   const snapshots = join(node.dir, "snapshots");

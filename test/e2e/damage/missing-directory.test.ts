@@ -1,4 +1,7 @@
-/** Tests data directories that vanish under a running node or are replaced by an older copy. The steps follow the runbooks. */
+/**
+ * Tests data directories that vanish under a running node or are replaced by an older copy. The
+ * steps follow the runbooks.
+ */
 
 import { cpSync, existsSync, readdirSync, renameSync } from "node:fs";
 import { afterAll, beforeAll, expect, it } from "vitest";

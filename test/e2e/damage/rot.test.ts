@@ -28,7 +28,9 @@ async function start(contentCheckHours: number): Promise<TestCluster> {
   return cluster;
 }
 
-/** Flips one bit in every occurrence of `text` in the file, because a page may hold a stale copy. */
+/**
+ * Flips one bit in every occurrence of `text` in the file, because a page may hold a stale copy.
+ */
 async function rot(node: NodeProcess, text: string, which: "all" | "last" = "all"): Promise<void> {
   const path = join(node.dir, "main.db");
   let places: number[] = [];
@@ -68,7 +70,10 @@ describe("the content check", () => {
   });
   afterAll(() => cluster.stop());
 
-  /** Corrupts a row on one node, and checks that this node alone finds it and fetches main from another node. */
+  /**
+   * Corrupts a row on one node, and checks that this node alone finds it and fetches main from
+   * another node.
+   */
   async function expectRepair(damaged: NodeProcess): Promise<void> {
     const before = cluster.nodes.map((node) => node.logTail(10_000).length);
     const logging = (text: string) =>

@@ -1,6 +1,7 @@
 /**
- * Builds the image of cluster/deploy/Dockerfile and runs a node in it, without Docker: each stage is a directory, and its
- * instructions run there under `chroot`. Node 24 and npm come from packages, and the other programs from this machine.
+ * Builds the image of cluster/deploy/Dockerfile and runs a node in it, without Docker: each stage
+ * is a directory, and its instructions run there under `chroot`. Node 24 and npm come from
+ * packages, and the other programs from this machine.
  */
 
 import { execFileSync } from "node:child_process";
@@ -95,7 +96,8 @@ function build(dockerfile: string): Stage {
         break;
       }
       case "RUN": {
-        // Except in the soak, this stage only checks the lock file, and gets the checkout's packages in /node_modules.
+        // Except in the soak, this stage only checks the lock file, and gets the checkout's
+        // packages in /node_modules.
         const isShared = text === "npm ci --ignore-scripts" && !isSoak;
         if (isShared) mkdirSync(join(stage.dir, "node_modules"));
         const script = isShared ? `${text} --dry-run` : text;

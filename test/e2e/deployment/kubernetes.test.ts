@@ -1,4 +1,7 @@
-/** Type-checks the manifests in cluster/deploy/kubernetes, and runs their nodes in network namespaces instead of pods. */
+/**
+ * Type-checks the manifests in cluster/deploy/kubernetes, and runs their nodes in network
+ * namespaces instead of pods.
+ */
 
 import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, writeFileSync } from "node:fs";

@@ -1,4 +1,6 @@
-/** The binary of Balsa's SQLite extension. test/engine/shared/sqlite/hooks.test.ts has its behavior. */
+/**
+ * The binary of Balsa's SQLite extension. test/engine/shared/sqlite/hooks.test.ts has its behavior.
+ */
 
 import { execFileSync } from "node:child_process";
 import { mkdtempSync, rmSync } from "node:fs";

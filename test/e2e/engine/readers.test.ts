@@ -1,4 +1,7 @@
-/** Tests the reader pool with real processes: batches, streams, deadlines, cancellation, crashes and pool growth. */
+/**
+ * Tests the reader pool with real processes: batches, streams, deadlines, cancellation, crashes and
+ * pool growth.
+ */
 
 import { expect, test } from "vitest";
 import type { EngineSupervisor } from "../../../src/engine/supervisor/engine-supervisor.ts";

@@ -109,7 +109,8 @@ test("a writer reports checkpoints when it is idle and when its WAL has grown", 
   await until(() => bench.writer.checkpoints.includes(2));
   // Nothing is reported unless there is new data.
   const before = bench.writer.checkpoints.length;
-  // A second writer went idle later and has already reported, so the first writer has had enough time to do so.
+  // A second writer went idle later and has already reported, so the first writer has had enough
+  // time to do so.
   const other = await started();
   await write(other, 1, "CREATE TABLE t (b)");
   await until(() => other.writer.checkpoints.includes(1));

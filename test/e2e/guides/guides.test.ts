@@ -11,7 +11,10 @@ import { packBalsa } from "../../support/npm-packages.ts";
 
 const MODULES = new URL("../../../node_modules", import.meta.url).pathname;
 
-/** One guide addresses particular nodes, and one kills the leader. adapters/failover.test.ts kills it for every adapter. */
+/**
+ * One guide addresses particular nodes, and one kills the leader. adapters/failover.test.ts kills
+ * it for every adapter.
+ */
 const THREE_NODES = /^(libsql|prisma)$/;
 
 /** Applies the shortcuts that test/README.md describes. */
@@ -26,7 +29,10 @@ function shortened(block: Block, guide: string): Block {
   return { ...block, markers, text: text.replaceAll(/^(?=\S*balsa cluster)/gm, "BALSA_NODES=1 ") };
 }
 
-/** Returns a command that links the packages of which the checkout has a matching version, and installs the others. */
+/**
+ * Returns a command that links the packages of which the checkout has a matching version, and
+ * installs the others.
+ */
 function installing(packages: readonly string[]): string {
   const versions: Record<string, string> = manifest.devDependencies;
   const missing: string[] = [];

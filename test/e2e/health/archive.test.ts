@@ -21,7 +21,10 @@ async function archived(cluster: TestCluster): Promise<void> {
   await db.archived(index, { deadlineMs: 60_000 });
 }
 
-/** Replaces the directory of base copies with a file, which also keeps the node from uploading a new copy. */
+/**
+ * Replaces the directory of base copies with a file, which also keeps the node from uploading a new
+ * copy.
+ */
 async function loseCopies(cluster: TestCluster): Promise<void> {
   await archived(cluster);
   rmSync(copies(), { recursive: true });

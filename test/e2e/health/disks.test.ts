@@ -1,6 +1,6 @@
 /**
- * Tests how faults of disks and data directories appear in the status, the exit status and the alerts. soak/full-disk.test.ts
- * fills real disks.
+ * Tests how faults of disks and data directories appear in the status, the exit status and the
+ * alerts. soak/full-disk.test.ts fills real disks.
  */
 
 import { renameSync } from "node:fs";
@@ -20,7 +20,10 @@ const LIMIT_MS = 60_000;
 const FULL = ["--min-free-bytes", `${2 ** 40}`];
 const INSERT = "INSERT INTO t VALUES (zeroblob(100000))";
 
-/** One SIGUSR2 stalls the process's positional writes, which are its log writes, and the next one releases them. */
+/**
+ * One SIGUSR2 stalls the process's positional writes, which are its log writes, and the next one
+ * releases them.
+ */
 const HANG = `import fs from "node:fs"; import { syncBuiltinESMExports } from "node:module";
 const { write } = fs; let held = null;
 fs.write = (...args) => held && typeof args[4] === "number" ? held.push(args) : write(...args);
@@ -59,7 +62,9 @@ async function fillFollowers(cluster: TestCluster): Promise<void> {
   );
 }
 
-/** Checks that an adapter, a libSQL client and the CLI all report the error code and the full disk. */
+/**
+ * Checks that an adapter, a libSQL client and the CLI all report the error code and the full disk.
+ */
 async function expectCauseInOtherClients(cluster: TestCluster): Promise<void> {
   const cause = /disks? of nodes? [23].* full/;
   const refusal = { code: "NO_SPACE", message: expect.stringMatching(cause) };

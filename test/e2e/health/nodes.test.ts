@@ -1,4 +1,6 @@
-/** Tests how node, network and clock faults appear in the status, the exit status and the alerts. */
+/**
+ * Tests how node, network and clock faults appear in the status, the exit status and the alerts.
+ */
 
 import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
@@ -71,7 +73,10 @@ async function writeWithWrongClocks(cluster: TestCluster): Promise<void> {
   shiftClocks(cluster);
 }
 
-/** Kills three successive writer processes of the leader. A backoff can delay the next one, and move the leadership. */
+/**
+ * Kills three successive writer processes of the leader. A backoff can delay the next one, and move
+ * the leadership.
+ */
 async function crashWriter(cluster: TestCluster): Promise<void> {
   const node = await cluster.leader();
   crashing = node;

@@ -1,4 +1,7 @@
-/** Tests the job queue on a real cluster, with worker processes that crash, pause and lose the leader. */
+/**
+ * Tests the job queue on a real cluster, with worker processes that crash, pause and lose the
+ * leader.
+ */
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
@@ -142,7 +145,10 @@ test("a job survives a dump and a load into a new cluster", async () => {
   expect(job).toMatchObject({ id, payload: { order: 7 } });
 });
 
-/** Creates databases and a queue that serves them. `ran` receives the database and payload of each job that `work` runs. */
+/**
+ * Creates databases and a queue that serves them. `ran` receives the database and payload of each
+ * job that `work` runs.
+ */
 async function serveAll(prefix: string, ...suffixes: string[]) {
   await Promise.all(suffixes.map((suffix) => db.databases.create(prefix + suffix)));
   // A lagging node would report their creation again.

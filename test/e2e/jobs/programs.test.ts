@@ -1,4 +1,6 @@
-/** Runs the tile example, and the jobs benchmark with tiny sizes. Only `make soak` runs this file. */
+/**
+ * Runs the tile example, and the jobs benchmark with tiny sizes. Only `make soak` runs this file.
+ */
 
 import { expect, test } from "vitest";
 import { runTestProgram } from "../../support/test-program.ts";

@@ -1,4 +1,7 @@
-/** The unmodified libSQL client, Drizzle with its libSQL driver, and Turso's serverless client, against a three-node cluster. */
+/**
+ * The unmodified libSQL client, Drizzle with its libSQL driver, and Turso's serverless client,
+ * against a three-node cluster.
+ */
 
 import { type Client, createClient } from "@libsql/client";
 import { type Connection, connect } from "@tursodatabase/serverless";

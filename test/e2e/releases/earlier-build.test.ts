@@ -1,4 +1,7 @@
-/** The data directory and archive of a build from before the first release are refused, and left untouched. */
+/**
+ * The data directory and archive of a build from before the first release are refused, and left
+ * untouched.
+ */
 
 import { execFileSync } from "node:child_process";
 import { hash } from "node:crypto";

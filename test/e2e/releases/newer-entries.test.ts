@@ -1,4 +1,7 @@
-/** A node whose log has an entry from a newer build asks for an upgrade, and does not report divergence. */
+/**
+ * A node whose log has an entry from a newer build asks for an upgrade, and does not report
+ * divergence.
+ */
 
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
@@ -10,7 +13,10 @@ import { balsa } from "../../cli/command.ts";
 const ADVICE = /newer version of Balsa .*upgrade Balsa/;
 const DIVERGENCE = /diverg|differ|corrupt|damaged/i;
 
-/** Starts a single node after appending an entry to its log. The node commits the entry once it leads. */
+/**
+ * Starts a single node after appending an entry to its log. The node commits the entry once it
+ * leads.
+ */
 async function startWithEntry(kind: EntryKind, hex: string) {
   const cluster = await TestCluster.start({ nodes: 1 });
   onTestFinished(() => cluster.stop());

@@ -1,4 +1,7 @@
-/** Follows the upgrades in docs/: one node at a time while clients write, and from 0.2.0 with a full stop. */
+/**
+ * Follows the upgrades in docs/: one node at a time while clients write, and from 0.2.0 with a full
+ * stop.
+ */
 
 import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -27,7 +30,10 @@ function underFullLoad<T>(step: () => Promise<T>): Promise<T> {
   return step().finally(() => (isThrottled = !isSoak));
 }
 
-/** Inserts the numbers from 0 until it is stopped or a write fails. Every fifth write is a transaction. */
+/**
+ * Inserts the numbers from 0 until it is stopped or a write fails. Every fifth write is a
+ * transaction.
+ */
 function startWriter(db: Database, id: number) {
   const writer = { acknowledged: 0, isRunning: true, error: null as unknown };
   const write = async () => {

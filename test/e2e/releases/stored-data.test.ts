@@ -1,4 +1,7 @@
-/** This build opens the data directory and restores the archive of every release, with the same rows. */
+/**
+ * This build opens the data directory and restores the archive of every release, with the same
+ * rows.
+ */
 
 import { mkdtempSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";

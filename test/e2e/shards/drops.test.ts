@@ -1,4 +1,7 @@
-/** Tests that a dropped database is erased and stays dropped, and that the directory outlives machines. They run in order. */
+/**
+ * Tests that a dropped database is erased and stays dropped, and that the directory outlives
+ * machines. They run in order.
+ */
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -44,8 +47,8 @@ async function signUp(name: string, text: string): Promise<number> {
 const textOf = async (name: string) => (await shards.database(name).sql`SELECT * FROM t`.raw())[0];
 
 /**
- * The log may XOR an entry with a mask that repeats every 512 bytes. XORing a file with itself at that distance removes the mask,
- * and the spaces turn the marker into lowercase.
+ * The log may XOR an entry with a mask that repeats every 512 bytes. XORing a file with itself at
+ * that distance removes the mask, and the spaces turn the marker into lowercase.
  */
 function hasMarker(file: Buffer): boolean {
   const words = new Int32Array(new Uint8Array(file).buffer, 0, file.length >> 2);

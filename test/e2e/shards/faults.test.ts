@@ -1,4 +1,7 @@
-/** Moves a database under load between two real clusters, and kills the mover or a leader at each step. */
+/**
+ * Moves a database under load between two real clusters, and kills the mover or a leader at each
+ * step.
+ */
 
 import type { Database } from "balsa";
 import { connectShards, type MoveProgress, ShardAdmin } from "balsa/shards";

@@ -36,7 +36,10 @@ export async function ownersOf(admin: ShardAdmin, database: string): Promise<str
   return shards.filter(({ databases }) => databases?.includes(database)).map(({ name }) => name);
 }
 
-/** Appends to the ledger with plain writes and both kinds of transaction, and checks that reads see each write. */
+/**
+ * Appends to the ledger with plain writes and both kinds of transaction, and checks that reads see
+ * each write.
+ */
 export class LedgerLoad {
   readonly #db: Database;
   readonly #acknowledged: number[] = [];

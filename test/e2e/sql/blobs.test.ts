@@ -1,5 +1,6 @@
 /**
- * Tests blobs on a cluster: arbitrary sizes, bounded memory, access from SQL, and killed leaders and clients.
+ * Tests blobs on a cluster: arbitrary sizes, bounded memory, access from SQL, and killed leaders
+ * and clients.
  */
 
 import { spawn } from "node:child_process";
@@ -40,7 +41,10 @@ describe("a large blob", () => {
   // Under `make soak`, the blob is twice as large as the memory that a process may use.
   const mebibytes = isSoak ? 500 : 24;
   const PEAK_MIB_MAX = 250;
-  /** Limits the client's live buffers, because the smaller blob would fit within the peak even if it were buffered. */
+  /**
+   * Limits the client's live buffers, because the smaller blob would fit within the peak even if it
+   * were buffered.
+   */
   const BUFFERED_MIB_MAX = 12;
 
   it("a large blob is written and read in bounded memory, and is the same on all nodes", async () => {

@@ -1,4 +1,7 @@
-/** Compares per-connection SQLite state with better-sqlite3, for every client that has the notion of a connection. */
+/**
+ * Compares per-connection SQLite state with better-sqlite3, for every client that has the notion of
+ * a connection.
+ */
 
 import { setImmediate as nextTurn } from "node:timers/promises";
 import { createClient } from "@libsql/client";
@@ -51,7 +54,9 @@ const newKysely = () => new Kysely({ dialect: new BalsaDialect({ database: db })
 /** Executes a statement and returns its rows as arrays. */
 type Run = (text: string) => Promise<unknown[][]>;
 
-/** Opens a libSQL stream that sends each request to a different node while no transaction is open. */
+/**
+ * Opens a libSQL stream that sends each request to a different node while no transaction is open.
+ */
 function libsqlStream(): Run {
   let baton: string | null = null;
   let node = 0;

@@ -157,7 +157,8 @@ test("a vacuum returns the free space of a named database", async () => {
     const { nodes } = await db.status();
     return nodes.find(({ status }) => status?.id === follower.id)?.status?.databaseBytes ?? 0;
   };
-  // The size is reported once a second, and the WALs of earlier tests can be as large as this database.
+  // The size is reported once a second, and the WALs of earlier tests can be as large as this
+  // database.
   const files = [...filesOf(join(follower.dir, "main.db")).values()];
   const onDisk = () =>
     files.reduce((sum, file) => sum + fileSize(file) + fileSize(`${file}-wal`), 0);

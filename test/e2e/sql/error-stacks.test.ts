@@ -1,4 +1,7 @@
-/** Makes every asynchronous function of the public API fail, and checks that the error's stack names its caller. */
+/**
+ * Makes every asynchronous function of the public API fail, and checks that the error's stack names
+ * its caller.
+ */
 
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
@@ -47,7 +50,10 @@ afterAll(async () => {
   await cluster.stop();
 });
 
-/** Returns the stack of the error that `call` causes. Only an async stack trace can contain this function's `await`. */
+/**
+ * Returns the stack of the error that `call` causes. Only an async stack trace can contain this
+ * function's `await`.
+ */
 async function stackOf(call: () => unknown): Promise<string> {
   async function theCaller(): Promise<void> {
     const result = (await call()) as Partial<AsyncIterable<unknown>> | undefined;
@@ -180,7 +186,10 @@ const inTransaction = (tx: () => Transaction) => [
   ["Transaction.transaction", () => tx().transaction((inner) => inner.exec(WRONG))] as const,
 ];
 
-/** Functions that are hard to make fail. They are methods of traced classes, or use another function above. */
+/**
+ * Functions that are hard to make fail. They are methods of traced classes, or use another function
+ * above.
+ */
 const NOT_CALLED = [
   ...["Query.catch", "ClusterAdmin.status", "ShardAdmin.close", "StagedBlob.discard", "Jobs.stop"],
   ...["EmbeddedNode.barrier", "EmbeddedNode.close"],

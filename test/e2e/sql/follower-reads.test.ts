@@ -1,4 +1,7 @@
-/** Tests that followers serve session and linearizable reads while the leader's only reader is occupied. */
+/**
+ * Tests that followers serve session and linearizable reads while the leader's only reader is
+ * occupied.
+ */
 
 import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";

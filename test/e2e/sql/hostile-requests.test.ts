@@ -1,6 +1,6 @@
 /**
- * Tests requests that crash the process executing them or use too much memory. Only those requests fail, and the client does not
- * retry them.
+ * Tests requests that crash the process executing them or use too much memory. Only those requests
+ * fail, and the client does not retry them.
  */
 
 import { afterAll, beforeAll, describe, expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
- * Tests every request limit through the client's methods, batches, transactions, unary gRPC methods and the CLI. Each error must
- * name the limit and its value, and the request must change nothing.
+ * Tests every request limit through the client's methods, batches, transactions, unary gRPC methods
+ * and the CLI. Each error must name the limit and its value, and the request must change nothing.
  */
 
 import { Client, credentials, type ServiceError } from "@grpc/grpc-js";

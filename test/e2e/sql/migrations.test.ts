@@ -326,7 +326,8 @@ test.each([
   await runDrizzle();
   expect(await count("runs")).toBe(rows + 1);
 
-  // Neither a new comment nor the removal of an identical file changes which migrations are pending.
+  // Neither a new comment nor the removal of an identical file changes which migrations are
+  // pending.
   write("second.sql", "INSERT INTO runs VALUES (1) -- explained later");
   rmSync(join(folder, "first.sql"));
   add("third");

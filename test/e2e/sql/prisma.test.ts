@@ -1,4 +1,7 @@
-/** Calls the Prisma driver adapter the way Prisma does. The test of docs/guides/prisma.md uses Prisma itself. */
+/**
+ * Calls the Prisma driver adapter the way Prisma does. The test of docs/guides/prisma.md uses
+ * Prisma itself.
+ */
 
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";

@@ -1,4 +1,6 @@
-/** Procedures on real nodes: loading and pinning their code, runaway code, and faults during calls. */
+/**
+ * Procedures on real nodes: loading and pinning their code, runaway code, and faults during calls.
+ */
 
 import { mkdirSync, mkdtempSync, renameSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -268,7 +270,9 @@ describe("faults", () => {
     timeout: 240_000,
   }, async () => {
     const random = randomOf(1);
-    /** The result of each call: the rowid of its transfer, or null if it must not have taken effect. */
+    /**
+     * The result of each call: the rowid of its transfer, or null if it must not have taken effect.
+     */
     const results = new Map<string, number | null>();
     let newest = 0;
     let isOver = false;

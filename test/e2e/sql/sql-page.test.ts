@@ -1,5 +1,6 @@
 /**
- * Runs the examples in docs/SQL.md on three nodes in three time zones while leaders are killed. The tests run in order.
+ * Runs the examples in docs/SQL.md on three nodes in three time zones while leaders are killed. The
+ * tests run in order.
  */
 
 import { join } from "node:path";

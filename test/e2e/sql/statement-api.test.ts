@@ -1,4 +1,6 @@
-/** Runs one table of calls on the client, both kinds of transaction, a procedure and `node.local`. */
+/**
+ * Runs one table of calls on the client, both kinds of transaction, a procedure and `node.local`.
+ */
 
 import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -13,7 +15,9 @@ const { openNode }: typeof import("../../../src/embedded/index.ts") = await impo
   new URL("../../../dist/embedded/index.js", import.meta.url).href
 );
 
-/** A call's source text is copied into the procedure module, so it cannot use this file's variables. */
+/**
+ * A call's source text is copied into the procedure module, so it cannot use this file's variables.
+ */
 type Call = (on: Pick<ProcedureTransaction, "prepare" | "sql">) => unknown;
 
 const LARGE = 2n ** 53n + 1n;

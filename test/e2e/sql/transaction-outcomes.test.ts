@@ -1,4 +1,7 @@
-/** Tests that a transaction reports its true outcome, whatever the caller does with the results or after a failure. */
+/**
+ * Tests that a transaction reports its true outcome, whatever the caller does with the results or
+ * after a failure.
+ */
 
 import { createClient } from "@libsql/client/http";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";

@@ -10,7 +10,10 @@ import { type FaultName, Nemesis } from "../../support/nemesis.ts";
 import { randomOf } from "../../support/random.ts";
 import { RandomSchema } from "../../support/random-schema.ts";
 
-/** Shorter than the interval at which a watch reruns its query anyway, which would hide a missed change. */
+/**
+ * Shorter than the interval at which a watch reruns its query anyway, which would hide a missed
+ * change.
+ */
 const CONVERGE_MS = 20_000;
 
 let cluster: FaultCluster;

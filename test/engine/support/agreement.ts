@@ -1,4 +1,7 @@
-/** Creates a leader with tables for transaction tests, and compares it with followers that apply its log. */
+/**
+ * Creates a leader with tables for transaction tests, and compares it with followers that apply its
+ * log.
+ */
 
 import Database from "better-sqlite3";
 import { expect } from "vitest";
@@ -26,8 +29,8 @@ export function leaderWith(...scripts: string[]): TestLeader {
 }
 
 /**
- * Asserts that the leader and its followers have the same content and sessions. The followers apply entries in batches of
- * different sizes, and one restarts after every entry.
+ * Asserts that the leader and its followers have the same content and sessions. The followers apply
+ * entries in batches of different sizes, and one restarts after every entry.
  */
 export function expectAgreement(leader: TestLeader): void {
   leader.commit();

@@ -1,4 +1,7 @@
-/** A node for tests to kill. Its writer and reader run endless queries, and it prints their process ids. */
+/**
+ * A node for tests to kill. Its writer and reader run endless queries, and it prints their process
+ * ids.
+ */
 
 import { EngineSupervisor } from "../../../src/engine/supervisor/engine-supervisor.ts";
 import { job, SILENT, TOY } from "./toy-processes.ts";

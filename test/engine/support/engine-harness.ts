@@ -30,7 +30,9 @@ import {
 import { writeSeed } from "../../support/random.ts";
 import { StrictStateMachine } from "../../support/strict-state-machine.ts";
 
-/** Use an in-memory file system if there is one, because these tests do not depend on real disks. */
+/**
+ * Use an in-memory file system if there is one, because these tests do not depend on real disks.
+ */
 const MEMORY = existsSync("/dev/shm") ? "/dev/shm" : tmpdir();
 const directories: string[] = [];
 const open: { close(): void }[] = [];
@@ -46,7 +48,10 @@ export function freshPath(): string {
   return join(directory, "main.db");
 }
 
-/** Opens a state machine that fails the test if a database is quarantined after it has applied entries. */
+/**
+ * Opens a state machine that fails the test if a database is quarantined after it has applied
+ * entries.
+ */
 export function openCore(options: StateMachineOptions): StateMachine {
   const core = new StrictStateMachine(options);
   open.push(core);
@@ -98,7 +103,9 @@ export class TestLeader {
   /** The result of each entry, at position index − 1. */
   readonly results: Uint8Array[] = [];
   timeMs = TIME_MS;
-  /** The connection state sent with each batch and step, or null if the caller has no connection. */
+  /**
+   * The connection state sent with each batch and step, or null if the caller has no connection.
+   */
   connection: ConnectionState | null = null;
   /** Number of transaction steps that had to wait for the preceding writes to commit. */
   blockedSteps = 0;
@@ -250,7 +257,10 @@ export class TestLeader {
     if (rest.length > 0) expect(this.core.apply(rest).mismatch).toBeNull();
   }
 
-  /** Applies the log on a new follower, `size(i)` entries at a time, and returns the path of its database. */
+  /**
+   * Applies the log on a new follower, `size(i)` entries at a time, and returns the path of its
+   * database.
+   */
   follower(size: (round: number) => number = () => 3, path = freshPath()): string {
     const core = openCore({ path, extensions: this.extensions });
     for (let at = 0, round = 0; at < this.log.length; round++) {
@@ -325,7 +335,10 @@ export function expectSameOnFollowers(leader: TestLeader): void {
   }
 }
 
-/** Applies entries on a new follower, which must find that main diverges. @returns how, and the follower */
+/**
+ * Applies entries on a new follower, which must find that main diverges.
+ * @returns how, and the follower
+ */
 export function divergenceIn(entries: readonly Entry[], path = freshPath()) {
   const core = openFaultyCore({ path });
   const rest = entries.filter(({ index }) => index > core.state.appliedIndex);

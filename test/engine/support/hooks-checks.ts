@@ -1,4 +1,7 @@
-/** The checks of hooks.c. They use no test runner, so that a process with sanitizers can run them too. */
+/**
+ * The checks of hooks.c. They use no test runner, so that a process with sanitizers can run them
+ * too.
+ */
 
 import assert from "node:assert/strict";
 import { once } from "node:events";

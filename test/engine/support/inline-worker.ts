@@ -1,4 +1,7 @@
-/** A file worker that runs its jobs in the test's own process and has no budget, which saves starting a process. */
+/**
+ * A file worker that runs its jobs in the test's own process and has no budget, which saves
+ * starting a process.
+ */
 
 import { findDamage } from "../../../src/engine/shared/content/find-damage.ts";
 import { vacuumInto } from "../../../src/engine/shared/content/whole-file.ts";
@@ -18,7 +21,10 @@ export function inlineWorker(extensions: readonly KnownExtension[] = []): FileWo
   };
 }
 
-/** Like `inlineWorker`, but abandons an attempt if `reasonFor` returns a reason for its input and extra CPU time. */
+/**
+ * Like `inlineWorker`, but abandons an attempt if `reasonFor` returns a reason for its input and
+ * extra CPU time.
+ */
 export function abandoningWorker(
   reasonFor: (input: unknown, extraMs: number) => string | Abandoned | null,
 ): FileWorker {

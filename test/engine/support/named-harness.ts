@@ -42,7 +42,10 @@ export function change(
   return leader.execute(encodeCatalogChange({ verb, name }), request);
 }
 
-/** Uploads a file to a staging database, in four entries. @returns the catalog change that loads it */
+/**
+ * Uploads a file to a staging database, in four entries.
+ * @returns the catalog change that loads it
+ */
 export function upload(
   leader: TestLeader,
   verb: "create" | "replace",
@@ -117,7 +120,10 @@ export function readersOf(path: string, count = 128) {
   return { readers, read };
 }
 
-/** Makes the given one of the following SQLite commits fail, and all later ones, as if the writer had died just before it. */
+/**
+ * Makes the given one of the following SQLite commits fail, and all later ones, as if the writer
+ * had died just before it.
+ */
 export function crashAtCommit(count: number): () => void {
   const { commit } = MetaTable.prototype;
   const spy = vi.spyOn(MetaTable.prototype, "commit").mockImplementation(function (
@@ -161,7 +167,10 @@ export function catchUp(core: StateMachine, log: readonly Entry[]): void {
   expect(core.state.appliedIndex).toBe(log.length);
 }
 
-/** Checks a pack that is named main.db, and makes its directory that of a node. @returns the findings */
+/**
+ * Checks a pack that is named main.db, and makes its directory that of a node.
+ * @returns the findings
+ */
 export async function install(pack: string, manifest: SnapshotManifest): Promise<string[]> {
   const dir = namedDirectory(pack);
   const findings = await checkSnapshot(inlineWorker(), pack, manifest, dir);

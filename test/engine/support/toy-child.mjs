@@ -1,5 +1,6 @@
-// A child process with toy engines, for testing process management. Batches, payloads and statements are plain SQL text, and
-// chunks are JSON. It uses the real writer and reader loops. With --no-readers, it fails to start as a reader.
+// A child process with toy engines, for testing process management. Batches, payloads and
+// statements are plain SQL text, and chunks are JSON. It uses the real writer and reader loops.
+// With --no-readers, it fails to start as a reader.
 
 import { join } from "node:path";
 import Database from "better-sqlite3";

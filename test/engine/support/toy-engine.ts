@@ -1,7 +1,8 @@
 /**
  * Creates a `EngineSupervisor` with a fresh directory and, by default, toy child processes.
  *
- * Also provides a writer whose events can be awaited and a sink that collects results. All processes exit when the test ends.
+ * Also provides a writer whose events can be awaited and a sink that collects results. All
+ * processes exit when the test ends.
  */
 
 import { mkdtempSync, readdirSync, readFileSync, readlinkSync, rmSync } from "node:fs";
@@ -51,7 +52,10 @@ export type WriterEvent =
   | { readonly kind: "changed"; readonly what: string }
   | { readonly kind: "exited"; readonly reason: string };
 
-/** A writer that records its events. `next` waits for the first event that has not been consumed yet. */
+/**
+ * A writer that records its events. `next` waits for the first event that has not been consumed
+ * yet.
+ */
 export class WatchedWriter {
   readonly events: WriterEvent[] = [];
   /** Checkpoints happen spontaneously, so they are recorded separately from `events`. */

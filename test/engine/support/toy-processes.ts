@@ -1,4 +1,7 @@
-/** Helpers for starting toy child processes and building their jobs. They are also used outside the test runner. */
+/**
+ * Helpers for starting toy child processes and building their jobs. They are also used outside the
+ * test runner.
+ */
 
 import { fileURLToPath } from "node:url";
 import type { ExecuteJob } from "../../../src/ports/engine.ts";

@@ -221,7 +221,10 @@ describe("after a power cut", { tags: ["power-cut"], timeout: 60_000 }, () => {
     return `${check} ${rows}`;
   }
 
-  /** Runs a program on a database with 100 rows, kills it, and returns the content after a power cut. */
+  /**
+   * Runs a program on a database with 100 rows, kills it, and returns the content after a power
+   * cut.
+   */
   function cutAfter(program: string, options: PowerCutOptions, rewind: RewindOptions): string {
     const home = mkdtempSync(join(tmpdir(), "balsa-copy-"));
     const root = join(home, "root");

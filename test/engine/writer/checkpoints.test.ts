@@ -1,4 +1,7 @@
-/** Tests when the writer checkpoints, with and without a background checkpointer. The engine and the checkpointer are fakes. */
+/**
+ * Tests when the writer checkpoints, with and without a background checkpointer. The engine and the
+ * checkpointer are fakes.
+ */
 
 import { describe, expect, test } from "vitest";
 import {

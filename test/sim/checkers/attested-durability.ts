@@ -1,8 +1,10 @@
 /**
- * Checks that entries and votes are durable before the message that acknowledges them is sent (pitfall A1).
+ * Checks that entries and votes are durable before the message that acknowledges them is sent
+ * (pitfall A1).
  *
- * Every message is checked against the writes that the log has reported. For a sample of messages, the log is also opened as a
- * power cut would leave it. After a restart, a node must still have what it acknowledged, unless a leader overwrote it.
+ * Every message is checked against the writes that the log has reported. For a sample of messages,
+ * the log is also opened as a power cut would leave it. After a restart, a node must still have
+ * what it acknowledged, unless a leader overwrote it.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";
@@ -28,7 +30,10 @@ export class AttestedDurability implements Checker {
   readonly #claims = new Map<NodeId, Claim>();
   #messages = 0;
 
-  /** `worstCase` returns the log as a power cut would leave it right now, or null if that cannot be determined. */
+  /**
+   * `worstCase` returns the log as a power cut would leave it right now, or null if that cannot be
+   * determined.
+   */
   constructor(disks: DurableLogs, worstCase: (id: NodeId) => WorstCase | null) {
     this.#disks = disks;
     this.#worstCase = worstCase;

@@ -1,4 +1,6 @@
-/** Tests that each checker reports a history that violates its property, and accepts a valid one. */
+/**
+ * Tests that each checker reports a history that violates its property, and accepts a valid one.
+ */
 
 import { describe, expect, it } from "vitest";
 import type { Effects, Persist, RaftStatus } from "../../../src/raft/effect.ts";

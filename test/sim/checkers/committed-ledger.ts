@@ -1,4 +1,7 @@
-/** Checks that a committed entry is never changed or lost. Other checkers use this ledger of all committed entries. */
+/**
+ * Checks that a committed entry is never changed or lost. Other checkers use this ledger of all
+ * committed entries.
+ */
 
 import { crc32 } from "node:zlib";
 import type { Effects } from "../../../src/raft/effect.ts";

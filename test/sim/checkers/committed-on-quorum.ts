@@ -1,4 +1,6 @@
-/** Checks that committed entries are durable on a quorum, in both halves of a joint configuration. */
+/**
+ * Checks that committed entries are durable on a quorum, in both halves of a joint configuration.
+ */
 
 import type { Effects } from "../../../src/raft/effect.ts";
 import type { Configuration, LogIndex, NodeId } from "../../../src/raft/entry.ts";

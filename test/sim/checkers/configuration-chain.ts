@@ -1,8 +1,9 @@
 /**
  * Checks that configurations form a chain (thesis §4).
  *
- * Each configuration is derived from the previous one by a committed entry, and their quorums overlap. Every node uses the
- * configuration as of its commit index. A leader proposes one change at a time, and only after its own no-op is committed.
+ * Each configuration is derived from the previous one by a committed entry, and their quorums
+ * overlap. Every node uses the configuration as of its commit index. A leader proposes one change
+ * at a time, and only after its own no-op is committed.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";
@@ -100,7 +101,10 @@ export function next(
   return result.kind === "changed" ? { ...result.configuration, index } : null;
 }
 
-/** Returns whether every quorum of `left` overlaps every quorum of `right`. This is feasible for up to about ten members. */
+/**
+ * Returns whether every quorum of `left` overlaps every quorum of `right`. This is feasible for up
+ * to about ten members.
+ */
 export function quorumsIntersect(left: Configuration, right: Configuration): boolean {
   const all = [...new Set([left, right].flatMap((one) => [...one.voters, ...one.outgoing]))];
   for (let set = 0; set < 2 ** all.length; set += 1) {

@@ -1,6 +1,6 @@
 /**
- * Checks that every command was proposed by a leader running the engine version in force at its log index. Only commands that set
- * the version are exempt.
+ * Checks that every command was proposed by a leader running the engine version in force at its log
+ * index. Only commands that set the version are exempt.
  */
 
 import { ENGINE_VERSION } from "../../../src/model/settings.ts";
@@ -24,7 +24,8 @@ export class EngineVersionRule implements Checker {
   committed({ index, term, kind, payload }: Entry): void {
     if (kind !== "command") return;
     const { action } = decodeCommand(payload);
-    // Majority verdicts and content check results are not executed, so their leader may run a different version.
+    // Majority verdicts and content check results are not executed, so their leader may run a
+    // different version.
     if (action.kind === "verdict" || action.kind === "content") return;
     if (action.kind === "setting" && action.setting.name === ENGINE_VERSION) {
       if (action.setting.value !== this.#inForce) this.changes += 1;

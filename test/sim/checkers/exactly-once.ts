@@ -1,6 +1,7 @@
 /**
- * Each write inserts one row with a unique number. This checks that the row exists exactly once if the write was acknowledged,
- * not at all if it was refused, and at most once if its outcome is unknown.
+ * Each write inserts one row with a unique number. This checks that the row exists exactly once if
+ * the write was acknowledged, not at all if it was refused, and at most once if its outcome is
+ * unknown.
  */
 
 import { demand } from "./violation.ts";

@@ -1,6 +1,6 @@
 /**
- * Checks leader completeness (§5.4.3): an entry committed in a term is in the log of every leader of a later term. Because of log
- * matching, it is enough to check the last such entry.
+ * Checks leader completeness (§5.4.3): an entry committed in a term is in the log of every leader
+ * of a later term. Because of log matching, it is enough to check the last such entry.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";

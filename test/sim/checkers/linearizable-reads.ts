@@ -1,6 +1,6 @@
 /**
- * Checks that reads of increasing counters are linearizable. A value must be at least what was previously acknowledged or read,
- * and at most what has been attempted.
+ * Checks that reads of increasing counters are linearizable. A value must be at least what was
+ * previously acknowledged or read, and at most what has been attempted.
  */
 
 import { demand } from "./violation.ts";

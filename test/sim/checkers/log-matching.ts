@@ -1,6 +1,6 @@
 /**
- * Checks log matching (Figure 3): entries with the same index and term are equal, and so are all earlier entries. It is enough to
- * compare each new entry and the term of its predecessor.
+ * Checks log matching (Figure 3): entries with the same index and term are equal, and so are all
+ * earlier entries. It is enough to compare each new entry and the term of its predecessor.
  */
 
 import { crc32 } from "node:zlib";

@@ -1,6 +1,6 @@
 /**
- * Checks that the term, vote, commit index and applied index of a running node never regress. A restart may lose a term only if
- * the node neither voted nor acknowledged an entry in it.
+ * Checks that the term, vote, commit index and applied index of a running node never regress. A
+ * restart may lose a term only if the node neither voted nor acknowledged an entry in it.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";

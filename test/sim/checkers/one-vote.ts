@@ -1,4 +1,7 @@
-/** Checks that a node votes at most once per term, even across restarts (§5.2). A node that lost its disk counts as new. */
+/**
+ * Checks that a node votes at most once per term, even across restarts (§5.2). A node that lost its
+ * disk counts as new.
+ */
 
 import type { Effects } from "../../../src/raft/effect.ts";
 import type { NodeId } from "../../../src/raft/entry.ts";
@@ -10,7 +13,10 @@ export class OneVote implements Checker {
   /** The candidate that received each vote, keyed by "voter/incarnation/term". */
   readonly #votes = new Map<string, NodeId>();
 
-  /** A candidate may lose its own vote before it is stored, so that vote is recorded only once it becomes the leader. */
+  /**
+   * A candidate may lose its own vote before it is stored, so that vote is recorded only once it
+   * becomes the leader.
+   */
   stepped({ id, incarnation }: NodeView, { changed }: Effects): void {
     if (changed === null || changed.role !== "leader") return;
     this.#vote(`${id}/${incarnation}/${changed.currentTerm}`, id);

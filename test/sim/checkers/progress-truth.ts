@@ -1,6 +1,6 @@
 /**
- * Checks that a leader's matchIndex never exceeds the follower's durable log. This is checked only in the leader's own term,
- * because a later leader may overwrite entries.
+ * Checks that a leader's matchIndex never exceeds the follower's durable log. This is checked only
+ * in the leader's own term, because a later leader may overwrite entries.
  */
 
 import type { Effects } from "../../../src/raft/effect.ts";

@@ -69,8 +69,9 @@ export class Referee {
   }
 
   /**
-   * Whether a majority of the voters has durably recorded that the last configuration change is committed. Until then, a node
-   * that is unaware of the commit needs a quorum of the previous configuration (pitfall C4).
+   * Whether a majority of the voters has durably recorded that the last configuration change is
+   * committed. Until then, a node that is unaware of the commit needs a quorum of the previous
+   * configuration (pitfall C4).
    */
   get isLastChangeKnown(): boolean {
     const { index, configuration } = this.configurations.last;

@@ -1,7 +1,9 @@
 /**
- * Checks that transactions are serializable: each transaction's reads must match its position in the order of rows.
+ * Checks that transactions are serializable: each transaction's reads must match its position in
+ * the order of rows.
  *
- * Every write adds a row and increments a counter, so a counter's value equals the number of earlier rows for that counter.
+ * Every write adds a row and increments a counter, so a counter's value equals the number of
+ * earlier rows for that counter.
  */
 
 import { demand } from "./violation.ts";

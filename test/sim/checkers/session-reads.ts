@@ -1,4 +1,7 @@
-/** Checks that a read's index is consistent with its rows: a read with a higher index never sees a lower counter value. */
+/**
+ * Checks that a read's index is consistent with its rows: a read with a higher index never sees a
+ * lower counter value.
+ */
 
 import { demand } from "./violation.ts";
 

@@ -29,7 +29,10 @@ export interface NodeView {
 }
 
 export interface Checker {
-  /** Called after each input. The effects have not been performed yet, but `log` contains the requested write. */
+  /**
+   * Called after each input. The effects have not been performed yet, but `log` contains the
+   * requested write.
+   */
   stepped?(node: NodeView, effects: Effects): void;
   /** Called before a message is sent. */
   sent?(node: NodeView, message: Message): void;
@@ -37,12 +40,17 @@ export interface Checker {
   started?(node: NodeView, storedTerm: Term): void;
   /** Called when the database was replaced by another node's copy as of this entry. */
   exchanged?(node: NodeView, index: LogIndex): void;
-  /** Called when SQLite has committed up to this entry. `digest` covers all effects so far, or is null if unknown. */
+  /**
+   * Called when SQLite has committed up to this entry. `digest` covers all effects so far, or is
+   * null if unknown.
+   */
   applied?(node: NodeView, index: LogIndex, digest: number | null): void;
   /** Called before the log is compacted up to this entry. */
   compacting?(node: NodeView, index: LogIndex): void;
   /** Called when the log restarts after a snapshot. */
   installing?(node: NodeView, base: EntryId): void;
-  /** Called when the disk was replaced or corrupted, which invalidates everything known about it. */
+  /**
+   * Called when the disk was replaced or corrupted, which invalidates everything known about it.
+   */
   damaged?(id: NodeId): void;
 }

@@ -1,6 +1,6 @@
 /**
- * Checks that blobs are visible either completely or not at all, and that each name holds the last content written to it. Each
- * name has a single writer.
+ * Checks that blobs are visible either completely or not at all, and that each name holds the last
+ * content written to it. Each name has a single writer.
  */
 
 import { createHash } from "node:crypto";

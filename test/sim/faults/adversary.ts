@@ -1,7 +1,8 @@
 /**
  * Injects faults at random times. The seed determines which kinds of fault are used.
  *
- * Each fault has its own random stream, so that a failing seed can be rerun with some faults removed.
+ * Each fault has its own random stream, so that a failing seed can be rerun with some faults
+ * removed.
  */
 
 import { Prng } from "../prng.ts";

@@ -1,4 +1,7 @@
-/** Faults of one database, on one node, on the leader or on all nodes. They are not limited to a minority. */
+/**
+ * Faults of one database, on one node, on the leader or on all nodes. They are not limited to a
+ * minority.
+ */
 
 import { writeFileSync } from "node:fs";
 import { removeDatabaseFiles } from "../../../src/engine/shared/data-dir/pack.ts";

@@ -63,7 +63,10 @@ function ring({ world, random }: Strike, ids: readonly NodeId[]): void {
   });
 }
 
-/** Splits the cluster into two groups that share one node. All other nodes reach only their own group. */
+/**
+ * Splits the cluster into two groups that share one node. All other nodes reach only their own
+ * group.
+ */
 function bridge({ world, random }: Strike, ids: readonly NodeId[]): void {
   world.coverage.add("partitions: bridge");
   const [, ...others] = shuffled(ids, random);

@@ -3,7 +3,10 @@
 import type { Host } from "../host.ts";
 import { anyHost, type Strike } from "./strike.ts";
 
-/** Crashes one node, or occasionally all of them. A node sometimes stays down for so long that it needs a snapshot. */
+/**
+ * Crashes one node, or occasionally all of them. A node sometimes stays down for so long that it
+ * needs a snapshot.
+ */
 export function crash(strike: Strike): void {
   const { world, random } = strike;
   const how = random.chance(0.4) ? "killed" : "power cut";

@@ -65,7 +65,8 @@ export function rot(strike: Strike): void {
 /** Simulates another program writing to main or the catalog of a running node, at most twice. */
 export function changeData(strike: Strike): void {
   const { world, random } = strike;
-  // With a shorter log, lagging voters would need a snapshot before they can compare, and no healthy node might have one.
+  // With a shorter log, lagging voters would need a snapshot before they can compare, and no
+  // healthy node might have one.
   if (!world.keepsWholeLog) return;
   // Often pick the leader, which is the harder case.
   const leader = world.hosts.find(({ life }) => life?.node.status().role === "leader");
@@ -92,7 +93,10 @@ export function garble(strike: Strike): void {
   strike.mend(50 + random.next() * 1_000, () => world.start(host));
 }
 
-/** Takes a snapshot of a running machine, and restores it after the node has acknowledged more entries to a leader. */
+/**
+ * Takes a snapshot of a running machine, and restores it after the node has acknowledged more
+ * entries to a leader.
+ */
 export function restoreOlderCopy(strike: Strike): void {
   const { world, random } = strike;
   const host = anyHost(strike);
@@ -114,7 +118,8 @@ export function restoreOlderCopy(strike: Strike): void {
     world.end(host, "power cut");
     world.restore(host, disk, database, witness.transport);
     strike.mend(random.next() * 500, () => world.start(host));
-    // All nodes that could prove the rollback may be gone. In that case, the operator empties the directory.
+    // All nodes that could prove the rollback may be gone. In that case, the operator empties the
+    // directory.
     strike.mend(3_000, () => {
       if (host.rollbackWitness !== null) world.replaceByHand(host);
     });

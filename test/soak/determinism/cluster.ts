@@ -28,7 +28,9 @@ export class Divergence extends Error {
   override readonly name = "Divergence";
 }
 
-/** Thrown when the leader rejects a request as invalid. Generated requests should always be valid. */
+/**
+ * Thrown when the leader rejects a request as invalid. Generated requests should always be valid.
+ */
 export class InvalidRequest extends Error {
   override readonly name = "InvalidRequest";
 }
@@ -98,7 +100,10 @@ export class Leader {
     });
   }
 
-  /** Returns one result for a request. For a transaction, it returns one each for the begin, every part and the end. */
+  /**
+   * Returns one result for a request. For a transaction, it returns one each for the begin, every
+   * part and the end.
+   */
   play(step: Step): readonly ExecuteOutcome[] {
     this.#outcomes = [];
     this.#play(step);
@@ -128,7 +133,8 @@ export class Leader {
   }
 
   commit(): void {
-    // Commit even without a log entry, because a failed request or a read may have opened a transaction.
+    // Commit even without a log entry, because a failed request or a read may have opened a
+    // transaction.
     const last = this.log.at(-1) ?? { index: 0, term: 0 };
     this.#core.commit({ index: last.index, term: last.term });
     requireHealthy(this.#core, "the leader");
@@ -237,7 +243,9 @@ export class Leader {
     if (outcome.kind !== "broken") this.commit();
   }
 
-  /** Executes the statements of a request or transaction in a procedure that ignores their errors. */
+  /**
+   * Executes the statements of a request or transaction in a procedure that ignores their errors.
+   */
   callProcedure(step: Step): void {
     if (step.kind !== "request" && step.kind !== "transaction") return;
     const parts: readonly Part[] =
@@ -352,7 +360,9 @@ export class Leader {
   }
 }
 
-/** Consumes parts up to the end of the current nested transaction, and throws if that is a rollback. */
+/**
+ * Consumes parts up to the end of the current nested transaction, and throws if that is a rollback.
+ */
 function runParts(tx: ProcedureTransaction, parts: Part[]): void {
   for (let part = parts.shift(); part !== undefined; part = parts.shift()) {
     if (part.kind === "release") return;

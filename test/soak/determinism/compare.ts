@@ -36,8 +36,9 @@ export function factsOf(path: string): FileFacts {
 }
 
 /**
- * FTS5's structure record (row 10 of `_data`) begins with a configuration counter. A rebuild resets it if it is the first
- * statement on a connection, so it may differ between nodes. Nothing else depends on it.
+ * FTS5's structure record (row 10 of `_data`) begins with a configuration counter. A rebuild resets
+ * it if it is the first statement on a connection, so it may differ between nodes. Nothing else
+ * depends on it.
  */
 function dump(database: Database.Database, name: string): string {
   const select = name.endsWith("_data")

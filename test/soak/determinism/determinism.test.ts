@@ -1,6 +1,7 @@
 /**
  * Tests that random schemas and requests produce the same content on the leader and the followers.
- * Only `make soak` runs this file. The short run is in engine/writer/determinism/generated-sql.test.ts.
+ * Only `make soak` runs this file. The short run is in
+ * engine/writer/determinism/generated-sql.test.ts.
  */
 
 import { expect, test } from "vitest";

@@ -1,4 +1,7 @@
-/** Generates random SQL expressions, including functions that depend on time, randomness or connection state. */
+/**
+ * Generates random SQL expressions, including functions that depend on time, randomness or
+ * connection state.
+ */
 
 import type { BindValue } from "../../../src/model/value.ts";
 import type { Position } from "./plan.ts";

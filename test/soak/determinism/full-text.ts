@@ -1,4 +1,7 @@
-/** Generates statements for FTS5 tables: writes, queries, and commands that merge or rebuild the index. */
+/**
+ * Generates statements for FTS5 tables: writes, queries, and commands that merge or rebuild the
+ * index.
+ */
 
 import { Draft, type Made, made } from "./draft.ts";
 import type { RandomChoices } from "./random-choices.ts";

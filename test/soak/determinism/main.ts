@@ -1,7 +1,7 @@
 /**
- * `npm run determinism -- --runs 500 --seed N` executes runs N to N + 499 on all cores and prints their coverage. It fails if a
- * node differs from its leader or if a feature was never covered. `--reproduce N` repeats one run
- * and, if it fails, prints a shorter
+ * `npm run determinism -- --runs 500 --seed N` executes runs N to N + 499 on all cores and prints
+ * their coverage. It fails if a node differs from its leader or if a feature was never covered.
+ * `--reproduce N` repeats one run and, if it fails, prints a shorter
  * script that still fails.
  */
 

@@ -1,6 +1,7 @@
 /**
- * Generates requests with several related statements: full-text rows, foreign keys that are violated and then repaired, conflicts
- * under recursive triggers, blobs, and tables that are dropped and recreated.
+ * Generates requests with several related statements: full-text rows, foreign keys that are
+ * violated and then repaired, conflicts under recursive triggers, blobs, and tables that are
+ * dropped and recreated.
  */
 
 import {
@@ -41,7 +42,10 @@ export class Mixtures {
     ])();
   }
 
-  /** FTS5 flushes its buffer at savepoints and commits, so inserts and rebuilds are interleaved with those. */
+  /**
+   * FTS5 flushes its buffer at savepoints and commits, so inserts and rebuilds are interleaved with
+   * those.
+   */
   fullText(): Made[] {
     const random = this.#random;
     const list = random.list(random.between(2, 6), () =>

@@ -1,6 +1,6 @@
 /**
- * Represents the steps of a determinism run as data that can be stored, shrunk and reproduced. Also lists the features that the
- * runs must cover at least once.
+ * Represents the steps of a determinism run as data that can be stored, shrunk and reproduced. Also
+ * lists the features that the runs must cover at least once.
  */
 
 import type { Setting } from "../../../src/model/settings.ts";

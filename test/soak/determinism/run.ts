@@ -20,7 +20,10 @@ export interface RunReport {
   readonly failure: string | null;
 }
 
-/** Returns followers that apply entries singly and in bulk, with restarts, snapshots and a one-entry statement cache. */
+/**
+ * Returns followers that apply entries singly and in bulk, with restarts, snapshots and a one-entry
+ * statement cache.
+ */
 function livesOf(seed: number): Life[] {
   // Only some seeds restart or take a snapshot between every two entries, because that is slow.
   const restless = seed % 4;

@@ -1,4 +1,7 @@
-/** Generates statements that change the schema, the statistics or a PRAGMA, including some that must be refused. */
+/**
+ * Generates statements that change the schema, the statistics or a PRAGMA, including some that must
+ * be refused.
+ */
 
 import type { Setting } from "../../../src/model/settings.ts";
 import { type Made, made } from "./draft.ts";

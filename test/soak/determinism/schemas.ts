@@ -134,7 +134,7 @@ export class SchemaMaker {
     return this.#expressions.any(scope);
   }
 
-  // --- tables ---------------------------------------------------------------------------------------------------
+  // --- tables ------------------------------------------------------------------------------------
 
   #table(name: string): void {
     const random = this.#random;
@@ -253,7 +253,7 @@ export class SchemaMaker {
     );
   }
 
-  // --- triggers, views, indexes --------------------------------------------------------------------------------------
+  // --- triggers, views, indexes ------------------------------------------------------------------
 
   #fullText(): void {
     const random = this.#random;

@@ -1,4 +1,6 @@
-/** Generates random statements for a random schema, and records the features that each one covers. */
+/**
+ * Generates random statements for a random schema, and records the features that each one covers.
+ */
 
 import { Draft, type Made } from "./draft.ts";
 import type { Expressions } from "./expressions.ts";
@@ -64,7 +66,10 @@ export class StatementMaker {
     return ` RETURNING ${this.#random.pick(["*", this.#random.pick(table.columns).name])}, ${value}`;
   }
 
-  /** Often omits keys, so that SQLite chooses rowids, and sometimes has many rows, so that a later one fails. */
+  /**
+   * Often omits keys, so that SQLite chooses rowids, and sometimes has many rows, so that a later
+   * one fails.
+   */
   #row(draft: Draft, columns: readonly { name: string; type: string }[]): string {
     const values = columns.map(({ name, type }) => {
       if (name !== "id") return this.#expressions.of(type, draft.scope("values", []));
@@ -82,7 +87,7 @@ export class StatementMaker {
     return columns.length > 0 ? columns : [this.#random.pick(this.#writable(table))];
   }
 
-  // --- statements of one table --------------------------------------------------------------------------------------
+  // --- statements of one table -------------------------------------------------------------------
 
   #insert(): Made {
     const random = this.#random;
@@ -303,7 +308,10 @@ export class StatementMaker {
     );
   }
 
-  /** Returns a statement whose rows depend on the query plan, and therefore on indexes, statistics and bound values. */
+  /**
+   * Returns a statement whose rows depend on the query plan, and therefore on indexes, statistics
+   * and bound values.
+   */
   #planDependent(): Made {
     const random = this.#random;
     const draft = new Draft();
@@ -330,7 +338,7 @@ export class StatementMaker {
     );
   }
 
-  // --- reads, views, virtual tables -----------------------------------------------------------------------------------
+  // --- reads, views, virtual tables --------------------------------------------------------------
 
   #select(): Made {
     const draft = new Draft();

@@ -1,4 +1,6 @@
-/** A common representation of request results from plain SQLite, the state machine and the client. */
+/**
+ * A common representation of request results from plain SQLite, the state machine and the client.
+ */
 
 import type { Failure } from "../../../src/model/errors.ts";
 import type { Row, Value } from "../../../src/model/value.ts";
@@ -9,7 +11,10 @@ import { decodeBatchResult } from "../../../src/wire/result-codec.ts";
 export type StatementAnswer =
   | {
       readonly kind: "done";
-      /** In this and the following fields, null means that the client method used does not return the value. */
+      /**
+       * In this and the following fields, null means that the client method used does not return
+       * the value.
+       */
       readonly rows: string | null;
       readonly changes: bigint | null;
       readonly rowid: bigint | null;
@@ -28,7 +33,10 @@ export type Answer =
 
 const REFUSALS = ["REFUSED", "LIMIT_EXCEEDED"];
 
-/** Returns whether Balsa refused the request with one of its own errors, and therefore applied nothing. */
+/**
+ * Returns whether Balsa refused the request with one of its own errors, and therefore applied
+ * nothing.
+ */
 export function isRefusal(answer: Answer | StatementAnswer | undefined): boolean {
   return answer?.kind === "failed" && REFUSALS.includes(answer.code);
 }
@@ -85,7 +93,10 @@ function statementsOf(result: Uint8Array): StatementAnswer[] {
   );
 }
 
-/** Describes how two results differ, or returns null. With `inTransaction`, the transaction state is compared too. */
+/**
+ * Describes how two results differ, or returns null. With `inTransaction`, the transaction state is
+ * compared too.
+ */
 export function differenceOf(
   expected: Answer,
   found: Answer,

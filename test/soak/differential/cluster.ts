@@ -1,6 +1,6 @@
 /**
- * Runs a plan on three nodes using every client method, and compares each result and each node's tables with plain SQLite. The
- * nodes run in this process, so that `node.local` is tested too.
+ * Runs a plan on three nodes using every client method, and compares each result and each node's
+ * tables with plain SQLite. The nodes run in this process, so that `node.local` is tested too.
  */
 
 import { mkdtempSync, rmSync } from "node:fs";
@@ -150,7 +150,7 @@ class Cluster {
     }
   }
 
-  // --- writes -----------------------------------------------------------------------------------------------------------
+  // --- writes ------------------------------------------------------------------------------------
 
   async #request(
     statements: readonly StatementWithArgs[],
@@ -210,7 +210,7 @@ class Cluster {
     return [...answers, end];
   }
 
-  // --- reads ------------------------------------------------------------------------------------------------------------
+  // --- reads -------------------------------------------------------------------------------------
 
   /** Reads from one node using one of the read methods. Returns the difference, or null. */
   async read({ sql, args }: StatementWithArgs, expected: string): Promise<string | null> {

@@ -6,7 +6,10 @@ import { showValue } from "./answer.ts";
 
 const SCHEMA = `SELECT type, name, tbl_name, sql FROM sqlite_schema
   WHERE name NOT LIKE 'balsa@_%' ESCAPE '@' AND tbl_name NOT LIKE 'balsa@_%' ESCAPE '@' ORDER BY type, name`;
-/** The internal tables of a full-text index depend on transaction boundaries, so query results are compared instead. */
+/**
+ * The internal tables of a full-text index depend on transaction boundaries, so query results are
+ * compared instead.
+ */
 const IS_INDEX = "(name GLOB '*_data' OR name GLOB '*_idx' OR name GLOB '*_docsize')";
 const TABLES = `SELECT name, type = 'table' AND wr = 0 FROM pragma_table_list
   WHERE schema = 'main' AND (type IN ('table', 'virtual') OR type = 'shadow' AND NOT ${IS_INDEX})
@@ -63,7 +66,9 @@ function rowsOf(statement: Statement<unknown[], Value[]>): Rows {
   }
 }
 
-/** Describes the first table that differs, with the rows that only one side has, or returns null. */
+/**
+ * Describes the first table that differs, with the rows that only one side has, or returns null.
+ */
 export function contentDifference(
   expected: Map<string, Rows>,
   found: Map<string, Rows>,

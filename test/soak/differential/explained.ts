@@ -1,4 +1,7 @@
-/** Lists the intentional differences from plain SQLite, each with the sentence in docs/SQL.md that documents it. */
+/**
+ * Lists the intentional differences from plain SQLite, each with the sentence in docs/SQL.md that
+ * documents it.
+ */
 
 import type { Coverage, Step } from "../determinism/plan.ts";
 import { type Answer, differenceOf } from "./answer.ts";
@@ -21,7 +24,10 @@ export const EXPLANATIONS: readonly Explanation[] = [
 export interface StepComparison {
   /** This is null if there are no differences, or only intentional ones. */
   readonly difference: string | null;
-  /** Whether one side has rolled back work that the other has kept, so that nothing more can be compared. */
+  /**
+   * Whether one side has rolled back work that the other has kept, so that nothing more can be
+   * compared.
+   */
   readonly isOver: boolean;
 }
 

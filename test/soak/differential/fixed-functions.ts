@@ -1,6 +1,6 @@
 /**
- * Replaces time and random functions with constants, because plain SQLite would return different values.
- * test/soak/determinism tests these functions.
+ * Replaces time and random functions with constants, because plain SQLite would return different
+ * values. test/soak/determinism tests these functions.
  */
 
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
@@ -9,7 +9,8 @@ import type { BindValue } from "../../../src/model/value.ts";
 const MOMENT = "2024-02-29 10:11:12";
 
 /**
- * Unlike plain SQLite, Balsa ignores these pragmas or applies them to one request only (see test/engine/writer/execution/keys-off.test.ts and
+ * Unlike plain SQLite, Balsa ignores these pragmas or applies them to one request only (see
+ * test/engine/writer/execution/keys-off.test.ts and
  * test/engine/writer/execution/tool-scripts.test.ts).
  */
 const SWITCH = /^PRAGMA (?:optimize|foreign_keys = .*)$/gim;
@@ -24,7 +25,10 @@ const REPLACED: readonly (readonly [RegExp, string])[] = [
   [/\bcurrent_(?:timestamp|date|time)\b/gi, `'${MOMENT}'`],
 ];
 
-/** With FTS5, SQLite's changes() also counts index rows whenever a statement makes FTS5 flush its buffer. */
+/**
+ * With FTS5, SQLite's changes() also counts index rows whenever a statement makes FTS5 flush its
+ * buffer.
+ */
 export function fixedText(sql: string, hasFullText: boolean): string {
   const text = hasFullText ? sql.replace(/\bchanges\(\)/gi, "abs(16)") : sql;
   return REPLACED.reduce((fixed, [pattern, value]) => fixed.replace(pattern, value), text);

@@ -1,6 +1,7 @@
 /**
- * Generates statements of every kind that fail after their first change, because a later row violates a constraint or makes an
- * expression fail. Some succeed, because a clause such as OR IGNORE makes SQLite continue.
+ * Generates statements of every kind that fail after their first change, because a later row
+ * violates a constraint or makes an expression fail. Some succeed, because a clause such as OR
+ * IGNORE makes SQLite continue.
  */
 
 import { Draft, type Made, made } from "../determinism/draft.ts";
@@ -80,7 +81,7 @@ export class HalfWayMaker {
     return made(`DELETE FROM ${name} WHERE ${key} IN (SELECT ${key} FROM ${name} ${rest})`);
   }
 
-  // --- parts ----------------------------------------------------------------------------------------------------------
+  // --- parts -------------------------------------------------------------------------------------
 
   #into(table: string, columns: readonly TrapColumn[]): string {
     return `${table}(${columns.map(({ name }) => name).join(", ")})`;
@@ -102,7 +103,10 @@ export class HalfWayMaker {
     return "?";
   }
 
-  /** Returns a failing value. It is never used in the first row, so the statement has already changed something. */
+  /**
+   * Returns a failing value. It is never used in the first row, so the statement has already
+   * changed something.
+   */
   #failing(column: TrapColumn, before: Cell): Cell {
     const cell = this.#random.pick(column.fails);
     return cell === "same" ? before : cell;
@@ -161,7 +165,7 @@ export class HalfWayMaker {
     ]);
   }
 
-  // --- statements -------------------------------------------------------------------------------------------------------
+  // --- statements --------------------------------------------------------------------------------
 
   #insert(): Made {
     const random = this.#random;

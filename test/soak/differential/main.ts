@@ -1,20 +1,23 @@
 /**
  * The differential test: `make differential RUNS=4000 SEED=1`, or `npm run differential -- --help`.
  *
- * Random requests run on both Balsa and plain better-sqlite3. The test compares results, SQLite error codes, change counts, last
- * rowids and the content of every table on every node. A third of the statements deliberately fail after their first change
- * (half-way.ts). Any difference is a bug in Balsa, except for those listed in test/README.md.
+ * Random requests run on both Balsa and plain better-sqlite3. The test compares results, SQLite
+ * error codes, change counts, last rowids and the content of every table on every node. A third of
+ * the statements deliberately fail after their first change (half-way.ts). Any difference is a bug
+ * in Balsa, except for those listed in test/README.md.
  *
  * A run has about 250 steps and its own schema, and depends only on its seed. There are two modes:
  *
- * - in this process, through the state machine and a reader, with a follower that applies the log at the end (run.ts);
- * - with `--cluster`, through the real client on three nodes, using every method and consistency level (cluster.ts).
+ * - in this process, through the state machine and a reader, with a follower that applies the log
+ *   at the end (run.ts);
+ * - with `--cluster`, through the real client on three nodes, using every method and consistency
+ *   level (cluster.ts).
  *
  * A failing run prints its seed. `make differential REPRODUCE=7` reproduces run 7 in this process
  * and shrinks it to a small SQL script.
  *
- * The generator is shared with test/soak/determinism, which only compares nodes with each other. A bug that affects all nodes
- * equally passes that test but is caught by this one.
+ * The generator is shared with test/soak/determinism, which only compares nodes with each other. A
+ * bug that affects all nodes equally passes that test but is caught by this one.
  */
 
 import { Command } from "commander";

@@ -51,7 +51,10 @@ const VALUES: readonly BindValue[] = [
   -(2n ** 63n),
 ];
 
-/** Repeats earlier statements with the same or different values, to test what is cached per SQL text. */
+/**
+ * Repeats earlier statements with the same or different values, to test what is cached per SQL
+ * text.
+ */
 class Repeats {
   readonly #random: RandomChoices;
   readonly #kept: Made[] = [];
@@ -137,7 +140,10 @@ export function makePlan(seed: number): DifferentialPlan {
   return { seed, steps: steps.map((step) => fixed(step, schema.fts.length > 0)) };
 }
 
-/** Returns a generator of inserts that share their text and differ in their values, as the fast path requires. */
+/**
+ * Returns a generator of inserts that share their text and differ in their values, as the fast path
+ * requires.
+ */
 function singleRowInserts(random: RandomChoices, { name, columns }: TrapTable): () => Made {
   const clause = random.pick(["", "", " OR FAIL", " OR IGNORE", " OR REPLACE"]);
   const into = `${name}(${columns.map((column) => column.name).join()})`;

@@ -1,6 +1,6 @@
 /**
- * Generates queries that are repeated with different values while the schema changes. Their rows are compared regardless of
- * order, so none has a LIMIT.
+ * Generates queries that are repeated with different values while the schema changes. Their rows
+ * are compared regardless of order, so none has a LIMIT.
  */
 
 import type { StatementWithArgs } from "../../../src/model/statement.ts";

@@ -1,8 +1,10 @@
 /**
- * The reference is plain better-sqlite3 with its default settings, used as an application would use it.
+ * The reference is plain better-sqlite3 with its default settings, used as an application would use
+ * it.
  *
- * A single statement runs on its own, and a batch or script runs as a transaction. Requests that Balsa refused are skipped, so
- * comparing the tables shows whether a refusal left any changes behind. test/README.md lists the exceptions.
+ * A single statement runs on its own, and a batch or script runs as a transaction. Requests that
+ * Balsa refused are skipped, so comparing the tables shows whether a refusal left any changes
+ * behind. test/README.md lists the exceptions.
  */
 
 import Database from "better-sqlite3";
@@ -37,7 +39,10 @@ export class Reference {
   /** The last_insert_rowid() left by a deletion with `contentless_delete`, or null. */
   #leftover: bigint | null = null;
 
-  /** Whether the current request has rolled back a transaction, a savepoint or a failed schema change. */
+  /**
+   * Whether the current request has rolled back a transaction, a savepoint or a failed schema
+   * change.
+   */
   #hasRolledBack = false;
 
   get #database(): Database.Database {
@@ -53,7 +58,8 @@ export class Reference {
   play(step: Step, found: readonly Answer[]): readonly Answer[] {
     this.#hasRolledBack = false;
     const answers = this.#play(step, found);
-    // A connection can keep the effects of a statement that was rolled back. A new connection defines the state of the file.
+    // A connection can keep the effects of a statement that was rolled back. A new connection
+    // defines the state of the file.
     if (this.#hasRolledBack) {
       const file = this.#database.serialize();
       this.close();
@@ -63,7 +69,8 @@ export class Reference {
   }
 
   #play(step: Step, found: readonly Answer[]): readonly Answer[] {
-    // Balsa's client has no connection state, so the last rowid of a request that inserts nothing is 0.
+    // Balsa's client has no connection state, so the last rowid of a request that inserts nothing
+    // is 0.
     this.#database.exec("REPLACE INTO temp.scratch(rowid) VALUES (0)");
     this.#leftover = null;
     switch (step.kind) {
@@ -116,7 +123,10 @@ export class Reference {
     return answer;
   }
 
-  /** Reconnecting would end the transaction, so after a rollback to a savepoint the connection reloads the schema. */
+  /**
+   * Reconnecting would end the transaction, so after a rollback to a savepoint the connection
+   * reloads the schema.
+   */
   #rollBack(savepoint?: string): void {
     this.#hasRolledBack = true;
     if (savepoint === undefined) this.#database.exec("ROLLBACK");
@@ -209,7 +219,8 @@ export class Reference {
 
   #one(statement: StatementWithArgs, found: Answer | StatementAnswer | undefined): StatementAnswer {
     const wasInTransaction = this.#database.inTransaction;
-    // After such an error, SQLite may keep half of a statement in an open transaction. Balsa keeps nothing.
+    // After such an error, SQLite may keep half of a statement in an open transaction. Balsa keeps
+    // nothing.
     const isUndone = isExpressionError(found);
     if (isUndone) this.#database.exec("SAVEPOINT one");
     const answer = this.#execute(statement);
@@ -219,7 +230,8 @@ export class Reference {
       );
     }
     if (answer.kind === "done") {
-      // With contentless_delete, the rowid is that of an internal page, unless the row was still in the buffer.
+      // With contentless_delete, the rowid is that of an internal page, unless the row was still in
+      // the buffer.
       if (/^(DELETE FROM|UPDATE) f\b/.test(statement.sql) && this.#has("contentless_delete"))
         this.#leftover = answer.rowid;
       return answer.rowid === this.#leftover ? { ...answer, rowid: null } : answer;
@@ -237,7 +249,10 @@ export class Reference {
     );
   }
 
-  /** In-memory statistics outlive those in the file. Balsa reloads them, so that all nodes choose the same plans. */
+  /**
+   * In-memory statistics outlive those in the file. Balsa reloads them, so that all nodes choose
+   * the same plans.
+   */
   #reloadAfter(statements: readonly StatementWithArgs[]): void {
     if (statements.some(({ sql }) => /^(ANALYZE|DROP|ALTER|CREATE (UNIQUE )?INDEX)\b/.test(sql)))
       this.#database.exec(RELOAD);
@@ -267,7 +282,10 @@ export class Reference {
   }
 }
 
-/** Returns whether the error is a failed computation or a type mismatch, as opposed to a constraint violation. */
+/**
+ * Returns whether the error is a failed computation or a type mismatch, as opposed to a constraint
+ * violation.
+ */
 function isExpressionError(found: Answer | StatementAnswer | undefined): boolean {
   return found?.kind === "failed" && !/^SQLITE_CONSTRAINT(?!_DATATYPE)/.test(found.code);
 }

@@ -1,4 +1,6 @@
-/** Performs one run in this process, comparing a leader, a reader and a follower with plain SQLite. */
+/**
+ * Performs one run in this process, comparing a leader, a reader and a follower with plain SQLite.
+ */
 
 import { existsSync } from "node:fs";
 import { tmpdir } from "node:os";
@@ -130,7 +132,9 @@ class Comparison {
     if (this.#eachTime || this.#steps % 16 === 0) this.#compare();
   }
 
-  /** Compares the content, checks the file's integrity, and repeats the comparison on a follower. */
+  /**
+   * Compares the content, checks the file's integrity, and repeats the comparison on a follower.
+   */
   finish(): void {
     if (this.#isOver) return;
     this.#compare();

@@ -1,6 +1,6 @@
 /**
- * Generates tables with one column for each kind of constraint, along with valid and invalid values. This lets a statement fail
- * on any row for any reason.
+ * Generates tables with one column for each kind of constraint, along with valid and invalid
+ * values. This lets a statement fail on any row for any reason.
  */
 
 import type { BindValue } from "../../../src/model/value.ts";
@@ -124,8 +124,9 @@ function designs(random: RandomChoices): Design[] {
 }
 
 /**
- * Adds two or three of these tables to the schema, along with their parent and a table of partly malformed JSON. The number is
- * kept small because a trigger on one table changes how Balsa executes writes to the others.
+ * Adds two or three of these tables to the schema, along with their parent and a table of partly
+ * malformed JSON. The number is kept small because a trigger on one table changes how Balsa
+ * executes writes to the others.
  */
 export function addTraps(random: RandomChoices, schema: Schema): TrapTable[] {
   schema.ddl.push(

@@ -1,4 +1,7 @@
-/** Attacks on the port of a node that uses TLS and access control. Each attack opens a few connections and then terminates. */
+/**
+ * Attacks on the port of a node that uses TLS and access control. Each attack opens a few
+ * connections and then terminates.
+ */
 
 import { connect as connectHttp2 } from "node:http2";
 import { Metadata } from "@grpc/grpc-js";

@@ -11,7 +11,10 @@ export interface Target {
   /** HOST:PORT */
   readonly address: string;
   readonly random: () => number;
-  /** Credentials that grant no rights, such as a random token, a removed token or a foreign certificate. */
+  /**
+   * Credentials that grant no rights, such as a random token, a removed token or a foreign
+   * certificate.
+   */
   readonly strangers: readonly SecurityOptions[];
   /** Credentials with the `read` role. */
   readonly reader: SecurityOptions;
@@ -99,7 +102,10 @@ export function inspectAll(socket: Socket, { inspect }: Target, isReader = false
   });
 }
 
-/** Writes and ignores errors. Resolves when the kernel has accepted the bytes or the connection is closed. */
+/**
+ * Writes and ignores errors. Resolves when the kernel has accepted the bytes or the connection is
+ * closed.
+ */
 export function send(socket: Socket, bytes: Buffer | string): Promise<void> {
   return new Promise((resolve) => {
     if (socket.destroyed || !socket.writable) return resolve();

@@ -1,6 +1,7 @@
 /**
- * Generates SQL that tries to harm a cluster: statements that fail partway through, use a lot of memory or time, change the
- * schema during other requests, or access Balsa's own tables. All of them use tables whose names begin with `h`.
+ * Generates SQL that tries to harm a cluster: statements that fail partway through, use a lot of
+ * memory or time, change the schema during other requests, or access Balsa's own tables. All of
+ * them use tables whose names begin with `h`.
  */
 
 type Random = () => number;
@@ -159,7 +160,10 @@ function pick<T>(items: readonly T[], random: Random): T {
   return items[Math.floor(random() * items.length)] as T;
 }
 
-/** Expands `$w` to a write and `$e` to an expression, whose own placeholders are then expanded in turn. */
+/**
+ * Expands `$w` to a write and `$e` to an expression, whose own placeholders are then expanded in
+ * turn.
+ */
 function fill(text: string, random: Random): string {
   return text
     .replace(/\$w/g, () => pick(WRITES, random))

@@ -1,4 +1,7 @@
-/** Tests that hostile SQL has the same effects on followers as on the leader, however the log entries are batched. */
+/**
+ * Tests that hostile SQL has the same effects on followers as on the leader, however the log
+ * entries are batched.
+ */
 
 import { expect, test } from "vitest";
 import { cases, seed as firstSeed } from "../../support/cases.ts";

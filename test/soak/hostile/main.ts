@@ -1,7 +1,8 @@
 /**
- * In `npm run hostile -- --minutes 60 --seed N`, clients send hostile SQL to a cluster through every method while another client
- * inserts numbered rows. The run fails if a node stops, diverges or quarantines main, or if that client loses a write,
- * duplicates one, or gets no result for 30 seconds.
+ * In `npm run hostile -- --minutes 60 --seed N`, clients send hostile SQL to a cluster through
+ * every method while another client inserts numbered rows. The run fails if a node stops, diverges
+ * or quarantines main, or if that client loses a write, duplicates one, or gets no result for 30
+ * seconds.
  */
 
 import { setTimeout as pause } from "node:timers/promises";

@@ -1,7 +1,8 @@
 /**
- * `make mutants` applies one mutant at a time to a copy of the program and checks that its tests fail. `--only A3,D9` selects
- * mutants by guard, `--part 2/4` runs the second quarter, `--list` prints them, and `--workers` sets how many run concurrently
- * (default 2). The exit code is 0 if all were killed, 1 if any survived, and 2 for invalid options.
+ * `make mutants` applies one mutant at a time to a copy of the program and checks that its tests
+ * fail. `--only A3,D9` selects mutants by guard, `--part 2/4` runs the second quarter, `--list`
+ * prints them, and `--workers` sets how many run concurrently (default 2). The exit code is 0 if
+ * all were killed, 1 if any survived, and 2 for invalid options.
  */
 
 import { execFile } from "node:child_process";
@@ -32,7 +33,10 @@ const COPIED = [
   "vitest.config.ts",
 ];
 const TESTS_MS_MAX = 180_000;
-/** Matches errors from a mutant that is simply broken, which prove nothing. `TypeError: .toBe` is a failed assertion. */
+/**
+ * Matches errors from a mutant that is simply broken, which prove nothing. `TypeError: .toBe` is a
+ * failed assertion.
+ */
 const BROKEN = /^(SyntaxError|ReferenceError|TypeError)\b(?!: \.to[A-Z])/m;
 
 interface Report {
@@ -44,7 +48,9 @@ interface Report {
   }[];
 }
 
-/** Whether the tests pass on the unmodified program. If they do not, their failure proves nothing. */
+/**
+ * Whether the tests pass on the unmodified program. If they do not, their failure proves nothing.
+ */
 const PASSES = new Map<string, Promise<boolean>>();
 
 class Copy {

@@ -1,4 +1,7 @@
-/** A mutant specifies which function it changes, how it changes it, and which tests must fail as a result. */
+/**
+ * A mutant specifies which function it changes, how it changes it, and which tests must fail as a
+ * result.
+ */
 
 import { childrenOf, isNode, type SourceFile, type SyntaxNode } from "../../support/source-file.ts";
 
@@ -7,16 +10,23 @@ export interface Mutant {
   readonly guards: readonly string[];
   /** What the program does without the guard. */
   readonly effect: string;
-  /** `name`, `Class.method`, `Class.#method` or `object.property`. Prefix it with `file.ts ` if the name is ambiguous. */
+  /**
+   * `name`, `Class.method`, `Class.#method` or `object.property`. Prefix it with `file.ts ` if the
+   * name is ambiguous.
+   */
   readonly function: string;
   readonly change: Change;
-  /** Test files under test/, written as `raft/paper` or `raft/paper: words of a title`. One test must fail in each. */
+  /**
+   * Test files under test/, written as `raft/paper` or `raft/paper: words of a title`. One test
+   * must fail in each.
+   */
   readonly killedBy: readonly string[];
 }
 
 /**
- * `begin` is code that runs at the start of the function, and may use its parameters or return. `call` names a function or method
- * whose calls are removed, or replaced with the expression `becomes`.
+ * `begin` is code that runs at the start of the function, and may use its parameters or return.
+ * `call` names a function or method whose calls are removed, or replaced with the expression
+ * `becomes`.
  */
 export type Change =
   | { readonly begin: string }

@@ -1,4 +1,7 @@
-/** The first Kysely transaction of a process. It needs its own file, because any earlier transaction would hide the bug. */
+/**
+ * The first Kysely transaction of a process. It needs its own file, because any earlier transaction
+ * would hide the bug.
+ */
 
 import { Kysely, sql } from "kysely";
 import { expect, onTestFinished, test } from "vitest";

@@ -1,4 +1,6 @@
-/** Tests the job queue on a local database. See e2e/jobs/ for real clusters and worker processes. */
+/**
+ * Tests the job queue on a local database. See e2e/jobs/ for real clusters and worker processes.
+ */
 
 import { once } from "node:events";
 import { afterEach, beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
@@ -586,7 +588,10 @@ describe("working", () => {
     },
   );
 
-  /** Simulates a crash: the workers' last writes are lost, and their leases expire. Returns the states of all jobs. */
+  /**
+   * Simulates a crash: the workers' last writes are lost, and their leases expire. Returns the
+   * states of all jobs.
+   */
   async function crash(started: { finish: () => void }[]): Promise<JobState[]> {
     local.beforeBatch = () => {
       throw new Error("crashed");

@@ -1,4 +1,7 @@
-/** The part of the client that the job queue uses, on an in-memory SQLite database whose log time the test controls. */
+/**
+ * The part of the client that the job queue uses, on an in-memory SQLite database whose log time
+ * the test controls.
+ */
 
 import { EventEmitter, on } from "node:events";
 import Sqlite from "better-sqlite3";

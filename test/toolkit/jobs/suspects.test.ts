@@ -1,4 +1,7 @@
-/** Tests that a database's suspects, which a tenant can create at will, do not hold up the jobs of other databases. */
+/**
+ * Tests that a database's suspects, which a tenant can create at will, do not hold up the jobs of
+ * other databases.
+ */
 
 import { expect, onTestFinished, test, vi } from "vitest";
 import { withResolvers } from "../../../src/std/with-resolvers.ts";

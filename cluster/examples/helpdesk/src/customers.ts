@@ -13,7 +13,10 @@ const MIGRATIONS = fileURLToPath(new URL("../migrations", import.meta.url));
 
 export type Orm = DrizzleDatabase<typeof schema>;
 
-/** Returns Drizzle for one database. It shares the connections of `db`, so there is nothing to cache or close. */
+/**
+ * Returns Drizzle for one database. It shares the connections of `db`, so there is nothing to cache
+ * or close.
+ */
 export function ormOf(db: Database, database: string): Orm {
   return drizzle(db.database(database), { schema });
 }

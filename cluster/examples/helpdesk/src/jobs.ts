@@ -1,4 +1,7 @@
-/** The background jobs. One worker and one schedule serve all customers, including those that sign up later. */
+/**
+ * The background jobs. One worker and one schedule serve all customers, including those that sign
+ * up later.
+ */
 
 import type { Database } from "balsa";
 import { Jobs } from "balsa/jobs";

@@ -1,4 +1,7 @@
-/** Transactions that run on the leader, in one round trip. The nodes load this module; the service imports only its types. */
+/**
+ * Transactions that run on the leader, in one round trip. The nodes load this module; the service
+ * imports only its types.
+ */
 
 import type { ProcedureTransaction } from "balsa";
 
@@ -7,7 +10,10 @@ interface Claim {
   subject: string;
 }
 
-/** Returns the agent's open ticket, or assigns the most urgent one. Returns null if no ticket is waiting. */
+/**
+ * Returns the agent's open ticket, or assigns the most urgent one. Returns null if no ticket is
+ * waiting.
+ */
 export function claimTicket(tx: ProcedureTransaction, agent: string): Claim | null {
   const current = tx.sql<Claim>`
     SELECT reference, subject FROM ticket WHERE agent = ${agent} AND closed_at IS NULL`.get();

@@ -1,4 +1,6 @@
-/** The HTTP API. Every request is safe to repeat, which is what a caller should do after status 503. */
+/**
+ * The HTTP API. Every request is safe to repeat, which is what a caller should do after status 503.
+ */
 
 import { readFileSync } from "node:fs";
 import { type Database, findDatabaseError } from "balsa";

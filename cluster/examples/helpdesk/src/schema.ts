@@ -1,4 +1,6 @@
-/** The tables in each customer's database. After a change, `npm run generate` writes the migration. */
+/**
+ * The tables in each customer's database. After a change, `npm run generate` writes the migration.
+ */
 
 import { relations } from "drizzle-orm";
 import { index, integer, sqliteTable, text } from "drizzle-orm/sqlite-core";

@@ -5,7 +5,9 @@ import type { Orm } from "./customers.ts";
 import type { HelpdeskJobs } from "./jobs.ts";
 import { ticket } from "./schema.ts";
 
-/** Stores a ticket together with the job that acknowledges it, unless its reference already exists. */
+/**
+ * Stores a ticket together with the job that acknowledges it, unless its reference already exists.
+ */
 export async function openTicket(orm: Orm, jobs: HelpdeskJobs, reference: string, subject: string) {
   await orm.transaction(
     async (tx) => {
@@ -30,7 +32,10 @@ export async function closeTicket(orm: Orm, reference: string): Promise<boolean>
   return changes > 0;
 }
 
-/** Builds the query for the newest open tickets that contain all words of `search`. It can be awaited or watched. */
+/**
+ * Builds the query for the newest open tickets that contain all words of `search`. It can be
+ * awaited or watched.
+ */
 export function findTickets(orm: Orm, search = "") {
   // Quoting each word keeps FTS5 from reading the user's text as query syntax.
   const words = search

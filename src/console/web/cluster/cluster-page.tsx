@@ -1,4 +1,7 @@
-/** The Cluster page. Its problems, and the number of failures that the cluster can survive, come from the server. */
+/**
+ * The Cluster page. Its problems, and the number of failures that the cluster can survive, come
+ * from the server.
+ */
 
 import type { ConsoleCluster, ConsoleProblem, SampleLoad } from "../../protocol.ts";
 import { call } from "../api.ts";

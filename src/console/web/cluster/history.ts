@@ -1,14 +1,23 @@
-/** Turns successive states of the cluster into points for the charts and events for the timeline. It never judges health. */
+/**
+ * Turns successive states of the cluster into points for the charts and events for the timeline. It
+ * never judges health.
+ */
 
 import type { ConsoleCluster, ConsoleNode, NodeCounters, Playground } from "../../protocol.ts";
 import { formatDuration, plural } from "../ui/format.ts";
 
 export const HISTORY_MS = 300_000;
-/** States that are further apart than this have a gap between them, because the tab was hidden or the server was down. */
+/**
+ * States that are further apart than this have a gap between them, because the tab was hidden or
+ * the server was down.
+ */
 const GAP_MS = 6_000;
 const EVENTS_MAX = 100;
 
-/** Rates are per second, and the latencies of writes are in milliseconds. A value is null if it was not measured. */
+/**
+ * Rates are per second, and the latencies of writes are in milliseconds. A value is null if it was
+ * not measured.
+ */
 export type ChartPoint = { atMs: number } & Partial<
   Record<"writes" | "reads" | "median" | "p99", number | null>
 >;

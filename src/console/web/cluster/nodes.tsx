@@ -1,4 +1,7 @@
-/** The nodes, as a diagram and as a list with their controls. A node keeps its place when its role changes. */
+/**
+ * The nodes, as a diagram and as a list with their controls. A node keeps its place when its role
+ * changes.
+ */
 
 import type { ConsoleCluster, ConsoleNode, FaultAction } from "../../protocol.ts";
 import { call } from "../api.ts";

@@ -1,4 +1,7 @@
-/** The Backups page: the restorable periods, and the command for a chosen moment. It restores nothing itself. */
+/**
+ * The Backups page: the restorable periods, and the command for a chosen moment. It restores
+ * nothing itself.
+ */
 
 import { useState } from "preact/hooks";
 import type { ConsoleBackups } from "../../protocol.ts";
@@ -97,7 +100,8 @@ function ArchiveView({ url, ranges, lagMs, problems }: Archive) {
 
 function Restore({ ranges, fromMs, toMs }: Span) {
   const [chosen, choose] = useState<number | null>(null);
-  // The command is requested only when the slider is released, because the server lists the archive for it.
+  // The command is requested only when the slider is released, because the server lists the archive
+  // for it.
   const [dragged, drag] = useState<number | null>(null);
   const atMs = chosen ?? toMs;
   const restore = useCall("restore-command", Number.isNaN(atMs) ? null : { atMs });

@@ -1,4 +1,7 @@
-/** The Jobs page: how many jobs are in each state, and a list in which they can be retried or cancelled. */
+/**
+ * The Jobs page: how many jobs are in each state, and a list in which they can be retried or
+ * cancelled.
+ */
 
 import { useRef, useState } from "preact/hooks";
 import type { ConsoleJob, ConsoleJobState, ConsoleJobs, JobsRequest } from "../../protocol.ts";

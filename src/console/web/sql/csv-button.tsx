@@ -1,4 +1,7 @@
-/** Downloads all rows of a query, which runs again for this. Pressing the button a second time cancels the download. */
+/**
+ * Downloads all rows of a query, which runs again for this. Pressing the button a second time
+ * cancels the download.
+ */
 
 import { useContext, useEffect, useState } from "preact/hooks";
 import type { SqlRequest } from "../../protocol.ts";

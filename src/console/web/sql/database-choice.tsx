@@ -1,4 +1,7 @@
-/** Shows which database a page uses, and opens another one. A cluster without named databases shows nothing. */
+/**
+ * Shows which database a page uses, and opens another one. A cluster without named databases shows
+ * nothing.
+ */
 
 import { useId } from "preact/hooks";
 import { DATABASE } from "../api.ts";

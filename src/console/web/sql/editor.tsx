@@ -1,4 +1,7 @@
-/** The SQL editor. It lives in a shadow root, where CodeMirror uses constructed style sheets, which the CSP allows. */
+/**
+ * The SQL editor. It lives in a shadow root, where CodeMirror uses constructed style sheets, which
+ * the CSP allows.
+ */
 
 import { acceptCompletion, autocompletion, closeBrackets } from "@codemirror/autocomplete";
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
@@ -36,7 +39,10 @@ const THEME = EditorView.theme({
   },
 });
 
-/** When Chromium itself replaces highlighted text, it adds a `style` attribute, which violates the CSP. */
+/**
+ * When Chromium itself replaces highlighted text, it adds a `style` attribute, which violates the
+ * CSP.
+ */
 const REPLACE_SELECTION = EditorView.domEventHandlers({
   beforeinput: ({ inputType, data }, view) => {
     if (inputType !== "insertText" || data === null || view.state.selection.main.empty)
@@ -82,7 +88,8 @@ export function Editor(props: Props) {
     };
     const extensions = [
       IGNORE_HELD_RUN_KEY,
-      // Tab only accepts a completion. Otherwise it leaves the editor, which keyboard users rely on.
+      // Tab only accepts a completion. Otherwise it leaves the editor, which keyboard users rely
+      // on.
       keymap.of([
         { key: "Mod-Enter", run },
         { key: "Tab", run: acceptCompletion },

@@ -1,4 +1,7 @@
-/** Shows rows. The amount of text on the screen is bounded whatever the result is, and everything left out is marked. */
+/**
+ * Shows rows. The amount of text on the screen is bounded whatever the result is, and everything
+ * left out is marked.
+ */
 
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";

@@ -1,4 +1,7 @@
-/** Line icons on a grid of 24 by 24. They are decorative: the control that shows one also has a label. */
+/**
+ * Line icons on a grid of 24 by 24. They are decorative: the control that shows one also has a
+ * label.
+ */
 
 const RING = "M12 3a9 9 0 1 0 0 18 9 9 0 0 0 0-18";
 

@@ -1,4 +1,7 @@
-/** The building blocks of the pages: cards, tables, notices, and the empty, loading and error states. */
+/**
+ * The building blocks of the pages: cards, tables, notices, and the empty, loading and error
+ * states.
+ */
 
 import type { ComponentChildren } from "preact";
 import { useId, useLayoutEffect, useRef } from "preact/hooks";

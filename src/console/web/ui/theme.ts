@@ -15,7 +15,10 @@ export function toggleTheme(): void {
   restoreTheme();
 }
 
-/** Resolves a color of styles/base.css for a canvas, which understands neither variables nor `light-dark()`. */
+/**
+ * Resolves a color of styles/base.css for a canvas, which understands neither variables nor
+ * `light-dark()`.
+ */
 export function themeColor(name: string): string {
   const probe = document.head;
   probe.style.color = `var(--${name})`;

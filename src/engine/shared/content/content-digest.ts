@@ -1,15 +1,18 @@
 /**
  * Computes a SHA-256 digest of a database's content that does not depend on its page layout.
  *
- * The cluster logs this digest once a day (src/node/repair/content-check.ts). To verify a file, such as one restored
- * from an archive, bring the file to its state just before the check's log entry, and call `readFileContent(path)`.
- * The resulting `digest` must match the logged one. This works on any SQLite file, including one made by `balsa export`.
+ * The cluster logs this digest once a day (src/node/repair/content-check.ts). To verify a file,
+ * such as one restored from an archive, bring the file to its state just before the check's log
+ * entry, and call `readFileContent(path)`. The resulting `digest` must match the logged one. This
+ * works on any SQLite file, including one made by `balsa export`.
  *
- * The digest covers the schema text, `user_version`, `application_id` and every row of every table with its rowid, including
- * `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own tables (`balsa_*`), indexes or the page layout.
+ * The digest covers the schema text, `user_version`, `application_id` and every row of every table
+ * with its rowid, including `sqlite_sequence` and `sqlite_stat1`. It does not cover Balsa's own
+ * tables (`balsa_*`), indexes or the page layout.
  *
- * It depends only on stored values, so it reads no views, virtual columns or virtual tables that may compute their rows. FTS5 is
- * covered by its own content and the terms of its index, R*Tree by its rows, and any other module by its shadow tables.
+ * It depends only on stored values, so it reads no views, virtual columns or virtual tables that
+ * may compute their rows. FTS5 is covered by its own content and the terms of its index, R*Tree by
+ * its rows, and any other module by its shadow tables.
  */
 
 import { createHash, type Hash } from "node:crypto";
@@ -46,7 +49,10 @@ export interface Content {
   readonly schemaHash: string;
   /** The tables, sorted by name. */
   readonly tables: readonly TableContent[];
-  /** The overall digest. Two databases have the same digest if and only if they have the same content. */
+  /**
+   * The overall digest. Two databases have the same digest if and only if they have the same
+   * content.
+   */
   readonly digest: string;
 }
 
@@ -59,8 +65,8 @@ interface TableInfo {
 
 export interface ReadTablesOptions {
   /**
-   * Includes shadow tables and Balsa's sessions. These are identical on all nodes, but differ in an exported file.
-   * Defaults to false.
+   * Includes shadow tables and Balsa's sessions. These are identical on all nodes, but differ in an
+   * exported file. Defaults to false.
    */
   readonly beneath?: boolean;
   /** Called regularly with the number of rows read so far from the current table. */
@@ -143,7 +149,10 @@ export function* readTables(
   }
 }
 
-/** Reads a table. If the table is corrupt, the error is recorded as its content instead of being thrown. */
+/**
+ * Reads a table. If the table is corrupt, the error is recorded as its content instead of being
+ * thrown.
+ */
 function readable(name: string, read: () => TableContent): TableContent {
   try {
     return read();
@@ -152,7 +161,10 @@ function readable(name: string, read: () => TableContent): TableContent {
   }
 }
 
-/** Describes an unreadable table. @throws `error` if it is unrelated to the content, such as running out of memory */
+/**
+ * Describes an unreadable table.
+ * @throws `error` if it is unrelated to the content, such as running out of memory
+ */
 export function unreadable(name: string, error: unknown): TableContent {
   if (!isSqliteError(error) || (isFault(error.code) && !DAMAGE.test(error.code))) throw error;
   return { name, rows: 0, hash: `unreadable: ${error.code}` };
@@ -173,7 +185,10 @@ function hashSchema(database: Database.Database): TableContent {
   return { name: SCHEMA_NAME, rows, hash: sum.finish() };
 }
 
-/** Lists the tables, except for the shadow tables of FTS5 and R*Tree, whose layout depends on the order of the writes. */
+/**
+ * Lists the tables, except for the shadow tables of FTS5 and R*Tree, whose layout depends on the
+ * order of the writes.
+ */
 function listTables(database: Database.Database): TableInfo[] {
   // PRAGMA table_list would compile every view, which can take hours or overflow the stack.
   const tables = database
@@ -192,7 +207,10 @@ function listTables(database: Database.Database): TableInfo[] {
   return tables.filter(({ name, module }) => module !== null || !shadows.has(name.toLowerCase()));
 }
 
-/** Matches the content table of an FTS5 table. External-content and contentless tables do not have one. */
+/**
+ * Matches the content table of an FTS5 table. External-content and contentless tables do not have
+ * one.
+ */
 function isContentOf(fts5: string): (name: string) => boolean {
   return (name) => name.toLowerCase() === `${fts5}_content`.toLowerCase();
 }

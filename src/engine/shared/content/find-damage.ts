@@ -1,8 +1,10 @@
 /**
- * Finds damage in a database file: pages and records that cannot be read, and indexes that differ from their tables.
+ * Finds damage in a database file: pages and records that cannot be read, and indexes that differ
+ * from their tables.
  *
- * SQLite's checks also evaluate constraints and generated columns, which can fail in an intact file: `ADD COLUMN` does not test
- * every expression on existing rows, and a CHECK may depend on the time. Such a failure is not damage, so the search continues.
+ * SQLite's checks also evaluate constraints and generated columns, which can fail in an intact
+ * file: `ADD COLUMN` does not test every expression on existing rows, and a CHECK may depend on the
+ * time. Such a failure is not damage, so the search continues.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -14,18 +16,24 @@ import { describeTable } from "../sqlite/table-reader.ts";
 /** The check to run. `integrity_check` also compares the indexes with their tables. */
 type Check = "quick_check" | "integrity_check";
 
-/** The largest limit that SQLite accepts. It is needed because every row may violate a constraint. */
+/**
+ * The largest limit that SQLite accepts. It is needed because every row may violate a constraint.
+ */
 const LINES_MAX = 2 ** 31 - 1;
 /** SQLite's fixed limit on the output when checking a single table. */
 const TABLE_LINES_MAX = 100;
-/** Matches errors for a full-text index whose external content differs or is missing. These do not indicate file damage. */
+/**
+ * Matches errors for a full-text index whose external content differs or is missing. These do not
+ * indicate file damage.
+ */
 const FULL_TEXT = /^(malformed|unable to validate the) inverted index for FTS/;
 /** Matches a value that violates NOT NULL or its column's type. */
 const CONSTRAINT = /^(NULL|NUMERIC|TEXT|non-[A-Z]+) value in /;
 
 /**
  * Yields one line for each problem found.
- * @throws SqliteError if the file cannot be read, or its schema needs an extension that is not loaded
+ * @throws SqliteError if the file cannot be read, or its schema needs an extension that is not
+ *   loaded
  */
 export function* findDamage(database: Database, check: Check): Generator<string> {
   database.pragma("ignore_check_constraints = ON");
@@ -37,7 +45,9 @@ export function* findDamage(database: Database, check: Check): Generator<string>
   }
 }
 
-/** Runs the check. If one table's failure aborts it, falls back to checking the tables one by one. */
+/**
+ * Runs the check. If one table's failure aborts it, falls back to checking the tables one by one.
+ */
 function* linesOf(database: Database, check: Check): Generator<string> {
   const prepare = (argument: number | string) =>
     database.prepare<[], string>(`PRAGMA main.${check}(${argument})`).pluck();
@@ -52,7 +62,8 @@ function* linesOf(database: Database, check: Check): Generator<string> {
       yield* untilFailure(() => prepare(quoteName(name)));
       continue;
     }
-    // SQLite checks the table's pages and counts its index entries before it evaluates the first expression.
+    // SQLite checks the table's pages and counts its index entries before it evaluates the first
+    // expression.
     const statement = prepare(quoteName(name));
     const lines = yield* untilFailure(() => statement);
     const isComplete = lines !== null && lines < TABLE_LINES_MAX;
@@ -60,7 +71,10 @@ function* linesOf(database: Database, check: Check): Generator<string> {
   }
 }
 
-/** Yields the statement's output lines. @returns the number of lines, or null if an expression or a virtual table failed */
+/**
+ * Yields the statement's output lines.
+ * @returns the number of lines, or null if an expression or a virtual table failed
+ */
 function* untilFailure(prepare: () => Statement<[], string>): Generator<string, number | null> {
   let count = 0;
   try {

@@ -1,4 +1,7 @@
-/** Encodes rows for hashing. Each value is prefixed with its type and length, so that distinct rows encode differently. */
+/**
+ * Encodes rows for hashing. Each value is prefixed with its type and length, so that distinct rows
+ * encode differently.
+ */
 
 const BUFFER_BYTES = 64 * 1024;
 /** The size of a value's header, which holds its type and length. */
@@ -22,7 +25,8 @@ export class RowBytes {
 
   /**
    * Encodes values as better-sqlite3 returns them with safe integers.
-   * @returns false, without encoding the row, if its text may have lost bytes and `mayLoseBytes` is not set
+   * @returns false, without encoding the row, if its text may have lost bytes and `mayLoseBytes` is
+   *   not set
    */
   plain(row: readonly unknown[], mayLoseBytes = false): boolean {
     for (const value of row) {
@@ -36,7 +40,10 @@ export class RowBytes {
     return true;
   }
 
-  /** Encodes values whose text was read as blobs. Each value is followed by SQLite's name for its type. */
+  /**
+   * Encodes values whose text was read as blobs. Each value is followed by SQLite's name for its
+   * type.
+   */
   exact(row: readonly unknown[]): void {
     this.#head(KIND.row, row.length / 2);
     for (let at = 0; at < row.length; at += 2) {

@@ -1,7 +1,8 @@
 /**
  * Reads all stored rows of a table in key order, for hashing.
  *
- * Text is read as strings, which is fast, until a row with invalid UTF-8 is found. From then on it is read as blobs.
+ * Text is read as strings, which is fast, until a row with invalid UTF-8 is found. From then on it
+ * is read as blobs.
  */
 
 import type { Database } from "better-sqlite3";
@@ -54,7 +55,10 @@ export function readRows(
   }
 }
 
-/** Joins the rows of several selects, which return the same rows because they run in one transaction. */
+/**
+ * Joins the rows of several selects, which return the same rows because they run in one
+ * transaction.
+ */
 function sideBySide(parts: IterableIterator<unknown[]>[]): Iterable<unknown[]> {
   const [first] = parts;
   return first !== undefined && parts.length === 1 ? first : joined(parts);
@@ -76,7 +80,9 @@ function* joined(parts: IterableIterator<unknown[]>[]): Generator<unknown[]> {
   }
 }
 
-/** Reads a row's large values in chunks. The row itself contains only placeholders for these values. */
+/**
+ * Reads a row's large values in chunks. The row itself contains only placeholders for these values.
+ */
 function readLarge(
   database: Database,
   table: StoredTable,

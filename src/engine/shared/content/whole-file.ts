@@ -50,7 +50,10 @@ export function inspectFile(
 
 type SchemaRow = [rowid: bigint, type: string, name: string];
 
-/** Writes a compacted copy to `path`. Rowids are preserved in all tables, including the schema table. */
+/**
+ * Writes a compacted copy to `path`. Rowids are preserved in all tables, including the schema
+ * table.
+ */
 export function vacuumInto(database: Database.Database, path: string): void {
   createPrivateFile(path);
   database.prepare("VACUUM INTO ?").run(path);
@@ -62,7 +65,10 @@ export function vacuumInto(database: Database.Database, path: string): void {
   withDatabaseFile(path, {}, (copy) => restoreSchemaOrder(copy, rows));
 }
 
-/** Makes the next `vacuumInto` write a file whose free pages can be returned to the disk. @returns false if it would anyway */
+/**
+ * Makes the next `vacuumInto` write a file whose free pages can be returned to the disk.
+ * @returns false if it would anyway
+ */
 export function requestAutoVacuum(database: Database.Database): boolean {
   if (Number(database.pragma("auto_vacuum", { simple: true })) !== 0) return false;
   // Compiling the pragma sets the mode. Running it would need a connection that can write.
@@ -70,7 +76,10 @@ export function requestAutoVacuum(database: Database.Database): boolean {
   return true;
 }
 
-/** Restores the schema's order, which ANALYZE and schema queries depend on. VACUUM moves views and triggers after the tables. */
+/**
+ * Restores the schema's order, which ANALYZE and schema queries depend on. VACUUM moves views and
+ * triggers after the tables.
+ */
 function restoreSchemaOrder(copy: Database.Database, rows: readonly SchemaRow[]): void {
   copy.unsafeMode(true);
   copy.pragma("writable_schema = ON");

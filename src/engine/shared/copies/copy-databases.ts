@@ -73,7 +73,8 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
   const file = openDatabaseFile(catalogPath(path), { readonly: true });
   let firstFile: Database.Database | undefined;
   try {
-    // This snapshot blocks complete checkpoints, so the writer deletes none of the files that it lists.
+    // This snapshot blocks complete checkpoints, so the writer deletes none of the files that it
+    // lists.
     firstFile = await beginWithFirst(file, path);
     const [at, catalog] = [readState(file), new Catalog(file)];
     const through = { index: at.index, timeMs: at.timeMs ?? 0 };
@@ -103,10 +104,13 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
 }
 
 /**
- * Takes a snapshot of the catalog, and tries to take one of the first database without later entries.
- * The copy of a cluster with a single database is then a restorable point by itself, even under load.
+ * Takes a snapshot of the catalog, and tries to take one of the first database without later
+ * entries.
+ * The copy of a cluster with a single database is then a restorable point by itself, even under
+ * load.
  *
- * @returns a connection with that snapshot, or undefined if the file cannot be read or has just changed
+ * @returns a connection with that snapshot, or undefined if the file cannot be read or has just
+ *   changed
  */
 async function beginWithFirst(
   file: Database.Database,
@@ -135,7 +139,8 @@ async function beginWithFirst(
 }
 
 /**
- * Copies a database that the catalog lists. A file that is no usable copy of the database is copied as it is.
+ * Copies a database that the catalog lists. A file that is no usable copy of the database is copied
+ * as it is.
  * @param source see `copyDatabase`
  */
 async function copyListed(
@@ -183,7 +188,9 @@ async function copyPages(path: string, to: string): Promise<void> {
   }
 }
 
-/** Copies the pages of the connection's open transaction, so that writes do not restart the copy. */
+/**
+ * Copies the pages of the connection's open transaction, so that writes do not restart the copy.
+ */
 async function backUp(database: Database.Database, to: string): Promise<void> {
   createPrivateFile(to);
   await database.backup(to, { progress: () => COPY_PAGES });
@@ -194,7 +201,8 @@ function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
 }
 
 /**
- * Copies one database, given by its name or id, without blocking the writer. An unusable file is copied as it is.
+ * Copies one database, given by its name or id, without blocking the writer. An unusable file is
+ * copied as it is.
  * @throws BalsaError NO_SUCH_DATABASE
  */
 export async function copyOne(

@@ -21,7 +21,11 @@ import { Catalog, catalogPath, databasePath, namedDirectory } from "../tables/ca
 import { decodeSettings } from "../tables/cluster-settings.ts";
 import { copyOne } from "./copy-databases.ts";
 
-/** Copies a database of a stopped node. @returns the database's last applied entry @throws like `withStopped` */
+/**
+ * Copies a database of a stopped node.
+ * @returns the database's last applied entry
+ * @throws like `withStopped`
+ */
 export function copyStopped(
   dir: string,
   to: string,
@@ -44,8 +48,9 @@ export function listStopped(dir: string, acceptsChangedFile = false): Promise<st
 /**
  * Locks the directory of a stopped node, and calls `use` with the path of its main.db.
  *
- * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node is running, or may be about to replace
- * the database; FILE_CHANGED if another program changed it and `acceptsChangedFile` is false
+ * @throws BalsaError INVALID_ARGUMENT if there is no database; UNAVAILABLE if the node is running,
+ *   or may be about to replace the database; FILE_CHANGED if another program changed it and
+ *   `acceptsChangedFile` is false
  */
 async function withStopped<T>(
   dir: string,
@@ -83,7 +88,10 @@ async function withStopped<T>(
   }
 }
 
-/** Describes how another program has changed the catalog or this database since the node stopped, or returns null. */
+/**
+ * Describes how another program has changed the catalog or this database since the node stopped, or
+ * returns null.
+ */
 function externalChange(path: string, name: string | null): string | null {
   const seal = new FileSeal(path);
   const found = seal.check();
@@ -106,7 +114,8 @@ export function extractDatabase(path: string, name: string): void {
     throw new BalsaError("NO_SUCH_DATABASE", message, { facts: { database: name } });
   }
   const file = databasePath(path, row.id);
-  // A file that was closed under a reader still has commits in its WAL. This moves them into the file, or throws.
+  // A file that was closed under a reader still has commits in its WAL. This moves them into the
+  // file, or throws.
   withDatabaseFile(file, {}, (database) => database.pragma("journal_mode = DELETE"));
   renameSync(file, path);
   rmSync(namedDirectory(path), { recursive: true, force: true });
@@ -117,7 +126,10 @@ export function countNamed(path: string): number {
   return catalogOf(path).filter(({ name }) => name !== MAIN && !isStagingName(name)).length;
 }
 
-/** Returns the pragma settings in a copy of a node's file, with defaults for all other settings, or null for a plain file. */
+/**
+ * Returns the pragma settings in a copy of a node's file, with defaults for all other settings, or
+ * null for a plain file.
+ */
 export function pragmaSettingsOf(database: Database.Database): ClusterSettings | null {
   const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
   if (database.prepare(find).get() === undefined) return null;
@@ -134,8 +146,8 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
 }
 
 /**
- * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously freed pages may contain
- * stored results. This requires disk space for a second copy.
+ * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously
+ * freed pages may contain stored results. This requires disk space for a second copy.
  *
  * @throws BalsaError INTERNAL if the result is damaged
  */
@@ -158,7 +170,8 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
 }
 
 /**
- * Removes Balsa's tables from a restored file without rebuilding it, to seed a new cluster. A catalog keeps its lists.
+ * Removes Balsa's tables from a restored file without rebuilding it, to seed a new cluster. A
+ * catalog keeps its lists.
  * @returns the pragma settings that the file had
  */
 export function stripForSeed(path: string): ClusterSettings | null {
@@ -174,7 +187,10 @@ export function stripForSeed(path: string): ClusterSettings | null {
   });
 }
 
-/** Removes Balsa's tables from a copy that cannot be rebuilt. Their content may remain in free pages. */
+/**
+ * Removes Balsa's tables from a copy that cannot be rebuilt. Their content may remain in free
+ * pages.
+ */
 export function makePlainInPlace(path: string): void {
   withDatabaseFile(path, {}, (database) => {
     database.pragma("journal_mode = DELETE");

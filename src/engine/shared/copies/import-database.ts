@@ -1,7 +1,8 @@
 /**
  * Imports an SQLite file as the initial state of a cluster.
  *
- * The file is copied, the copy is checked for content that would differ between nodes, and Balsa's own tables are added.
+ * The file is copied, the copy is checked for content that would differ between nodes, and Balsa's
+ * own tables are added.
  */
 
 import { createHash } from "node:crypto";
@@ -139,7 +140,8 @@ function refuseUnusable(path: string, copy: string, extensions: readonly KnownEx
   try {
     loadExtensions(database, extensions);
     checkSchema(database, undeclaredNames(extensions));
-    // In older schema formats DESC has no effect on indexes, so a vacuumed copy would have a different order.
+    // In older schema formats DESC has no effect on indexes, so a vacuumed copy would have a
+    // different order.
     if (schemaFormat(copy) < SCHEMA_FORMAT) database.exec("VACUUM");
     const [damage] = findDamage(database, "integrity_check");
     if (damage !== undefined) throw new Error(`it is damaged: ${damage}`);
@@ -262,13 +264,17 @@ function compileSchema(database: Database.Database): void {
   }
 }
 
-/** Matches SQLite's errors for double-quoted strings, and for functions and collations defined by the original application. */
+/**
+ * Matches SQLite's errors for double-quoted strings, and for functions and collations defined by
+ * the original application.
+ */
 const UNUSABLE =
   /should this be a string literal|no such (function|collation sequence|module)|unknown tokenizer/;
 
 /**
  * Rejects double-quoted strings, which many programs accept but nodes do not.
- * Views would fail when they are read, and indexes, CHECKs and generated columns would fail at the next ALTER TABLE or VACUUM.
+ * Views would fail when they are read, and indexes, CHECKs and generated columns would fail at the
+ * next ALTER TABLE or VACUUM.
  */
 function refuseQuotedText(
   database: Database.Database,
@@ -317,7 +323,10 @@ function writesOf(name: string, columns: readonly string[]): string[] {
   ];
 }
 
-/** Rejects tables that contain the largest possible rowid, which makes SQLite choose random rowids (max-rowid.ts). */
+/**
+ * Rejects tables that contain the largest possible rowid, which makes SQLite choose random rowids
+ * (max-rowid.ts).
+ */
 function refuseLargestRowid(database: Database.Database, { rowidTables }: SchemaFacts): void {
   for (const [table, { rowid }] of [
     ...rowidTables,

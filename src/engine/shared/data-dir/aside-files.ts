@@ -1,7 +1,8 @@
 /**
- * The copies of databases that a node has given up although they may have been the right ones. `ID.db-aside` has lost
- * a dispute, and stays until an operator deletes it or drops the database. `ID.db-aside1` and so on were replaced by the damaged
- * file of a snapshot, and stay only while the database is quarantined. If it is replaced, they get the suffix `-fromID` and stay.
+ * The copies of databases that a node has given up although they may have been the right ones.
+ * `ID.db-aside` has lost a dispute, and stays until an operator deletes it or drops the database.
+ * `ID.db-aside1` and so on were replaced by the damaged file of a snapshot, and stay only while the
+ * database is quarantined. If it is replaced, they get the suffix `-fromID` and stay.
  * `ID.db-aside-stray1` and so on were found in the place of the link main.db.
  */
 
@@ -60,8 +61,9 @@ export function moveAsideFiles(from: string, to: string): void {
 }
 
 /**
- * Durably links the copies of a database to the id that replaces its own, since they may be newer than the new content.
- * The earlier names are deleted once the replacement has committed. This can be repeated after a crash.
+ * Durably links the copies of a database to the id that replaces its own, since they may be newer
+ * than the new content. The earlier names are deleted once the replacement has committed. This can
+ * be repeated after a crash.
  */
 export function keepAsideFiles(mainPath: string, fromId: number, toId: number): void {
   const [from, to] = [asidePath(mainPath, fromId), asidePath(mainPath, toId)];
@@ -84,8 +86,9 @@ export function keepAsideFiles(mainPath: string, fromId: number, toId: number): 
 }
 
 /**
- * Sets aside the files that are quarantined in a snapshot and in a better state on this node, since each may be the last intact
- * copy. No process may have them open. This can be repeated after a crash.
+ * Sets aside the files that are quarantined in a snapshot and in a better state on this node, since
+ * each may be the last intact copy. No process may have them open. This can be repeated after a
+ * crash.
  *
  * @param incoming the path of the snapshot's catalog, which is in one directory with its databases
  */

@@ -1,7 +1,9 @@
 /**
- * Detects whether another program has modified the catalog (docs/decisions/repair.md#other-programs).
+ * Detects whether another program has modified the catalog
+ * (docs/decisions/repair.md#other-programs).
  *
- *   catalog.db.seal      the stamps of all files after a clean shutdown; removed before the node resumes writing
+ *   catalog.db.seal      the stamps of all files after a clean shutdown; removed before the node
+ *                        resumes writing
  *   catalog.db.changed   marks a file that was found to be modified and has not been replaced since
  */
 
@@ -35,7 +37,10 @@ export const CHANGED_SUFFIX = ".changed";
 
 /** The format version of both files. */
 const VERSION = 2;
-/** The file's modification time is set back by this much, so that no write can reproduce it, even at one-second resolution. */
+/**
+ * The file's modification time is set back by this much, so that no write can reproduce it, even at
+ * one-second resolution.
+ */
 const MARK_BEHIND_S = 3;
 const MICROSECONDS = 1_000_000;
 
@@ -63,7 +68,8 @@ export class FileSeal {
     const text = this.#read(SEAL_SUFFIX);
     const seal = parse(text ?? "");
     if (changed !== null) {
-      // The marker counts even if it is empty, because there may have been no space to write its content.
+      // The marker counts even if it is empty, because there may have been no space to write its
+      // content.
       const { what, state } = parse(changed) ?? {};
       const words = typeof what === "string" ? what : "the change was detected earlier";
       return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
@@ -80,7 +86,10 @@ export class FileSeal {
     return what === null ? { kind: "intact" } : { kind: "changed", what, state: toState(state) };
   }
 
-  /** Whether the file of a database has changed since it was sealed. Without an id, any database counts. */
+  /**
+   * Whether the file of a database has changed since it was sealed. Without an id, any database
+   * counts.
+   */
   hasChanged(id?: number): boolean {
     const [stamps, dir] = [this.sealedStamps(), namedDirectory(this.#mainPath)];
     const files = stamps === null ? [] : changedSince(dir, stamps);
@@ -95,7 +104,8 @@ export class FileSeal {
   }
 
   /**
-   * Removes the seal durably before the writer opens the database, or records that the file was changed.
+   * Removes the seal durably before the writer opens the database, or records that the file was
+   * changed.
    * The caller must hold the writer's lock.
    */
   break(): FileCheck {
@@ -106,7 +116,10 @@ export class FileSeal {
     return found;
   }
 
-  /** Returns the stamps of the databases at the last shutdown, for the writer to compare. Later calls return null. */
+  /**
+   * Returns the stamps of the databases at the last shutdown, for the writer to compare. Later
+   * calls return null.
+   */
   takeStamps(): string | null {
     const stamps = this.#stamps;
     this.#stamps = null;
@@ -160,7 +173,8 @@ export class FileSeal {
     this.onStep("empty the WAL");
     const isEmpty = engine.emptyWal();
     this.checkSameFile();
-    // Later writes will change the modification time, and `engine.detectChange` catches earlier writes.
+    // Later writes will change the modification time, and `engine.detectChange` catches earlier
+    // writes.
     this.onStep("mark");
     const marked = isEmpty ? this.#mark() : null;
     this.onStep("check");
@@ -183,7 +197,10 @@ export class FileSeal {
     }
   }
 
-  /** Sets a random modification time, because two writes within one clock tick would leave the same time. */
+  /**
+   * Sets a random modification time, because two writes within one clock tick would leave the same
+   * time.
+   */
   #mark(): Stamp {
     const second = Math.floor(Date.now() / 1_000) - MARK_BEHIND_S;
     try {

@@ -21,8 +21,8 @@ export class DirectoryLock {
   }
 
   /**
-   * Acquires the lock. @throws BalsaError UNAVAILABLE if it is held, the directory is not writable, or SQLite cannot be
-   * loaded
+   * Acquires the lock. @throws BalsaError UNAVAILABLE if it is held, the directory is not writable,
+   * or SQLite cannot be loaded
    */
   static take(dir: string): DirectoryLock {
     checkBindingVersion();

@@ -1,7 +1,8 @@
 /**
- * Measures the free space of a data directory, and maintains its `reserve` file (docs/decisions/nodes.md#full-disks).
- * The writer releases half of the reserve to execute a deletion. The node releases the rest if a committed entry does not fit,
- * or if it would otherwise be unable to start.
+ * Measures the free space of a data directory, and maintains its `reserve` file
+ * (docs/decisions/nodes.md#full-disks). The writer releases half of the reserve to execute a
+ * deletion. The node releases the rest if a committed entry does not fit, or if it would otherwise
+ * be unable to start.
  */
 
 import { randomBytes } from "node:crypto";
@@ -12,11 +13,17 @@ import type { DataDisk, DiskUsage } from "../../../ports/environment.ts";
 import { fileSize, PRIVATE_FILE } from "../../../std/files.ts";
 
 const MIB = 1024 * 1024;
-/** The maximum reserve size. Half of this holds the writer's page cache, which is the most that a COMMIT adds to the WAL. */
+/**
+ * The maximum reserve size. Half of this holds the writer's page cache, which is the most that a
+ * COMMIT adds to the WAL.
+ */
 const RESERVE_BYTES_MAX = 32 * MIB;
 /** The space that the WAL and the log's tail need at their usual sizes. */
 const WORKING_BYTES = 192 * MIB;
-/** Below this fraction of the minimum free space, the WAL cannot grow, so even free pages cannot be reused. */
+/**
+ * Below this fraction of the minimum free space, the WAL cannot grow, so even free pages cannot be
+ * reused.
+ */
 const EXHAUSTED_PART = 1 / 8;
 const DISK_FULL = /\b(ENOSPC|EDQUOT|SQLITE_FULL|SQLITE_IOERR_SHMSIZE|disk is full)\b/;
 
@@ -87,12 +94,17 @@ export class DiskReserve implements DataDisk {
     this.#truncate(0);
   }
 
-  /** Frees space for the first writer's WAL index and commit. Otherwise the writer would start only after a backoff. */
+  /**
+   * Frees space for the first writer's WAL index and commit. Otherwise the writer would start only
+   * after a backoff.
+   */
   beforeStart(): void {
     if ((this.measure()?.freeBytes ?? MIB) < MIB) this.releaseSome(MIB);
   }
 
-  /** Runs an idempotent startup step. If the disk is full, releases the reserve and retries once. */
+  /**
+   * Runs an idempotent startup step. If the disk is full, releases the reserve and retries once.
+   */
   async withSpace<T>(step: () => T | Promise<T>): Promise<T> {
     try {
       return await step();
@@ -103,7 +115,10 @@ export class DiskReserve implements DataDisk {
     }
   }
 
-  /** Whether a deletion needs the reserve. While free space is this low, the reserve is not refilled. */
+  /**
+   * Whether a deletion needs the reserve. While free space is this low, the reserve is not
+   * refilled.
+   */
   isNeeded({ freeBytes }: DiskUsage): boolean {
     return freeBytes < this.#bytes;
   }
@@ -112,7 +127,9 @@ export class DiskReserve implements DataDisk {
     this.#truncate(Math.floor(this.#bytes / 2));
   }
 
-  /** Releases part of the reserve, but never the last three quarters, which are kept for deletions. */
+  /**
+   * Releases part of the reserve, but never the last three quarters, which are kept for deletions.
+   */
   releaseSome(bytes: number): void {
     this.#truncate(Math.max(fileSize(this.#path) - bytes, Math.floor(0.75 * this.#bytes)));
   }
@@ -126,7 +143,10 @@ export class DiskReserve implements DataDisk {
   }
 }
 
-/** Whether an error indicates a full disk. For wrapped errors and errors from child processes, only the message reveals this. */
+/**
+ * Whether an error indicates a full disk. For wrapped errors and errors from child processes, only
+ * the message reveals this.
+ */
 function isDiskFull(error: unknown): boolean {
   return (
     error instanceof Error &&

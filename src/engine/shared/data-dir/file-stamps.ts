@@ -1,6 +1,6 @@
 /**
- * Detects whether another program has written to the file of a database while no writer had it open.
- * clean-shutdown-seal.ts carries the stamps over a restart.
+ * Detects whether another program has written to the file of a database while no writer had it
+ * open. clean-shutdown-seal.ts carries the stamps over a restart.
  */
 
 import { existsSync, opendirSync, type Stats, statSync } from "node:fs";
@@ -10,8 +10,8 @@ import { fileSize } from "../../../std/files.ts";
 import type { KeptWals } from "./kept-wals.ts";
 
 /**
- * A file's size, including its WAL, and its modification time in milliseconds. The time is null if there is a WAL, because any
- * program that only reads the database may then checkpoint it.
+ * A file's size, including its WAL, and its modification time in milliseconds. The time is null if
+ * there is a WAL, because any program that only reads the database may then checkpoint it.
  */
 export type Stamp = readonly [bytes: number, modifiedMs: number | null];
 
@@ -20,8 +20,9 @@ export function stampOf(path: string): Stamp {
 }
 
 /**
- * Whether `found` is `expected` rounded to a whole second, as `tar` stores it. A later write cannot be mistaken for that: it
- * leaves a fraction, unless the file system keeps whole seconds, in which case a different time differs by at least one.
+ * Whether `found` is `expected` rounded to a whole second, as `tar` stores it. A later write cannot
+ * be mistaken for that: it leaves a fraction, unless the file system keeps whole seconds, in which
+ * case a different time differs by at least one.
  */
 function isRoundedTime(foundMs: number, expectedMs: number): boolean {
   return foundMs % 1_000 === 0 && Math.abs(foundMs - expectedMs) < 1_000;
@@ -31,7 +32,10 @@ function toStamp(found: Stats | undefined, walBytes: number): Stamp {
   return [(found?.size ?? 0) + walBytes, walBytes > 0 ? null : (found?.mtimeMs ?? 0)];
 }
 
-/** Stamps a directory's databases one at a time. Thousands of live objects would make V8 enlarge its heap by tens of MiB. */
+/**
+ * Stamps a directory's databases one at a time. Thousands of live objects would make V8 enlarge its
+ * heap by tens of MiB.
+ */
 function* eachStamp(dir: string): Generator<[name: string, stamp: Stamp, ctimeMs: number]> {
   if (!existsSync(dir)) return;
   const wals = new Set(namesIn(dir, "-wal"));
@@ -58,7 +62,10 @@ export function encodeStamps(dir: string): string {
   return JSON.stringify(Array.from(eachStamp(dir), ([name, stamp]) => [name, stamp]));
 }
 
-/** Like `changedFiles`, for the result of `encodeStamps`. The text is parsed only from the first stamp that differs. */
+/**
+ * Like `changedFiles`, for the result of `encodeStamps`. The text is parsed only from the first
+ * stamp that differs.
+ */
 export function changedSince(dir: string, encoded: string): string[] {
   let at = 1;
   for (const [name, stamp] of eachStamp(dir)) {
@@ -91,14 +98,20 @@ export function totalBytes(dir: string): number {
 
 type StampRow = [name: string, bytes: number, modifiedMs: number | string | null];
 
-/** Keeps the times as text, because SQLite does not promise to parse every floating-point number exactly. */
+/**
+ * Keeps the times as text, because SQLite does not promise to parse every floating-point number
+ * exactly.
+ */
 const ADD_SEALED = `REPLACE INTO file
   SELECT value ->> 0, value ->> '$[1][0]', nullif(value -> '$[1][1]', 'null'), coalesce(value ->> '$[1][1]', 9e999)
   FROM json_each(?)`;
 const ADD_MISSING =
   "INSERT OR IGNORE INTO file SELECT value || '.db', 0, 0, 9e999 FROM json_each(?)";
 
-/** The stamps of the files that the writer has not opened, or has closed. They are kept in SQLite, outside V8's heap. */
+/**
+ * The stamps of the files that the writer has not opened, or has closed. They are kept in SQLite,
+ * outside V8's heap.
+ */
 export class ClosedFiles {
   readonly #database = new Database(":memory:").exec(`CREATE TABLE file (
     name TEXT PRIMARY KEY, bytes, modified_ms,
@@ -118,7 +131,8 @@ export class ClosedFiles {
   readonly #kept: KeptWals;
 
   /**
-   * @param ids the databases that should have a file. A missing file gets the stamp of an empty one, and is inspected first.
+   * @param ids the databases that should have a file. A missing file gets the stamp of an empty
+   *   one, and is inspected first.
    * @param sealed the result of `encodeStamps` at the last shutdown, or null to read the directory
    */
   constructor(dir: string, ids: readonly number[], sealed: string | null, kept: KeptWals) {
@@ -127,7 +141,8 @@ export class ClosedFiles {
     const run = (sql: string, json: string) => this.#database.prepare(sql).run(json);
     this.#database.transaction(() => {
       if (sealed === null) {
-        // A file that has been swapped has a later ctime than those that the node wrote, whatever its modification time.
+        // A file that has been swapped has a later ctime than those that the node wrote, whatever
+        // its modification time.
         for (const [name, stamp, ctimeMs] of eachStamp(dir)) this.#put.run(name, ...stamp, ctimeMs);
       } else run(ADD_SEALED, sealed);
       run(ADD_MISSING, JSON.stringify(ids));
@@ -138,7 +153,10 @@ export class ClosedFiles {
     return this.#total.get() ?? 0;
   }
 
-  /** Records a file that the writer has just closed. If it has a WAL, it is inspected after all others. */
+  /**
+   * Records a file that the writer has just closed. If it has a WAL, it is inspected after all
+   * others.
+   */
   add(name: string, stamp: Stamp): void {
     this.#put.run(name, ...stamp, stamp[1] === null ? --this.#postponed : null);
   }

@@ -1,8 +1,10 @@
 /**
- * The WALs that the writer has left in place when it closed their databases (docs/decisions/databases.md#open-files).
+ * The WALs that the writer has left in place when it closed their databases
+ * (docs/decisions/databases.md#open-files).
  *
- * SQLite checkpoints, syncs and deletes a WAL when it closes the last connection, but only if it can lock the file exclusively.
- * A shared lock prevents that, in the writer and in any program that only reads. A changed file therefore still means a write.
+ * SQLite checkpoints, syncs and deletes a WAL when it closes the last connection, but only if it
+ * can lock the file exclusively. A shared lock prevents that, in the writer and in any program that
+ * only reads. A changed file therefore still means a write.
  */
 
 import { statSync } from "node:fs";
@@ -33,7 +35,10 @@ export class KeptWals {
     return this.#kept.size;
   }
 
-  /** Call this just before closing a database that has no transaction. @returns false if its WAL cannot be kept */
+  /**
+   * Call this just before closing a database that has no transaction.
+   * @returns false if its WAL cannot be kept
+   */
   keep(name: string, path: string): boolean {
     if (this.count >= this.#countMax) return false;
     const walBytes = fileSize(`${path}-wal`);
@@ -50,7 +55,10 @@ export class KeptWals {
     return kept !== undefined && stampOf(kept.path) !== kept.stamp;
   }
 
-  /** Releases the lock, if there is one. The next connection finds the WAL, as it would after a crash. */
+  /**
+   * Releases the lock, if there is one. The next connection finds the WAL, as it would after a
+   * crash.
+   */
   release(name: string): void {
     const kept = this.#kept.get(name);
     this.#kept.delete(name);

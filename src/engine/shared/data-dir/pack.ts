@@ -7,7 +7,8 @@
  *   `PackContents`       as JSON, followed by its length as a 32-bit big-endian number
  *
  * A damaged database may have any bytes, or none.
- * The catalog's snapshot is taken first, so no intact file lacks an entry up to its index. The files may have later entries.
+ * The catalog's snapshot is taken first, so no intact file lacks an entry up to its index. The
+ * files may have later entries.
  */
 
 import {
@@ -44,7 +45,10 @@ export interface PackedDatabase extends PackPart {
   readonly name: string;
   /** The last entry in the file, or 0 if it has a problem. */
   readonly index: LogIndex;
-  /** Why the file is no usable copy of the database. Null does not mean that its pages have been checked. */
+  /**
+   * Why the file is no usable copy of the database. Null does not mean that its pages have been
+   * checked.
+   */
   readonly problem: string | null;
 }
 
@@ -54,7 +58,10 @@ export interface PackContents {
   readonly databases: readonly PackedDatabase[];
 }
 
-/** Returns all databases in the order of their ids. @param isLive whether a writer may have the file open */
+/**
+ * Returns all databases in the order of their ids.
+ * @param isLive whether a writer may have the file open
+ */
 export function catalogOf(mainPath: string, isLive = false): CatalogRow[] {
   return readCatalog({ path: catalogPath(mainPath), isLive });
 }
@@ -142,7 +149,10 @@ export function extractPart({
   withFile(pack, "r", (from) => withFile(to, "w", (file) => copyPart(from, part, file)));
 }
 
-/** Records that the receiver did not execute these entries itself, so that it does not vote on their digests. */
+/**
+ * Records that the receiver did not execute these entries itself, so that it does not vote on their
+ * digests.
+ */
 export function markOrigin(copy: Database, index: LogIndex): void {
   copy.prepare("UPDATE main.balsa_meta SET origin_index = ?").run(index);
 }

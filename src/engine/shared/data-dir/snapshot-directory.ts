@@ -1,13 +1,16 @@
 /**
- * Manages a node's snapshot directory, and replaces its databases (docs/decisions/consensus.md#snapshots).
+ * Manages a node's snapshot directory, and replaces its databases
+ * (docs/decisions/consensus.md#snapshots).
  *
  *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
  *   databases-incoming/        its catalog and databases, while they are checked
- *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at a restart
+ *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at
+ *                              a restart
  *   compact.db                 a copy of a database without free pages, while it is written
  *   ready-<index>-<term>/      the files of a complete, checked and durable snapshot
- *   chosen-<index>-<term>/     replaces the databases, and the log stays; the next start finishes an interrupted replacement
+ *   chosen-<index>-<term>/     replaces the databases, and the log stays; the next start finishes
+ *                              an interrupted replacement
  */
 
 import { existsSync } from "node:fs";
@@ -72,7 +75,10 @@ export class SnapshotDirectory {
     return join(this.path, `outgoing-${number}.db`);
   }
 
-  /** Creates the snapshot directory if needed. A missing data directory is never recreated, because it would be incomplete. */
+  /**
+   * Creates the snapshot directory if needed. A missing data directory is never recreated, because
+   * it would be incomplete.
+   */
   async create(): Promise<void> {
     try {
       await mkdir(this.path, PRIVATE_DIRECTORY);
@@ -82,7 +88,8 @@ export class SnapshotDirectory {
   }
 
   /**
-   * Finishes an interrupted installation and deletes obsolete files. Call this before the first writer starts.
+   * Finishes an interrupted installation and deletes obsolete files. Call this before the first
+   * writer starts.
    *
    * @param base the last entry that was compacted from the log
    * @param holds whether an entry is `base` or in the log
@@ -124,13 +131,17 @@ export class SnapshotDirectory {
 
   /**
    * Replaces the database with a snapshot. No process may have the database open.
-   * The log has already been durably reset to follow the snapshot, so `recover` can finish the job after a crash.
+   * The log has already been durably reset to follow the snapshot, so `recover` can finish the job
+   * after a crash.
    */
   async install(mark: EntryId): Promise<void> {
     await this.#replaceBy(this.ready(mark));
   }
 
-  /** Replaces the database without changing the log. After a crash, `recover` finds the snapshot by its name. */
+  /**
+   * Replaces the database without changing the log. After a crash, `recover` finds the snapshot by
+   * its name.
+   */
   async exchange(mark: EntryId): Promise<void> {
     this.onStep("choose");
     await rename(this.ready(mark), this.#chosen(mark));
@@ -139,7 +150,10 @@ export class SnapshotDirectory {
     await this.#replaceBy(this.#chosen(mark));
   }
 
-  /** Moves the snapshot's directory last, because its presence makes the next start repeat these steps. */
+  /**
+   * Moves the snapshot's directory last, because its presence makes the next start repeat these
+   * steps.
+   */
   async #replaceBy(path: string): Promise<void> {
     // Take the lock to exclude any writer left behind by a killed node.
     const lock = takeWriterLock(this.#dataDir, LOCK_MS_MAX, () => undefined);

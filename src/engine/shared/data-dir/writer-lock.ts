@@ -1,4 +1,7 @@
-/** A lock that allows only one writer per database file. Unlike `DirectoryLock`, it waits for the previous holder. */
+/**
+ * A lock that allows only one writer per database file. Unlike `DirectoryLock`, it waits for the
+ * previous holder.
+ */
 
 import { join } from "node:path";
 import Database from "better-sqlite3";

@@ -1,8 +1,9 @@
 /**
  * Guards against the hazards of new columns and their names.
  *
- * SQLite renames duplicate columns of a subquery, view or CREATE TABLE AS to `a:1` through `a:4`, and then to random numbers that
- * differ between nodes. It also lets a new column take over a name that an index already uses, which corrupts the index.
+ * SQLite renames duplicate columns of a subquery, view or CREATE TABLE AS to `a:1` through `a:4`,
+ * and then to random numbers that differ between nodes. It also lets a new column take over a name
+ * that an index already uses, which corrupts the index.
  */
 
 import type { Database } from "better-sqlite3";
@@ -26,7 +27,10 @@ const BOOLEANS = ["true", "false"];
 /** Names that have a meaning until a column takes them. */
 const PREDEFINED = [...BOOLEANS, "rowid", "oid", "_rowid_"];
 
-/** Returns the names that end in a long number which neither `text` nor the schema contains, apart from the object `except`. */
+/**
+ * Returns the names that end in a long number which neither `text` nor the schema contains, apart
+ * from the object `except`.
+ */
 function randomAmong(
   database: Database,
   names: readonly string[],
@@ -82,7 +86,10 @@ export function readsRandomName(
   });
 }
 
-/** Call this after CREATE … AS SELECT. @throws BalsaError REFUSED if it created a table with a random column name */
+/**
+ * Call this after CREATE … AS SELECT.
+ * @throws BalsaError REFUSED if it created a table with a random column name
+ */
 export function refuseRandomName(database: Database, { names, text }: StatementShape): void {
   if (!names.has("table")) return;
   const [table = ""] = schemaNames(database, "WHERE type = 'table' ORDER BY rowid DESC LIMIT 1");
@@ -92,7 +99,10 @@ export function refuseRandomName(database: Database, { names, text }: StatementS
   throw new BalsaError("REFUSED", message);
 }
 
-/** @returns the lowercase names of the table and of the column that is added, dropped or the result of a renaming */
+/**
+ * @returns the lowercase names of the table and of the column that is added, dropped or the result
+ *   of a renaming
+ */
 function parseAlter(text: string) {
   const all = tokenize(text);
   const [first, second, ...rest] = all.slice(isOperator(text, all[3], ".") ? 4 : 2);
@@ -103,8 +113,9 @@ function parseAlter(text: string) {
 }
 
 /**
- * Applies the checks of CREATE TABLE after ALTER TABLE, which skips some. For example, it accepts strings in double quotes and
- * generated columns that do not compile. The file could then be neither vacuumed nor exported. @throws SQLite's error
+ * Applies the checks of CREATE TABLE after ALTER TABLE, which skips some. For example, it accepts
+ * strings in double quotes and generated columns that do not compile. The file could then be
+ * neither vacuumed nor exported. @throws SQLite's error
  */
 export function checkAlteredTable(database: Database, { text }: StatementShape): void {
   const { table, verb, column } = parseAlter(text);
@@ -122,15 +133,16 @@ export function checkAlteredTable(database: Database, { text }: StatementShape):
     .pluck()
     .get(renamed ?? table);
   if (sql === undefined) return;
-  // Compiling the statement is enough. In `temp`, the table can keep its name, which its constraints may use.
+  // Compiling the statement is enough. In `temp`, the table can keep its name, which its
+  // constraints may use.
   database.prepare(sql.replace(/^CREATE/i, "CREATE TEMP"));
   if (column !== null && verb !== "drop")
     database.prepare(`SELECT * FROM main.${quoteName(table)}`);
 }
 
 /**
- * Call this after a schema change. VACUUM can copy a table with generated columns only if its expressions compare as equal,
- * which RAISE never does. @throws BalsaError REFUSED
+ * Call this after a schema change. VACUUM can copy a table with generated columns only if its
+ * expressions compare as equal, which RAISE never does. @throws BalsaError REFUSED
  */
 export function refuseStoredRaise({ text, functions }: StatementShape): void {
   if (!functions.has("raise")) return;
@@ -147,7 +159,10 @@ export function refuseStoredRaise({ text, functions }: StatementShape): void {
     );
 }
 
-/** Call this before ALTER TABLE. @throws BalsaError REFUSED if it would change the meaning of a name in an index */
+/**
+ * Call this before ALTER TABLE.
+ * @throws BalsaError REFUSED if it would change the meaning of a name in an index
+ */
 export function refuseRebinding(database: Database, { text }: StatementShape): void {
   const { table, verb, column } = parseAlter(text);
   if (column === null || (verb === "drop" && !PREDEFINED.includes(column))) return;

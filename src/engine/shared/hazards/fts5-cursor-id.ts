@@ -1,8 +1,10 @@
 /**
- * Finds statements whose result depends on FTS5's cursor ids, which a counter in the connection assigns.
+ * Finds statements whose result depends on FTS5's cursor ids, which a counter in the connection
+ * assigns.
  *
- * The hidden column that is named after a full-text table holds that id. It is safe only as the subject of a search, which does
- * not read it, and as the first argument of an auxiliary function such as bm25(), which looks the cursor up.
+ * The hidden column that is named after a full-text table holds that id. It is safe only as the
+ * subject of a search, which does not read it, and as the first argument of an auxiliary function
+ * such as bm25(), which looks the cursor up.
  */
 
 import type { Database } from "better-sqlite3";
@@ -21,7 +23,10 @@ import { isCompileError } from "./column-names.ts";
 /** The flag of a column that an UPDATE passes on unchanged. */
 const UNCHANGED = 1n;
 
-/** Whether the statement, with its views and triggers, depends on a cursor id. `text` is the text that SQLite executes. */
+/**
+ * Whether the statement, with its views and triggers, depends on a cursor id. `text` is the text
+ * that SQLite executes.
+ */
 export function usesCursorId(
   database: Database,
   shape: StatementShape,
@@ -40,7 +45,10 @@ export function usesCursorId(
   return dependsOnId(database, compile(database, shape, text), facts);
 }
 
-/** FTS5 reads external content with queries of its own. @throws BalsaError REFUSED if those depend on a cursor id */
+/**
+ * FTS5 reads external content with queries of its own.
+ * @throws BalsaError REFUSED if those depend on a cursor id
+ */
 export function refuseCursorIdAsContent(database: Database, facts: Fts5CursorFacts): void {
   const columnsOf = database
     .prepare<[string], string>("SELECT name FROM temp.pragma_table_info(?, 'main')")

@@ -1,7 +1,9 @@
 /**
- * Rejects writes that read FTS5's internal index tables, which differ between nodes, or that would corrupt them.
+ * Rejects writes that read FTS5's internal index tables, which differ between nodes, or that would
+ * corrupt them.
  *
- * An index's structure record starts with a counter that depends on the connection's history. Reads are still allowed.
+ * An index's structure record starts with a counter that depends on the connection's history. Reads
+ * are still allowed.
  */
 
 import type { Database } from "better-sqlite3";
@@ -16,13 +18,19 @@ import {
   schemaObject,
 } from "../statement/schema-facts.ts";
 
-/** @throws BalsaError REFUSED if a virtual table uses an FTS5 index table as its content, because its reads cannot be checked */
+/**
+ * @throws BalsaError REFUSED if a virtual table uses an FTS5 index table as its content, because
+ *   its reads cannot be checked
+ */
 export function refuseOverFts5Index({ overFts5Index }: Fts5IndexFacts): void {
   if (overFts5Index === null) return;
   throw refused(`${overFts5Index} would read the table in which FTS5 keeps its index, which`);
 }
 
-/** Whether a query reads an FTS5 index table. @throws BalsaError REFUSED if a write reads such a table */
+/**
+ * Whether a query reads an FTS5 index table.
+ * @throws BalsaError REFUSED if a write reads such a table
+ */
 export function readsFts5Index(
   database: Database,
   prepared: PreparedStatement,
@@ -61,8 +69,9 @@ function opensIndexTable(
 }
 
 /**
- * Lists the tables with both `secure-delete` and `detail=none`, whose index an UPDATE can corrupt (seen in SQLite 3.53.2). That
- * would happen on every node, and a corrupt file can be neither backed up nor sent to another node.
+ * Lists the tables with both `secure-delete` and `detail=none`, whose index an UPDATE can corrupt
+ * (seen in SQLite 3.53.2). That would happen on every node, and a corrupt file can be neither
+ * backed up nor sent to another node.
  */
 export function unsafeSecureDeletes(database: Database): string[] {
   const virtual =
@@ -79,7 +88,10 @@ export function unsafeSecureDeletes(database: Database): string[] {
     });
 }
 
-/** @throws BalsaError REFUSED if `unsafeSecureDeletes` finds a table that is not among the `existing` ones */
+/**
+ * @throws BalsaError REFUSED if `unsafeSecureDeletes` finds a table that is not among the
+ *   `existing` ones
+ */
 export function refuseUnsafeSecureDelete(
   database: Database,
   existing: readonly string[] = [],

@@ -1,9 +1,10 @@
 /**
  * Refuses indexes that an ordinary write could corrupt.
  *
- * Some functions depend on an argument's subtype, which marks the result of a JSON function. A new value still has its subtype
- * when SQLite computes the index entry, but a stored value does not. The file then fails its checks, and a DELETE can be a fault.
- * A STORED generated column is affected too: every UPDATE computes it again, but may leave its indexes as they are.
+ * Some functions depend on an argument's subtype, which marks the result of a JSON function. A new
+ * value still has its subtype when SQLite computes the index entry, but a stored value does not.
+ * The file then fails its checks, and a DELETE can be a fault. A STORED generated column is
+ * affected too: every UPDATE computes it again, but may leave its indexes as they are.
  */
 
 import type { Database } from "better-sqlite3";

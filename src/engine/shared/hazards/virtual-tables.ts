@@ -4,8 +4,9 @@ import { BalsaError } from "../../../model/errors.ts";
 import type { SchemaFacts } from "../statement/schema-facts.ts";
 
 /**
- * Rejects indexes, triggers and foreign keys on shadow tables. SQLite writes to these tables at a savepoint or COMMIT. A trigger
- * or foreign key could then open further savepoints endlessly, and an error during COMMIT would stop every node.
+ * Rejects indexes, triggers and foreign keys on shadow tables. SQLite writes to these tables at a
+ * savepoint or COMMIT. A trigger or foreign key could then open further savepoints endlessly, and
+ * an error during COMMIT would stop every node.
  *
  * @throws BalsaError REFUSED
  */

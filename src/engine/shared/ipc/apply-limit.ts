@@ -1,6 +1,8 @@
 /**
- * Detects a log entry that the writer would never finish applying (docs/decisions/repair.md#quarantine).
- * The entry has finished on its leader, but a database that has diverged can send the same SQL into an endless loop.
+ * Detects a log entry that the writer would never finish applying
+ * (docs/decisions/repair.md#quarantine).
+ * The entry has finished on its leader, but a database that has diverged can send the same SQL into
+ * an endless loop.
  */
 
 /** The entry that the writer is applying. The index is 0 if there is none. */
@@ -23,7 +25,10 @@ export class ApplyLimit {
     this.#bytesMax = MEMORY_FACTOR * memoryBytes;
   }
 
-  /** Takes a sample of the process's total CPU time and memory. @returns why the entry must be abandoned, or null */
+  /**
+   * Takes a sample of the process's total CPU time and memory.
+   * @returns why the entry must be abandoned, or null
+   */
   check([index, , leaderMs]: Applying, cpuMs: number, bytes: number): string | null {
     if (index !== this.#first.index) this.#first = { index, cpuMs, bytes };
     if (index === 0) return null;

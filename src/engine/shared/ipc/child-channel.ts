@@ -1,8 +1,9 @@
 /**
  * A child's end of the pipe to its node.
  *
- * The channel is blocking: a child's main thread is either waiting for frames or working, and never returns to the event loop.
- * Responses are buffered and written together. If the main thread is busy for too long, the watchdog thread writes them.
+ * The channel is blocking: a child's main thread is either waiting for frames or working, and never
+ * returns to the event loop. Responses are buffered and written together. If the main thread is
+ * busy for too long, the watchdog thread writes them.
  */
 
 import { readSync, writeSync } from "node:fs";
@@ -16,7 +17,9 @@ import { RunningJob } from "./running-job.ts";
 
 /** The file descriptor that carries frames in both directions. */
 export const PIPE_FD = 3;
-/** The file descriptor that the watchdog thread reads. End of file means that the node has exited. */
+/**
+ * The file descriptor that the watchdog thread reads. End of file means that the node has exited.
+ */
 export const WATCHDOG_FD = 4;
 
 /** Buffered responses, shared with the watchdog thread. */
@@ -34,7 +37,10 @@ export interface WatchdogData extends Outbox {
   readonly hooksPath: string;
 }
 
-/** Slots in `control`: a lock that is 1 while a thread writes or appends, and the number of buffered bytes. */
+/**
+ * Slots in `control`: a lock that is 1 while a thread writes or appends, and the number of buffered
+ * bytes.
+ */
 export const LOCK = 0;
 export const HELD_BYTES = 1;
 

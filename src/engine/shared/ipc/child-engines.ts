@@ -24,12 +24,18 @@ export interface EngineSpace {
   isWalTooLarge(): boolean;
 }
 
-/** What the named databases occupy: all files on disk, and the open ones in the writer's memory, by estimate. */
+/**
+ * What the named databases occupy: all files on disk, and the open ones in the writer's memory, by
+ * estimate.
+ */
 export interface NamedUsage {
   readonly diskBytes: number;
   readonly memoryBytes: number;
   readonly keptWals: number;
-  /** The databases whose WAL has grown large since the last report, because a read blocks its checkpoint. */
+  /**
+   * The databases whose WAL has grown large since the last report, because a read blocks its
+   * checkpoint.
+   */
   readonly pinned: readonly string[];
   /** The largest databases, including main. They are listed only while disk space is low. */
   readonly largest?: readonly DatabaseSize[];
@@ -37,7 +43,10 @@ export interface NamedUsage {
 
 /** Lets the node observe and interrupt the job that the writer is executing. */
 export interface JobWatch {
-  /** @param handle see `Hooks.handle`. Its connection must stay open until `finish`. `usedMs` is of earlier steps */
+  /**
+   * @param handle see `Hooks.handle`. Its connection must stay open until `finish`. `usedMs` is of
+   *   earlier steps
+   */
   start(id: number, handle: bigint, limitMs: number, usedMs: number): void;
   /** @returns whether the job has been interrupted */
   finish(): boolean;
@@ -45,7 +54,10 @@ export interface JobWatch {
   elapsedMs(): number;
 }
 
-/** The writer's engine. Any error that it throws terminates the process, with the error's message as the reason. */
+/**
+ * The writer's engine. Any error that it throws terminates the process, with the error's message as
+ * the reason.
+ */
 export interface WriterEngine {
   readonly state: EngineState;
   /** The space guard, which is absent if there is no disk to monitor. */
@@ -67,27 +79,41 @@ export interface WriterEngine {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;
   };
-  /** Redoes entries that databases have lost. Returns the index of the next entry that is needed, if any. */
+  /**
+   * Redoes entries that databases have lost. Returns the index of the next entry that is needed, if
+   * any.
+   */
   recover?(entries: readonly Entry[]): LogIndex | null;
   /** Commits the open transaction. `committed` is called while no transaction is open. */
   commit(last: EntryId, committed?: () => void): void;
-  /** Returns the tables that may have changed since the last call, or null if any table may have. */
+  /**
+   * Returns the tables that may have changed since the last call, or null if any table may have.
+   */
   takeWrittenTables?(isWatched: boolean): string[] | null;
   /** Returns null if no database has become trusted or untrusted since the last call. */
   takeTrustChanges?(): TrustChanges | null;
   configure(configuration: Configuration): void;
   /** The path of main's current file, which the background checkpointer works on. */
   readonly mainFile?: string;
-  /** Returns the size of the WAL and of its uncheckpointed part. Both are 0 while a transaction is open. */
+  /**
+   * Returns the size of the WAL and of its uncheckpointed part. Both are 0 while a transaction is
+   * open.
+   */
   walSize(): { readonly all: number; readonly uncopied: number };
   /**
-   * Checkpoints without waiting for readers. Returns null during a transaction. `complete` means that the file contains all
-   * applied data.
+   * Checkpoints without waiting for readers. Returns null during a transaction. `complete` means
+   * that the file contains all applied data.
    */
   checkpoint(): { readonly complete: boolean } | null;
-  /** Must be called outside a transaction. @throws FileChanged if another program has written to the file */
+  /**
+   * Must be called outside a transaction.
+   * @throws FileChanged if another program has written to the file
+   */
   detectChange(): void;
-  /** Rolls back an open transaction and moves the whole WAL into the file. @returns false if a reader prevents it */
+  /**
+   * Rolls back an open transaction and moves the whole WAL into the file.
+   * @returns false if a reader prevents it
+   */
   emptyWal(): boolean;
   /** Closes the database, rolling back any open transaction. */
   close(): void;
@@ -98,7 +124,10 @@ export interface ResultChunk {
   readonly done: boolean;
 }
 
-/** A reader's engine, which executes one query at a time. Any error that it throws becomes the query's failure. */
+/**
+ * A reader's engine, which executes one query at a time. Any error that it throws becomes the
+ * query's failure.
+ */
 export interface ReaderEngine {
   /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
@@ -111,11 +140,17 @@ export interface ReaderEngine {
   next(step?: Uint8Array): ResultChunk;
   /** Stops an unfinished query, and releases its snapshot unless the snapshot is held. */
   stop(): void;
-  /** Makes all queries share one snapshot until `release` is called. The first query opens the snapshot. */
+  /**
+   * Makes all queries share one snapshot until `release` is called. The first query opens the
+   * snapshot.
+   */
   hold(): void;
   /** Releases the held snapshot. This is idempotent. */
   release(): void;
-  /** Closes the files that have been deleted, which returns their disk space, and idle ones. Call it once a second. */
+  /**
+   * Closes the files that have been deleted, which returns their disk space, and idle ones. Call it
+   * once a second.
+   */
   closeDropped?(): void;
   close(): void;
 }

@@ -13,7 +13,8 @@ import { type ChildArguments, decodeJson } from "./pipe-messages.ts";
 
 /** Blocks until the first frame arrives. Any later bytes are left unread for the channel. */
 export function awaitRole(): ChildArguments {
-  // A terminal or supervisor signals the whole process group, but the node decides when its children exit.
+  // A terminal or supervisor signals the whole process group, but the node decides when its
+  // children exit.
   for (const signal of ["SIGINT", "SIGTERM", "SIGHUP"]) process.on(signal, () => undefined);
   const header = readExactly(FRAME_HEADER_BYTES);
   invariant(header[4] === BECOME, `the first frame is of type ${header[4]}`);

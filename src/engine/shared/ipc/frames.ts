@@ -13,16 +13,22 @@ import { FrameParser } from "../../../std/frame-parser.ts";
 
 export const FRAME_HEADER_BYTES = 9;
 /**
- * The frame type that a child sends after flushing its responses on a poke. The id field holds its memory use in KiB. The
- * payload consists of little-endian doubles: its total CPU time in milliseconds, followed by `Outbox.activity`.
+ * The frame type that a child sends after flushing its responses on a poke. The id field holds its
+ * memory use in KiB. The payload consists of little-endian doubles: its total CPU time in
+ * milliseconds, followed by `Outbox.activity`.
  */
 export const POKED = 0;
 /** The type of the first frame sent to a child, which assigns its role. */
 export const BECOME = 0;
-/** The maximum payload, which is enough for a 64 MiB result and its log entry. A larger length indicates corruption. */
+/**
+ * The maximum payload, which is enough for a 64 MiB result and its log entry. A larger length
+ * indicates corruption.
+ */
 export const FRAME_PAYLOAD_BYTES_MAX = 256 * 1024 * 1024;
 
-/** Receives a frame. `payload` may be a view of a larger chunk, so copy it if you need to retain it. */
+/**
+ * Receives a frame. `payload` may be a view of a larger chunk, so copy it if you need to retain it.
+ */
 export type TakeFrame = (type: number, id: number, payload: Uint8Array) => void;
 
 export class FrameError extends Error {
@@ -53,7 +59,10 @@ const COPY_BYTES_MAX = 16 * 1024;
 /** Collects frames into a few buffers for a single write. */
 export class FrameBatch {
   #full: Uint8Array[] = [];
-  /** A buffer that is shared by many small batches, because each new buffer costs an off-heap allocation. */
+  /**
+   * A buffer that is shared by many small batches, because each new buffer costs an off-heap
+   * allocation.
+   */
   #current: Uint8Array = new Uint8Array(0);
   /** The bytes of `#current` before this offset have already been queued for writing. */
   #sealed = 0;

@@ -23,16 +23,21 @@ import type { ProcedureCode } from "./procedure-code.ts";
 /**
  * Frames between the node and the writer. Responses arrive in the same order as the requests.
  *
- * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`, `recover` by `recovered`.
+ * - `execute` is answered by `executed`, `apply` by `applied`, `commit` by `committed`, `recover`
+ *   by `recovered`.
  * - `checkpoint` is answered by one of these:
- *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL that readers hold back;
- *   `copying` if the request should be repeated. Their id is 1, or 0 if the writer started the checkpoint itself.
- * - `configure`, `limitSpace` and `checkFile` have no response. `spaceUsed` can follow `ready` and `checkFile`.
- * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and `committed` if the tables are known.
+ *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL
+ *   that readers hold back; `copying` if the request should be repeated. Their id is 1, or 0 if the
+ *   writer started the checkpoint itself.
+ * - `configure`, `limitSpace` and `checkFile` have no response. `spaceUsed` can follow `ready` and
+ *   `checkFile`.
+ * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and
+ *   `committed` if the tables are known.
  * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
  * - `health`, `trust` and `using` can precede any other frame.
  * - After `changed`, the writer responds only to `close`.
- * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains the error or null.
+ * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains
+ *   the error or null.
  * - `copierFailed` is sent once, if the background checkpointer fails.
  */
 export const TO_WRITER = {
@@ -74,15 +79,20 @@ export const FROM_WRITER = {
   trust: 21,
 } as const;
 
-/** The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure follows. */
+/**
+ * The first byte of the response to a step in a read-only transaction. A BatchResult or a Failure
+ * follows.
+ */
 export const STEP_ANSWER = { result: 0, failure: 1 } as const;
 
 /**
  * Frames between the node and a reader.
  *
- * - `query` and `queryOnce` (with a credit of one chunk) end with exactly one of `last`, `failed` and `dropped`.
+ * - `query` and `queryOnce` (with a credit of one chunk) end with exactly one of `last`, `failed`
+ *   and `dropped`.
  * - A query without a statement opens a snapshot; each `step` in it is answered by a `chunk`.
- * - After a slow query the reader sends `sync` and waits for `go`, so that it receives cancellations first.
+ * - After a slow query the reader sends `sync` and waits for `go`, so that it receives
+ *   cancellations first.
  */
 export const TO_READER = {
   query: 1,
@@ -92,7 +102,10 @@ export const TO_READER = {
   close: 5,
   step: 6,
   queryOnce: 7,
-  /** The queries that follow have this `databaseToken` (or none) and database, separated by a space. The id is 1 for a tenant. */
+  /**
+   * The queries that follow have this `databaseToken` (or none) and database, separated by a space.
+   * The id is 1 for a tenant.
+   */
   use: 8,
   closeDropped: 9,
   /** A `CatalogRead` as JSON. */
@@ -123,7 +136,10 @@ export interface ChildArguments {
   /** The data directory. */
   readonly dir: string;
   readonly limits: Limits;
-  /** This node's engine version. A writer stops executing requests if the cluster uses a different version. */
+  /**
+   * This node's engine version. A writer stops executing requests if the cluster uses a different
+   * version.
+   */
   readonly engineVersion?: string | undefined;
   /** See StateMachineOptions. */
   readonly engine?: string | undefined;
@@ -146,7 +162,8 @@ export interface ChildArguments {
 
 const EMPTY = new Uint8Array(0);
 
-// Scratch space for little-endian numbers. Creating a DataView per message would cost 10 % of the node's CPU time.
+// Scratch space for little-endian numbers. Creating a DataView per message would cost 10 % of the
+// node's CPU time.
 const float = new Float64Array(1);
 const floatBytes = new Uint8Array(float.buffer);
 
@@ -184,7 +201,7 @@ export function decodeText(bytes: Uint8Array): string {
   return asBuffer(bytes).toString();
 }
 
-// --- execute --------------------------------------------------------------------------------------------------
+// --- execute -------------------------------------------------------------------------------------
 
 const ACTIONS: readonly WriteAction["kind"][] = [
   "batch",
@@ -206,8 +223,9 @@ const EARLY = 64;
 const jobWriter = new MessageWriter();
 
 /**
- * Encodes an `execute` frame. The head holds the action's number and the length-prefixed balsa.v1.WriteContext, and
- * is valid only until the next call. The body is the action's batch, which is not copied, or its setting.
+ * Encodes an `execute` frame. The head holds the action's number and the length-prefixed
+ * balsa.v1.WriteContext, and is valid only until the next call. The body is the action's batch,
+ * which is not copied, or its setting.
  */
 export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
   const { action } = job;
@@ -261,8 +279,9 @@ function withPrefix(kind: number, bytes: Uint8Array, outcome: ExecuteOutcome): U
 }
 
 /**
- * Encodes an `executed` frame, whose first part is valid only until the next call. A proposal is its kind, a u32 payload
- * length, the payload and the result. A warning and a follow-up may precede it, each as a kind, a u32 length and its bytes.
+ * Encodes an `executed` frame, whose first part is valid only until the next call. A proposal is
+ * its kind, a u32 payload length, the payload and the result. A warning and a follow-up may precede
+ * it, each as a kind, a u32 length and its bytes.
  */
 export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
   switch (outcome.kind) {
@@ -321,11 +340,14 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
   return decodeJson(bytes.subarray(1));
 }
 
-// --- apply and commit -------------------------------------------------------------------------------------------
+// --- apply and commit ----------------------------------------------------------------------------
 
 const ENTRY_HEAD_BYTES = 21;
 
-/** Encodes the payload of an `apply` frame. Each entry is an f64 index, f64 term, u8 kind, u32 length and the payload. */
+/**
+ * Encodes the payload of an `apply` frame. Each entry is an f64 index, f64 term, u8 kind, u32
+ * length and the payload.
+ */
 export function encodeEntries(entries: readonly Entry[]): Uint8Array {
   let size = 0;
   for (const { payload } of entries) size += ENTRY_HEAD_BYTES + payload.length;
@@ -387,9 +409,12 @@ export function decodeApplied(bytes: Uint8Array): {
   return { last: decodeEntryId(bytes), mismatch };
 }
 
-// --- numbers ----------------------------------------------------------------------------------------------------
+// --- numbers -------------------------------------------------------------------------------------
 
-/** Encodes a chunk credit, which is the first field of a `query` frame and the entire payload of a `fetch` frame. */
+/**
+ * Encodes a chunk credit, which is the first field of a `query` frame and the entire payload of a
+ * `fetch` frame.
+ */
 export function encodeCount(count: number): Uint8Array {
   const bytes = new Uint8Array(4);
   putU32(bytes, 0, count);

@@ -1,4 +1,6 @@
-/** The code of the procedures, as a file worker records it and the node passes it to its writers. */
+/**
+ * The code of the procedures, as a file worker records it and the node passes it to its writers.
+ */
 
 import { hash } from "node:crypto";
 import { readFileSync } from "node:fs";
@@ -26,7 +28,10 @@ export interface RecordedCode {
   readonly required: RequiredFiles;
 }
 
-/** The code that a node gives to its writers, a module that has yet to be recorded, or the reason why there is no code. */
+/**
+ * The code that a node gives to its writers, a module that has yet to be recorded, or the reason
+ * why there is no code.
+ */
 export type ProcedureCode =
   | RecordedCode
   | { readonly kind: "unread"; readonly url: string }

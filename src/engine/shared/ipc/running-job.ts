@@ -1,7 +1,13 @@
-/** The job that a writer is executing, in memory that it shares with its watchdog thread, which interrupts it. */
+/**
+ * The job that a writer is executing, in memory that it shares with its watchdog thread, which
+ * interrupts it.
+ */
 
 const [STATE, ID, WAS_INTERRUPTED] = [0, 1, 2];
-/** While the state is `LOCKED`, the watchdog thread is using the connection, so the job cannot finish. */
+/**
+ * While the state is `LOCKED`, the watchdog thread is using the connection, so the job cannot
+ * finish.
+ */
 const [IDLE, RUNNING, LOCKED] = [0, 1, 2];
 
 /** Returns a time that is comparable between the processes of one host. */
@@ -34,7 +40,10 @@ export class RunningJob {
     return this.#slots[WAS_INTERRUPTED] === 1;
   }
 
-  /** Passes the job's connection to `interrupt`, on the watchdog thread. @returns false if this job is not running */
+  /**
+   * Passes the job's connection to `interrupt`, on the watchdog thread.
+   * @returns false if this job is not running
+   */
   interrupt(id: number, interrupt: (handle: bigint) => void): boolean {
     const slots = this.#slots;
     if (Atomics.compareExchange(slots, STATE, RUNNING, LOCKED) !== RUNNING) return false;

@@ -1,9 +1,11 @@
 /**
  * The watchdog thread of a child process, which blocks on a read from the watchdog pipe.
  *
- * End of file means that the node has exited, so the process kills itself, even during an endless query.
- * The node sends a double (a "poke") when the main thread has been busy for a long time. This thread then flushes the outbox,
- * and sends a frame with the process's memory use, CPU time and activity. A poke other than 0 is the id of a job to interrupt.
+ * End of file means that the node has exited, so the process kills itself, even during an endless
+ * query.
+ * The node sends a double (a "poke") when the main thread has been busy for a long time. This
+ * thread then flushes the outbox, and sends a frame with the process's memory use, CPU time and
+ * activity. A poke other than 0 is the id of a job to interrupt.
  */
 
 import { readSync } from "node:fs";
@@ -17,7 +19,10 @@ import { RunningJob } from "./running-job.ts";
 const LOCK_ATTEMPTS = 10;
 const DOUBLE_BYTES = 8;
 
-/** SQLite forgets an interrupt that arrives between two statements, so it is repeated this often, a millisecond apart. */
+/**
+ * SQLite forgets an interrupt that arrives between two statements, so it is repeated this often, a
+ * millisecond apart.
+ */
 const INTERRUPTS = 20;
 
 const { control, bytes, activity, job, hooksPath } = workerData as WatchdogData;

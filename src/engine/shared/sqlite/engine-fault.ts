@@ -1,7 +1,9 @@
 /**
- * Distinguishes statement errors, which are the same on every node, from faults in the file or the host.
+ * Distinguishes statement errors, which are the same on every node, from faults in the file or the
+ * host.
  *
- * A fault terminates the writer process. It is not reported as the statement's result, as the statement may succeed elsewhere.
+ * A fault terminates the writer process. It is not reported as the statement's result, as the
+ * statement may succeed elsewhere.
  */
 
 import Database from "better-sqlite3";
@@ -11,7 +13,10 @@ import type { Fault } from "../../../model/quarantine.ts";
 import { isFault, primaryCode } from "../../../model/sqlite-codes.ts";
 import { messageOf } from "../../../std/error-message.ts";
 
-/** An error that terminates the writer process. The next writer recovers from the database file and the log. */
+/**
+ * An error that terminates the writer process. The next writer recovers from the database file and
+ * the log.
+ */
 export class EngineFault extends Error {
   override readonly name = "EngineFault";
   /** SQLite's extended code, or "ENGINE". */
@@ -41,11 +46,15 @@ export class DatabaseFault extends EngineFault {
 
 /** Errors that mean that the host is short of disk space, memory or file descriptors. */
 const SHORTAGE = /^(SQLITE_(NOMEM|IOERR_NOMEM)|ENOSPC|EDQUOT|EMFILE|ENFILE)$/;
-/** Errors that may mean that. SQLite also reports a full disk if a database reaches a limit, such as that of FTS5's segments. */
+/**
+ * Errors that may mean that. SQLite also reports a full disk if a database reaches a limit, such as
+ * that of FTS5's segments.
+ */
 const POSSIBLE_SHORTAGE = /^(SQLITE_(FULL|IOERR|CANTOPEN)|NO_SPACE$)/;
 
 /**
- * Classifies an error from using one database. Returns null for a shortage, which would hit the other databases too.
+ * Classifies an error from using one database. Returns null for a shortage, which would hit the
+ * other databases too.
  * @param isShort whether the host is short of disk space or file descriptors
  */
 export function faultOf(error: unknown, isShort: () => boolean): Fault | null {
@@ -59,8 +68,8 @@ export function faultOf(error: unknown, isShort: () => boolean): Fault | null {
 }
 
 /**
- * Applies an entry, and returns SQLite's error message if the file is corrupt. The node treats corruption like any other
- * divergence from the leader: it fetches the database from another node.
+ * Applies an entry, and returns SQLite's error message if the file is corrupt. The node treats
+ * corruption like any other divergence from the leader: it fetches the database from another node.
  */
 export function orCorruption<T>(apply: () => T): T | string {
   try {
@@ -102,8 +111,9 @@ export function toExhaustion(error: unknown, statementIndex: number): Failure | 
 }
 
 /**
- * Returns the failure of a schema change that has stored SQL which SQLite cannot parse again, such as a view named IF, or null
- * for other errors. SQLite reports corruption, although a rollback leaves the file intact.
+ * Returns the failure of a schema change that has stored SQL which SQLite cannot parse again, such
+ * as a view named IF, or null for other errors. SQLite reports corruption, although a rollback
+ * leaves the file intact.
  */
 export function toSchemaFailure(error: unknown, statementIndex: number): Failure | null {
   const isUnreadable =
@@ -111,7 +121,10 @@ export function toSchemaFailure(error: unknown, statementIndex: number): Failure
   return isUnreadable ? { ...sqliteFailure(error), statementIndex } : null;
 }
 
-/** Converts a statement error to a failure, and rethrows unrelated errors. @throws EngineFault if the error is a fault */
+/**
+ * Converts a statement error to a failure, and rethrows unrelated errors.
+ * @throws EngineFault if the error is a fault
+ */
 export function toStatementFailure(error: unknown, statementIndex: number): Failure {
   if (error instanceof BalsaError || error instanceof SqlError) {
     return { ...toFailure(error), statementIndex: error.statementIndex || statementIndex };

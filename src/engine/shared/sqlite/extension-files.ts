@@ -8,7 +8,10 @@ import { BalsaError } from "../../../model/errors.ts";
 import type { Extension, ExtensionOptions } from "../../../model/extension.ts";
 import { messageOf } from "../../../std/error-message.ts";
 
-/** Returns the extensions sorted by name, which is the order in which they are loaded. @throws BalsaError INVALID_ARGUMENT */
+/**
+ * Returns the extensions sorted by name, which is the order in which they are loaded.
+ * @throws BalsaError INVALID_ARGUMENT
+ */
 export function readExtensions(given: readonly ExtensionOptions[]): Extension[] {
   const extensions = given.map(readExtension);
   extensions.sort((a, b) => (a.name < b.name ? -1 : 1));
@@ -59,7 +62,10 @@ interface WithEntry {
   loadExtension(path: string, entry: string): void;
 }
 
-/** Loads extensions into a new connection. Call this before applying settings. @throws Error if an extension fails to load */
+/**
+ * Loads extensions into a new connection. Call this before applying settings.
+ * @throws Error if an extension fails to load
+ */
 export function loadExtensions(database: Database, extensions: readonly Extension[]): void {
   if (extensions.length === 0) return;
   for (const extension of extensions) {
@@ -72,7 +78,8 @@ export function loadExtensions(database: Database, extensions: readonly Extensio
       throw new Error(`extension ${name} cannot be loaded: ${messageOf(error)}`, { cause: error });
     }
   }
-  // Otherwise views and generated columns could not use functions that are not marked SQLITE_INNOCUOUS.
+  // Otherwise views and generated columns could not use functions that are not marked
+  // SQLITE_INNOCUOUS.
   database.pragma("trusted_schema = ON");
 }
 

@@ -1,11 +1,17 @@
-/** Finds the names that an extension defines, and rejects an extension that overrides a function Balsa depends on. */
+/**
+ * Finds the names that an extension defines, and rejects an extension that overrides a function
+ * Balsa depends on.
+ */
 
 import Database from "better-sqlite3";
 import { BalsaError } from "../../../model/errors.ts";
 import type { Extension, KnownExtension } from "../../../model/extension.ts";
 import { loadExtensions } from "./extension-files.ts";
 
-/** Functions whose results come from the log or the connection. Replacing them would make nodes diverge. */
+/**
+ * Functions whose results come from the log or the connection. Replacing them would make nodes
+ * diverge.
+ */
 const KEPT_FUNCTIONS: ReadonlySet<string> = new Set([
   ...["date", "time", "datetime", "julianday", "unixepoch", "strftime", "timediff"],
   ...["current_date", "current_time", "current_timestamp", "random", "randomblob"],
@@ -22,7 +28,10 @@ interface FunctionRow {
   readonly flags: number;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if the extension cannot be loaded or replaces a function that Balsa needs */
+/**
+ * @throws BalsaError INVALID_ARGUMENT if the extension cannot be loaded or replaces a function that
+ *   Balsa needs
+ */
 export function learnNames(extension: Extension): KnownExtension {
   const database = new Database(":memory:");
   try {
@@ -53,7 +62,8 @@ export function learnNames(extension: Extension): KnownExtension {
 
 /**
  * Marks the functions of SQLite's bundled extensions (FTS5, Geopoly, …) with unusual flags.
- * A change in flags is the only way to detect that an extension has replaced one of these functions.
+ * A change in flags is the only way to detect that an extension has replaced one of these
+ * functions.
  */
 function markFunctions(database: Database.Database): void {
   const rows = functionRows(database).filter(({ builtin }) => builtin === 0);

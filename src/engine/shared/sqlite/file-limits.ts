@@ -1,6 +1,7 @@
 /**
  * Bounds the files that a statement writes while it runs (docs/decisions/databases.md#limits).
- * The limits belong to the thread, like SQLite's VFS belongs to the process, so there is only one object.
+ * The limits belong to the thread, like SQLite's VFS belongs to the process, so there is only one
+ * object.
  */
 
 import { statfsSync } from "node:fs";
@@ -10,7 +11,10 @@ import type { BalsaError } from "../../../model/errors.ts";
 import { limitExceeded } from "../../../model/limits.ts";
 import { hooksBinary } from "./hooks-binary.ts";
 
-/** The part of the spare disk space that one request's temporary files may take. Several readers run at once. */
+/**
+ * The part of the spare disk space that one request's temporary files may take. Several readers run
+ * at once.
+ */
 const PARTS = { token: 1 / 8, read: 1 / 2, write: 1 };
 const TEMPORARY_BYTES_MIN = 4 * 1024 * 1024;
 const MEASURE_MS = 100;
@@ -34,7 +38,10 @@ class FileLimits {
   #temporaryBytes = 0;
   #journalBytes = 0;
 
-  /** Enables limits for the connections that the process opens from now on, or disables them if `disk` is null. */
+  /**
+   * Enables limits for the connections that the process opens from now on, or disables them if
+   * `disk` is null.
+   */
   install(disk: LimitedDisk | null, binary = hooksBinary()): void {
     this.lift();
     this.#disk = disk;
@@ -54,7 +61,10 @@ class FileLimits {
     return this.#takeDiskFull?.get() === 1;
   }
 
-  /** Sets the limits until the next call or `lift`. @param journalBytes the limit on the WAL and on a statement journal */
+  /**
+   * Sets the limits until the next call or `lift`.
+   * @param journalBytes the limit on the WAL and on a statement journal
+   */
   impose(request: keyof typeof PARTS, journalBytes = 0): void {
     if (this.#disk === null) return;
     const { readersMax = 4 } = this.#disk;
@@ -63,7 +73,10 @@ class FileLimits {
     this.#exchange(bytes, journalBytes);
   }
 
-  /** Removes the limits. @returns the error to report instead of SQLITE_FULL if one was exceeded, or null */
+  /**
+   * Removes the limits.
+   * @returns the error to report instead of SQLITE_FULL if one was exceeded, or null
+   */
   lift(): BalsaError | null {
     const [temporaryBytes, journalBytes] = [this.#temporaryBytes, this.#journalBytes];
     const kind = this.#exchange(0, 0);

@@ -18,7 +18,10 @@ export function hooksPath(): string {
   return fileURLToPath(packageFile(`dist/hooks/${PLATFORM}.so`));
 }
 
-/** Returns the path of the binary. @throws BalsaError UNAVAILABLE if it is missing and cannot be compiled */
+/**
+ * Returns the path of the binary.
+ * @throws BalsaError UNAVAILABLE if it is missing and cannot be compiled
+ */
 export function hooksBinary(): string {
   const path = hooksPath();
   try {
@@ -33,7 +36,10 @@ export function hooksBinary(): string {
   }
 }
 
-/** Compiles hooks.c with `$CC` or `cc`. Several processes may do this at once. @throws if the compiler fails */
+/**
+ * Compiles hooks.c with `$CC` or `cc`. Several processes may do this at once.
+ * @throws if the compiler fails
+ */
 export function compileHooks(path: string, flags: readonly string[]): void {
   const binding = dirname(createRequire(import.meta.url).resolve("better-sqlite3/package.json"));
   const source = fileURLToPath(packageFile("src/engine/shared/sqlite/hooks.c"));

@@ -1,7 +1,9 @@
 /*
- * A SQLite extension that exposes the facilities that better-sqlite3 lacks. It has mechanisms only; hooks.ts wraps it.
+ * A SQLite extension that exposes the facilities that better-sqlite3 lacks. It has mechanisms only;
+ * hooks.ts wraps it.
  *
- * The first argument of each SQL function is the connection's secret key, so that a client's SQL cannot use them.
+ * The first argument of each SQL function is the connection's secret key, so that a client's SQL
+ * cannot use them.
  */
 
 #include <stdint.h>
@@ -26,9 +28,12 @@ typedef struct {
   int events;
 } Connection;
 
-/* --- the clock ----------------------------------------------------------------------------------------------------------- */
+/* --- the clock -------------------------------------------------------------------------------- */
 
-/* All connections of a VFS share its clock. It is overridden for one thread, and only between two calls of balsa_set_clock(). */
+/*
+ * All connections of a VFS share its clock. It is overridden for one thread, and only between two
+ * calls of balsa_set_clock().
+ */
 static _Thread_local struct {
   int is_set;
   int was_read;
@@ -53,7 +58,10 @@ static int to_local_time(const void *time, void *fields) {
   return (fixed_clock.is_set ? gmtime_r(time, fields) : localtime_r(time, fields)) == NULL;
 }
 
-/* An extension may have registered another default VFS, so this asks for that of the connection. Returns 0 on failure. */
+/*
+ * An extension may have registered another default VFS, so this asks for that of the connection.
+ * Returns 0 on failure.
+ */
 static int replace_clock(sqlite3 *db) {
   sqlite3_vfs *vfs = NULL;
   if (sqlite3_file_control(db, "main", SQLITE_FCNTL_VFS_POINTER, &vfs) != SQLITE_OK || vfs->iVersion < 2) return 0;
@@ -62,23 +70,29 @@ static int replace_clock(sqlite3 *db) {
   return 1;
 }
 
-/* --- the update hook ----------------------------------------------------------------------------------------------------- */
+/* --- the update hook -------------------------------------------------------------------------- */
 
 static void on_row(void *data, int operation, const char *schema, const char *table, sqlite3_int64 rowid) {
   Connection *connection = data;
   if (operation == SQLITE_DELETE || sqlite3_stricmp(schema, "main") != 0) return;
   const int is_sequence = sqlite3_stricmp(table, "sqlite_sequence") == 0;
-  /* SQLite adds its own rows to sqlite_sequence without calling this hook, so they must not get near the largest rowid. */
+  /*
+   * SQLite adds its own rows to sqlite_sequence without calling this hook, so they must not get
+   * near the largest rowid.
+   */
   if (rowid == ROWID_MAX || (is_sequence && rowid > ROWID_NEAR_END)) connection->events |= WROTE_LARGEST_ROWID;
 }
 
-/* --- limits on files ----------------------------------------------------------------------------------------------------- */
+/* --- limits on files -------------------------------------------------------------------------- */
 
 /* The kinds of file that have a limit. file-limits.ts has the same list. */
 enum { TEMPORARY = 1, JOURNAL = 2 };
 
 static _Thread_local struct {
-  /* Indexed by kind: the limit on all temporary files together, and on each WAL or statement journal. Zero means none. */
+  /*
+   * Indexed by kind: the limit on all temporary files together, and on each WAL or statement
+   * journal. Zero means none.
+   */
   sqlite3_int64 bytes_max[3];
   sqlite3_int64 temporary_bytes;
   /* The kind of the last write that was refused, or zero. */
@@ -136,7 +150,10 @@ static int open_limited(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, 
   return SQLITE_OK;
 }
 
-/* balsa_limit_files(temporary, journal) sets this thread's limits, and returns the kind that has exceeded the previous ones. */
+/*
+ * balsa_limit_files(temporary, journal) sets this thread's limits, and returns the kind that has
+ * exceeded the previous ones.
+ */
 static void limit_files(sqlite3_context *context, int count, sqlite3_value **args) {
   files.bytes_max[TEMPORARY] = sqlite3_value_int64(args[0]);
   files.bytes_max[JOURNAL] = sqlite3_value_int64(args[1]);
@@ -144,13 +161,19 @@ static void limit_files(sqlite3_context *context, int count, sqlite3_value **arg
   files.exceeded = 0;
 }
 
-/* balsa_take_disk_full() returns whether the disk has had no space for a write of this thread since the previous call. */
+/*
+ * balsa_take_disk_full() returns whether the disk has had no space for a write of this thread since
+ * the previous call.
+ */
 static void take_disk_full(sqlite3_context *context, int count, sqlite3_value **args) {
   sqlite3_result_int(context, files.was_disk_full);
   files.was_disk_full = 0;
 }
 
-/* The entry point that wraps the default VFS for later connections. Its own connection never runs a client's SQL. */
+/*
+ * The entry point that wraps the default VFS for later connections. Its own connection never runs a
+ * client's SQL.
+ */
 int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
   if (wrapped_vfs == NULL) {
@@ -166,9 +189,12 @@ int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api)
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
 
-/* --- locks on closed files ----------------------------------------------------------------------------------------------- */
+/* --- locks on closed files -------------------------------------------------------------------- */
 
-/* The file of the VFS is stored behind this. The VFS coordinates its lock with those of the process's connections. */
+/*
+ * The file of the VFS is stored behind this. The VFS coordinates its lock with those of the
+ * process's connections.
+ */
 typedef union {
   sqlite3_filename name;
   sqlite3_int64 alignment;
@@ -181,7 +207,10 @@ static void free_lock(FileLock *lock) {
   sqlite3_free(lock);
 }
 
-/* balsa_lock_file(path) takes a shared lock on a database, and returns its handle, or NULL on failure. */
+/*
+ * balsa_lock_file(path) takes a shared lock on a database, and returns its handle, or NULL on
+ * failure.
+ */
 static void lock_file(sqlite3_context *context, int count, sqlite3_value **args) {
   sqlite3_vfs *vfs = sqlite3_vfs_find(NULL);
   FileLock *lock = sqlite3_malloc(sizeof *lock + vfs->szOsFile);
@@ -210,9 +239,12 @@ int balsa_locks_init(sqlite3 *db, char **error, const sqlite3_api_routines *api)
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
 
-/* --- SQL functions ------------------------------------------------------------------------------------------------------- */
+/* --- SQL functions ---------------------------------------------------------------------------- */
 
-/* Returns the connection if the key is right. Otherwise it fails the call and returns NULL. The first call sets the key. */
+/*
+ * Returns the connection if the key is right. Otherwise it fails the call and returns NULL. The
+ * first call sets the key.
+ */
 static Connection *unlock(sqlite3_context *context, sqlite3_value *key) {
   Connection *connection = sqlite3_user_data(context);
   if (connection->key == 0) connection->key = sqlite3_value_int64(key);
@@ -230,7 +262,10 @@ static void take_events(sqlite3_context *context, int count, sqlite3_value **arg
   fixed_clock.was_read = 0;
 }
 
-/* balsa_set_clock(key, unix_ms) fixes the time of this thread. NULL restores the system's time and time zone. */
+/*
+ * balsa_set_clock(key, unix_ms) fixes the time of this thread. NULL restores the system's time and
+ * time zone.
+ */
 static void set_clock(sqlite3_context *context, int count, sqlite3_value **args) {
   if (unlock(context, args[0]) == NULL) return;
   fixed_clock.is_set = sqlite3_value_type(args[1]) != SQLITE_NULL;
@@ -253,7 +288,10 @@ static void interrupt_other(sqlite3_context *context, int count, sqlite3_value *
   sqlite3_interrupt((sqlite3 *)(intptr_t)sqlite3_value_int64(args[0]));
 }
 
-/* The entry point for the watchdog thread. No connection that runs a client's SQL has this function. */
+/*
+ * The entry point for the watchdog thread. No connection that runs a client's SQL has this
+ * function.
+ */
 int balsa_interrupter_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
   return sqlite3_create_function(db, "balsa_interrupt", 1, SQLITE_UTF8, NULL, interrupt_other, NULL, NULL);
@@ -272,13 +310,19 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
     *error = sqlite3_mprintf("the connection's VFS has no clock that Balsa can replace");
     return SQLITE_ERROR;
   }
-  /* From here on, an error status would unload this library while SQLite points into it. hooks.ts notices a missing function. */
+  /*
+   * From here on, an error status would unload this library while SQLite points into it. hooks.ts
+   * notices a missing function.
+   */
   Connection *connection = sqlite3_malloc(sizeof *connection);
   if (connection == NULL) return SQLITE_OK_LOAD_PERMANENTLY;
   connection->key = 0;
   connection->events = 0;
   const int flags = SQLITE_UTF8 | SQLITE_DIRECTONLY;
-  /* The first function owns the memory. SQLite frees it when the connection closes, or at once if the call fails. */
+  /*
+   * The first function owns the memory. SQLite frees it when the connection closes, or at once if
+   * the call fails.
+   */
   int status = sqlite3_create_function_v2(db, "balsa_take_events", 1, flags, connection, take_events, NULL, NULL, sqlite3_free);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_clock", 2, flags, connection, set_clock, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_rowid", 2, flags, connection, set_rowid, NULL, NULL);

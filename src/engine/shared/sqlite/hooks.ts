@@ -1,4 +1,7 @@
-/** Loads hooks.c into a connection that executes writes, and wraps its functions. See docs/decisions/execution.md#hooks. */
+/**
+ * Loads hooks.c into a connection that executes writes, and wraps its functions. See
+ * docs/decisions/execution.md#hooks.
+ */
 
 import { randomInt } from "node:crypto";
 import type { Database, Statement } from "better-sqlite3";
@@ -8,7 +11,10 @@ import { hooksBinary } from "./hooks-binary.ts";
 export const EVENT = {
   /** SQLite has asked for the current time. */
   readClock: 1,
-  /** A row with the rowid 2^63 − 1 was written, or one near it in sqlite_sequence, even if it is gone again. */
+  /**
+   * A row with the rowid 2^63 − 1 was written, or one near it in sqlite_sequence, even if it is
+   * gone again.
+   */
   wroteLargestRowid: 2,
 } as const;
 
@@ -27,7 +33,10 @@ export class Hooks {
   #events = 0;
   #clockReads = 0;
 
-  /** Call this after loading other extensions, which could replace the hooks. @throws if the binary cannot be loaded */
+  /**
+   * Call this after loading other extensions, which could replace the hooks.
+   * @throws if the binary cannot be loaded
+   */
   constructor(database: Database, binary = hooksBinary()) {
     database.loadExtension(binary);
     const key = this.#key;
@@ -51,8 +60,9 @@ export class Hooks {
   }
 
   /**
-   * Fixes the time, in milliseconds since 1970, and makes UTC the local time zone. This affects all connections of the thread, so
-   * pass null before returning to other code. It also collects the events.
+   * Fixes the time, in milliseconds since 1970, and makes UTC the local time zone. This affects all
+   * connections of the thread, so pass null before returning to other code. It also collects the
+   * events.
    */
   setClock(nowMs: number | null): void {
     this.#add(nowMs === null ? this.#release.get() : this.#fix.get(this.#key, this.#key, nowMs));

@@ -1,6 +1,7 @@
 /**
- * Identifies the results of SQLite's math functions on this machine. They come from the C library, which rounds them differently
- * depending on its version and on the processor. With glibc, about one result in 1,500 differs if the processor lacks FMA.
+ * Identifies the results of SQLite's math functions on this machine. They come from the C library,
+ * which rounds them differently depending on its version and on the processor. With glibc, about
+ * one result in 1,500 differs if the processor lacks FMA.
  */
 
 import Database from "better-sqlite3";

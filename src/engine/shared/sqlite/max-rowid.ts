@@ -1,8 +1,9 @@
 /**
  * Rejects rows that have the largest possible rowid, 2^63 − 1.
  *
- * If a table contains such a row, SQLite picks random rowids for new rows, and these would differ between nodes. Unlike random(),
- * that source of randomness cannot be replaced. The update hook reports the row even if it exists only briefly.
+ * If a table contains such a row, SQLite picks random rowids for new rows, and these would differ
+ * between nodes. Unlike random(), that source of randomness cannot be replaced. The update hook
+ * reports the row even if it exists only briefly.
  */
 
 import { BalsaError } from "../../../model/errors.ts";
@@ -20,7 +21,10 @@ export class MaxRowidGuard {
     this.#hooks = hooks;
   }
 
-  /** Returns an error if the collected events include the largest rowid. The request must then be rolled back. */
+  /**
+   * Returns an error if the collected events include the largest rowid. The request must then be
+   * rolled back.
+   */
   takeRefusal(): BalsaError | null {
     if (!this.#hooks.take(EVENT.wroteLargestRowid)) return null;
     const message =

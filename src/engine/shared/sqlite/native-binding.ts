@@ -1,12 +1,20 @@
-/** Explains a failure to load better-sqlite3's native binding. npm may have installed the package without its binary. */
+/**
+ * Explains a failure to load better-sqlite3's native binding. npm may have installed the package
+ * without its binary.
+ */
 
 import { BalsaError } from "../../../model/errors.ts";
 import { packageVersion } from "../../../std/package-files.ts";
 
-/** The first Node version for which npm can install a better-sqlite3 release with bundled binaries. */
+/**
+ * The first Node version for which npm can install a better-sqlite3 release with bundled binaries.
+ */
 const NODE_WITH_BINARIES = 22;
 
-/** Call this before using SQLite, whose binding would crash on a Node that is too old. @throws BalsaError UNAVAILABLE */
+/**
+ * Call this before using SQLite, whose binding would crash on a Node that is too old.
+ * @throws BalsaError UNAVAILABLE
+ */
 export function checkBindingVersion(
   node = process.versions.node,
   installed = () => packageVersion("better-sqlite3"),
@@ -19,7 +27,10 @@ export function checkBindingVersion(
   throw new BalsaError("UNAVAILABLE", message);
 }
 
-/** Returns an error that explains how to install the binary, or null if `error` has a different cause. */
+/**
+ * Returns an error that explains how to install the binary, or null if `error` has a different
+ * cause.
+ */
 export function bindingFailure(error: unknown): BalsaError | null {
   if (!(error instanceof Error)) return null;
   const isMissing = error.message.includes("better_sqlite3.node");

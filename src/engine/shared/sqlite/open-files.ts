@@ -1,6 +1,8 @@
 /**
- * Decides how many named databases a writer or a reader keeps open (docs/decisions/databases.md#open-files).
- * Opening one costs as much as ten to twenty requests, so the number is limited by memory rather than fixed.
+ * Decides how many named databases a writer or a reader keeps open
+ * (docs/decisions/databases.md#open-files).
+ * Opening one costs as much as ten to twenty requests, so the number is limited by memory rather
+ * than fixed.
  */
 
 import { hostMemoryBytes, openFilesLimit } from "../../../std/host-limits.ts";
@@ -11,10 +13,13 @@ export interface OpenLimit {
   readonly bytes: number;
   /**
    * The writer closes a connection that has spent this long compiling.
-   * That bounds the memory of its statements, and the time that they take on a node which has not cached them.
+   * That bounds the memory of its statements, and the time that they take on a node which has not
+   * cached them.
    */
   readonly compileMs?: number;
-  /** How many databases the writer may close without a checkpoint (kept-wals.ts). By default, none. */
+  /**
+   * How many databases the writer may close without a checkpoint (kept-wals.ts). By default, none.
+   */
   readonly keptWals?: number;
 }
 
@@ -23,17 +28,27 @@ const KIB = 1_024;
 const MIB = 1_024 * KIB;
 /** The maximum page cache of a named database. It is small, because many are open. */
 export const CACHE_KIB = 2_048;
-/** The measured memory of a connection to an empty database, and of a typical prepared statement. */
+/**
+ * The measured memory of a connection to an empty database, and of a typical prepared statement.
+ */
 const CONNECTION_BYTES = { writer: 400 * KIB, reader: 280 * KIB };
 const STATEMENT_BYTES = 8 * KIB;
-/** The part of the host's memory for each process. The upper bound keeps the connections' objects within V8's heap limit. */
+/**
+ * The part of the host's memory for each process. The upper bound keeps the connections' objects
+ * within V8's heap limit.
+ */
 const SHARE = { writer: 1 / 16, reader: 1 / 32 };
 const [HOST_BYTES_MIN, HOST_BYTES_MAX] = [2_048 * MIB, 24_576 * MIB];
-/** A database needs three file descriptors. The fourth leaves room for kept WALs, temporary files and open transactions. */
+/**
+ * A database needs three file descriptors. The fourth leaves room for kept WALs, temporary files
+ * and open transactions.
+ */
 const DESCRIPTORS = 4;
 /** Each needs two file descriptors, and a checkpoint when the node stops. */
 const KEPT_WALS_MAX = 2_048;
-/** This many databases may stay open without being used. Any others are closed after `IDLE_SECONDS`. */
+/**
+ * This many databases may stay open without being used. Any others are closed after `IDLE_SECONDS`.
+ */
 export const IDLE_OPEN_MAX = 256;
 export const IDLE_SECONDS = 600;
 
@@ -60,7 +75,10 @@ export function openLimits(): Record<Role, OpenLimit> {
   };
 }
 
-/** Accounts for the open databases by id. Its owner closes them, starting with the least recently used. */
+/**
+ * Accounts for the open databases by id. Its owner closes them, starting with the least recently
+ * used.
+ */
 export class OpenFiles {
   /** The estimated memory of all open databases. */
   bytes = 0;
@@ -83,7 +101,9 @@ export class OpenFiles {
     return this.count >= this.#limit.count || this.bytes >= this.#limit.bytes;
   }
 
-  /** Records a use. A database is measured when it is first used, and at the tick after each use. */
+  /**
+   * Records a use. A database is measured when it is first used, and at the tick after each use.
+   */
   used(id: number, database: Measurable): void {
     let file = this.#files.get(id);
     if (file === undefined) {
@@ -113,7 +133,10 @@ export class OpenFiles {
     this.#ticks += 1;
   }
 
-  /** Whether a database should be closed, because the open ones have grown or it is no longer in use. */
+  /**
+   * Whether a database should be closed, because the open ones have grown or it is no longer in
+   * use.
+   */
   isSurplus(id: number): boolean {
     const idleTicks = this.#ticks - (this.#files.get(id)?.usedAt ?? 0);
     return (

@@ -1,4 +1,7 @@
-/** The tables that Balsa stores beside the user's. Schema queries, content digests and exports leave them out. */
+/**
+ * The tables that Balsa stores beside the user's. Schema queries, content digests and exports leave
+ * them out.
+ */
 
 /** The tables in every database file. */
 export const FILE_TABLES = ["balsa_meta", "balsa_session"];

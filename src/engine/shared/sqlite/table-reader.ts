@@ -1,9 +1,15 @@
-/** Builds SQL that reads a table's rows exactly as they are stored, in key order, starting from any key. */
+/**
+ * Builds SQL that reads a table's rows exactly as they are stored, in key order, starting from any
+ * key.
+ */
 
 import type { Database } from "better-sqlite3";
 import { nameAt, quoteName, tokenize, wordOf } from "../../../model/tokenizer.ts";
 
-/** A stored value: INTEGER as bigint, REAL as number, BLOB as bytes, TEXT as a string or as its bytes. */
+/**
+ * A stored value: INTEGER as bigint, REAL as number, BLOB as bytes, TEXT as a string or as its
+ * bytes.
+ */
 export type StoredValue =
   | (null | bigint | number | string | Uint8Array)
   | { readonly text: Uint8Array };
@@ -19,13 +25,19 @@ export interface KeyPart {
 
 export interface StoredTable {
   readonly name: string;
-  /** The key, which is empty if columns shadow every name of the rowid. The rows are still returned in order. */
+  /**
+   * The key, which is empty if columns shadow every name of the rowid. The rows are still returned
+   * in order.
+   */
   readonly key: readonly KeyPart[];
   /** SQL expressions for all stored columns. */
   readonly values: readonly string[];
 }
 
-/** `plain` reads text as strings, which loses invalid UTF-8. `exact` reads text as blobs, and adds each value's type. */
+/**
+ * `plain` reads text as strings, which loses invalid UTF-8. `exact` reads text as blobs, and adds
+ * each value's type.
+ */
 export type ReadMode = "plain" | "exact";
 
 interface ColumnRow {
@@ -46,9 +58,14 @@ export const ROWID_NAMES = ["rowid", "_rowid_", "oid"];
 const STORED = [0, 3];
 /** Larger values are read in chunks, because they may not fit in memory. */
 export const LARGE_BYTES = 16 * 1024 * 1024;
-/** SQLite's limit on result columns. A row with its key and types may therefore need several SELECT statements. */
+/**
+ * SQLite's limit on result columns. A row with its key and types may therefore need several SELECT
+ * statements.
+ */
 const RESULT_COLUMNS_MAX = 2_000;
-/** The placeholder that is read instead of a large value, followed by the value's type and length. */
+/**
+ * The placeholder that is read instead of a large value, followed by the value's type and length.
+ */
 const LARGE_MARK = "a large value: ";
 
 /** Returns the module name from CREATE VIRTUAL TABLE, in lower case. */
@@ -58,7 +75,10 @@ export function moduleOf(sql: string): string | null {
   return nameAt(sql, tokens[using + 1]);
 }
 
-/** Returns the names of all tables with stored rows, including shadow tables but excluding those that differ between nodes. */
+/**
+ * Returns the names of all tables with stored rows, including shadow tables but excluding those
+ * that differ between nodes.
+ */
 export function storedNames(database: Database): string[] {
   return database
     .prepare<unknown[], string>(
@@ -79,7 +99,8 @@ export function describeTable(database: Database, name: string): StoredTable | n
     .all(name);
   const columns = all.filter(({ hidden }) => STORED.includes(Number(hidden)));
   if (columns.length === 0) return null;
-  // Unlike PRAGMA table_list, this compiles no views. It accepts the name of a table only if that has no rowid.
+  // Unlike PRAGMA table_list, this compiles no views. It accepts the name of a table only if that
+  // has no rowid.
   const isWithoutRowid =
     database.prepare("SELECT 1 FROM temp.pragma_index_info(?, 'main')").get(name) !== undefined;
   const values = columns.map((column) => storedSql(database, name, column.name));
@@ -90,7 +111,10 @@ export function describeTable(database: Database, name: string): StoredTable | n
   return { name, key: [key], values: [rowid, ...values] };
 }
 
-/** Omits FTS5's counter of configuration changes (in row 10 of `_data`), which may differ between nodes. */
+/**
+ * Omits FTS5's counter of configuration changes (in row 10 of `_data`), which may differ between
+ * nodes.
+ */
 function storedSql(database: Database, table: string, column: string): string {
   const sql = quoteName(column);
   if (column !== "block" || !table.endsWith("_data")) return sql;
@@ -122,8 +146,9 @@ function primaryKey(database: Database, table: string, columns: readonly ColumnR
 }
 
 /**
- * Returns a name for the rowid of a table with these columns. If they shadow every rowid name, returns the INTEGER PRIMARY KEY,
- * or undefined if there is none. That includes a DESC key, which is not an alias of the rowid. Content digests depend on this.
+ * Returns a name for the rowid of a table with these columns. If they shadow every rowid name,
+ * returns the INTEGER PRIMARY KEY, or undefined if there is none. That includes a DESC key, which
+ * is not an alias of the rowid. Content digests depend on this.
  */
 export function rowidName(
   columns: readonly Pick<ColumnRow, "name" | "type" | "pk">[],
@@ -137,8 +162,9 @@ export function rowidName(
 }
 
 /**
- * Selects the rows after a key, which is passed as parameters (`rowArguments`). A table with many columns needs several
- * statements that are read side by side, each returning the next columns of the same rows.
+ * Selects the rows after a key, which is passed as parameters (`rowArguments`). A table with many
+ * columns needs several statements that are read side by side, each returning the next columns of
+ * the same rows.
  */
 export function selectRows(
   table: StoredTable,
@@ -183,8 +209,8 @@ function exact(sql: string): string[] {
 }
 
 /**
- * Builds the condition for rows after a key. A row value comparison can use the b-tree, but only if all columns sort the
- * same way.
+ * Builds the condition for rows after a key. A row value comparison can use the b-tree, but only if
+ * all columns sort the same way.
  */
 function isAfter(key: readonly KeyPart[], after: readonly StoredValue[]): string {
   const [first] = key;
@@ -194,7 +220,8 @@ function isAfter(key: readonly KeyPart[], after: readonly StoredValue[]): string
     const operator = first?.isDescending === true ? "<" : ">";
     return `(${columns.join(", ")}) ${operator} (${parameters.join(", ")})`;
   }
-  // A chain of AND and OR would exceed SQLite's limit on the depth of an expression if the key is wide.
+  // A chain of AND and OR would exceed SQLite's limit on the depth of an expression if the key is
+  // wide.
   const cases = key.map(({ isDescending }, at) => {
     const [column, value] = [columns[at], parameters[at]];
     return `WHEN ${column} <> ${value} THEN ${column} ${isDescending ? "<" : ">"} ${value}`;
@@ -211,7 +238,10 @@ function isText(value: StoredValue): value is { readonly text: Uint8Array } {
   return typeof value === "object" && value !== null && "text" in value;
 }
 
-/** Selects a piece of a value as a blob. The parameters are the row's key, the piece's length, and its 1-based offset. */
+/**
+ * Selects a piece of a value as a blob. The parameters are the row's key, the piece's length, and
+ * its 1-based offset.
+ */
 export function selectPiece(
   { name, key }: StoredTable,
   sql: string,

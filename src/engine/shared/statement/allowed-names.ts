@@ -1,6 +1,7 @@
 /**
- * The built-in functions and virtual table modules that a write may use. Whatever else the linked SQLite offers is refused,
- * including anything that a later version adds. nondeterministic-names.ts does the same for extensions.
+ * The built-in functions and virtual table modules that a write may use. Whatever else the linked
+ * SQLite offers is refused, including anything that a later version adds. nondeterministic-names.ts
+ * does the same for extensions.
  */
 
 import Database from "better-sqlite3";

@@ -1,7 +1,9 @@
 /**
- * Implements libSQL's `ALTER TABLE t ALTER COLUMN c TO c definition`, which drizzle-kit sends but SQLite does not support.
+ * Implements libSQL's `ALTER TABLE t ALTER COLUMN c TO c definition`, which drizzle-kit sends but
+ * SQLite does not support.
  *
- * It runs as ordinary statements that rebuild the table, so SQLite validates every row (docs/decisions/clients.md#libsql).
+ * It runs as ordinary statements that rebuild the table, so SQLite validates every row
+ * (docs/decisions/clients.md#libsql).
  */
 
 import type { Database } from "better-sqlite3";
@@ -34,7 +36,9 @@ interface SchemaRow {
 /** Constraints that libSQL does not allow a statement to add or remove, indexed by keyword. */
 const FIXED = { primary: "PRIMARY KEY", unique: "UNIQUE", as: "GENERATED" };
 
-/** Conversion to the new type is lossless if one of these expressions reproduces the original value. */
+/**
+ * Conversion to the new type is lossless if one of these expressions reproduces the original value.
+ */
 const ORIGINALS: readonly ((column: string) => string)[] = [
   (column) => column,
   (column) => `CAST(${column} AS TEXT)`,
@@ -45,7 +49,10 @@ const ORIGINALS: readonly ((column: string) => string)[] = [
 const LOSS =
   "the new type would change a stored value, such as '007' to 7: UPDATE those values first";
 
-/** Parses ALTER COLUMN. Returns null for other statements and for malformed ones, which SQLite then rejects. */
+/**
+ * Parses ALTER COLUMN. Returns null for other statements and for malformed ones, which SQLite then
+ * rejects.
+ */
 export function columnChangeOf({ verb, explain, text }: StatementShape): ColumnChange | null {
   if (verb !== "alter" || explain) return null;
   const all = tokenize(text);
@@ -60,10 +67,12 @@ export function columnChangeOf({ verb, explain, text }: StatementShape): ColumnC
 }
 
 /**
- * Returns statements that copy the rows out, recreate the table, and copy the rows back. Nothing is renamed, so views, foreign
- * keys and other tables' triggers are unaffected. This relies on DROP TABLE preserving child rows (drop-table.ts).
+ * Returns statements that copy the rows out, recreate the table, and copy the rows back. Nothing is
+ * renamed, so views, foreign keys and other tables' triggers are unaffected. This relies on DROP
+ * TABLE preserving child rows (drop-table.ts).
  *
- * @throws SqlError if the table or column does not exist; BalsaError REFUSED for a change that libSQL also rejects
+ * @throws SqlError if the table or column does not exist; BalsaError REFUSED for a change that
+ *   libSQL also rejects
  */
 export function rebuildStatements(database: Database, change: ColumnChange): string[] {
   const objects = database

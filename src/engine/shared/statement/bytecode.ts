@@ -1,7 +1,8 @@
 /**
  * Derives properties of a statement from its compiled bytecode, as listed by EXPLAIN.
  *
- * Each check accepts only known instructions, so a newer version of SQLite can affect performance but never correctness.
+ * Each check accepts only known instructions, so a newer version of SQLite can affect performance
+ * but never correctness.
  */
 
 import type { Database } from "better-sqlite3";
@@ -23,9 +24,10 @@ export interface Instruction {
 }
 
 /**
- * Returns the bytecode that works for any parameters. They are bound to NULL, because other values may select a partial
- * index. `text` must have the same parameters as `prepared`. The default is the text that is executed, because rewriting a query
- * of the schema can change what its names refer to.
+ * Returns the bytecode that works for any parameters. They are bound to NULL, because other values
+ * may select a partial index. `text` must have the same parameters as `prepared`. The default is
+ * the text that is executed, because rewriting a query of the schema can change what its names
+ * refer to.
  */
 export function programOf(
   database: Database,
@@ -54,7 +56,10 @@ function explainOf(database: Database, shape: StatementShape, text: string) {
   return explain.bind(...bindArguments({ shape }, unknownValues(shape.parameters)));
 }
 
-/** Returns the steps of the query plan for `text`, which must have the same parameters as `prepared`. */
+/**
+ * Returns the steps of the query plan for `text`, which must have the same parameters as
+ * `prepared`.
+ */
 export function planOf(database: Database, prepared: PreparedStatement, text: string): string[] {
   const explain = database.prepare<unknown[], { detail: string }>(`EXPLAIN QUERY PLAN ${text}`);
   const args = bindArguments(prepared, unknownValues(prepared.shape.parameters));
@@ -65,7 +70,7 @@ function unknownValues({ names }: ParameterList): BoundArgs {
   return { kind: "positional", values: names.map(() => null) };
 }
 
-// --- at most one row --------------------------------------------------------------------------------------------------
+// --- at most one row -----------------------------------------------------------------------------
 
 /** Instructions that always fall through to the next instruction. */
 const STRAIGHT = new Set(
@@ -81,8 +86,9 @@ const BRANCHES = new Set(
 );
 
 /**
- * Whether a query returns at most one row for any data and parameters under the current schema, so that get() is sufficient.
- * Returns false on the first use of a statement, because the analysis would cost more than it saves.
+ * Whether a query returns at most one row for any data and parameters under the current schema, so
+ * that get() is sufficient. Returns false on the first use of a statement, because the analysis
+ * would cost more than it saves.
  */
 export function givesOneRow(database: Database, prepared: PreparedStatement): boolean {
   if (prepared.wasUsed) prepared.givesOneRow ??= hasOneRow(database, prepared);
@@ -102,8 +108,8 @@ export function givesNoSecondRow(program: readonly Instruction[]): boolean {
 }
 
 /**
- * Whether a program only jumps forward, except for its last instruction, which returns to the part that Init skipped.
- * `straight` contains the known instructions that fall through.
+ * Whether a program only jumps forward, except for its last instruction, which returns to the part
+ * that Init skipped. `straight` contains the known instructions that fall through.
  */
 function hasNoLoop(program: readonly Instruction[], straight: ReadonlySet<string>): boolean {
   return program.every(({ addr, opcode, p2 }, at) => {
@@ -116,9 +122,12 @@ function hasNoLoop(program: readonly Instruction[], straight: ReadonlySet<string
   });
 }
 
-// --- short ------------------------------------------------------------------------------------------------------------
+// --- short ---------------------------------------------------------------------------------------
 
-/** Instructions that do a bounded amount of work. `Count` is excluded because it visits every page of a table. */
+/**
+ * Instructions that do a bounded amount of work. `Count` is excluded because it visits every page
+ * of a table.
+ */
 const SHORT = new Set([
   ...[...STRAIGHT].filter((opcode) => opcode !== "Count"),
   ...`AddImm And Delete HaltIfNull IdxDelete IdxInsert Insert IntCopy MakeRecord MemMax NewRowid OpenWrite Or SoftNull
@@ -131,15 +140,19 @@ export function isShort(database: Database, prepared: PreparedStatement): boolea
   const { verb, explain } = prepared.shape;
   const isKnown = !explain && (verb === "select" || COUNTED_VERBS.has(verb));
   const program = isKnown ? programOf(database, prepared) : [];
-  // The remaining instructions only load constants and look up the sequence of an AUTOINCREMENT table.
+  // The remaining instructions only load constants and look up the sequence of an AUTOINCREMENT
+  // table.
   const end = program.findIndex(({ opcode }) => opcode === "Transaction");
   prepared.isShort = end > 0 && hasNoLoop(program.slice(0, end), SHORT);
   return prepared.isShort;
 }
 
-// --- atomic without a savepoint ---------------------------------------------------------------------------------------
+// --- atomic without a savepoint ------------------------------------------------------------------
 
-/** Instructions that perform or prepare a write. They never jump, and they fail only if the host has a fault. */
+/**
+ * Instructions that perform or prepare a write. They never jump, and they fail only if the host has
+ * a fault.
+ */
 const WRITING = new Set(["Clear", "Column", "Delete", "IdxDelete", "IdxInsert", "Insert", "Rowid"]);
 
 /** The instructions at the end of a program that store the sequence of an AUTOINCREMENT table. */
@@ -154,8 +167,9 @@ const HARMLESS = new Set(
 );
 
 /**
- * SQLite always uses a unique index of up to this many columns if the statement constrains all of them. It may use a wider or
- * partial index only for some values, and for other values the same statement could change several rows.
+ * SQLite always uses a unique index of up to this many columns if the statement constrains all of
+ * them. It may use a wider or partial index only for some values, and for other values the same
+ * statement could change several rows.
  */
 const KEY_COLUMNS_MAX = 3;
 const PARTIAL_INDEX =
@@ -164,9 +178,10 @@ const PARTIAL_INDEX =
 /**
  * Whether this write leaves no changes behind when it fails, even without a savepoint.
  *
- * SQLite rolls back a failed statement only if it opened a statement journal, which it skips when it expects no failure. A
- * function error, a type error in a STRICT table or malformed JSON then leaves the earlier rows in place. All changes must
- * therefore occur in one straight run of instructions at the end of the program, none of which can fail.
+ * SQLite rolls back a failed statement only if it opened a statement journal, which it skips when
+ * it expects no failure. A function error, a type error in a STRICT table or malformed JSON then
+ * leaves the earlier rows in place. All changes must therefore occur in one straight run of
+ * instructions at the end of the program, none of which can fail.
  */
 export function isAtomic(database: Database, prepared: PreparedStatement): boolean {
   const program = programOf(database, prepared);
@@ -182,16 +197,22 @@ export function isAtomic(database: Database, prepared: PreparedStatement): boole
   return seeks.length === 0 || database.prepare(PARTIAL_INDEX).get() === undefined;
 }
 
-/** Whether an atomic write calls an SQL function, which includes defaults, checks and indexed expressions. */
+/**
+ * Whether an atomic write calls an SQL function, which includes defaults, checks and indexed
+ * expressions.
+ */
 export function callsFunction(database: Database, prepared: PreparedStatement): boolean {
   return programOf(database, prepared).some(
     ({ opcode }) => opcode === "Function" || opcode === "PureFunc",
   );
 }
 
-// --- state of the connection ------------------------------------------------------------------------------------------
+// --- state of the connection ---------------------------------------------------------------------
 
-/** The connection state that a statement and its triggers depend on. When in doubt, a flag is set to true. */
+/**
+ * The connection state that a statement and its triggers depend on. When in doubt, a flag is set to
+ * true.
+ */
 export interface ConnectionUse {
   /** Whether the statement may call last_insert_rowid() before it has inserted a row. */
   readonly rowid: boolean;
@@ -216,7 +237,8 @@ export function connectionUseOf(database: Database, prepared: PreparedStatement)
 }
 
 function findConnectionUse(database: Database, prepared: PreparedStatement): ConnectionUse {
-  // EXPLAIN lists triggers and actions after the statement, in the order in which it encounters them.
+  // EXPLAIN lists triggers and actions after the statement, in the order in which it encounters
+  // them.
   const hasProgram = prepared.shape.pragma === null && !prepared.shape.explain;
   const programs = hasProgram ? splitPrograms(programOf(database, prepared)) : [];
   const setsRowid = ({ opcode, p1, p5 }: Instruction) =>
@@ -231,7 +253,10 @@ function findConnectionUse(database: Database, prepared: PreparedStatement): Con
   };
 }
 
-/** Whether a function may be called before an instruction sets its value. The statement's own program must come first. */
+/**
+ * Whether a function may be called before an instruction sets its value. The statement's own
+ * program must come first.
+ */
 function callsBefore(
   programs: readonly (readonly Instruction[])[],
   name: string,
@@ -250,7 +275,9 @@ function callsBefore(
     .some(({ opcode, p4 }) => opcode === "Function" && p4 === name);
 }
 
-/** Splits the output of EXPLAIN into the statement's own program, followed by those of its triggers. */
+/**
+ * Splits the output of EXPLAIN into the statement's own program, followed by those of its triggers.
+ */
 export function splitPrograms(instructions: readonly Instruction[]): (readonly Instruction[])[] {
   const starts = instructions.flatMap(({ addr }, at) => (addr === 0n ? [at] : []));
   return starts.map((start, at) => instructions.slice(start, starts[at + 1]));

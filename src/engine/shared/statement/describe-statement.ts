@@ -1,7 +1,9 @@
 /**
- * `DESCRIBE statement` is Balsa's extension to SQL. It compiles a statement without executing it and returns its columns.
+ * `DESCRIBE statement` is Balsa's extension to SQL. It compiles a statement without executing it
+ * and returns its columns.
  *
- * Because it is SQL, it works like any other read: in transactions, for read-only users, and from other languages.
+ * Because it is SQL, it works like any other read: in transactions, for read-only users, and from
+ * other languages.
  */
 
 import type { ColumnDefinition } from "../../../model/result.ts";
@@ -12,14 +14,19 @@ import { type StatementShape, shapeOf } from "./statement-shape.ts";
 const CONTROL_VERBS = new Set(["begin", "commit", "end", "rollback", "savepoint", "release"]);
 const FIELDS = ["name", "column", "table", "database", "type"] as const;
 
-/** Returns the statement that follows DESCRIBE, or null if the text does not begin with that word. */
+/**
+ * Returns the statement that follows DESCRIBE, or null if the text does not begin with that word.
+ */
 export function describedStatement({ text, tokens }: SplitStatement): SplitStatement | null {
   const [first, second] = tokens;
   if (second === undefined || wordOf(text, first) !== "describe") return null;
   return onlyStatement(text.slice(second.start));
 }
 
-/** Whether Balsa or its client handles the statement without compiling it. Such a statement has no columns. */
+/**
+ * Whether Balsa or its client handles the statement without compiling it. Such a statement has no
+ * columns.
+ */
 export function isExecutedByBalsa(shape: StatementShape): boolean {
   const isControl = shape.verb !== null && CONTROL_VERBS.has(shape.verb) && !shape.explain;
   return isControl || columnChangeOf(shape) !== null;

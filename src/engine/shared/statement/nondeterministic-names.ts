@@ -1,7 +1,9 @@
 /**
- * Rejects writes that use functions, collations or virtual tables from extensions that are not declared deterministic.
+ * Rejects writes that use functions, collations or virtual tables from extensions that are not
+ * declared deterministic.
  *
- * A writer also checks the whole schema on startup, because the schema may predate the current declaration.
+ * A writer also checks the whole schema on startup, because the schema may predate the current
+ * declaration.
  */
 
 import type { Database } from "better-sqlite3";
@@ -21,7 +23,10 @@ export interface UndeclaredNames {
 /** Functions that SQLite calls to implement the operators of the same name. */
 const OPERATORS = ["like", "glob", "regexp", "match"];
 
-/** Collects the names from extensions that are not declared deterministic. Returns null if there are no such extensions. */
+/**
+ * Collects the names from extensions that are not declared deterministic. Returns null if there are
+ * no such extensions.
+ */
 export function undeclaredNames(extensions: readonly KnownExtension[]): UndeclaredNames | null {
   const undeclared = extensions.filter(({ deterministic }) => !deterministic);
   if (undeclared.length === 0) return null;
@@ -48,7 +53,10 @@ export function refuseUndeclared(shape: StatementShape, undeclared: UndeclaredNa
   );
 }
 
-/** Checks the schema when a writer starts. @throws EngineFault if an object uses an undeclared name */
+/**
+ * Checks the schema when a writer starts.
+ * @throws EngineFault if an object uses an undeclared name
+ */
 export function checkSchemaDeclared(database: Database, undeclared: UndeclaredNames): void {
   const objects = database
     .prepare<unknown[], { type: string; name: string; sql: string }>(

@@ -13,7 +13,8 @@ const SCHEMA_PAGE = 1n;
 const unchanged = new WeakSet<StatementShape>();
 
 /**
- * Checks that a query's names refer to the same things after read-only-statement.ts has hidden Balsa's tables from it.
+ * Checks that a query's names refer to the same things after read-only-statement.ts has hidden
+ * Balsa's tables from it.
  *
  * @throws BalsaError REFUSED if they might not, or SQLite's error for the original text
  */
@@ -37,7 +38,10 @@ export function refuseChangedMeaning(database: Database, shape: StatementShape):
   unchanged.add(shape);
 }
 
-/** A rewritten table has either no rowid, so that SQLite would use that of another table, or an ordinary column in its place. */
+/**
+ * A rewritten table has either no rowid, so that SQLite would use that of another table, or an
+ * ordinary column in its place.
+ */
 function needsHiddenRowid({ text, names, allColumns }: StatementShape): boolean {
   const isRowid = (name: string) => ROWID_NAMES.some((rowid) => rowid === name);
   if ((allColumns || names.has("natural")) && [...names].some(isRowid)) return true;

@@ -1,7 +1,8 @@
 /**
  * Checks pragmas against allowlists and generates the text that SQLite compiles.
  *
- * SQLite executes many pragmas during compilation, even if a syntax error follows, so it never receives the client's own text.
+ * SQLite executes many pragmas during compilation, even if a syntax error follows, so it never
+ * receives the client's own text.
  */
 
 import { BalsaError } from "../../../model/errors.ts";
@@ -36,18 +37,25 @@ const NODE_PRAGMAS = new Set(
   threads trusted_schema wal_autocheckpoint writable_schema`.split(/\s+/),
 );
 
-/** Pragmas that are read-only even with an argument. For all other pragmas, an argument sets a value. */
+/**
+ * Pragmas that are read-only even with an argument. For all other pragmas, an argument sets a
+ * value.
+ */
 const PRAGMAS_WITH_ARGUMENT = new Set(
   `foreign_key_check foreign_key_list index_info index_list index_xinfo integrity_check quick_check table_info table_list
   table_xinfo`.split(/\s+/),
 );
 
-/** Pragmas that write within the transaction, either by setting a field in the file header or by moving pages. */
+/**
+ * Pragmas that write within the transaction, either by setting a field in the file header or by
+ * moving pages.
+ */
 const REPLICATED_PRAGMAS = new Set(["application_id", "incremental_vacuum", "user_version"]);
 
 /**
- * Pragmas that applications commonly set on opening a file, mapped to the values that are accepted and ignored. These values are
- * either already in effect or do not affect results. Null accepts any value.
+ * Pragmas that applications commonly set on opening a file, mapped to the values that are accepted
+ * and ignored. These values are either already in effect or do not affect results. Null accepts any
+ * value.
  */
 const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = {
   ...accepting(
@@ -72,7 +80,10 @@ function accepting(values: readonly string[] | null, names: string) {
   return Object.fromEntries(names.split(/\s+/).map((name) => [name, values]));
 }
 
-/** `PRAGMA libsql_foreign_keys('user')` returns the last `PRAGMA foreign_keys` value that the user sent through libSQL. */
+/**
+ * `PRAGMA libsql_foreign_keys('user')` returns the last `PRAGMA foreign_keys` value that the user
+ * sent through libSQL.
+ */
 const LIBSQL_PRAGMA = "libsql_foreign_keys";
 
 const OTHER_PRAGMAS = "see docs/SQL.md for the supported pragmas";
@@ -127,7 +138,8 @@ function isIgnored({ name, value }: Pragma): boolean {
 }
 
 /**
- * Returns the text that SQLite compiles for a pragma. The value is included only if it selects what to read or is replicated.
+ * Returns the text that SQLite compiles for a pragma. The value is included only if it selects what
+ * to read or is replicated.
  *
  * @throws BalsaError REFUSED if the pragma is not on an allowlist
  */
@@ -147,8 +159,8 @@ export function pragmaText(pragma: Pragma): string {
 }
 
 /**
- * Returns the text that a reader compiles for a pragma. Cluster settings are read from the file, because they are not
- * applied to reader connections.
+ * Returns the text that a reader compiles for a pragma. Cluster settings are read from the file,
+ * because they are not applied to reader connections.
  */
 export function readerPragmaText(pragma: Pragma): string {
   const { name, value } = pragma;
@@ -176,7 +188,10 @@ export function shownTableList(moreColumns: readonly string[] = []): string {
 
 const TABLE_PREFIX = "pragma_";
 
-/** Checks a table such as `pragma_table_info`, which runs a pragma. @throws BalsaError REFUSED unless the pragma is read-only */
+/**
+ * Checks a table such as `pragma_table_info`, which runs a pragma.
+ * @throws BalsaError REFUSED unless the pragma is read-only
+ */
 export function checkPragmaTable(name: string): void {
   if (!name.startsWith(TABLE_PREFIX)) return;
   const pragma = name.slice(TABLE_PREFIX.length);
@@ -188,7 +203,10 @@ export function checkPragmaTable(name: string): void {
     throw new BalsaError("REFUSED", `${name} is not allowed: ${OTHER_PRAGMAS}`);
 }
 
-/** Whether the name refers to a pragma table whose rows may differ between nodes, such as `pragma_database_list`. */
+/**
+ * Whether the name refers to a pragma table whose rows may differ between nodes, such as
+ * `pragma_database_list`.
+ */
 export function isNodePragmaTable(name: string): boolean {
   if (!name.startsWith(TABLE_PREFIX)) return false;
   const pragma = name.slice(TABLE_PREFIX.length);
@@ -196,7 +214,10 @@ export function isNodePragmaTable(name: string): boolean {
   return !isShared && builtInNames().pragmas.has(pragma);
 }
 
-/** Returns the setting that a `switch` pragma requests. @throws BalsaError REFUSED unless the value is ON or OFF */
+/**
+ * Returns the setting that a `switch` pragma requests.
+ * @throws BalsaError REFUSED unless the value is ON or OFF
+ */
 export function settingOf(pragma: Pragma): Setting {
   const { name } = pragma;
   const value = switchValueOf(pragma);

@@ -28,7 +28,10 @@ export interface ClassifiedStatement {
 }
 
 export interface PreparedStatement extends ClassifiedStatement {
-  /** For a statement that returns no rows, run() reports the rowid as a number, which is exact only for safe integers. */
+  /**
+   * For a statement that returns no rows, run() reports the rowid as a number, which is exact only
+   * for safe integers.
+   */
   readonly statement: Statement<unknown[], SqliteValue[]>;
   /** The statement's class, based on its text and SQLite's `readonly` flag. */
   readonly class: Exclude<StatementClass, "sqlite" | "switch" | "ignored">;
@@ -36,9 +39,14 @@ export interface PreparedStatement extends ClassifiedStatement {
   readonly columns: readonly string[] | null;
   /** Names and declared types of the columns, encoded for a result. */
   readonly header: Uint8Array;
-  /** The schema under which the statement last succeeded as a write, or null if it has not (single-write-fast-path.ts). */
+  /**
+   * The schema under which the statement last succeeded as a write, or null if it has not
+   * (single-write-fast-path.ts).
+   */
   wroteUnder: SchemaFacts | null;
-  /** How the fast path executes the statement. It is null until a second request uses the same text. */
+  /**
+   * How the fast path executes the statement. It is null until a second request uses the same text.
+   */
   fastPlan: FastPlan | null;
   /** Cached result of `givesOneRow` in bytecode.ts, or null if it has not been computed. */
   givesOneRow: boolean | null;
@@ -48,7 +56,10 @@ export interface PreparedStatement extends ClassifiedStatement {
   lastBytes: number;
   /** Cached result of `isShort` in bytecode.ts, or null if it has not been computed. */
   isShort: boolean | null;
-  /** Whether the statement opens an FTS5 index table (fts5-index.ts), or null if that has not been checked. */
+  /**
+   * Whether the statement opens an FTS5 index table (fts5-index.ts), or null if that has not been
+   * checked.
+   */
   opensFts5Index: boolean | null;
   /** Cached result of `usesCursorId` in fts5-cursor-id.ts, or null if it has not been computed. */
   usesCursorId: boolean | null;
@@ -71,10 +82,14 @@ export interface FastPlan {
   readonly hasEvents: boolean;
 }
 
-/** Longer statements are not cached, because they contain literal values and would flood the cache. */
+/**
+ * Longer statements are not cached, because they contain literal values and would flood the cache.
+ */
 export const KEEP_TEXT = 16 * 1024;
 
-/** This replaces VACUUM, which would renumber rows, and stop all writes while it copies the file. */
+/**
+ * This replaces VACUUM, which would renumber rows, and stop all writes while it copies the file.
+ */
 const BOUNDED_VACUUM = "PRAGMA incremental_vacuum(4096)";
 
 function isPlainVacuum({ text, tokens }: SplitStatement): boolean {
@@ -89,7 +104,10 @@ export interface StatementCacheOptions {
   readonly undeclared?: UndeclaredNames | null;
   /** The hooks of a connection that executes writes. Defaults to null. */
   readonly hooks?: Hooks | null;
-  /** Returns a number that changes with every pragma that affects compilation. By default, it always returns 0. */
+  /**
+   * Returns a number that changes with every pragma that affects compilation. By default, it always
+   * returns 0.
+   */
   readonly epoch?: () => number;
 }
 
@@ -128,7 +146,10 @@ export class StatementCache {
     this.#statements.clear();
   }
 
-  /** Switches between new requests and log entries. Statements that were cached for log entries have not been checked. */
+  /**
+   * Switches between new requests and log entries. Statements that were cached for log entries have
+   * not been checked.
+   */
   setMode(mode: "write" | "apply"): void {
     if (mode === "write" && this.#mode === "apply") this.clear();
     this.#mode = mode;
@@ -146,7 +167,8 @@ export class StatementCache {
 
   /** Returns the cached statement, or null if the text is not in the cache. */
   known(text: string): PreparedStatement | null {
-    // After a pragma, a statement may no longer compile. It must then fail in `prepare`, as on a node that never cached it.
+    // After a pragma, a statement may no longer compile. It must then fail in `prepare`, as on a
+    // node that never cached it.
     const epoch = this.#epoch();
     if (epoch !== this.#compiledIn) {
       this.#compiledIn = epoch;
@@ -158,7 +180,10 @@ export class StatementCache {
     return known;
   }
 
-  /** Classifies text that contains a single statement. @throws BalsaError REFUSED or INVALID_ARGUMENT. */
+  /**
+   * Classifies text that contains a single statement.
+   * @throws BalsaError REFUSED or INVALID_ARGUMENT.
+   */
   find(text: string): ClassifiedStatement {
     return this.#statements.get(text) ?? this.classify(onlyStatement(text));
   }
@@ -232,8 +257,8 @@ export class StatementCache {
       usesCursorId: null,
       wasUsed: false,
     };
-    // If the database has statistics, the plan can depend on the current time, so a cached plan could visit rows in another
-    // order.
+    // If the database has statistics, the plan can depend on the current time, so a cached plan
+    // could visit rows in another order.
     const isDated = this.#clockReads() > clockReads;
     if (text.length <= KEEP_TEXT && !isDated) this.#keep(text, prepared);
     return prepared;
@@ -250,7 +275,10 @@ export class StatementCache {
     this.#statements.set(text, prepared);
   }
 
-  /** Evicts a statement using the second-chance algorithm. This is cheaper than LRU, which updates the map on every use. */
+  /**
+   * Evicts a statement using the second-chance algorithm. This is cheaper than LRU, which updates
+   * the map on every use.
+   */
   #evict(): void {
     for (const [oldest, candidate] of this.#statements) {
       this.#statements.delete(oldest);
@@ -262,10 +290,12 @@ export class StatementCache {
 }
 
 /**
- * Detects schema changes on a read-only connection, after which its statements must be prepared again.
+ * Detects schema changes on a read-only connection, after which its statements must be prepared
+ * again.
  *
- * SQLite would recompile them automatically, but with the values bound at that moment. The new plan may use a partial index that
- * is valid only for those values, and SQLite then reuses it for other values (observed in SQLite 3.53.2).
+ * SQLite would recompile them automatically, but with the values bound at that moment. The new plan
+ * may use a partial index that is valid only for those values, and SQLite then reuses it for other
+ * values (observed in SQLite 3.53.2).
  */
 export class SchemaWatch {
   readonly #version: Statement<unknown[], unknown>;
@@ -278,11 +308,15 @@ export class SchemaWatch {
     this.#database = database;
   }
 
-  /** Whether the schema has changed since the last call. Call this before each use of a cached statement. */
+  /**
+   * Whether the schema has changed since the last call. Call this before each use of a cached
+   * statement.
+   */
   hasChanged(): boolean {
     const version = this.#version.get();
     if (version === this.#known) return false;
-    // SQLite compiles against its in-memory schema, which it refreshes only when a table is queried.
+    // SQLite compiles against its in-memory schema, which it refreshes only when a table is
+    // queried.
     this.#load ??= this.#database.prepare("SELECT 1 FROM main.sqlite_schema LIMIT 1");
     this.#load.get();
     this.#known = version;
@@ -290,7 +324,10 @@ export class SchemaWatch {
   }
 }
 
-/** Converts arguments for better-sqlite3. @throws BalsaError INVALID_ARGUMENT if there are too few or too many values */
+/**
+ * Converts arguments for better-sqlite3.
+ * @throws BalsaError INVALID_ARGUMENT if there are too few or too many values
+ */
 export function bindArguments(
   { shape: { parameters } }: Pick<PreparedStatement, "shape">,
   args: BoundArgs,

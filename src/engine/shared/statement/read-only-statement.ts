@@ -13,8 +13,9 @@ const INTEGRITY_CHECKS = [
 ] as const;
 
 /**
- * Whether a read-only connection must reconnect its virtual tables before the statement. FTS5 checks the index that the
- * connection saw last, and would report corruption after the writer has merged it.
+ * Whether a read-only connection must reconnect its virtual tables before the statement. FTS5
+ * checks the index that the connection saw last, and would report corruption after the writer has
+ * merged it.
  */
 export function checksIntegrity({ pragma, names, strings }: StatementShape): boolean {
   return INTEGRITY_CHECKS.some(
@@ -34,7 +35,10 @@ export function writerText(shape: StatementShape): string {
 
 const SCHEMA_COLUMNS = "type, name, tbl_name, rootpage, sql";
 
-/** A view of the schema that hides Balsa's internal objects. It is created on every connection that runs client statements. */
+/**
+ * A view of the schema that hides Balsa's internal objects. It is created on every connection that
+ * runs client statements.
+ */
 export const SHOWN_SCHEMA = `
   CREATE TEMP VIEW balsa_schema AS SELECT ${SCHEMA_COLUMNS}, rowid AS id
   FROM main.sqlite_schema WHERE tbl_name NOT IN ${OWN_TABLES_SQL}`;
@@ -42,7 +46,10 @@ export const SHOWN_SCHEMA = `
 export const TABLE_LIST = "pragma_table_list";
 const LISTS = [...SCHEMA_TABLES, ...TEMP_SCHEMA_TABLES, TABLE_LIST];
 
-/** Builds the query for the visible rows. A CTE has no rowid, so rowid columns are added unless `*` would return them. */
+/**
+ * Builds the query for the visible rows. A CTE has no rowid, so rowid columns are added unless `*`
+ * would return them.
+ */
 function shownRows(name: string, { allColumns, names }: StatementShape): string {
   const rowids = allColumns ? [] : ROWID_NAMES.filter((rowid) => names.has(rowid));
   if (name === TABLE_LIST) return shownTableList(rowids.map((rowid) => `rowid AS ${rowid}`));
@@ -51,8 +58,9 @@ function shownRows(name: string, { allColumns, names }: StatementShape): string 
 }
 
 /**
- * Hides Balsa's internal objects, because migration tools drop tables that they do not recognize. Each table that lists these
- * objects is shadowed by a common table expression, which preserves the names of the result columns.
+ * Hides Balsa's internal objects, because migration tools drop tables that they do not recognize.
+ * Each table that lists these objects is shadowed by a common table expression, which preserves the
+ * names of the result columns.
  */
 function schemaText(shape: StatementShape): string {
   if (!mayListSchema(shape)) return shape.text;
@@ -70,7 +78,10 @@ export function mayListSchema({ verb, names, strings }: StatementShape): boolean
   return LISTS.some((name) => names.has(name) || strings.has(name));
 }
 
-/** Finds the tables that list schema objects, and removes what would prevent shadowing them: `main.`, `temp.` and `()`. */
+/**
+ * Finds the tables that list schema objects, and removes what would prevent shadowing them:
+ * `main.`, `temp.` and `()`.
+ */
 export function unqualify({ text, names }: StatementShape): { text: string; lists: Set<string> } {
   const tokens = tokenize(text);
   const lists = new Set<string>();

@@ -12,7 +12,10 @@ import {
 import type { BoundBatch, BoundStatement } from "../../../wire/statement-codec.ts";
 import { sqliteValueBytes } from "../../../wire/value-codec.ts";
 
-/** Limits for applying log entries. The leader has already accepted these entries, so no other node may reject them. */
+/**
+ * Limits for applying log entries. The leader has already accepted these entries, so no other node
+ * may reject them.
+ */
 export const UNBOUNDED: Limits = {
   requestBytes: Infinity,
   valueBytes: Infinity,
@@ -53,7 +56,10 @@ export function checkParameters(count: number, limits: Limits): void {
   if (count > limits.parameters) throw tooManyParameters(count, limits.parameters);
 }
 
-/** Checks the size of a statement and its values. `index` is its position in the request. @throws BalsaError LIMIT_EXCEEDED. */
+/**
+ * Checks the size of a statement and its values. `index` is its position in the request.
+ * @throws BalsaError LIMIT_EXCEEDED.
+ */
 export function checkStatement({ sql, args }: BoundStatement, limits: Limits, index = 0): void {
   checkStatementText(sql, limits.statementBytes, index);
   const values = args.kind === "positional" ? args.values : Object.values(args.values);

@@ -1,8 +1,8 @@
 /**
  * Facts about the schema that determine how a write is executed.
  *
- * They are derived only from the schema's text, so they are the same on every node. When in doubt, they err on the side of
- * caution.
+ * They are derived only from the schema's text, so they are the same on every node. When in doubt,
+ * they err on the side of caution.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -20,8 +20,9 @@ import { sendsFtsCommand } from "./statement-shape.ts";
 /** A summary of the schema. All names are lowercase. */
 export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   /**
-   * Whether the schema has a virtual table. Virtual tables buffer changes until a savepoint or COMMIT, so their shadow tables
-   * match across nodes only if every request, including reads, runs in a savepoint.
+   * Whether the schema has a virtual table. Virtual tables buffer changes until a savepoint or
+   * COMMIT, so their shadow tables match across nodes only if every request, including reads, runs
+   * in a savepoint.
    */
   readonly needsSavepoint: boolean;
   /** Whether any full-text table may have the `contentless_delete` option. */
@@ -38,13 +39,17 @@ export interface SchemaFacts extends Fts5IndexFacts, Fts5CursorFacts {
   /** Ordinary tables with a rowid. */
   readonly rowidTables: ReadonlyMap<string, RowidColumns>;
   /**
-   * A table that SQLite mistakes for a shadow table by name, such as `t_content` next to an external-content FTS5 table `t`.
-   * Most programs would be unable to open the file if this table had triggers.
+   * A table that SQLite mistakes for a shadow table by name, such as `t_content` next to an
+   * external-content FTS5 table `t`. Most programs would be unable to open the file if this table
+   * had triggers.
    */
   readonly mistakenTable: string | null;
   /** The name of an object that puts an index, trigger or foreign key on a shadow table. */
   readonly overShadowTable: string | null;
-  /** True if there are no triggers, foreign keys or virtual tables, so a statement affects only its target table. */
+  /**
+   * True if there are no triggers, foreign keys or virtual tables, so a statement affects only its
+   * target table.
+   */
   readonly plain: boolean;
   /** Whether any trigger sends a full-text command that may change connection state. */
   readonly sendsFtsCommand: boolean;
@@ -114,13 +119,16 @@ export class SchemaReader {
         "SELECT rowid, type, name, sql FROM main.sqlite_schema WHERE rowid > ? AND sql IS NOT NULL ORDER BY rowid",
       )
       .raw(true);
-    // A table or view can take the name of a table-valued function, but not in `temp`. All of the engine's SQL relies on that.
+    // A table or view can take the name of a table-valued function, but not in `temp`. All of the
+    // engine's SQL relies on that.
     this.#columns = database.prepare(
       "SELECT name, type, pk FROM temp.pragma_table_xinfo(?, 'main')",
     );
   }
 
-  /** Call this when the schema may have changed. Set `onlyAdded` if objects have only been added. */
+  /**
+   * Call this when the schema may have changed. Set `onlyAdded` if objects have only been added.
+   */
   invalidate(onlyAdded = false): void {
     this.#facts = null;
     if (!onlyAdded) this.#last = 0n;
@@ -164,7 +172,10 @@ export class SchemaReader {
   }
 }
 
-/** Summarizes the schema in a single pass, because a script may change the schema thousands of times. */
+/**
+ * Summarizes the schema in a single pass, because a script may change the schema thousands of
+ * times.
+ */
 function summarize(known: Iterable<Known>): SchemaFacts {
   const rowidTables = new Map<string, RowidColumns>();
   const objects: SchemaObject[] = [];
@@ -211,8 +222,8 @@ function summarize(known: Iterable<Known>): SchemaFacts {
 }
 
 /**
- * Lists the shadow tables. SQLite treats a table as a shadow table if the part before its last underscore names a virtual
- * table.
+ * Lists the shadow tables. SQLite treats a table as a shadow table if the part before its last
+ * underscore names a virtual table.
  */
 function shadowTables(objects: readonly SchemaObject[]): string[] {
   const virtual = new Set(objects.flatMap(({ module, name }) => (module === null ? [] : [name])));
@@ -230,7 +241,10 @@ const SHADOWS: { readonly [module: string]: readonly string[] } = {
   geopoly: ["node", "parent", "rowid"],
 };
 
-/** Finds an object that puts an index, trigger or foreign key on a shadow table. Returns null if there is none. */
+/**
+ * Finds an object that puts an index, trigger or foreign key on a shadow table. Returns null if
+ * there is none.
+ */
 function findOverShadowTable(objects: readonly SchemaObject[]): string | null {
   const shadows = new Set(
     objects.flatMap(({ module, name }) =>
@@ -280,7 +294,10 @@ export function findFts5Cursors(objects: readonly SchemaObject[]): Fts5CursorFac
 
 export const FTS5_AUXILIARY = ["bm25", "fts5_get_locale", "highlight", "snippet"];
 
-/** Returns the names that may be columns or functions. A name after FROM, JOIN, INTO or UPDATE is a table. */
+/**
+ * Returns the names that may be columns or functions. A name after FROM, JOIN, INTO or UPDATE is a
+ * table.
+ */
 export function operandsOf(text: string, tokens: readonly Token[]): ReadonlySet<string | null> {
   const word = (at: number) => wordOf(text, tokens[at]);
   const isOperand = (_: Token, at: number): boolean => {
@@ -321,7 +338,10 @@ export interface SchemaObject {
   readonly type: string;
   /** The name in lowercase, like all names in this interface. */
   readonly name: string;
-  /** All words, quoted names and strings of a trigger, view or virtual table. Empty for other objects. */
+  /**
+   * All words, quoted names and strings of a trigger, view or virtual table. Empty for other
+   * objects.
+   */
   readonly mentions: ReadonlySet<string>;
   /** The names in a trigger or view that may be columns or functions. Empty for other objects. */
   readonly operands: ReadonlySet<string | null>;
@@ -332,7 +352,10 @@ export interface SchemaObject {
   /** False for a full-text table with the `content` option, unless it stores some columns. */
   readonly hasOwnContent: boolean;
   readonly externalContent: ExternalContent | null;
-  /** Whether the object may be a full-text table with the `contentless_delete` option, which FTS5 lets users abbreviate. */
+  /**
+   * Whether the object may be a full-text table with the `contentless_delete` option, which FTS5
+   * lets users abbreviate.
+   */
   readonly hasContentlessDelete: boolean;
   /** Whether the object is an ordinary table with rowids. */
   readonly hasRowids: boolean;
@@ -342,7 +365,10 @@ export interface SchemaObject {
   readonly usesConnectionState: boolean;
   readonly mayFail: boolean;
   readonly mayRollBack: boolean;
-  /** Whether the object is a trigger that sends a full-text command that may change connection state. */
+  /**
+   * Whether the object is a trigger that sends a full-text command that may change connection
+   * state.
+   */
   readonly sendsFtsCommand: boolean;
   /** Whether the object is an INSTEAD OF UPDATE or INSTEAD OF DELETE trigger. */
   readonly isViewTrigger: boolean;
@@ -394,7 +420,10 @@ export function schemaObject([type, name, sql]: SchemaRow): SchemaObject {
   };
 }
 
-/** Collects the tables that an object changes or belongs to. The result may include other words, such as SET. */
+/**
+ * Collects the tables that an object changes or belongs to. The result may include other words,
+ * such as SET.
+ */
 function changedTables(type: string, sql: string, tokens: readonly Token[]): ReadonlySet<string> {
   const names = new Set<string>();
   const before: (string | null)[] =
@@ -414,7 +443,10 @@ function storesUnindexed(sql: string, tokens: readonly Token[]): boolean {
   return optionOf(sql, tokens, "contentless_unindexed", "contentless_u".length) === "1";
 }
 
-/** Returns the value of an FTS5 option, whose name may be abbreviated to `lengthMin` letters, or null if it is not set. */
+/**
+ * Returns the value of an FTS5 option, whose name may be abbreviated to `lengthMin` letters, or
+ * null if it is not set.
+ */
 function optionOf(
   sql: string,
   tokens: readonly Token[],

@@ -1,7 +1,8 @@
 /**
  * Decides which statements are allowed, and suggests an alternative for each statement it rejects.
  *
- * The decision is based on the statement's tokens, because SQLite's `readonly` flag is true for ATTACH, COMMIT and many pragmas.
+ * The decision is based on the statement's tokens, because SQLite's `readonly` flag is true for
+ * ATTACH, COMMIT and many pragmas.
  */
 
 import { BalsaError } from "../../../model/errors.ts";
@@ -18,16 +19,18 @@ import {
 } from "./statement-shape.ts";
 
 /**
- * A `read` runs on one node. A `write` runs on every node, so it must be deterministic. An `apply` is a write from the log, which
- * its leader has already checked.
+ * A `read` runs on one node. A `write` runs on every node, so it must be deterministic. An `apply`
+ * is a write from the log, which its leader has already checked.
  */
 export type PolicyMode = "read" | "write" | "apply";
 
 /**
  * - `replicated`: is appended to the log if it succeeds.
  * - `readonly`: changes nothing, and returns the same rows on all nodes.
- * - `inspection`: changes nothing, but its rows may differ between nodes, so a request that contains it must not write.
- * - `switch`: a pragma that changes connection state (foreign-keys.ts). SQLite would apply it during compilation.
+ * - `inspection`: changes nothing, but its rows may differ between nodes, so a request that
+ *   contains it must not write.
+ * - `switch`: a pragma that changes connection state (foreign-keys.ts). SQLite would apply it
+ *   during compilation.
  * - `ignored`: is accepted in a write but not executed.
  * - `sqlite`: is replicated or readonly, depending on SQLite's `readonly` flag.
  */
@@ -74,7 +77,10 @@ const NODE_FUNCTIONS: { readonly [name: string]: string } = {
     "it modifies the database from within a SELECT; use INSERT INTO f(f) VALUES ('optimize')",
 };
 
-/** Functions that are rejected even in a query: total_changes() would count every client's changes, and optimize() writes. */
+/**
+ * Functions that are rejected even in a query: total_changes() would count every client's changes,
+ * and optimize() writes.
+ */
 const NEVER_ON_WRITER = ["total_changes", "optimize"];
 
 export const TEMP_SCHEMA_TABLES = ["sqlite_temp_schema", "sqlite_temp_master"];
@@ -96,7 +102,10 @@ export class DoesNotRead extends BalsaError {
   }
 }
 
-/** Classifies a statement. Writes must not use the extension names in `undeclared`. @throws BalsaError REFUSED */
+/**
+ * Classifies a statement. Writes must not use the extension names in `undeclared`.
+ * @throws BalsaError REFUSED
+ */
 export function classify(
   shape: StatementShape,
   mode: PolicyMode,
@@ -120,8 +129,8 @@ export function classify(
 }
 
 /**
- * Keeps a statement inside its transaction and its database. This also applies to log entries, which may come from a forged
- * archive, so a new refusal belongs in `refuseStatement` instead.
+ * Keeps a statement inside its transaction and its database. This also applies to log entries,
+ * which may come from a forged archive, so a new refusal belongs in `refuseStatement` instead.
  */
 function refuseEscape(shape: StatementShape): void {
   const { verb } = shape;
@@ -236,7 +245,10 @@ function refuseNodeNames(shape: StatementShape): void {
 
 export const SCHEMA_TABLES = ["sqlite_schema", "sqlite_master"];
 
-/** Whether the statement reads the schema's `rootpage` column, which depends on commit timing and so differs between nodes. */
+/**
+ * Whether the statement reads the schema's `rootpage` column, which depends on commit timing and so
+ * differs between nodes.
+ */
 function readsRootpage(shape: StatementShape): boolean {
   const { verb, names, strings, allColumns, wholeTables } = shape;
   if (!SCHEMA_TABLES.some((name) => names.has(name) || strings.has(name))) return false;

@@ -1,4 +1,6 @@
-/** Properties of a statement that affect how it is executed, derived from its tokens and the schema. */
+/**
+ * Properties of a statement that affect how it is executed, derived from its tokens and the schema.
+ */
 
 import type { ClassifiedStatement, PreparedStatement } from "./prepared-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
@@ -22,7 +24,10 @@ export function onlyDefines({ shape: { verb, names, explain } }: ClassifiedState
   return !hasQuery && !names.has("virtual");
 }
 
-/** Whether the statement may send a full-text command, such as a merge setting, whose effect survives a rollback. */
+/**
+ * Whether the statement may send a full-text command, such as a merge setting, whose effect
+ * survives a rollback.
+ */
 export function sendsFtsCommand(
   { shape, class: sort }: PreparedStatement,
   facts: SchemaFacts,
@@ -44,26 +49,37 @@ export function isWithoutEffect({ policy }: ClassifiedStatement): boolean {
   return policy === "ignored" || policy === "switch";
 }
 
-/** Marks informational pragmas as ignored. They have no effect in a script, which returns no rows. */
+/**
+ * Marks informational pragmas as ignored. They have no effect in a script, which returns no rows.
+ */
 export function withoutRows(classified: ClassifiedStatement): ClassifiedStatement {
   const isShown = classified.policy === "inspection" && classified.shape.pragma !== null;
   return isShown ? { ...classified, policy: "ignored" } : classified;
 }
 
-/** Whether the statement is guaranteed to be read-only. WITH does not qualify, because it can also start a write. */
+/**
+ * Whether the statement is guaranteed to be read-only. WITH does not qualify, because it can also
+ * start a write.
+ */
 export function isRead(classified: ClassifiedStatement): boolean {
   const { verb, explain } = classified.shape;
   return isWithoutEffect(classified) || explain || verb === "select" || verb === "values";
 }
 
-/** Whether the statement only reads or removes data, apart from its triggers. Such statements may run on a full disk. */
+/**
+ * Whether the statement only reads or removes data, apart from its triggers. Such statements may
+ * run on a full disk.
+ */
 export function addsNoData(classified: ClassifiedStatement): boolean {
   const { verb, target } = classified.shape;
   if (verb === "delete" || verb === "drop" || verb === "pragma") return true;
   return isRead(classified) || (verb === "with" && target === null);
 }
 
-/** Whether the statement deletes rows, drops an object, or is a command such as 'delete' or 'optimize' to a full-text table. */
+/**
+ * Whether the statement deletes rows, drops an object, or is a command such as 'delete' or
+ * 'optimize' to a full-text table.
+ */
 export function removesData(classified: ClassifiedStatement, { fts5Tables }: SchemaFacts): boolean {
   const { verb, insertTarget, sendsFtsCommand, strings, names } = classified.shape;
   if (insertTarget !== null)
@@ -72,8 +88,8 @@ export function removesData(classified: ClassifiedStatement, { fts5Tables }: Sch
 }
 
 /**
- * Whether the statement is a write that needs no checks apart from those of its rowid. `isAtomic` in bytecode.ts also
- * rules out triggers and foreign key actions.
+ * Whether the statement is a write that needs no checks apart from those of its rowid. `isAtomic`
+ * in bytecode.ts also rules out triggers and foreign key actions.
  */
 export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): boolean {
   const { shape } = prepared;
@@ -87,8 +103,9 @@ export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): b
 }
 
 /**
- * How a statement affects last_insert_rowid(). `keeps` leaves it unchanged, and `inserts` sets it if any row changed. With `ask`,
- * the executor must set the previous value before the statement and read the new value from SQLite afterward.
+ * How a statement affects last_insert_rowid(). `keeps` leaves it unchanged, and `inserts` sets it
+ * if any row changed. With `ask`, the executor must set the previous value before the statement and
+ * read the new value from SQLite afterward.
  */
 export type RowidRule = "keeps" | "inserts" | "ask";
 

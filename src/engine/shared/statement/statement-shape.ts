@@ -1,4 +1,7 @@
-/** Extracts the parts of a statement that Balsa needs: its verb, parameters, names and target tables. */
+/**
+ * Extracts the parts of a statement that Balsa needs: its verb, parameters, names and target
+ * tables.
+ */
 
 import { SqlError } from "../../../model/errors.ts";
 import { type Pragma, parsePragma } from "../../../model/pragma.ts";
@@ -15,7 +18,10 @@ import {
 export interface ParameterList {
   /** The highest index, which is the number of values to bind. */
   readonly count: number;
-  /** Parameter names without their prefix, stored at index − 1. The entry is null for a plain `?` or an unused index. */
+  /**
+   * Parameter names without their prefix, stored at index − 1. The entry is null for a plain `?` or
+   * an unused index.
+   */
   readonly names: readonly (string | null)[];
   /** The positions in `names` that the statement skips, as it does with `?2` alone. */
   readonly unused: ReadonlySet<number>;
@@ -56,11 +62,17 @@ export interface StatementShape {
   readonly wholeTables: ReadonlySet<string | null>;
   /** Whether the statement uses `*` to select all columns. */
   readonly allColumns: boolean;
-  /** Whether it sends a full-text command that may change connection state: INSERT INTO f(f) or INSERT INTO f(f, rank). */
+  /**
+   * Whether it sends a full-text command that may change connection state: INSERT INTO f(f) or
+   * INSERT INTO f(f, rank).
+   */
   readonly sendsFtsCommand: boolean;
 }
 
-/** @throws SqlError for an illegal token or a malformed pragma, because SQLite must never run text that Balsa cannot parse */
+/**
+ * @throws SqlError for an illegal token or a malformed pragma, because SQLite must never run text
+ *   that Balsa cannot parse
+ */
 export function shapeOf({ text, tokens }: SplitStatement): StatementShape {
   const names = new Set<string>();
   const functions = new Set<string>();
@@ -110,7 +122,10 @@ const BEFORE_OBJECT = new Set<string | null>(
   "analyze exists from index into join reindex table trigger update view".split(" "),
 );
 
-/** Detects CREATE TEMP, ANALYZE temp and objects qualified with `temp.`, but not columns of a table or alias named temp. */
+/**
+ * Detects CREATE TEMP, ANALYZE temp and objects qualified with `temp.`, but not columns of a table
+ * or alias named temp.
+ */
 function isTemporary(text: string, tokens: readonly Token[], at: number): boolean {
   const verb = wordOf(text, tokens[at]);
   if (verb === "create") {
@@ -167,8 +182,9 @@ function wholeTables(text: string, tokens: readonly Token[]): ReadonlySet<string
 }
 
 /**
- * Whether a statement or trigger contains a full-text command, which is an INSERT into the column named after the table.
- * The 'delete' command, which triggers use for external content, is excluded because it does not change connection state.
+ * Whether a statement or trigger contains a full-text command, which is an INSERT into the column
+ * named after the table. The 'delete' command, which triggers use for external content, is excluded
+ * because it does not change connection state.
  */
 export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean {
   return tokens.some((token, index) => {
@@ -178,7 +194,8 @@ export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean
     // INTO t AS name (…)
     const at = wordOf(text, tokens[table + 1]) === "as" ? table + 2 : table;
     if (!isOperator(text, tokens[at + 1], "(")) return false;
-    // Stop at the end of the name list. Otherwise, text with many open parentheses would take quadratic time.
+    // Stop at the end of the name list. Otherwise, text with many open parentheses would take
+    // quadratic time.
     const names: (string | null)[] = [];
     for (let next = at + 2; nameAt(text, tokens[next]) !== null; next += 2) {
       names.push(nameAt(text, tokens[next]));
@@ -189,7 +206,10 @@ export function sendsFtsCommand(text: string, tokens: readonly Token[]): boolean
   });
 }
 
-/** Whether each row of the VALUES or SELECT at this position has the literal 'delete' as its first value. */
+/**
+ * Whether each row of the VALUES or SELECT at this position has the literal 'delete' as its first
+ * value.
+ */
 function onlyDeletes(text: string, tokens: readonly Token[], start: number): boolean {
   let [depth, isValues] = [0, false];
   for (let at = start; at < tokens.length; at++) {

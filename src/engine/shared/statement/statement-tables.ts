@@ -1,11 +1,17 @@
-/** Finds the tables that statements read and write, for live queries (docs/decisions/reads.md#live-queries). */
+/**
+ * Finds the tables that statements read and write, for live queries
+ * (docs/decisions/reads.md#live-queries).
+ */
 
 import type { Database } from "better-sqlite3";
 import { type Instruction, instructionsOf } from "./bytecode.ts";
 import { KEEP_TEXT, type PreparedStatement } from "./prepared-statement.ts";
 import { COUNTED_VERBS } from "./statement-shape.ts";
 
-/** Beyond this many different statements in one commit, analyzing them would slow down the writer too much. */
+/**
+ * Beyond this many different statements in one commit, analyzing them would slow down the writer
+ * too much.
+ */
 const STATEMENTS_MAX = 100;
 
 /** The same goes for a longer program, because a write is analyzed outside its time limit. */
@@ -18,8 +24,8 @@ const TABLES_AT = `
 const analyzed = new WeakMap<PreparedStatement, readonly string[] | null>();
 
 /**
- * Returns the tables that a query reads, or that a write changes, including through views, triggers and foreign key actions.
- * Returns null if they cannot be determined.
+ * Returns the tables that a query reads, or that a write changes, including through views, triggers
+ * and foreign key actions. Returns null if they cannot be determined.
  */
 export function tablesOf(
   database: Database,
@@ -71,7 +77,10 @@ function writtenPage({ opcode, p1, p2 }: Instruction): bigint | null {
   return opcode === "VUpdate" ? UNKNOWN_PAGE : null;
 }
 
-/** Collects the writes of one connection. They are analyzed only on request, so this costs little unless a query is watched. */
+/**
+ * Collects the writes of one connection. They are analyzed only on request, so this costs little
+ * unless a query is watched.
+ */
 export class WrittenTables {
   readonly #database: Database;
   readonly #epoch: () => number;
@@ -99,13 +108,16 @@ export class WrittenTables {
     this.#writes = null;
   }
 
-  /** Returns the tables that may have changed since the last call, or null if any table may have. */
+  /**
+   * Returns the tables that may have changed since the last call, or null if any table may have.
+   */
   take(): string[] | null {
     const writes = this.#writes;
     const takenIn = this.#takenIn;
     this.#writes = new Set();
     this.#takenIn = this.#epoch();
-    // After a pragma, a write may compile without the foreign key actions or triggers that it ran with.
+    // After a pragma, a write may compile without the foreign key actions or triggers that it ran
+    // with.
     if (writes === null || takenIn !== this.#takenIn) return null;
     const tables = [...writes].flatMap((prepared) => tablesOf(this.#database, prepared));
     return tables.every((name) => name !== null) ? [...new Set(tables)] : null;

@@ -1,8 +1,8 @@
 /**
  * The list of all databases: a table in catalog.db, which no client's SQL ever opens.
  *
- * `name`, `id`, `identity` and `verdict` are replicated. The other columns describe this node's files, and change with every
- * commit to one of them.
+ * `name`, `id`, `identity` and `verdict` are replicated. The other columns describe this node's
+ * files, and change with every commit to one of them.
  */
 
 import { basename, dirname, join } from "node:path";
@@ -37,11 +37,17 @@ const SELECT = `SELECT name, id, applied_index AS appliedIndex, synced_index AS 
 export interface CatalogRow {
   readonly name: string;
   readonly id: number;
-  /** The index of the catalog's last commit that included the file. A file at an earlier index has lost entries. */
+  /**
+   * The index of the catalog's last commit that included the file. A file at an earlier index has
+   * lost entries.
+   */
   readonly appliedIndex: LogIndex;
   /** The index of the file's last commit that is known to be on disk. */
   readonly syncedIndex: LogIndex;
-  /** A power cut can take only the entries after this index from the file. It is null if the whole file is on disk. */
+  /**
+   * A power cut can take only the entries after this index from the file. It is null if the whole
+   * file is on disk.
+   */
   readonly floor: LogIndex | null;
   /** How often the file has been repaired. A connection to an earlier generation is obsolete. */
   readonly generation: number;
@@ -49,7 +55,10 @@ export interface CatalogRow {
   readonly rebuiltIndex: LogIndex;
   /** The last verdict on the database's entries. */
   readonly verdict: Verdict | null;
-  /** Why the database is quarantined on this node, or null if it is in service. Its file may then be in any state. */
+  /**
+   * Why the database is quarantined on this node, or null if it is in service. Its file may then be
+   * in any state.
+   */
   readonly fault: Fault | null;
 }
 
@@ -67,7 +76,8 @@ type StoredRow = Omit<CatalogRow, "verdict" | "fault"> & Record<"verdict" | "fau
 
 /**
  * Returns the directory with the files of all databases.
- * @param mainPath the link main.db, which locates all other files. A restore's link has another name
+ * @param mainPath the link main.db, which locates all other files. A restore's link has another
+ *   name
  */
 export function namedDirectory(mainPath: string): string {
   return basename(mainPath) === "main.db"
@@ -92,13 +102,19 @@ export function asidePath(mainPath: string, id: number): string {
   return `${databasePath(mainPath, id)}-aside`;
 }
 
-/** @throws Error unless the id is an integer. A catalog from an archive or a snapshot could otherwise choose any path. */
+/**
+ * @throws Error unless the id is an integer. A catalog from an archive or a snapshot could
+ *   otherwise choose any path.
+ */
 export function namedFile(id: number): string {
   if (Number.isSafeInteger(id)) return `${id}.db`;
   throw new Error("the catalog is damaged: an id is not an integer");
 }
 
-/** Reads and writes the catalog through a connection to catalog.db, in that connection's transaction. */
+/**
+ * Reads and writes the catalog through a connection to catalog.db, in that connection's
+ * transaction.
+ */
 export class Catalog {
   readonly quarantine: QuarantineTable;
   readonly limits: LimitTable;
@@ -139,7 +155,10 @@ export class Catalog {
     return { name, id, appliedIndex, generation, isQuarantined: faults === 1, catalogIndex };
   }
 
-  /** Returns a named database's value of `untrusted`, or else the default. Unlike `limits`, this has no cache. */
+  /**
+   * Returns a named database's value of `untrusted`, or else the default. Unlike `limits`, this has
+   * no cache.
+   */
   isUntrusted(name: string): boolean | undefined {
     const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_limit'";
     if (this.#prepare(exists).get() === undefined) return undefined;
@@ -171,7 +190,10 @@ export class Catalog {
     return this.#prepare(select).raw().all(MAIN) as DatabaseVersion[];
   }
 
-  /** Returns what distinguishes a database from others that have had its name. Unlike the id, it outlasts a replace or a move. */
+  /**
+   * Returns what distinguishes a database from others that have had its name. Unlike the id, it
+   * outlasts a replace or a move.
+   */
   identityOf(name: string): string | undefined {
     const select = this.#prepare("SELECT identity FROM main.balsa_database WHERE name = ?");
     return select.pluck().get(name) as string | undefined;
@@ -219,7 +241,9 @@ export class Catalog {
     );
   }
 
-  /** Returns a database to service. Its file must be on disk, with the entry `index` as its last. */
+  /**
+   * Returns a database to service. Its file must be on disk, with the entry `index` as its last.
+   */
   repaired(id: number, index: LogIndex, rebuiltIndex: LogIndex): void {
     this.quarantine.clear(id);
     this.#prepare(

@@ -1,7 +1,9 @@
 /**
- * Applies the cluster's settings to the writer's connection, and defines this build's engine version.
+ * Applies the cluster's settings to the writer's connection, and defines this build's engine
+ * version.
  *
- * Some settings are pragmas that SQLite can change only between transactions, so they are applied before they are stored.
+ * Some settings are pragmas that SQLite can change only between transactions, so they are applied
+ * before they are stored.
  */
 
 import { crc32 } from "node:zlib";
@@ -26,9 +28,10 @@ import { EngineFault, toStatementFailure } from "../sqlite/engine-fault.ts";
 const ENGINE = 6;
 
 /**
- * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 5`. The better-sqlite3 version
- * determines SQLite's version and build options. Results are guaranteed to match only between nodes with the same value, so only
- * nodes that match the cluster's value execute requests (docs/decisions/execution.md#settings-and-versions).
+ * Identifies how this build applies log entries, for example `better-sqlite3 12.6.2, executor 5`.
+ * The better-sqlite3 version determines SQLite's version and build options. Results are guaranteed
+ * to match only between nodes with the same value, so only nodes that match the cluster's value
+ * execute requests (docs/decisions/execution.md#settings-and-versions).
  */
 export function ownEngineVersion(): string {
   return `better-sqlite3 ${packageVersion("better-sqlite3")}, executor ${ENGINE}`;
@@ -80,7 +83,10 @@ export class ActiveSettings {
     return this.#current;
   }
 
-  /** Returns a failure if a node with engine version `own` must not execute requests. Such a node still applies log entries. */
+  /**
+   * Returns a failure if a node with engine version `own` must not execute requests. Such a node
+   * still applies log entries.
+   */
   otherEngine(own: string | null): Failure | null {
     const { engineVersion: cluster } = this.#current;
     if (own === null || cluster === null || own === cluster) return null;
@@ -100,7 +106,10 @@ export class ActiveSettings {
     for (const name of Object.keys(SWITCHES) as SwitchName[]) this.#applyPragma(name);
   }
 
-  /** Changes a setting, which the next COMMIT must store. @returns null on success, or the reason for the failure */
+  /**
+   * Changes a setting, which the next COMMIT must store.
+   * @returns null on success, or the reason for the failure
+   */
   set(setting: Setting): string | null {
     const next = withSetting(this.#current, setting);
     if (typeof next === "string") return next;
@@ -109,7 +118,10 @@ export class ActiveSettings {
     return null;
   }
 
-  /** Adds to the number of revoked tokens of single databases (token-table.ts), which the next COMMIT must store. */
+  /**
+   * Adds to the number of revoked tokens of single databases (token-table.ts), which the next
+   * COMMIT must store.
+   */
   countRevocations(more: number): void {
     const { users } = this.#current;
     const revocations = (users.revocations ?? 0) + more;

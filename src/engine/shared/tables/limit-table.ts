@@ -1,4 +1,7 @@
-/** The limits of the databases, and their defaults under the name "*": a table in catalog.db, which the first limit creates. */
+/**
+ * The limits of the databases, and their defaults under the name "*": a table in catalog.db, which
+ * the first limit creates.
+ */
 
 import type { Database } from "better-sqlite3";
 import {
@@ -16,13 +19,19 @@ const LIMIT_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_limit(
   limits TEXT NOT NULL
 ) WITHOUT ROWID`;
 
-/** Reads and writes the table in its connection's transaction. It reads the table once, so it misses others' changes. */
+/**
+ * Reads and writes the table in its connection's transaction. It reads the table once, so it misses
+ * others' changes.
+ */
 export class LimitTable {
   readonly #database: Database;
   #cache: Map<string, DatabaseLimits> | null = null;
   /** The result of the last call to `inEffect`, which every write makes. */
   #last: { name: string; isToken: boolean; limits: DatabaseLimits } | null = null;
-  /** The names whose `untrusted` has changed since the last `takeTrustChanges`, or null before its first call. */
+  /**
+   * The names whose `untrusted` has changed since the last `takeTrustChanges`, or null before its
+   * first call.
+   */
   #changed: Set<string> | null = null;
 
   constructor(database: Database) {

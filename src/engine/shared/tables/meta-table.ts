@@ -1,7 +1,9 @@
 /**
- * Balsa's metadata row in the database file, which records the last applied log entry and the associated state.
+ * Balsa's metadata row in the database file, which records the last applied log entry and the
+ * associated state.
  *
- * The row is written in the same transaction as the data. It is not user data, and it may differ between nodes.
+ * The row is written in the same transaction as the data. It is not user data, and it may differ
+ * between nodes.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -36,7 +38,10 @@ export interface MetaState {
   readonly nextSession: number;
 }
 
-/** The row with sequence 0 holds the session and its open block. The other rows hold the parts of its closed blocks. */
+/**
+ * The row with sequence 0 holds the session and its open block. The other rows hold the parts of
+ * its closed blocks.
+ */
 export const SESSION_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_session(
   id INTEGER NOT NULL,
   first_sequence INTEGER NOT NULL,
@@ -80,7 +85,10 @@ export class MetaTable {
   readonly #set: Statement;
   readonly #setVerdict: Statement;
   readonly #version: Statement<unknown[], bigint>;
-  /** SQLite's data version when the file was opened. It changes only when another connection commits. */
+  /**
+   * SQLite's data version when the file was opened. It changes only when another connection
+   * commits.
+   */
   #opened: bigint | undefined;
   #epoch: bigint;
   /** The configuration to store with the next commit. */
@@ -111,10 +119,12 @@ export class MetaTable {
   }
 
   /**
-   * Takes over the file by incrementing the epoch, which fences off any earlier writer. If the disk is full, the epoch is left
-   * unchanged so that the node can still start. This is safe because nothing can be written and writer.lock excludes others.
+   * Takes over the file by incrementing the epoch, which fences off any earlier writer. If the disk
+   * is full, the epoch is left unchanged so that the node can still start. This is safe because
+   * nothing can be written and writer.lock excludes others.
    *
-   * RETURNING is avoided because better-sqlite3 does not report a COMMIT that fails after returning a row. @throws SQLite's error
+   * RETURNING is avoided because better-sqlite3 does not report a COMMIT that fails after returning
+   * a row. @throws SQLite's error
    */
   claim(database: Database): void {
     try {
@@ -145,8 +155,9 @@ export class MetaTable {
   }
 
   /**
-   * Runs BEGIN IMMEDIATE, which locks out other writers. @throws EngineFault if a newer writer has taken over the file, or
-   * FileChanged if another program has written to the file since it was opened or is keeping it locked
+   * Runs BEGIN IMMEDIATE, which locks out other writers. @throws EngineFault if a newer writer has
+   * taken over the file, or FileChanged if another program has written to the file since it was
+   * opened or is keeping it locked
    */
   begin(appliedIndex: number): void {
     this.#lock();
@@ -163,7 +174,10 @@ export class MetaTable {
     throw new FileChanged(WRITTEN);
   }
 
-  /** Acquires the write lock, waiting up to the busy timeout. The node's other processes never hold this lock for long. */
+  /**
+   * Acquires the write lock, waiting up to the busy timeout. The node's other processes never hold
+   * this lock for long.
+   */
   #lock(): void {
     try {
       this.#begin.run();
@@ -173,7 +187,10 @@ export class MetaTable {
     }
   }
 
-  /** Call this outside a transaction. @throws FileChanged if another program has written to the file */
+  /**
+   * Call this outside a transaction.
+   * @throws FileChanged if another program has written to the file
+   */
   checkUnchanged(): void {
     if (this.#version.get() !== this.#opened) throw new FileChanged(WRITTEN);
   }
@@ -187,7 +204,9 @@ export class MetaTable {
     this.#configuration = configuration;
   }
 
-  /** Stores the state and commits the transaction. `settings` is null if the settings are unchanged. */
+  /**
+   * Stores the state and commits the transaction. `settings` is null if the settings are unchanged.
+   */
   commit({ applied, timeMs, nextSession }: MetaState, settings: string | null): void {
     this.#update.run(
       BigInt(applied.index),
@@ -210,7 +229,10 @@ function checkFormat(database: Database): void {
   throw new EngineFault(`cannot open the database: ${why}`);
 }
 
-/** Creates Balsa's internal tables if they are missing. A new database records the given entry as its last applied entry. */
+/**
+ * Creates Balsa's internal tables if they are missing. A new database records the given entry as
+ * its last applied entry.
+ */
 export function addOwnTables(database: Database, { index, term }: EntryId): void {
   database.exec(`
     BEGIN IMMEDIATE;
@@ -225,8 +247,8 @@ export function addOwnTables(database: Database, { index, term }: EntryId): void
 /**
  * Prepares a database file for a writer.
  *
- * @throws EngineFault if the file has user tables but no Balsa tables, since the other nodes would lack that data, or if Balsa's
- * tables have a different format version.
+ * @throws EngineFault if the file has user tables but no Balsa tables, since the other nodes would
+ *   lack that data, or if Balsa's tables have a different format version.
  */
 export function prepareFile(database: Database): void {
   const [own, all] = database

@@ -1,4 +1,7 @@
-/** The databases that are moving to or from this cluster, or have left it. The table is in catalog.db. */
+/**
+ * The databases that are moving to or from this cluster, or have left it. The table is in
+ * catalog.db.
+ */
 
 import type { Database } from "better-sqlite3";
 import { noSuchDatabase } from "../../../model/databases.ts";
@@ -14,7 +17,9 @@ const MOVE_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_move(
   PRIMARY KEY (name, ticket)
 ) WITHOUT ROWID`;
 
-/** Reads and writes the table through a connection to catalog.db, in that connection's transaction. */
+/**
+ * Reads and writes the table through a connection to catalog.db, in that connection's transaction.
+ */
 export class MoveTable {
   readonly #database: Database;
 

@@ -23,7 +23,10 @@ export interface SavedRange {
   readonly last: LogIndex;
 }
 
-/** Works in the transaction of a connection to the file with the catalog, which must list the database. */
+/**
+ * Works in the transaction of a connection to the file with the catalog, which must list the
+ * database.
+ */
 export class QuarantineTable {
   readonly #database: Database;
 
@@ -69,7 +72,10 @@ export class QuarantineTable {
     return range === undefined || range.count === 0 ? null : range;
   }
 
-  /** Zeroes the space that a statement frees, so that no saved entry outlasts a drop. Inserts free space in page splits. */
+  /**
+   * Zeroes the space that a statement frees, so that no saved entry outlasts a drop. Inserts free
+   * space in page splits.
+   */
   #erasing(sql: string, ...args: unknown[]): void {
     this.#database.pragma("secure_delete = ON");
     try {

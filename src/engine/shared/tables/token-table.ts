@@ -1,8 +1,10 @@
 /**
- * The tokens that are limited to one database: a table in catalog.db, which the first of them creates.
+ * The tokens that are limited to one database: a table in catalog.db, which the first of them
+ * creates.
  *
- * They are added and removed by the same settings as users' tokens, but there are too many to store them with the settings.
- * The settings only count the revocations, which tells a node when to check the tokens that it has cached.
+ * They are added and removed by the same settings as users' tokens, but there are too many to store
+ * them with the settings. The settings only count the revocations, which tells a node when to check
+ * the tokens that it has cached.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -49,12 +51,18 @@ export class TokenReader {
     return this.#statements()?.database.all(database) ?? [];
   }
 
-  /** Whether a database has a token that can write, and that may therefore have created its triggers and views. */
+  /**
+   * Whether a database has a token that can write, and that may therefore have created its triggers
+   * and views.
+   */
   canWrite(database: string): boolean {
     return this.of(database).some(({ role }) => role === "write");
   }
 
-  /** Returns null until the table exists. It is never dropped, and the writer replaces its connection when it rolls back. */
+  /**
+   * Returns null until the table exists. It is never dropped, and the writer replaces its
+   * connection when it rolls back.
+   */
   #statements() {
     if (this.#select !== null) return this.#select;
     const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_token'";
@@ -98,7 +106,10 @@ export class TokenTable extends TokenReader {
     return token !== null && JSON.stringify(this.find(token.sha256)) === JSON.stringify(token);
   }
 
-  /** Applies a setting that this table handles. @returns null on success, or the reason for the failure */
+  /**
+   * Applies a setting that this table handles.
+   * @returns null on success, or the reason for the failure
+   */
   set(setting: Setting): BalsaError | null {
     if (setting.value === "") {
       this.#remove("sha256", setting.name.slice(TOKEN_SETTING.length));

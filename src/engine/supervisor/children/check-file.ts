@@ -1,4 +1,7 @@
-/** Checks one database file within a budget. A file can make the check fail only by being reported as damaged or unchecked. */
+/**
+ * Checks one database file within a budget. A file can make the check fail only by being reported
+ * as damaged or unchecked.
+ */
 
 import type { CheckResult } from "../../../ports/snapshot.ts";
 import { fileSize } from "../../../std/files.ts";

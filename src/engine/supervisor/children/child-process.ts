@@ -1,4 +1,7 @@
-/** The node's side of a child process. It starts and kills the process, exchanges frames, and reports why it exited. */
+/**
+ * The node's side of a child process. It starts and kills the process, exchanges frames, and
+ * reports why it exited.
+ */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import type { Duplex, Readable } from "node:stream";
@@ -19,7 +22,9 @@ import { HEAP_LIMITS_MIB } from "../../shared/ipc/heap-limits.ts";
 import { type ChildArguments, type ChildRole, encodeJson } from "../../shared/ipc/pipe-messages.ts";
 
 export interface ChildOptions {
-  /** The data directory. SQLite's temporary files go there, because /tmp may be small or read-only. */
+  /**
+   * The data directory. SQLite's temporary files go there, because /tmp may be small or read-only.
+   */
   readonly dir: string;
   /** The program and its initial arguments. Defaults to Node.js with the built entry point. */
   readonly command?: readonly string[] | undefined;
@@ -85,7 +90,10 @@ export class EngineProcess {
     }
   }
 
-  /** Assigns the process its role. This can be done only once. If the process has already exited, `exited` is emitted. */
+  /**
+   * Assigns the process its role. This can be done only once. If the process has already exited,
+   * `exited` is emitted.
+   */
   become(given: ChildArguments, events: ChildEvents): void {
     invariant(this.#events === null, `the process is already a ${this.#role}`);
     this.#events = events;
@@ -103,13 +111,19 @@ export class EngineProcess {
     setImmediate(() => this.#flush());
   }
 
-  /** Makes the process flush its buffered responses and send a POKED frame, even during a query. It interrupts `job` first. */
+  /**
+   * Makes the process flush its buffered responses and send a POKED frame, even during a query. It
+   * interrupts `job` first.
+   */
   poke(job = 0): void {
     if (this.#ended || this.#watchdog === null || this.#watchdog.writableLength > 0) return;
     this.#watchdog.write(new Uint8Array(Float64Array.of(job).buffer));
   }
 
-  /** Sends SIGKILL. @param why the exit reason to report, unless a reason has already been recorded */
+  /**
+   * Sends SIGKILL.
+   * @param why the exit reason to report, unless a reason has already been recorded
+   */
   kill(why: string): void {
     if (this.#ended) return;
     this.#why ??= why;
@@ -123,10 +137,12 @@ export class EngineProcess {
 
   #spawn(): void {
     const { command, logger, dir, runsProcedures } = this.#options;
-    // Node 20 parses all extra certificates before it starts, and only a procedure module could use them.
+    // Node 20 parses all extra certificates before it starts, and only a procedure module could use
+    // them.
     const certificates = runsProcedures === true ? {} : { NODE_EXTRA_CA_CERTS: undefined };
     const [program, ...first] = command ?? [process.execPath, ...V8_FLAGS, NO_REQUIRE_ESM, ENTRY];
-    // Pipes 3 and 4 are socket pairs whose other ends close on exec, so no other child inherits them.
+    // Pipes 3 and 4 are socket pairs whose other ends close on exec, so no other child inherits
+    // them.
     const child = spawn(program ?? process.execPath, first, {
       stdio: ["ignore", "ignore", "pipe", "pipe", "pipe"],
       env: { ...ownEnvironment(), ...certificates, TZ: "UTC", SQLITE_TMPDIR: dir },
@@ -205,5 +221,8 @@ export class EngineProcess {
 
 /** Children run the built program even if the node runs from source. */
 const ENTRY = fileURLToPath(packageFile("dist/engine/child-main.js"));
-/** Procedures must not require ES modules. With this flag, packages that also ship CommonJS resolve to that instead. */
+/**
+ * Procedures must not require ES modules. With this flag, packages that also ship CommonJS resolve
+ * to that instead.
+ */
 const NO_REQUIRE_ESM = "--no-experimental-require-module";

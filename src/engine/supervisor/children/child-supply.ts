@@ -1,7 +1,8 @@
 /**
  * Starts child processes, and keeps a spare one in reserve (docs/decisions/nodes.md#processes).
  *
- * The spare has already loaded its program and can assume any role within milliseconds. A cold start takes 100 ms or more.
+ * The spare has already loaded its program and can assume any role within milliseconds. A cold
+ * start takes 100 ms or more.
  */
 
 import type { Logger } from "../../../ports/environment.ts";
@@ -21,7 +22,10 @@ export interface ChildSupplyOptions {
   readonly logger: Logger;
 }
 
-/** The delay before starting a new spare, because the host is usually busy right after a spare has been used. */
+/**
+ * The delay before starting a new spare, because the host is usually busy right after a spare has
+ * been used.
+ */
 const REFILL_MS = 250;
 const REFILL_MS_MAX = 30_000;
 

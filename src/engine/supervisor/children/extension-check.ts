@@ -1,4 +1,6 @@
-/** Test-loads extensions in a separate process when a node starts, because they may crash or hang. */
+/**
+ * Test-loads extensions in a separate process when a node starts, because they may crash or hang.
+ */
 
 import { BalsaError } from "../../../model/errors.ts";
 import type { Extension, KnownExtension } from "../../../model/extension.ts";
@@ -40,7 +42,10 @@ export async function checkExtensions(
   return known;
 }
 
-/** @throws BalsaError INVALID_ARGUMENT if two extensions define the same name, because one would silently override the other */
+/**
+ * @throws BalsaError INVALID_ARGUMENT if two extensions define the same name, because one would
+ *   silently override the other
+ */
 export function checkDistinctNames(known: readonly KnownExtension[]): void {
   for (const kind of ["functions", "collations", "modules"] as const) {
     const owners = new Map<string, string>();

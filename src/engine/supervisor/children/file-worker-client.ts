@@ -2,7 +2,8 @@
  * Runs jobs on database files in a child process, and kills it if a job exceeds its budget
  * (docs/decisions/backups.md#damaged-databases).
  *
- * A schema can make one SQLite call run for hours or crash. One process serves many jobs, and is replaced after it has died.
+ * A schema can make one SQLite call run for hours or crash. One process serves many jobs, and is
+ * replaced after it has died.
  */
 
 import { deserialize, serialize } from "node:v8";
@@ -29,14 +30,18 @@ export class Abandoned {
   }
 }
 
-/** Runs one job at a time. Both methods reject with the job's own error, or if the worker has been closed. */
+/**
+ * Runs one job at a time. Both methods reject with the job's own error, or if the worker has been
+ * closed.
+ */
 export interface FileWorker {
   readonly isClosed: boolean;
   /** Runs a job that evaluates none of a user's expressions. */
   run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>>;
   /**
    * Runs a job within the budget for a file of this size.
-   * @param extraMs further CPU time. Such a job gets more memory too, and has no limits if the time is infinite
+   * @param extraMs further CPU time. Such a job gets more memory too, and has no limits if the time
+   *   is infinite
    */
   attempt<N extends JobName>(
     name: N,
@@ -104,7 +109,10 @@ export class ProcessFileWorker implements ControlledWorker {
   #child: Child | null = null;
   /** A process that fails before it is ready says nothing about a file. */
   #isReady = false;
-  /** How much memory the process may have kept from jobs with extra time. It does not count against other jobs. */
+  /**
+   * How much memory the process may have kept from jobs with extra time. It does not count against
+   * other jobs.
+   */
   #retainedBytes = 0;
   #exited: Promise<void> = Promise.resolve();
   #job: Job | null = null;
@@ -245,7 +253,10 @@ export interface FileWorkerOptions {
 
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
 
-/** Provides a worker without a running node. Its process starts with the first job, and has exited when this function returns. */
+/**
+ * Provides a worker without a running node. Its process starts with the first job, and has exited
+ * when this function returns.
+ */
 export async function withFileWorker<T>(
   { dir, extensions, signal, budget, logger = SILENT, runsProcedures = false }: FileWorkerOptions,
   use: (worker: FileWorker) => Promise<T>,

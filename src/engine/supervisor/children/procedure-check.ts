@@ -8,7 +8,10 @@ import { withFileWorker } from "./file-worker-client.ts";
 /** Time limit for importing the module, including process startup. */
 const budget = { runMsMax: 10_000 };
 
-/** Records an unread module or tries out recorded code. Returns the code, or the reason why it cannot be used. */
+/**
+ * Records an unread module or tries out recorded code. Returns the code, or the reason why it
+ * cannot be used.
+ */
 export function checkProcedures(code: ProcedureCode, logger: Logger): Promise<ProcedureCode> {
   const options = { dir: "", extensions: [], logger, budget, runsProcedures: true };
   return withFileWorker(options, (worker) => worker.run("tryProcedures", code)).catch(

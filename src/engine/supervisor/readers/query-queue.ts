@@ -13,7 +13,8 @@ export class QueryQueue {
 
   /**
    * @param readersOf counts the readers that a user occupies
-   * @param isThrottled whether a query must wait for its own user's queries, so that other users overtake it
+   * @param isThrottled whether a query must wait for its own user's queries, so that other users
+   *   overtake it
    */
   constructor(readersOf: (user: string) => number, isThrottled = (_: PooledQuery) => false) {
     this.#isThrottled = isThrottled;
@@ -40,7 +41,10 @@ export class QueryQueue {
       this.#queueOf(user).putBack(queries.filter((query) => query.user === user));
   }
 
-  /** Returns the next query from the user occupying the fewest readers, without removing it from the queue. */
+  /**
+   * Returns the next query from the user occupying the fewest readers, without removing it from the
+   * queue.
+   */
   first(): PooledQuery | null {
     if (this.#only !== null) {
       const query = this.#only.first();

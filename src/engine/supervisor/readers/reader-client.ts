@@ -1,7 +1,8 @@
 /**
  * The node's side of one reader process.
  *
- * The process executes its queries in order. This class tracks those queries and how long the first has been running.
+ * The process executes its queries in order. This class tracks those queries and how long the first
+ * has been running.
  */
 
 import { databaseOfUser } from "../../../model/database-tokens.ts";
@@ -22,11 +23,14 @@ import type { ChildSupply } from "../children/child-supply.ts";
 import type { PooledQuery } from "./pooled-query.ts";
 import { WarmUp } from "./warm-up.ts";
 
-/** Maximum number of queries in flight. This is enough to ensure that the process never has to wait for the node. */
+/**
+ * Maximum number of queries in flight. This is enough to ensure that the process never has to wait
+ * for the node.
+ */
 const IN_FLIGHT_MAX = 64;
 /**
- * Up to this many queries from one event loop turn go to the same reader even if another is idle, because waking a
- * reader costs more than running them.
+ * Up to this many queries from one event loop turn go to the same reader even if another is idle,
+ * because waking a reader costs more than running them.
  */
 const TOGETHER_MAX = 32;
 /** Maximum number of chunks that the process may prefetch for a stream. */
@@ -39,7 +43,10 @@ const MEMORY_MS = 10;
 interface SentQuery {
   readonly id: number;
   readonly user: string;
-  /** The query, or null if it was cancelled or moved to another reader. The process sends a response either way. */
+  /**
+   * The query, or null if it was cancelled or moved to another reader. The process sends a response
+   * either way.
+   */
   query: PooledQuery | null;
   /** Maximum execution time. */
   deadlineMs: number;
@@ -53,7 +60,10 @@ export interface ReaderEvents {
   progressed(): void;
   /** Called during a long query, when the reader's `memoryBytes` has been updated. */
   memoryUsed(reader: ReaderClient): void;
-  /** The running query has turned out to be a stream, so the queries behind it must move to other readers. */
+  /**
+   * The running query has turned out to be a stream, so the queries behind it must move to other
+   * readers.
+   */
   redistribute(reader: ReaderClient): void;
   exited(reader: ReaderClient, reason: string): void;
 }
@@ -76,18 +86,27 @@ export class ReaderClient {
   #streamSinceMs = 0;
   /** The last log entry in the snapshot that the process is currently reading. */
   #appliedIndex = 0;
-  /** The first query's execution time up to `#runningSinceMs`. For a stream, it is counted from the last chunk. */
+  /**
+   * The first query's execution time up to `#runningSinceMs`. For a stream, it is counted from the
+   * last chunk.
+   */
   #ranMs = 0;
   #runningSinceMs = 0;
   #receivedAtMs = 0;
   #idleSinceMs = 0;
-  /** True if the process has no buffered responses, which means that it is executing the first query. */
+  /**
+   * True if the process has no buffered responses, which means that it is executing the first
+   * query.
+   */
   #isFlushed = false;
   /** True if the first query is slow, in which case the reader accepts no further queries. */
   isStalled = false;
   /** True if the first query was past its deadline at the last check. */
   isOverdue = false;
-  /** The resident memory without open databases that the process last reported, or 0 if it has never run a long query. */
+  /**
+   * The resident memory without open databases that the process last reported, or 0 if it has never
+   * run a long query.
+   */
   memoryBytes = 0;
 
   constructor(supply: ChildSupply, events: ReaderEvents) {
@@ -123,7 +142,10 @@ export class ReaderClient {
     return this.#sent.flatMap(({ query }) => query ?? []);
   }
 
-  /** Whether the process is known to be executing the first query. Otherwise it may have finished and buffered the response. */
+  /**
+   * Whether the process is known to be executing the first query. Otherwise it may have finished
+   * and buffered the response.
+   */
   get isCertain(): boolean {
     return this.#isFlushed || this.#sent.length === 1;
   }
@@ -142,7 +164,10 @@ export class ReaderClient {
     return this.#sent.length < IN_FLIGHT_MAX && this.running?.alone !== true;
   }
 
-  /** Whether queries from this event loop turn are being collected for this reader, and there is room for more. */
+  /**
+   * Whether queries from this event loop turn are being collected for this reader, and there is
+   * room for more.
+   */
   get isGathering(): boolean {
     return this.#child?.isGathering === true && this.#sent.length < TOGETHER_MAX;
   }
@@ -214,7 +239,10 @@ export class ReaderClient {
     return true;
   }
 
-  /** Cancels all queries except the first, and returns them so that they can be reassigned to other readers. */
+  /**
+   * Cancels all queries except the first, and returns them so that they can be reassigned to other
+   * readers.
+   */
   takeBackWaiting(): PooledQuery[] {
     const queries = this.#sent.slice(1).flatMap(({ query }) => query ?? []);
     for (const query of queries) this.cancel(query);
@@ -228,7 +256,10 @@ export class ReaderClient {
     return queries;
   }
 
-  /** Returns the first query's execution time, excluding the time that it spent waiting for its client. */
+  /**
+   * Returns the first query's execution time, excluding the time that it spent waiting for its
+   * client.
+   */
   ranMs(nowMs: number): number {
     if (this.#sent.length === 0) return 0;
     return this.#ranMs + (this.isPaused ? 0 : nowMs - this.#runningSinceMs);
@@ -248,7 +279,9 @@ export class ReaderClient {
     return this.#sent.length === 0 ? nowMs - this.#idleSinceMs : 0;
   }
 
-  /** Asks an unresponsive process to flush its buffered responses, and then polls its memory use. */
+  /**
+   * Asks an unresponsive process to flush its buffered responses, and then polls its memory use.
+   */
   pokeIfSilent(nowMs: number, afterMs: number): void {
     if (this.isPaused) return;
     const silentMs = nowMs - this.#receivedAtMs;
@@ -340,7 +373,8 @@ export class ReaderClient {
     // The process never buffers a chunk of an unfinished query.
     this.#isFlushed = true;
     first.ahead -= 1;
-    // The statements in a read-only transaction share one deadline. A stream's deadline restarts with each chunk.
+    // The statements in a read-only transaction share one deadline. A stream's deadline restarts
+    // with each chunk.
     const isStream = first.query !== null && first.query.statement.length > 0;
     this.#ranMs = isStream ? 0 : this.#ranMs + nowMs - this.#runningSinceMs;
     if (isStream) this.isOverdue = false;
@@ -357,7 +391,10 @@ export class ReaderClient {
     this.#events.progressed();
   }
 
-  /** Removes a query that the process has finished. @returns the query, or null if it was cancelled or moved */
+  /**
+   * Removes a query that the process has finished.
+   * @returns the query, or null if it was cancelled or moved
+   */
   #end(id: number, nowMs: number): PooledQuery | null {
     // Responses arrive in order, except for queries that were cancelled before they started.
     const at = this.#sent[0]?.id === id ? 0 : this.#sent.findIndex((sent) => sent.id === id);

@@ -3,11 +3,14 @@
  *
  * - Short queries are sent in batches to the least busy reader.
  * - A long query gets a reader to itself, and the queries behind it move to another reader.
- * - A query that overruns its deadline or keeps running after cancellation is stopped by killing its reader.
+ * - A query that overruns its deadline or keeps running after cancellation is stopped by killing
+ *   its reader.
  * - If queries are waiting and no reader is free, another process is started, up to `readersMax`.
  *   At that limit, readers are reclaimed from old streams and from streams with slow clients.
- * - If the readers use too much memory together, some are stopped, and their queries wait for the remaining ones.
- * - Users are served round-robin. If a user has to wait, a reader is reclaimed from a user who occupies more readers.
+ * - If the readers use too much memory together, some are stopped, and their queries wait for the
+ *   remaining ones.
+ * - Users are served round-robin. If a user has to wait, a reader is reclaimed from a user who
+ *   occupies more readers.
  */
 
 import { availableParallelism } from "node:os";
@@ -38,7 +41,10 @@ export interface ReaderPoolOptions {
   readonly untrusted?: Engine["untrusted"];
   readonly readersMin: number;
   readonly readersMax: number;
-  /** Maximum number of queries per user that may wait for a reader. Further queries fail with OVERLOADED. */
+  /**
+   * Maximum number of queries per user that may wait for a reader. Further queries fail with
+   * OVERLOADED.
+   */
   readonly waitingMax: number;
   /** A stream that reaches this age is aborted if other queries are waiting for a reader. */
   readonly snapshotMsMax: number;
@@ -65,9 +71,15 @@ const IDLE_MS_MAX = 30_000;
 const REDUCED_MS = 5_000;
 /** The part of a reader's resident memory that is program code, which all processes share. */
 const SHARED_BYTES = 32 * 1024 * 1024;
-/** The private memory of a reader that has only run short queries, and has therefore not reported its memory use. */
+/**
+ * The private memory of a reader that has only run short queries, and has therefore not reported
+ * its memory use.
+ */
 const IDLE_BYTES = 32 * 1024 * 1024;
-/** How long a token's reads wait after a kill. Otherwise one tenant could keep all readers restarting. */
+/**
+ * How long a token's reads wait after a kill. Otherwise one tenant could keep all readers
+ * restarting.
+ */
 const DELAY_MS = 2_000;
 const RESTART_MS_MAX = 5_000;
 const CLOSE_MS_MAX = 1_000;
@@ -99,7 +111,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   #idleTimer: NodeJS.Timeout | null = null;
   /** Counts the processes that were replaced, by cause. */
   readonly restarts = new EventCounter(["memory", "deadline", "crash"]);
-  /** The number of processes that have not exited yet, including those that were removed from the pool. */
+  /**
+   * The number of processes that have not exited yet, including those that were removed from the
+   * pool.
+   */
   #processes = 0;
   #onClosed: (() => void) | null = null;
   #onSuspended: (() => void) | null = null;
@@ -144,7 +159,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     }
   }
 
-  /** Aborts the long reads of these databases' tokens, because all databases would wait for the checkpoint of a huge WAL. */
+  /**
+   * Aborts the long reads of these databases' tokens, because all databases would wait for the
+   * checkpoint of a huge WAL.
+   */
   endTokenReads(databases: readonly string[]): void {
     for (const reader of [...this.#readers]) {
       if (!reader.isOccupied || !databases.includes(databaseOfUser(reader.user) ?? "")) continue;
@@ -236,7 +254,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     setImmediate(() => this.#notifyIfEmpty());
   }
 
-  // --- events of queries ------------------------------------------------------------------------------------------
+  // --- events of queries -------------------------------------------------------------------------
 
   fetched(query: PooledQuery): void {
     for (const reader of this.#readers) reader.fetch(query);
@@ -256,7 +274,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#dispatch();
   }
 
-  // --- events of readers ------------------------------------------------------------------------------------------
+  // --- events of readers -------------------------------------------------------------------------
 
   ready(): void {
     this.#failedStarts = 0;
@@ -269,8 +287,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Enforces the memory limit. The first time, the query is retried in isolation, because earlier queries may have used the
-   * memory.
+   * Enforces the memory limit. The first time, the query is retried in isolation, because earlier
+   * queries may have used the memory.
    */
   memoryUsed(reader: ReaderClient): void {
     const { running: query, memoryBytes: bytes } = reader;
@@ -299,7 +317,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#dispatch();
   }
 
-  // --- queries ----------------------------------------------------------------------------------------------------
+  // --- queries -----------------------------------------------------------------------------------
 
   #refusal(user: string): Failure | null {
     if (this.#state === "closed") return failure("CLOSED", "the node is closing");
@@ -331,7 +349,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#tickTimer ??= setTimeout(() => this.#tick(), TICK_MS).unref();
   }
 
-  /** Picks the least busy reader. The oldest readers are preferred, so that surplus readers become idle and exit. */
+  /**
+   * Picks the least busy reader. The oldest readers are preferred, so that surplus readers become
+   * idle and exit.
+   */
   #leastBusy(query: PooledQuery): ReaderClient | null {
     let best: ReaderClient | null = null;
     for (const reader of this.#confinement(query.user) ?? this.#readers) {
@@ -342,11 +363,15 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     return best;
   }
 
-  /** A tenant's token must leave one reader to the others. @returns its readers if it may use no further one, or null */
+  /**
+   * A tenant's token must leave one reader to the others.
+   * @returns its readers if it may use no further one, or null
+   */
   #confinement(user: string): ReaderClient[] | null {
     if (databaseOfUser(user) === null) return null;
     const countMax = this.#readersMax - 1;
-    // A paused stream does not count, because its client may be waiting for this read, and `#makeRoom` can end it.
+    // A paused stream does not count, because its client may be waiting for this read, and
+    // `#makeRoom` can end it.
     const own = [...this.#readers].filter((reader) => reader.serves(user) && !reader.isPaused);
     return countMax === 0 || own.length < countMax ? null : own;
   }
@@ -363,7 +388,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     reader.pokeIfSilent(nowMs, TICK_MS);
     const ranMs = reader.ranMs(nowMs);
     if (ranMs > reader.deadlineMs) {
-      // If this thread was delayed, the response may simply be unread, so only the second check is reliable.
+      // If this thread was delayed, the response may simply be unread, so only the second check is
+      // reliable.
       if (reader.isOverdue) this.#stopOverdue(reader, ranMs);
       reader.isOverdue = true;
       return;
@@ -395,7 +421,7 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     query.fail(reason);
   }
 
-  // --- processes --------------------------------------------------------------------------------------------------
+  // --- processes ---------------------------------------------------------------------------------
 
   get #readersMax(): number {
     const { readersMax, untilMs } = this.#reduced;
@@ -403,8 +429,9 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Stops readers while all of them together use too much memory, and keeps the pool smaller for a while. It chooses the reader
-   * that loses the least work, so the oldest query finishes. A stream comes last, because it cannot be retried.
+   * Stops readers while all of them together use too much memory, and keeps the pool smaller for a
+   * while. It chooses the reader that loses the least work, so the oldest query finishes. A stream
+   * comes last, because it cannot be retried.
    */
   #shareMemory(): void {
     const readers = [...this.#readers];
@@ -425,7 +452,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     if (this.#readers.size < readers.length) this.#shareMemory();
   }
 
-  /** Kills a reader in order to stop its running query. Its other queries are retried on other readers. */
+  /**
+   * Kills a reader in order to stop its running query. Its other queries are retried on other
+   * readers.
+   */
   #stop(reader: ReaderClient, cause: "memory" | "deadline", why: string): void {
     this.restarts.add(cause);
     this.#options.supply.logger.warn({ pid: reader.pid, why }, "killing a reader process");
@@ -443,7 +473,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     }, DELAY_MS).unref();
   }
 
-  /** Kills a reader and returns its queries. Those that have not returned rows yet wait for another reader. */
+  /**
+   * Kills a reader and returns its queries. Those that have not returned rows yet wait for another
+   * reader.
+   */
   #remove(reader: ReaderClient, why: string): PooledQuery[] {
     this.#readers.delete(reader);
     const queries = reader.takeBackAll();
@@ -466,7 +499,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Retries the queries of a reader that crashed, except for a query that has crashed a reader twice.
+   * Retries the queries of a reader that crashed, except for a query that has crashed a reader
+   * twice.
    * If it is unclear which query was running, each is retried in isolation.
    */
   #retryQueries(reader: ReaderClient, reason: string): void {
@@ -502,7 +536,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     }
   }
 
-  /** Starts a reader if queries have waited long enough. If the pool is at its maximum size, aborts a paused stream instead. */
+  /**
+   * Starts a reader if queries have waited long enough. If the pool is at its maximum size, aborts
+   * a paused stream instead.
+   */
   #makeRoom(user: string): void {
     const nowMs = performance.now();
     if (nowMs - this.#pressedSinceMs < GROW_MS || this.#failedStarts > 0) return;
@@ -512,7 +549,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     this.#reclaimFor(user, nowMs);
   }
 
-  /** Aborts the stream that has been waiting longest for its client, beyond the time limit, among the heaviest users. */
+  /**
+   * Aborts the stream that has been waiting longest for its client, beyond the time limit, among
+   * the heaviest users.
+   */
   #endPausedStream(nowMs: number): void {
     let longest: ReaderClient | null = null;
     const share = ({ running }: ReaderClient) => this.#occupiedBy(running?.user).length;
@@ -539,8 +579,8 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Aborts one query belonging to the user who occupies the most readers, if that user has at least two more readers than
-   * the waiting `user`.
+   * Aborts one query belonging to the user who occupies the most readers, if that user has at least
+   * two more readers than the waiting `user`.
    */
   #reclaimFor(user: string, nowMs: number): void {
     const readers = [...this.#readers];

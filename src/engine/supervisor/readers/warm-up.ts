@@ -1,6 +1,7 @@
 /**
  * Detects that a reader is busy opening databases rather than running queries.
- * More readers would not help then, on this node or another, because each would have to open all of them too.
+ * More readers would not help then, on this node or another, because each would have to open all of
+ * them too.
  */
 
 import { IDLE_SECONDS } from "../../shared/sqlite/open-files.ts";
@@ -9,7 +10,10 @@ import { IDLE_SECONDS } from "../../shared/sqlite/open-files.ts";
 const PERIOD_MS = 1_000 * IDLE_SECONDS;
 /** The weight of a query in the moving average. */
 const WEIGHT = 1 / 32;
-/** Opening costs about ten short queries, so it takes most of the time if it precedes this part of them. */
+/**
+ * Opening costs about ten short queries, so it takes most of the time if it precedes this part of
+ * them.
+ */
 const COLD_PART_MIN = 1 / 10;
 /** A reader that has been silent for this long is running a slow query. */
 const SILENT_MS = 200;

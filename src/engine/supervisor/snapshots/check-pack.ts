@@ -1,4 +1,7 @@
-/** Checks each database of a pack within its own budget: before the pack is archived, and after it has been received. */
+/**
+ * Checks each database of a pack within its own budget: before the pack is archived, and after it
+ * has been received.
+ */
 
 import { rm } from "node:fs/promises";
 import { join } from "node:path";
@@ -17,7 +20,8 @@ import { checkFile, findingText } from "../children/check-file.ts";
 import type { FileWorker } from "../children/file-worker-client.ts";
 
 /**
- * Checks a received pack, and moves its files into the directory `dir`. A damaged database is quarantined.
+ * Checks a received pack, and moves its files into the directory `dir`. A damaged database is
+ * quarantined.
  *
  * @param mainPath the receiver's main.db, if its own files may replace damaged ones
  * @returns a line for each database that is damaged or was not checked
@@ -58,7 +62,10 @@ export async function checkSnapshot(
   return findings;
 }
 
-/** Checks all databases of a pack, including their indexes, and reads all of their values. The pack stays unchanged. */
+/**
+ * Checks all databases of a pack, including their indexes, and reads all of their values. The pack
+ * stays unchanged.
+ */
 export async function checkCopy(
   worker: FileWorker,
   pack: string,

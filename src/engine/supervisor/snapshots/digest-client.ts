@@ -47,7 +47,9 @@ export class RoundReader implements RunningDigest {
   #worker: ControlledWorker | null = null;
   #isCancelled = false;
   #files: readonly RoundFile[] = [];
-  /** Files in service that had no snapshot. Their integrity check shows whether they are damaged. */
+  /**
+   * Files in service that had no snapshot. Their integrity check shows whether they are damaged.
+   */
   readonly #unopened = new Set<RoundFile>();
   #total = 0;
   #next: number | undefined;

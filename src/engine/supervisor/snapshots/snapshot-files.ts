@@ -1,5 +1,6 @@
 /**
- * Manages a node's snapshot files: the copies that it serves to other nodes, and the snapshot that it is fetching.
+ * Manages a node's snapshot files: the copies that it serves to other nodes, and the snapshot that
+ * it is fetching.
  *
  * Child processes copy and check entire files, while this class reads and writes individual chunks.
  */
@@ -54,7 +55,10 @@ export interface SnapshotFilesOptions {
 
 /** Maximum number of copies. Each one is as large as the database. */
 const COPIES_MAX = 2;
-/** Below this size, it is not worth copying the local database to avoid transferring identical pages. */
+/**
+ * Below this size, it is not worth copying the local database to avoid transferring identical
+ * pages.
+ */
 const SEED_BYTES_MIN = 1024 * 1024;
 const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
 
@@ -67,7 +71,10 @@ interface Copy {
   readonly file: FileHandle;
   readonly hashes: FileHandle;
   users: number;
-  /** True if the database has been replaced since the copy was made, possibly because it contained incorrect data. */
+  /**
+   * True if the database has been replaced since the copy was made, possibly because it contained
+   * incorrect data.
+   */
   isStale: boolean;
   expiry: NodeJS.Timeout | null;
 }
@@ -100,7 +107,7 @@ export class ProcessSnapshotFiles
     this.#onDamage = listener;
   }
 
-  // --- copies for other nodes ---------------------------------------------------------------------------------
+  // --- copies for other nodes --------------------------------------------------------------------
 
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void {
     notify(this.#offer(atLeast, id, null), done);
@@ -244,7 +251,7 @@ export class ProcessSnapshotFiles
     await removeFiles(copy.path, `${copy.path}-wal`, `${copy.path}-shm`, copy.hashesPath);
   }
 
-  // --- fetching a snapshot ------------------------------------------------------------------------------------
+  // --- fetching a snapshot -----------------------------------------------------------------------
 
   begun(): string | null {
     return this.#begun;
@@ -291,7 +298,10 @@ export class ProcessSnapshotFiles
     return incoming;
   }
 
-  /** Each copy has its own path, so that a writer never installs a later, incomplete one in its place. */
+  /**
+   * Each copy has its own path, so that a writer never installs a later, incomplete one in its
+   * place.
+   */
   receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string {
     if (this.#repairPath !== null) removeDatabaseFiles(this.#repairPath);
     this.#repairPath = this.#options.directory.repair(++this.#copyNumber);
@@ -311,7 +321,9 @@ export class ProcessSnapshotFiles
     return new IncomingFile(await open(path, "wx+", PRIVATE_FILE), manifest, { check, ended() {} });
   }
 
-  /** Starts from a copy of this node's own database, so that identical pages are not transferred. */
+  /**
+   * Starts from a copy of this node's own database, so that identical pages are not transferred.
+   */
   async #seed(): Promise<void> {
     const { directory, logger } = this.#options;
     try {
@@ -346,7 +358,11 @@ export class ProcessSnapshotFiles
     }
   }
 
-  /** Checks the database before the first writer starts. @returns its last applied entry @throws Error if it is damaged */
+  /**
+   * Checks the database before the first writer starts.
+   * @returns its last applied entry
+   * @throws Error if it is damaged
+   */
   inspect(): Promise<EntryId> {
     return this.#run("inspectCatalog", this.#options.directory.database);
   }
@@ -372,7 +388,7 @@ export class ProcessSnapshotFiles
     }
   }
 
-  // --- comparing ----------------------------------------------------------------------------------------------
+  // --- comparing ---------------------------------------------------------------------------------
 
   /** Whether a content digest is currently being computed. */
   get isDigesting(): boolean {
@@ -394,7 +410,7 @@ export class ProcessSnapshotFiles
     );
   }
 
-  // --- children -----------------------------------------------------------------------------------------------
+  // --- children ----------------------------------------------------------------------------------
 
   #run<N extends JobName>(name: N, input: JobInput<N>): Promise<JobResult<N>> {
     return this.#withWorker((worker) => worker.run(name, input));
@@ -426,7 +442,10 @@ export class ProcessSnapshotFiles
     for (const idle of this.#idle.splice(0)) idle();
   }
 
-  /** Stops all children and prevents new ones from starting, because the database is about to be replaced. */
+  /**
+   * Stops all children and prevents new ones from starting, because the database is about to be
+   * replaced.
+   */
   suspend(done: () => void): void {
     this.#suspended = true;
     this.#stopTasks(done);

@@ -1,4 +1,7 @@
-/** Rechecks a write's role and token, which may be revoked while the request is waiting or its transaction is open. */
+/**
+ * Rechecks a write's role and token, which may be revoked while the request is waiting or its
+ * transaction is open.
+ */
 
 import { databaseOfUser, outsideDatabase } from "../../../model/database-tokens.ts";
 import { isStagingName } from "../../../model/databases.ts";
@@ -46,7 +49,10 @@ export function denialOf(
   return own.role === "write" ? null : permissionDenied(user, needed);
 }
 
-/** Whether a client is completing the move of the database that it writes to. It may make no other catalog change. */
+/**
+ * Whether a client is completing the move of the database that it writes to. It may make no other
+ * catalog change.
+ */
 export function activatesOwnDatabase({ action, session, writeOptions }: ExecuteJob): boolean {
   if (session !== 0 || action.kind !== "batch" || writeOptions?.foreignKeys !== undefined)
     return false;

@@ -1,8 +1,9 @@
 /**
- * One file of the state machine, which is a database or the catalog: its connection, sessions and settings.
+ * One file of the state machine, which is a database or the catalog: its connection, sessions and
+ * settings.
  *
- * A write depends on one database and changes only that database, so its file can be committed and recovered on its own.
- * state-machine.ts decides when to commit, and in which order.
+ * A write depends on one database and changes only that database, so its file can be committed and
+ * recovered on its own. state-machine.ts decides when to commit, and in which order.
  */
 
 import { CATALOG } from "../../../model/databases.ts";
@@ -84,7 +85,10 @@ export interface ReplicatedDatabaseParts {
   readonly leader: LeaderParts;
   /** The database's id. It is absent for the catalog. */
   readonly id?: number;
-  /** Called before an entry is applied, with the time that it took on its leader, and with zeros afterward. */
+  /**
+   * Called before an entry is applied, with the time that it took on its leader, and with zeros
+   * afterward.
+   */
   readonly applying?: ((index: number, id: number, leaderMs: number) => void) | undefined;
   /** Returns the databases. It is present only for the catalog. */
   named?(): {
@@ -97,7 +101,10 @@ export interface ReplicatedDatabaseParts {
 /** Describes an entry that had different effects on this node than on the leader. */
 export interface Difference {
   readonly mismatch: DigestMismatch;
-  /** Stores the entry's result. It is null if the entry was only partly applied and must be rolled back. */
+  /**
+   * Stores the entry's result. It is null if the entry was only partly applied and must be rolled
+   * back.
+   */
   readonly keep: (() => void) | null;
 }
 
@@ -110,7 +117,10 @@ type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
 /** Maximum length of a mismatch's `detail`, which nodes compare. */
 const DETAIL_MAX = 500;
 const NONE_FAILED: readonly FailedStatement[] = [];
-/** The response to a request that begins a transaction with a sequence number that has already been used. */
+/**
+ * The response to a request that begins a transaction with a sequence number that has already been
+ * used.
+ */
 const ALREADY_ENDED: ExecuteOutcome = {
   kind: "failure",
   failure: failure(
@@ -152,7 +162,10 @@ export class ReplicatedDatabase {
   settled: Verdict | null = null;
   /** The encoded commands in the open transaction that this node has executed as leader. */
   proposals: Uint8Array[] = [];
-  /** How long the steps of the interactive transaction have run, or undefined if none is open or that is not measured. */
+  /**
+   * How long the steps of the interactive transaction have run, or undefined if none is open or
+   * that is not measured.
+   */
   runMs: number | undefined;
   #nextSession = 1;
   #isBegun = false;
@@ -208,7 +221,7 @@ export class ReplicatedDatabase {
     return this.connection.transactions.isOpen;
   }
 
-  // --- the SQLite transaction ---------------------------------------------------------------------------------
+  // --- the SQLite transaction --------------------------------------------------------------------
 
   /** Begins a transaction unless one is open. */
   begin(): void {
@@ -221,7 +234,9 @@ export class ReplicatedDatabase {
     this.#isBegun = true;
   }
 
-  /** Commits the executed and applied entries. They must all be in the log, which ends at `last`. */
+  /**
+   * Commits the executed and applied entries. They must all be in the log, which ends at `last`.
+   */
   commit(last: EntryId): void {
     const { requests, space, sessions, meta, settings } = this.connection;
     this.begin();
@@ -241,7 +256,10 @@ export class ReplicatedDatabase {
     this.#reclaimer?.committed();
   }
 
-  /** Rolls back the open transaction, if any. The state in memory is outdated until `load` is called. */
+  /**
+   * Rolls back the open transaction, if any. The state in memory is outdated until `load` is
+   * called.
+   */
   rollback(): void {
     const { requests, database, settings } = this.connection;
     requests.transactionEnded();
@@ -257,7 +275,10 @@ export class ReplicatedDatabase {
     this.connection.transactions.resume(interrupted);
   }
 
-  /** Executes the proposals of an earlier connection again. @throws EngineFault if one has other effects now */
+  /**
+   * Executes the proposals of an earlier connection again.
+   * @throws EngineFault if one has other effects now
+   */
   reexecute(proposals: readonly Uint8Array[]): void {
     for (const payload of proposals) {
       const command = decodeCommand(payload);
@@ -277,10 +298,14 @@ export class ReplicatedDatabase {
     this.settled = verdict;
   }
 
-  /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the file */
+  /**
+   * Does nothing while a transaction is open.
+   * @throws FileChanged if another program has written to the file
+   */
   detectChange(): void {
     const { database, wal, meta } = this.connection;
-    // When the disk is full, SQLite discards its cache, which changes the data version just like an external write.
+    // When the disk is full, SQLite discards its cache, which changes the data version just like an
+    // external write.
     if (database.inTransaction || this.#broken !== null) return;
     wal.checkSameFiles();
     meta.checkUnchanged();
@@ -294,12 +319,13 @@ export class ReplicatedDatabase {
     this.connection.database.close();
   }
 
-  // --- executing requests on the leader -----------------------------------------------------------------------
+  // --- executing requests on the leader ----------------------------------------------------------
 
   /**
    * Executes a job, beginning a transaction if none is open.
    * @param context the job, with a log time that does not precede any earlier entry
-   * @param isEarly whether a step of a transaction would delay the COMMIT of writes to other databases
+   * @param isEarly whether a step of a transaction would delay the COMMIT of writes to other
+   *   databases
    */
   execute(context: ExecuteJob, isEarly: boolean): ExecuteOutcome {
     const { action } = context;
@@ -340,7 +366,9 @@ export class ReplicatedDatabase {
     }
   }
 
-  /** Lets the session's next write run if this one has no entry, and its client will not resend it. */
+  /**
+   * Lets the session's next write run if this one has no entry, and its client will not resend it.
+   */
   #endTurn(context: WriteContext, outcome: ExecuteOutcome): ExecuteOutcome {
     if (outcome.kind === "answer" || (outcome.kind === "failure" && isFinal(outcome.failure)))
       this.connection.sessions.endUnlogged(context);
@@ -432,7 +460,10 @@ export class ReplicatedDatabase {
     return engine === undefined ? command : { ...command, engine };
   }
 
-  /** Changes a setting. Pragma settings are changed between transactions and apply from the next transaction on. */
+  /**
+   * Changes a setting. Pragma settings are changed between transactions and apply from the next
+   * transaction on.
+   */
   #set(context: WriteContext, setting: Setting): ExecuteOutcome {
     if (setting.name.length + setting.value.length > SETTING_LENGTH_MAX) return SETTING_TOO_LONG;
     const store = this.#storeOf(setting);
@@ -479,8 +510,8 @@ export class ReplicatedDatabase {
   }
 
   /**
-   * Returns the response for a duplicate write or a write that fails the session checks, or null if the write must be
-   * executed.
+   * Returns the response for a duplicate write or a write that fails the session checks, or null if
+   * the write must be executed.
    */
   #deduplicate(context: WriteContext): ExecuteOutcome | null {
     invariant(!this.connection.transactions.isOpen, "writes must wait for the open transaction");
@@ -493,7 +524,10 @@ export class ReplicatedDatabase {
     }
   }
 
-  /** On a follower, `expected` lists the statements that failed on the leader. On the leader, it is null. */
+  /**
+   * On a follower, `expected` lists the statements that failed on the leader. On the leader, it is
+   * null.
+   */
   #runBatch(
     context: WriteContext,
     encoded: Uint8Array,
@@ -536,8 +570,8 @@ export class ReplicatedDatabase {
   }
 
   /**
-   * Logs an entry that makes every node reject a late commit. The transaction has no stored result, so it cannot have
-   * committed.
+   * Logs an entry that makes every node reject a late commit. The transaction has no stored result,
+   * so it cannot have committed.
    */
   #resolveTransaction(context: WriteContext): ExecuteOutcome {
     if (context.session === 0) {
@@ -574,7 +608,8 @@ export class ReplicatedDatabase {
 
   #openSession(context: WriteContext): { readonly result: Buffer; readonly digest: number } {
     const { timeMs, seed, user } = context;
-    // The first ID is random, because clients of an earlier cluster at the same addresses may still be using their IDs.
+    // The first ID is random, because clients of an earlier cluster at the same addresses may still
+    // be using their IDs.
     const id =
       this.#nextSession === 1
         ? 1 + (Buffer.concat([seed], 4).readUInt32LE() >>> 2)
@@ -586,10 +621,11 @@ export class ReplicatedDatabase {
     return { result: OpenSessionResponseCodec.encode({ session: id, index: 0 }), digest: id >>> 0 };
   }
 
-  // --- applying entries ---------------------------------------------------------------------------------------
+  // --- applying entries --------------------------------------------------------------------------
 
   /**
-   * Applies an entry, beginning a transaction if none is open. If `needsOwnTransaction(command)`, none may be open.
+   * Applies an entry, beginning a transaction if none is open. If `needsOwnTransaction(command)`,
+   * none may be open.
    * @returns null if the entry had the same effects as on the leader
    */
   apply(entry: Entry, command: Command, action: DatabaseAction): Difference | null {
@@ -686,8 +722,8 @@ export class ReplicatedDatabase {
   }
 
   /**
-   * Returns the reason why this node would have rejected a write that the leader accepted. Any such reason indicates
-   * divergence.
+   * Returns the reason why this node would have rejected a write that the leader accepted. Any such
+   * reason indicates divergence.
    */
   #admissionProblem(command: Command): string | null {
     try {
@@ -709,7 +745,10 @@ export function needsOwnTransaction({ writeOptions, action }: Command): boolean 
   return writeOptions?.foreignKeys === false || action.kind === "setting";
 }
 
-/** Builds a command field by field, because object spreads are slow in V8 and accounted for a sixth of the writer's time. */
+/**
+ * Builds a command field by field, because object spreads are slow in V8 and accounted for a sixth
+ * of the writer's time.
+ */
 function commandOf(
   context: WriteContext,
   digest: number,
@@ -736,7 +775,10 @@ export function unknownEntry({ index }: Entry, detail: string): Difference {
   return { mismatch: { index, expected: 0, found: 0, detail, isUnknown: true }, keep: null };
 }
 
-/** Batches are decoded only when they run, so an unknown value in a batch first shows up as a failed statement. */
+/**
+ * Batches are decoded only when they run, so an unknown value in a batch first shows up as a failed
+ * statement.
+ */
 function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null {
   try {
     if (action.kind === "batch") decodeBatch(action.batch);
@@ -747,7 +789,10 @@ function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null
   }
 }
 
-/** Returns the latest value of 'now' in an entry. A transaction's log time is its start time, so its steps may be later. */
+/**
+ * Returns the latest value of 'now' in an entry. A transaction's log time is its start time, so its
+ * steps may be later.
+ */
 function lastNowOf(timeMs: number, action: LoggedAction): number {
   if (action.kind !== "transaction") return timeMs;
   return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);

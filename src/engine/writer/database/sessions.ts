@@ -4,9 +4,10 @@
  * Sessions are part of the replicated state, so every decision about a logged write depends only on
  * the log. The leader also keeps a session's writes in order, if they ask for that with `follows`.
  *
- * A session's results are grouped into blocks in log order. The open block is stored in the session's row. A full block gets its
- * own row, which is written once and deleted when all of its results are acknowledged. A COMMIT therefore writes only new results
- * and at most one open block per session, and the rows do not depend on the timing of commits.
+ * A session's results are grouped into blocks in log order. The open block is stored in the
+ * session's row. A full block gets its own row, which is written once and deleted when all of its
+ * results are acknowledged. A COMMIT therefore writes only new results and at most one open block
+ * per session, and the rows do not depend on the timing of commits.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -22,13 +23,16 @@ import { STORED_ANSWERS } from "../../../wire/generated/tags.ts";
 import { MessageReader } from "../../../wire/message-reader.ts";
 import { MessageWriter } from "../../../wire/message-writer.ts";
 
-/** Session limits. They must be the same on all nodes, because they affect the results of log entries. */
+/**
+ * Session limits. They must be the same on all nodes, because they affect the results of log
+ * entries.
+ */
 export interface SessionLimits {
   /** Milliseconds of log time after which an idle session expires. Defaults to 1 hour. */
   readonly ttlMs: number;
   /**
-   * Maximum number of sessions. At the limit, the least recently used session of the user with the most sessions is evicted.
-   * Defaults to 10,000.
+   * Maximum number of sessions. At the limit, the least recently used session of the user with the
+   * most sessions is evicted. Defaults to 10,000.
    */
   readonly sessions: number;
   /** Maximum bytes of unacknowledged results per session. Defaults to 16 MiB. */
@@ -36,8 +40,9 @@ export interface SessionLimits {
   /** Maximum number of unacknowledged writes per session. Defaults to 10,000. */
   readonly remembered: number;
   /**
-   * Maximum bytes of unacknowledged results across all sessions. Defaults to 256 MiB. Above this limit, the heaviest user's
-   * sessions of at least average size are evicted, starting with the least recently used.
+   * Maximum bytes of unacknowledged results across all sessions. Defaults to 256 MiB. Above this
+   * limit, the heaviest user's sessions of at least average size are evicted, starting with the
+   * least recently used.
    */
   readonly allRememberedBytes: number;
 }
@@ -55,12 +60,15 @@ interface Block {
   readonly session: Session;
   /** The sequence number of the block's first result, which is its key in the table. */
   readonly first: number;
-  /** The highest sequence number in the block. Acknowledging this number acknowledges the entire block. */
+  /**
+   * The highest sequence number in the block. Acknowledging this number acknowledges the entire
+   * block.
+   */
   last: number;
   bytes: number;
   /**
-   * A log index at or after all of the block's results, or 0 if any result has not been logged yet. This field is not
-   * persisted.
+   * A log index at or after all of the block's results, or 0 if any result has not been logged yet.
+   * This field is not persisted.
    */
   index: number;
   /** Results that have not been encoded yet. */
@@ -74,7 +82,9 @@ interface Block {
 
 interface Session {
   readonly id: number;
-  /** The user who opened the session, or ANONYMOUS if the connection did not require credentials. */
+  /**
+   * The user who opened the session, or ANONYMOUS if the connection did not require credentials.
+   */
   readonly owner: string;
   /** The log time of the session's last write. */
   usedMs: number;
@@ -102,9 +112,15 @@ const ANSWER_BYTES = 64;
 const BLOCK_BYTES = 16 * 1024;
 /** A result of at least this size gets its own block. */
 const LARGE_BYTES = 4 * 1024;
-/** Larger blocks are split into rows of this size, because SQLite reads a whole WITHOUT ROWID row to compare its key. */
+/**
+ * Larger blocks are split into rows of this size, because SQLite reads a whole WITHOUT ROWID row to
+ * compare its key.
+ */
 const PART_BYTES = 32 * 1024;
-/** The part of `allRememberedBytes` that a tenant's tokens may fill, because opening a database reads all of its results. */
+/**
+ * The part of `allRememberedBytes` that a tenant's tokens may fill, because opening a database
+ * reads all of its results.
+ */
 const TOKEN_PART = 1 / 8;
 const NO_ANSWERS = Buffer.alloc(0);
 const OUT_OF_ORDER = new BalsaError(
@@ -216,15 +232,18 @@ export class Sessions {
   }
 
   /**
-   * Checks for a duplicate before a write is executed. Returns the original result, or null if the write must be executed.
+   * Checks for a duplicate before a write is executed. Returns the original result, or null if the
+   * write must be executed.
    *
-   * @throws BalsaError SESSION_EXPIRED, SEQUENCE_EXPIRED, OUT_OF_ORDER, LIMIT_EXCEEDED, OVERLOADED or INVALID_ARGUMENT.
+   * @throws BalsaError SESSION_EXPIRED, SEQUENCE_EXPIRED, OUT_OF_ORDER, LIMIT_EXCEEDED, OVERLOADED
+   *   or INVALID_ARGUMENT.
    */
   admit(write: WriteContext): { result: Uint8Array; index: number } | null {
     const { sequence, acknowledgedThrough } = write;
     const session = this.#findUnexpired(write);
-    // Access to another user's session would let a caller consume its sequence numbers, making real writes look like duplicates.
-    // If there is no user, the caller is an administrator or a node that does not check credentials.
+    // Access to another user's session would let a caller consume its sequence numbers, making real
+    // writes look like duplicates. If there is no user, the caller is an administrator or a node
+    // that does not check credentials.
     if (session === undefined || (write.user !== ANONYMOUS && write.user !== session.owner)) {
       const message = `session ${write.session} does not exist or has expired`;
       throw new BalsaError("SESSION_EXPIRED", message);
@@ -245,7 +264,9 @@ export class Sessions {
     return null;
   }
 
-  /** Lets the next write of the session run, after this one has failed for good or has only read. */
+  /**
+   * Lets the next write of the session run, after this one has failed for good or has only read.
+   */
   endUnlogged(write: WriteContext): void {
     const session = this.#find(write.session);
     if (session !== undefined && write.sequence > session.lastUnlogged)
@@ -269,7 +290,9 @@ export class Sessions {
     return invariant(false, `the answer to write ${sequence} is stored`) as never;
   }
 
-  /** Stores the result of a write that took effect. `index` is 0 if the write is not in the log yet. */
+  /**
+   * Stores the result of a write that took effect. `index` is 0 if the write is not in the log yet.
+   */
   remember(write: WriteContext, result: Uint8Array, index: number): void {
     const { timeMs } = write;
     const session = this.#find(write.session);
@@ -355,7 +378,10 @@ export class Sessions {
     this.#executed = [];
   }
 
-  /** Writes the changes since the last COMMIT to the open transaction. It can be called several times per transaction. */
+  /**
+   * Writes the changes since the last COMMIT to the open transaction. It can be called several
+   * times per transaction.
+   */
   flush(): void {
     for (const id of this.#removed) this.#delete.run(BigInt(id));
     for (const { session, first } of this.#acknowledged) {
@@ -413,7 +439,8 @@ export class Sessions {
       const what = `the number of unacknowledged writes (${ahead})`;
       throw limitExceeded("remembered", remembered, what, "wait for responses before sending more");
     }
-    // The oldest pending write is always executed, because the client cannot acknowledge anything until that write completes.
+    // The oldest pending write is always executed, because the client cannot acknowledge anything
+    // until that write completes.
     if (session.bytes < rememberedBytes || ahead === 1) return;
     let { bytes } = session;
     for (const [each, block] of session.answers) {
@@ -426,7 +453,8 @@ export class Sessions {
   #acknowledge(session: Session, through: number): void {
     const { floor, answers } = session;
     session.floor = through;
-    // The floor usually advances by one or two. For a larger jump, iterating over the results is faster.
+    // The floor usually advances by one or two. For a larger jump, iterating over the results is
+    // faster.
     if (through - floor <= answers.size) {
       for (let sequence = floor + 1; sequence <= through; sequence += 1) {
         this.#acknowledgeOne(session, sequence);
@@ -466,7 +494,8 @@ export class Sessions {
   #removeOldest(canRemove: (session: Session) => boolean): void {
     let oldest: Session | null = null;
     for (const session of this.#sessions.values()) {
-      // Sessions with the same timestamp may be ordered differently on each node, so choose the lowest ID.
+      // Sessions with the same timestamp may be ordered differently on each node, so choose the
+      // lowest ID.
       if (oldest !== null && session.usedMs > oldest.usedMs) break;
       if (canRemove(session) && (oldest === null || session.id < oldest.id)) oldest = session;
     }
@@ -476,8 +505,8 @@ export class Sessions {
 }
 
 /**
- * Returns the user with the highest total weight, and that user's average weight. Ties are broken by name, so that all nodes
- * agree.
+ * Returns the user with the highest total weight, and that user's average weight. Ties are broken
+ * by name, so that all nodes agree.
  */
 function heaviestOwner(
   sessions: Iterable<Session>,
@@ -533,7 +562,8 @@ function newBlock(session: Session, first: number): Block {
   };
 }
 
-// Results are encoded as balsa.v1.StoredAnswers. This is done by hand because its two fields alternate.
+// Results are encoded as balsa.v1.StoredAnswers. This is done by hand because its two fields
+// alternate.
 const writer = new MessageWriter();
 
 /** Appends the new results to the block's encoded results. */

@@ -1,6 +1,7 @@
 /**
- * Returns the free pages and the oversized WAL of a named database to the file system, so that other databases can use the
- * space (docs/decisions/nodes.md#full-disks). Each node does this on its own, because no write can observe where a page is.
+ * Returns the free pages and the oversized WAL of a named database to the file system, so that
+ * other databases can use the space (docs/decisions/nodes.md#full-disks). Each node does this on
+ * its own, because no write can observe where a page is.
  */
 
 import { statfsSync } from "node:fs";
@@ -14,7 +15,10 @@ const INCREMENTAL = 2;
 /** While space is ample, a file keeps this part of its pages free for reuse. */
 const KEPT_PART = 1 / 8;
 const STEP_BYTES = MIB;
-/** A step must never find the disk full, because SQLite would then report a change by another program. */
+/**
+ * A step must never find the disk full, because SQLite would then report a change by another
+ * program.
+ */
 const DISK_BYTES_MIN = 16 * MIB;
 const WAL_BYTES_MAX = 12 * MIB;
 /** All databases of the process together get `BUDGET_MS` in each period. */

@@ -1,11 +1,17 @@
-/** Measures and checkpoints the writer's write-ahead log (WAL), and detects whether its files have been replaced. */
+/**
+ * Measures and checkpoints the writer's write-ahead log (WAL), and detects whether its files have
+ * been replaced.
+ */
 
 import { statSync, truncateSync } from "node:fs";
 import type { Database, Statement } from "better-sqlite3";
 import { FileChanged, isSqliteError } from "../../shared/sqlite/engine-fault.ts";
 
 export interface Checkpoint {
-  /** Whether everything has been copied to the database file and synced, so the log can be compacted up to the applied index. */
+  /**
+   * Whether everything has been copied to the database file and synced, so the log can be compacted
+   * up to the applied index.
+   */
   readonly complete: boolean;
 }
 
@@ -63,13 +69,19 @@ export class WalState {
     return { complete: busy === 0n && log === copied };
   }
 
-  /** Copies and truncates the whole WAL, waiting for readers up to the busy timeout. Returns false if a reader blocked it. */
+  /**
+   * Copies and truncates the whole WAL, waiting for readers up to the busy timeout. Returns false
+   * if a reader blocked it.
+   */
   empty(): boolean {
     const [busy] = this.#truncate.get() ?? [1n, 0n, 0n];
     return busy === 0n;
   }
 
-  /** Truncates the frames of rolled-back writes. SQLite does this only after a checkpoint, which itself needs disk space. */
+  /**
+   * Truncates the frames of rolled-back writes. SQLite does this only after a checkpoint, which
+   * itself needs disk space.
+   */
   trim(): void {
     const [busy, frames] = this.#size.get() ?? [1n, 0n, 0n];
     if (busy !== 0n || frames < 0n) return;
@@ -100,7 +112,8 @@ export class WalState {
   }
 
   /**
-   * Checks that the WAL files are still in place. Otherwise, other programs would create a new WAL and read stale data.
+   * Checks that the WAL files are still in place. Otherwise, other programs would create a new WAL
+   * and read stale data.
    *
    * @throws FileChanged if another program has removed or replaced a file
    */

@@ -1,6 +1,7 @@
 /**
- * The writer's connection to the database file, and the objects that use it. The whole connection is replaced after any failure
- * that may have changed its state. Readers use separate connections (see read-executor.ts).
+ * The writer's connection to the database file, and the objects that use it. The whole connection
+ * is replaced after any failure that may have changed its state. Readers use separate connections
+ * (see read-executor.ts).
  */
 
 import Database from "better-sqlite3";
@@ -33,15 +34,20 @@ const PRAGMAS = [
   "journal_mode = WAL",
   "synchronous = NORMAL",
   "wal_autocheckpoint = 0",
-  // A reader with an old snapshot makes the WAL grow. When SQLite restarts the WAL, it truncates it to twice its usual size.
+  // A reader with an old snapshot makes the WAL grow. When SQLite restarts the WAL, it truncates it
+  // to twice its usual size.
   "journal_size_limit = 134217728",
   "foreign_keys = ON",
   "trusted_schema = ON",
-  // Large sorts and savepoints spill to files in the data directory, so that memory use stays bounded.
+  // Large sorts and savepoints spill to files in the data directory, so that memory use stays
+  // bounded.
   "temp_store = FILE",
 ];
 
-/** Thousands of named databases can be open, so each gets a small cache, and SQLite checkpoints its WAL at 4 MiB. */
+/**
+ * Thousands of named databases can be open, so each gets a small cache, and SQLite checkpoints its
+ * WAL at 4 MiB.
+ */
 const NAMED_PRAGMAS = [
   `cache_size = -${CACHE_KIB}`,
   "wal_autocheckpoint = 1000",
@@ -104,7 +110,10 @@ export class WriterConnection {
     this.wal = new WalState(this.database, options.path);
   }
 
-  /** Checkpoints the file, and frees the space of its WAL if the disk needs it. @returns whether everything was copied */
+  /**
+   * Checkpoints the file, and frees the space of its WAL if the disk needs it.
+   * @returns whether everything was copied
+   */
   checkpoint(): boolean {
     const { wal, space } = this;
     const isTooLarge = space.isWalTooLarge();

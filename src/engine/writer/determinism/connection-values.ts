@@ -1,9 +1,9 @@
 /**
  * Manages last_insert_rowid() and changes() on the writer's connection, which all clients share.
  *
- * SQLite's built-in functions are kept, because only they behave correctly inside triggers. Before a statement that may call
- * them, they are set to the values produced by its request or, failing that, sent by its client
- * (docs/decisions/clients.md#connections).
+ * SQLite's built-in functions are kept, because only they behave correctly inside triggers. Before
+ * a statement that may call them, they are set to the values produced by its request or, failing
+ * that, sent by its client (docs/decisions/clients.md#connections).
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -54,13 +54,17 @@ export class ConnectionValues {
     return Number(this.#values.get()?.[0]);
   }
 
-  /** Sets last_insert_rowid() before an insert, so that `readRowid` can detect whether a row was inserted. */
+  /**
+   * Sets last_insert_rowid() before an insert, so that `readRowid` can detect whether a row was
+   * inserted.
+   */
   setRowid(rowid: bigint | null): void {
     this.#hooks.setRowid(rowid ?? NO_ROWID);
   }
 
   /**
-   * Sets both values before a statement. `reads` indicates which functions the statement may call before setting them itself.
+   * Sets both values before a statement. `reads` indicates which functions the statement may call
+   * before setting them itself.
    *
    * @throws BalsaError REFUSED if a required value is unknown
    */
@@ -73,7 +77,10 @@ export class ConnectionValues {
     this.setRowid(rowid);
   }
 
-  /** Returns the rowid after an insert, or null if it is still unset. better-sqlite3 may have rounded the `reported` value. */
+  /**
+   * Returns the rowid after an insert, or null if it is still unset. better-sqlite3 may have
+   * rounded the `reported` value.
+   */
   readRowid(reported?: number | bigint): bigint | null {
     const isExact = reported !== undefined && Number.isSafeInteger(reported);
     const rowid = isExact ? BigInt(reported) : (this.#values.get()?.[1] ?? NO_ROWID);

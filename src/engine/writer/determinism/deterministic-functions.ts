@@ -1,7 +1,7 @@
 /**
- * Gives the writer's connection the entry's log time and random seed, including in triggers, defaults and views
- * (docs/decisions/execution.md#determinism). The random functions are replaced. The date functions
- * are SQLite's own, with a fixed clock.
+ * Gives the writer's connection the entry's log time and random seed, including in triggers,
+ * defaults and views (docs/decisions/execution.md#determinism). The random functions are replaced.
+ * The date functions are SQLite's own, with a fixed clock.
  */
 
 import type { Database } from "better-sqlite3";
@@ -10,7 +10,10 @@ import type { SqliteValue } from "../../../wire/value-codec.ts";
 import { Hooks } from "../../shared/sqlite/hooks.ts";
 import { SeededRandom } from "./seeded-random.ts";
 
-/** SQLite's maximum value size, which better-sqlite3 sets to the maximum length of a JavaScript string. */
+/**
+ * SQLite's maximum value size, which better-sqlite3 sets to the maximum length of a JavaScript
+ * string.
+ */
 const BLOB_MAX = 536_870_888;
 
 export const NO_SEED: Uint8Array = new Uint8Array(0);
@@ -62,7 +65,10 @@ export class DeterministicFunctions {
     return this.hooks.clockReads > this.#clockReadsBefore;
   }
 
-  /** Gives the statement its own random stream, which is independent of how many values earlier statements consumed. */
+  /**
+   * Gives the statement its own random stream, which is independent of how many values earlier
+   * statements consumed.
+   */
   beginStatement(index: number): void {
     this.#statement = index;
     this.#random = null;
@@ -75,7 +81,8 @@ export class DeterministicFunctions {
 
   /** Call this when the request is about to be logged. @returns the seed to store in its entry */
   logRequest(logTimeMs: number): Uint8Array {
-    // The client of an optimistic transaction supplies its own time, which must not advance the time for other clients.
+    // The client of an optimistic transaction supplies its own time, which must not advance the
+    // time for other clients.
     const nowMs = Math.min(this.#nowMs, logTimeMs);
     if (this.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
     return this.usedSeed;
@@ -94,7 +101,10 @@ export class DeterministicFunctions {
   }
 }
 
-/** Converts a value as sqlite3_value_int64 does. Text yields its leading integer, or 0 if there is none. */
+/**
+ * Converts a value as sqlite3_value_int64 does. Text yields its leading integer, or 0 if there is
+ * none.
+ */
 function toInteger(value: SqliteValue): number {
   if (typeof value === "bigint") return Number(value);
   if (typeof value === "number") return Math.trunc(value) || 0;

@@ -1,8 +1,9 @@
 /**
  * Keeps FTS5's count of buffered rows the same on every node.
  *
- * The count is stored in the index of a `contentless_delete` table, and decides when that index is merged. A flush does not
- * reset it if the rows had no words, but a rollback or a new connection does, and those differ between nodes.
+ * The count is stored in the index of a `contentless_delete` table, and decides when that index is
+ * merged. A flush does not reset it if the rows had no words, but a rollback or a new connection
+ * does, and those differ between nodes.
  */
 
 import type { Database } from "better-sqlite3";
@@ -26,8 +27,8 @@ export class Fts5Counter {
   }
 
   /**
-   * Call this after each statement that changes the schema. Otherwise, any statement that FTS5 happens to have cached would
-   * start, notice the change and roll back, which resets the count.
+   * Call this after each statement that changes the schema. Otherwise, any statement that FTS5
+   * happens to have cached would start, notice the change and roll back, which resets the count.
    */
   afterSchemaChange(facts: SchemaFacts): void {
     this.#run(EXPIRE_STATEMENTS, facts);

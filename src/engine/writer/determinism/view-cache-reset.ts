@@ -1,5 +1,6 @@
 /**
- * Discards the state that SQLite stores on a view when it compiles a statement, before a statement that could depend on it.
+ * Discards the state that SQLite stores on a view when it compiles a statement, before a statement
+ * that could depend on it.
  *
  * That state depends on what each node has compiled, including reads and failed requests
  * (docs/decisions/execution.md#determinism).
@@ -35,14 +36,17 @@ export class ViewCacheReset {
     this.#database.exec(RELOAD_SCHEMA);
   }
 
-  /** Discards only the columns, which is cheaper. They are all that a query of a view depends on. */
+  /**
+   * Discards only the columns, which is cheaper. They are all that a query of a view depends on.
+   */
   forgetColumns(): void {
     this.#database.prepare(FORGET_VIEW_COLUMNS);
   }
 
   /**
-   * Whether a statement updates or deletes from a view, even through triggers or foreign keys. Such a statement uses the view's
-   * row estimate, which queries overwrite, and its column affinities, which outlive the columns and can then crash SQLite.
+   * Whether a statement updates or deletes from a view, even through triggers or foreign keys. Such
+   * a statement uses the view's row estimate, which queries overwrite, and its column affinities,
+   * which outlive the columns and can then crash SQLite.
    */
   isChangedBy(prepared: PreparedStatement, { viewTriggers }: SchemaFacts): boolean {
     if (viewTriggers.size === 0 || !countsChanges(prepared)) return false;
@@ -50,8 +54,9 @@ export class ViewCacheReset {
   }
 
   /**
-   * Whether a view may compile only because of an earlier statement. SQLite keeps the columns even if their collation is
-   * unknown, or if they refer to the row of the trigger that it was compiling.
+   * Whether a view may compile only because of an earlier statement. SQLite keeps the columns even
+   * if their collation is unknown, or if they refer to the row of the trigger that it was
+   * compiling.
    */
   hasInvalidView(facts: SchemaFacts): boolean {
     if (facts.suspectViews.length === 0) return false;

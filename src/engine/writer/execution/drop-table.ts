@@ -1,8 +1,9 @@
 /**
- * Runs DROP TABLE without foreign key actions or checks, so that rebuilding a table never deletes the rows that refer to it
- * (docs/decisions/clients.md#foreign-keys).
+ * Runs DROP TABLE without foreign key actions or checks, so that rebuilding a table never deletes
+ * the rows that refer to it (docs/decisions/clients.md#foreign-keys).
  *
- * SQLite cannot disable single foreign keys, so the keys are temporarily pointed at a nonexistent table instead.
+ * SQLite cannot disable single foreign keys, so the keys are temporarily pointed at a nonexistent
+ * table instead.
  */
 
 import type { Database } from "better-sqlite3";
@@ -19,7 +20,10 @@ interface Child {
   readonly detached: string;
 }
 
-/** Returns the lowercase table name from `DROP TABLE [IF EXISTS] [schema.]name`, or null for any other statement. */
+/**
+ * Returns the lowercase table name from `DROP TABLE [IF EXISTS] [schema.]name`, or null for any
+ * other statement.
+ */
 export function droppedTable({ verb, explain, text }: StatementShape): string | null {
   if (verb !== "drop" || explain) return null;
   const tokens = tokenize(text).filter(({ kind }) => kind !== "semicolon");
@@ -39,7 +43,8 @@ export class DroppedTables {
   }
 
   /**
-   * Runs DROP TABLE for the given table. If it throws, the caller must roll back and reload the schema.
+   * Runs DROP TABLE for the given table. If it throws, the caller must roll back and reload the
+   * schema.
    *
    * @returns whether foreign keys that refer to the table were hidden from SQLite
    */
@@ -47,7 +52,10 @@ export class DroppedTables {
     return this.#detach(table, this.#childrenOf(table), areKeysOn, run);
   }
 
-  /** Runs statements that drop, recreate and refill a table, keeping SQLite's violation count accurate. */
+  /**
+   * Runs statements that drop, recreate and refill a table, keeping SQLite's violation count
+   * accurate.
+   */
   rebuild(table: string, areKeysOn: boolean, run: () => void): void {
     const others = this.#childrenOf(table).filter(({ name }) => foldCase(name) !== table);
     this.#detach(table, others, areKeysOn, run);
@@ -70,7 +78,10 @@ export class DroppedTables {
     this.#hasSchemaChanged = true;
   }
 
-  /** Describes the rows that the last write orphaned by dropping a table. Returns null if there is nothing new to report. */
+  /**
+   * Describes the rows that the last write orphaned by dropping a table. Returns null if there is
+   * nothing new to report.
+   */
   takeWarning(): string | null {
     if (!this.#hasSchemaChanged) return null;
     this.#hasSchemaChanged = false;

@@ -1,9 +1,10 @@
 /**
- * Disables or defers foreign keys when a request or transaction asks for it, and checks them at the end.
+ * Disables or defers foreign keys when a request or transaction asks for it, and checks them at the
+ * end.
  *
- * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not orphan any rows. If a
- * connection has disabled foreign keys, its requests carry a flag, and nothing is checked
- * (docs/decisions/clients.md#foreign-keys).
+ * `PRAGMA foreign_keys = OFF` in a script or batch applies only to that request, which must not
+ * orphan any rows. If a connection has disabled foreign keys, its requests carry a flag, and
+ * nothing is checked (docs/decisions/clients.md#foreign-keys).
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -21,8 +22,9 @@ const FOR_A_REQUEST =
   "request; DROP TABLE does not need it, because it keeps the rows that refer to the table";
 
 /**
- * SQLite counts deferred foreign key violations, but hides a negative count. If the count is nonzero, dropping a table with a
- * deferred key first deletes its rows, which total_changes() reveals.
+ * SQLite counts deferred foreign key violations, but hides a negative count. If the count is
+ * nonzero, dropping a table with a deferred key first deletes its rows, which total_changes()
+ * reveals.
  */
 const PROBE = `
   SAVEPOINT balsa_probe;
@@ -56,11 +58,17 @@ export class ForeignKeys {
   readonly #totalChanges: Statement<unknown[], bigint>;
   #isDeferring = false;
   #deferrals = 0;
-  /** Whether any foreign key has been deferrable. Its violations may persist until COMMIT, even if it is no longer deferred. */
+  /**
+   * Whether any foreign key has been deferrable. Its violations may persist until COMMIT, even if
+   * it is no longer deferred.
+   */
   #wasDeferrable = false;
   #hasUncounted = false;
   #hasWritten = false;
-  /** The violations that existed at the start, or null if orphaned rows do not need to be counted at the end. */
+  /**
+   * The violations that existed at the start, or null if orphaned rows do not need to be counted at
+   * the end.
+   */
   #violationsBefore: Violations | null = null;
 
   constructor(database: Database, settings: KeySettings) {
@@ -93,7 +101,10 @@ export class ForeignKeys {
     return this.#settings.epoch + this.#deferrals;
   }
 
-  /** Call this at the start of a request or transaction, and call `check` and `defer(false)` at the end. */
+  /**
+   * Call this at the start of a request or transaction, and call `check` and `defer(false)` at the
+   * end.
+   */
   begin(): void {
     this.#wasDeferrable = false;
     this.#hasUncounted = false;
@@ -101,7 +112,10 @@ export class ForeignKeys {
     this.#violationsBefore = null;
   }
 
-  /** Makes `check` count orphaned rows if this step runs without foreign keys, unless its connection has turned them off. */
+  /**
+   * Makes `check` count orphaned rows if this step runs without foreign keys, unless its connection
+   * has turned them off.
+   */
   forbidNewOrphans(connection: ConnectionState | undefined, isMixed: boolean): void {
     const { areKeysSuspended, current } = this.#settings;
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
@@ -110,14 +124,17 @@ export class ForeignKeys {
   }
 
   /**
-   * Records that DROP TABLE orphaned some rows. SQLite did not count these violations, but decrements its count when they
-   * are fixed.
+   * Records that DROP TABLE orphaned some rows. SQLite did not count these violations, but
+   * decrements its count when they are fixed.
    */
   noteUncounted(): void {
     this.#hasUncounted = true;
   }
 
-  /** Call this for each INSERT, UPDATE or DELETE. Writes under a plain schema cannot affect a foreign key, and are ignored. */
+  /**
+   * Call this for each INSERT, UPDATE or DELETE. Writes under a plain schema cannot affect a
+   * foreign key, and are ignored.
+   */
   noteWrite(facts: SchemaFacts): void {
     if (!facts.plain) this.#hasWritten = true;
   }
@@ -128,8 +145,8 @@ export class ForeignKeys {
   }
 
   /**
-   * Sets `PRAGMA defer_foreign_keys`. OFF resets SQLite's violation count, so it must be set before a rollback restores the
-   * count.
+   * Sets `PRAGMA defer_foreign_keys`. OFF resets SQLite's violation count, so it must be set before
+   * a rollback restores the count.
    */
   defer(isOn: boolean): void {
     if (isOn === this.#isDeferring) return;
@@ -139,15 +156,18 @@ export class ForeignKeys {
     this.#database.exec(`PRAGMA defer_foreign_keys = ${isOn ? "ON" : "OFF"}`);
   }
 
-  /** Whether ON DELETE and ON UPDATE actions must not change rows, because the caller may expect foreign keys to be off. */
+  /**
+   * Whether ON DELETE and ON UPDATE actions must not change rows, because the caller may expect
+   * foreign keys to be off.
+   */
   forbidsActions(keys: ConnectionKeys, user: string): boolean {
     if (keys !== "unknown" || !this.areOn) return false;
     return this.#settings.current.libsqlKeysOff?.includes(user) === true;
   }
 
   /**
-   * Whether the request must be retried with foreign keys off. `where` indicates whether the pragma was sent alone, with other
-   * statements, or in a transaction.
+   * Whether the request must be retried with foreign keys off. `where` indicates whether the pragma
+   * was sent alone, with other statements, or in a transaction.
    *
    * @throws BalsaError REFUSED, suggesting an alternative, if a pragma cannot take effect
    */
@@ -175,7 +195,8 @@ export class ForeignKeys {
   }
 
   /**
-   * Checks foreign keys at the end of a transaction, before COMMIT. `deferrable` is true if the schema has deferrable keys.
+   * Checks foreign keys at the end of a transaction, before COMMIT. `deferrable` is true if the
+   * schema has deferrable keys.
    *
    * @throws SqlError if there is a violation that SQLite has not checked for yet.
    */
@@ -198,7 +219,10 @@ export class ForeignKeys {
     }
   }
 
-  /** Checks the rows directly, because SQLite's count may be wrong. SQLite still requires a count of 0 to commit. */
+  /**
+   * Checks the rows directly, because SQLite's count may be wrong. SQLite still requires a count of
+   * 0 to commit.
+   */
   #checkUncounted(isCounted: boolean): void {
     const advice =
       "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
@@ -219,7 +243,10 @@ const HAS_PARENT_TABLE = "parent COLLATE NOCASE IN (SELECT name FROM main.sqlite
 /** The number of orphaned rows in each table. */
 type Violations = ReadonlyMap<string, number>;
 
-/** Counts orphaned rows. A foreign key that does not match its parent's columns cannot be checked, and counts as one row. */
+/**
+ * Counts orphaned rows. A foreign key that does not match its parent's columns cannot be checked,
+ * and counts as one row.
+ */
 function countViolations(database: Database, where = "1"): Violations {
   const tables = database
     .prepare<unknown[], string>(
@@ -242,7 +269,10 @@ function countViolations(database: Database, where = "1"): Violations {
   return new Map(tables.all().map((table) => [table, countIn(table)]));
 }
 
-/** Throws if the number of violations has increased. Only totals are compared, because a request may rename tables. */
+/**
+ * Throws if the number of violations has increased. Only totals are compared, because a request may
+ * rename tables.
+ */
 function checkNoNewViolations(before: Violations, after: Violations): void {
   const sum = (violations: Violations) =>
     [...violations.values()].reduce((all, one) => all + one, 0);
@@ -267,7 +297,10 @@ export function clusterWide(
   return new BalsaError("REFUSED", message, { statementIndex });
 }
 
-/** Builds the error for a statement that needs foreign keys off while another statement in the request needs them on. */
+/**
+ * Builds the error for a statement that needs foreign keys off while another statement in the
+ * request needs them on.
+ */
 export function keysNeededOff(): BalsaError {
   const message =
     "this statement needs PRAGMA foreign_keys = OFF, but other statements in its script or batch need foreign keys on, and one " +
@@ -275,7 +308,10 @@ export function keysNeededOff(): BalsaError {
   return new BalsaError("REFUSED", message);
 }
 
-/** Builds the error for a statement whose foreign key actions changed rows while `forbidsActions` was true. */
+/**
+ * Builds the error for a statement whose foreign key actions changed rows while `forbidsActions`
+ * was true.
+ */
 export function actionForbidden(): BalsaError {
   const message =
     "ON DELETE or ON UPDATE would change rows, but a libSQL client of this user has sent PRAGMA foreign_keys = OFF on another " +
@@ -304,8 +340,8 @@ export function dependsOnKeys(classified: ClassifiedStatement): boolean {
 }
 
 /**
- * Whether foreign keys may have caused the error. SQLite adds the schema to a missing table's name only for a key, trigger
- * or view.
+ * Whether foreign keys may have caused the error. SQLite adds the schema to a missing table's name
+ * only for a key, trigger or view.
  */
 export function isForeignKeyError(error: unknown): boolean {
   return (
@@ -315,8 +351,8 @@ export function isForeignKeyError(error: unknown): boolean {
 }
 
 /**
- * Whether a request might succeed with foreign keys off. No foreign key action has run, so none can have caused a duplicate
- * key.
+ * Whether a request might succeed with foreign keys off. No foreign key action has run, so none can
+ * have caused a duplicate key.
  */
 export function mayBeCausedByKeys({ code }: Failure): boolean {
   return code !== "SQLITE_CONSTRAINT_UNIQUE" && code !== "SQLITE_CONSTRAINT_PRIMARYKEY";

@@ -1,4 +1,7 @@
-/** Compares the results of an optimistic transaction with the results its client has seen, and collects the new results. */
+/**
+ * Compares the results of an optimistic transaction with the results its client has seen, and
+ * collects the new results.
+ */
 
 import { type Failure, failure } from "../../../model/errors.ts";
 import type { Limits } from "../../../model/limits.ts";
@@ -33,10 +36,16 @@ export function conflict(step: number): Failure {
   });
 }
 
-/** Maximum age or skew of a transaction's timestamp, which was set by the first attempt, possibly from another leader's clock. */
+/**
+ * Maximum age or skew of a transaction's timestamp, which was set by the first attempt, possibly
+ * from another leader's clock.
+ */
 const TIME_OLD_MS = 30_000;
 const TIME_AHEAD_MS = 5_000;
-/** Maximum duration of a validation. Other writes must wait for it, so a slow one would block them at every step. */
+/**
+ * Maximum duration of a validation. Other writes must wait for it, so a slow one would block them
+ * at every step.
+ */
 const VALIDATION_MS_MAX = 200;
 
 /**
@@ -56,13 +65,19 @@ export class OptimisticResults {
   #statements = 0;
   readonly #beganAt = performance.now();
 
-  /** `isOpen` is true if the transaction is still in progress and the client needs the results of its new steps. */
+  /**
+   * `isOpen` is true if the transaction is still in progress and the client needs the results of
+   * its new steps.
+   */
   constructor(isOpen: boolean, limits: Limits) {
     this.#isOpen = isOpen;
     this.#limits = limits;
   }
 
-  /** Records a step's outcome. Returns `full` if the client must request this result and all later ones again. */
+  /**
+   * Records a step's outcome. Returns `full` if the client must request this result and all later
+   * ones again.
+   */
   add(step: OptimisticStep, outcome: Outcome): "same" | "differs" | "full" | "needsWriter" {
     const result = outcome.kind === "answer" ? outcome.result : NOTHING;
     const { content, rowids } = splitRowids(result);

@@ -1,8 +1,8 @@
 /**
  * Executes one request atomically inside the open transaction.
  *
- * The result is byte-for-byte identical on the leader and on followers. state-machine.ts is responsible for beginning and
- * committing the transaction, for sessions, and for the log.
+ * The result is byte-for-byte identical on the leader and on followers. state-machine.ts is
+ * responsible for beginning and committing the transaction, for sessions, and for the log.
  */
 
 import type { Database, Statement } from "better-sqlite3";
@@ -112,7 +112,10 @@ const NOTHING_DONE: Done = {
   guarded: false,
 };
 
-/** Thrown when a fast-path write must be rolled back. Its transaction must be retried without the fast path. */
+/**
+ * Thrown when a fast-path write must be rolled back. Its transaction must be retried without the
+ * fast path.
+ */
 export class NeedsSavepoint extends Error {}
 
 export interface ExecutorParts {
@@ -216,7 +219,10 @@ export class RequestExecutor {
     return this.#cache;
   }
 
-  /** True if the transaction is known to be open because a request just ran in it. This is faster than querying SQLite. */
+  /**
+   * True if the transaction is known to be open because a request just ran in it. This is faster
+   * than querying SQLite.
+   */
   get isOpen(): boolean {
     return this.#isOpen;
   }
@@ -228,7 +234,8 @@ export class RequestExecutor {
   }
 
   /**
-   * Executes a single write on the fast path. Returns null without changing anything if the full path must execute it.
+   * Executes a single write on the fast path. Returns null without changing anything if the full
+   * path must execute it.
    *
    * @throws NeedsSavepoint if the caller must roll back the enclosing transaction
    */
@@ -245,7 +252,8 @@ export class RequestExecutor {
     const { connection } = this.#fastPath;
     // The full path decides whether such a step needs a transaction with foreign keys off.
     if (transaction !== null && connection?.keys === "off" && this.keys.areOn) return null;
-    // An insert into a parent table adjusts a nonzero count of deferred violations differently without its RETURNING clause.
+    // An insert into a parent table adjusts a nonzero count of deferred violations differently
+    // without its RETURNING clause.
     if (transaction !== null && this.keys.wasDeferrable) return null;
     this.#isOpen = false;
     const number = transaction?.statement ?? 0;
@@ -282,15 +290,17 @@ export class RequestExecutor {
         this.#functions.beginStatement(number);
         return null;
       }
-      // Balsa rejected a row that SQLite had already written. Without a savepoint, only a new connection can discard it.
+      // Balsa rejected a row that SQLite had already written. Without a savepoint, only a new
+      // connection can discard it.
       if (transaction !== null) throw new NeedsSavepoint();
       return { ...outcome, kind: "broken", exhausted: false };
     }
   }
 
   /**
-   * Whether the encoded balsa.v1.Batch may run before earlier writes are committed: it is a single cached statement that runs
-   * quickly, and cannot end the transaction, whose error would not wait for those writes.
+   * Whether the encoded balsa.v1.Batch may run before earlier writes are committed: it is a single
+   * cached statement that runs quickly, and cannot end the transaction, whose error would not wait
+   * for those writes.
    */
   mayRunEarly(batch: Uint8Array): boolean {
     const prepared = this.#fastPath.known(batch);
@@ -300,7 +310,10 @@ export class RequestExecutor {
     return this.quota.isEarly;
   }
 
-  /** Executes a request. The caller must first pass the request's time and random seed to the deterministic functions. */
+  /**
+   * Executes a request. The caller must first pass the request's time and random seed to the
+   * deterministic functions.
+   */
   run(
     batch: BoundBatch,
     batchBytes: number,
@@ -365,7 +378,8 @@ export class RequestExecutor {
     }
     if (transaction !== null) endStep(transaction, steps.length, progress, outcome);
     if (outcome.kind === "done" || connection === undefined) return outcome;
-    // A request that disables foreign keys is first tried with them on, so it can share a transaction. The result rarely differs.
+    // A request that disables foreign keys is first tried with them on, so it can share a
+    // transaction. The result rarely differs.
     const isTrial =
       connection.keys === "off" && !needsKeys && this.keys.areOn && outcome.kind === "failure";
     if (isTrial && mayBeCausedByKeys(outcome.failure)) return { ...NEEDS_OWN_TRANSACTION, guarded };
@@ -430,8 +444,8 @@ export class RequestExecutor {
   }
 
   /**
-   * Resets the tables' contents and order to match a new connection. ANALYZE and REINDEX process all tables, including Balsa's
-   * own, in an order that depends on how the connection loaded them.
+   * Resets the tables' contents and order to match a new connection. ANALYZE and REINDEX process
+   * all tables, including Balsa's own, in an order that depends on how the connection loaded them.
    */
   #normalizeSchema(): void {
     this.#flush();
@@ -470,7 +484,8 @@ export class RequestExecutor {
         }
         if (isCleanup) this.#writer.truncate(length);
       }
-      // This precedes the flush, so that a small deletion from a full-text table works on a full disk.
+      // This precedes the flush, so that a small deletion from a full-text table works on a full
+      // disk.
       if (progress.wrote) this.#space.check(onlyDeletes);
       // The digest leaves out the rows that virtual tables write when they flush their buffers.
       changes = this.#values.totalChanges - before;
@@ -500,7 +515,10 @@ export class RequestExecutor {
     return { kind: "done", result, digest, wrote, localRows, guarded, executed };
   }
 
-  /** Determines which error to report. Call this before the rollback. `before` is total_changes() at the start of the request. */
+  /**
+   * Determines which error to report. Call this before the rollback. `before` is total_changes() at
+   * the start of the request.
+   */
   #reasonOf(error: unknown, steps: readonly RequestStep[], before: number): unknown {
     if (!isViolation(error)) return error;
     // A request with several statements is atomic anyway.
@@ -567,7 +585,9 @@ export class RequestExecutor {
     this.#fts5.afterSchemaChange(this.#schema.facts);
   }
 
-  /** Executes ALTER COLUMN. To the caller, it looks like a single statement that changes no rows. */
+  /**
+   * Executes ALTER COLUMN. To the caller, it looks like a single statement that changes no rows.
+   */
   #changeColumn(change: ColumnChange, progress: RequestProgress): void {
     const { rowid, changes } = progress;
     const { length } = this.#writer;
@@ -625,9 +645,13 @@ export class RequestExecutor {
     if (prepared.class === "replicated" && !changesSchema(prepared)) prepared.wroteUnder = facts;
   }
 
-  /** Discards the state that SQLite keeps across a schema change. It depends on what each node has compiled or rolled back. */
+  /**
+   * Discards the state that SQLite keeps across a schema change. It depends on what each node has
+   * compiled or rolled back.
+   */
   #resetCaches({ shape }: PreparedStatement): void {
-    // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would otherwise keep its buffer.
+    // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would
+    // otherwise keep its buffer.
     if (shape.names.has("virtual")) this.touchSavepoint();
     // An R*Tree reads its statistics only when it is connected.
     if (shape.verb === "analyze") this.#database.exec(RELOAD_SCHEMA);
@@ -675,7 +699,10 @@ export class RequestExecutor {
   }
 }
 
-/** Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request, or null otherwise. */
+/**
+ * Returns the value of `PRAGMA foreign_keys = …` if it is the only statement in a libSQL request,
+ * or null otherwise.
+ */
 function libsqlKeysOf({ connection }: BoundBatch, steps: readonly RequestStep[]): string | null {
   if (connection?.keys !== "unknown" || steps.length !== 1) return null;
   const { policy, shape } = (steps[0] as RequestStep).classified;
@@ -683,7 +710,10 @@ function libsqlKeysOf({ connection }: BoundBatch, steps: readonly RequestStep[])
   return settingOf(shape.pragma).value;
 }
 
-/** Returns the outcome of a statement that has exceeded a limit on files, or null. SQLite may have rolled back everything. */
+/**
+ * Returns the outcome of a statement that has exceeded a limit on files, or null. SQLite may have
+ * rolled back everything.
+ */
 function liftFileLimits(statementIndex: number): Broken | null {
   const error = fileLimits.lift();
   return (

@@ -2,7 +2,8 @@
  * Executes `UPDATE sqlite_schema`, which migrations send after `PRAGMA writable_schema = ON`
  * (docs/decisions/clients.md#applications).
  *
- * That pragma never reaches SQLite. The client's statement updates a copy of the schema, from which Balsa takes the new text.
+ * That pragma never reaches SQLite. The client's statement updates a copy of the schema, from which
+ * Balsa takes the new text.
  */
 
 import { isDeepStrictEqual } from "node:util";
@@ -64,7 +65,9 @@ const LAYOUT = [
 const START = /^create\s+(unique\s+)?(table|view|trigger|index)\s+(?:if\s+not\s+exists\s+)?/i;
 const REBUILD = "create a new table and copy the rows";
 
-/** SQLite may have seen a corrupt schema, so the transaction ends and the connection is replaced. */
+/**
+ * SQLite may have seen a corrupt schema, so the transaction ends and the connection is replaced.
+ */
 export class InvalidSchemaEdit extends BalsaError {}
 
 export function editsSchema({ verb, target, explain }: StatementShape): boolean {
@@ -104,7 +107,10 @@ export class SchemaEditor {
     this.#parts = parts;
   }
 
-  /** Records `PRAGMA writable_schema` on the leader. @throws BalsaError REFUSED unless the database allows it */
+  /**
+   * Records `PRAGMA writable_schema` on the leader.
+   * @throws BalsaError REFUSED unless the database allows it
+   */
   notePragma(
     { pragma }: StatementShape,
     progress: RequestProgress,
@@ -230,7 +236,10 @@ export class SchemaEditor {
   }
 }
 
-/** Gives a definition the start and the end that SQLite stores. Otherwise, `ADD COLUMN` would misplace its text. */
+/**
+ * Gives a definition the start and the end that SQLite stores. Otherwise, `ADD COLUMN` would
+ * misplace its text.
+ */
 function inStoredForm(edit: Edit): Edit {
   if (edit.isAllowed !== 1n) return edit;
   const sql = edit.sql

@@ -1,9 +1,10 @@
 /**
  * Fast path for a single INSERT, UPDATE or DELETE that has been executed before.
  *
- * The statement must change only its target table, and must not be able to fail after its first change, so it needs no
- * savepoint. The result is byte-for-byte identical to the result from request-executor.ts, which also handles errors.
- * Nodes may take different paths for the same entry, so both paths must also leave the same state behind for later statements.
+ * The statement must change only its target table, and must not be able to fail after its first
+ * change, so it needs no savepoint. The result is byte-for-byte identical to the result from
+ * request-executor.ts, which also handles errors. Nodes may take different paths for the same
+ * entry, so both paths must also leave the same state behind for later statements.
  */
 
 import type { Database, RunResult, Statement } from "better-sqlite3";
@@ -62,7 +63,10 @@ export class SingleWriteFastPath {
     return this.#batch.read(bytes) ? this.#cache.known(this.#batch.sql) : null;
   }
 
-  /** Returns null if the request does not qualify or exceeds a limit. `facts` is null until the schema has been read. */
+  /**
+   * Returns null if the request does not qualify or exceeds a limit. `facts` is null until the
+   * schema has been read.
+   */
   find(
     bytes: Uint8Array,
     limits: Limits,
@@ -78,7 +82,8 @@ export class SingleWriteFastPath {
     if (prepared?.wroteUnder !== facts) return null;
     if (prepared.fastPlan?.facts !== facts) prepared.fastPlan = this.#plan(prepared, facts);
     if (prepared.fastPlan.write === null) return null;
-    // Undoing a write is expensive here, so leave it to the full path if its own values could make the result too large.
+    // Undoing a write is expensive here, so leave it to the full path if its own values could make
+    // the result too large.
     if ((prepared.columns?.length ?? 0) * length > resultBytesMax) return null;
     const { sql, values } = this.#batch;
     if (length > SLACK_BYTES && isPadded(bytes, [{ sql, args: { kind: "positional", values } }]))
@@ -156,7 +161,9 @@ export class SingleWriteFastPath {
   }
 }
 
-/** Passes the values as separate arguments where possible, which is faster than binding an array. */
+/**
+ * Passes the values as separate arguments where possible, which is faster than binding an array.
+ */
 function runWith(statement: Statement<unknown[]>, values: readonly SqliteValue[]): RunResult {
   switch (values.length) {
     case 0:

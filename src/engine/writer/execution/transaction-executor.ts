@@ -1,9 +1,10 @@
 /**
  * Executes multi-step transactions inside the open SQLite transaction.
  *
- * The leader executes each step of an interactive transaction as the client sends it, and records the step for the log.
- * Followers apply the recorded steps. Procedures and batches that continue on error work the same way, without round trips.
- * A failed step is rolled back. Followers do not execute it, because no check can show that it was deterministic.
+ * The leader executes each step of an interactive transaction as the client sends it, and records
+ * the step for the log. Followers apply the recorded steps. Procedures and batches that continue on
+ * error work the same way, without round trips. A failed step is rolled back. Followers do not
+ * execute it, because no check can show that it was deterministic.
  */
 
 import { isDeepStrictEqual } from "node:util";
@@ -63,7 +64,10 @@ export type StepOutcome =
   | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
   | Committed;
 
-/** Where there are writes that SQLite has not committed. In this database, their COMMIT reruns the open transaction. */
+/**
+ * Where there are writes that SQLite has not committed. In this database, their COMMIT reruns the
+ * open transaction.
+ */
 export type UncommittedWrites = "none" | "elsewhere" | "here";
 
 type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
@@ -97,7 +101,10 @@ export interface TransactionExecutorParts {
   readonly functions: DeterministicFunctions;
   /** The limits that apply to interactive transactions. */
   readonly limits: Limits;
-  /** Writes pending session changes to SQLite's transaction. Call this outside savepoints, whose rollback would undo them. */
+  /**
+   * Writes pending session changes to SQLite's transaction. Call this outside savepoints, whose
+   * rollback would undo them.
+   */
   readonly flush: () => void;
 }
 
@@ -108,9 +115,15 @@ interface Open extends TransactionProgress {
   readonly steps: LoggedStep[];
   /** Approximate size of `steps`. */
   bytes: number;
-  /** Whether the schema has changed, with one flag for the transaction and one for each open nested transaction. */
+  /**
+   * Whether the schema has changed, with one flag for the transaction and one for each open nested
+   * transaction.
+   */
   readonly levels: boolean[];
-  /** Only the leader knows which tables are temporary. It logs them as ordinary tables, followed by a step that drops them. */
+  /**
+   * Only the leader knows which tables are temporary. It logs them as ordinary tables, followed by
+   * a step that drops them.
+   */
   temporaries: Temporaries;
   /** Those at the start of each open nested transaction. */
   readonly outerTemporaries: Temporaries[];
@@ -122,8 +135,8 @@ const NESTED_MAX = 100;
 /** The length at which a failed statement's message is cut if its batch continues. */
 const LOGGED_MESSAGE_MAX = 4096;
 /**
- * Once its steps and results exceed this size, a transaction waits for earlier writes to commit, because that commit reruns
- * its steps.
+ * Once its steps and results exceed this size, a transaction waits for earlier writes to commit,
+ * because that commit reruns its steps.
  */
 const EARLY_BYTES_MAX = 64 * 1024;
 const EMPTY = Buffer.alloc(0);
@@ -150,7 +163,10 @@ export class TransactionExecutor {
   /** The steps executed so far, or null if SQLite has already committed all earlier writes. */
   #early: EarlyStep[] | null = null;
   #earlyBytes = 0;
-  /** If the transaction is a replay, the times that its remaining steps used in the earlier attempt, last step first. */
+  /**
+   * If the transaction is a replay, the times that its remaining steps used in the earlier attempt,
+   * last step first.
+   */
   #earlierTimes: number[] = [];
   /** The latest of those times that a step has used again, or 0. */
   #replayedMs = 0;
@@ -172,10 +188,12 @@ export class TransactionExecutor {
   }
 
   /**
-   * Begins an interactive transaction on the leader. `batch` is its first step, an encoded balsa.v1.Batch, and may be empty. If
-   * that step fails, it is rolled back and the result is empty, as if it had not been sent.
+   * Begins an interactive transaction on the leader. `batch` is its first step, an encoded
+   * balsa.v1.Batch, and may be empty. If that step fails, it is rolled back and the result is
+   * empty, as if it had not been sent.
    *
-   * Readers are waiting for SQLite to commit the earlier writes, so only short steps run before that.
+   * Readers are waiting for SQLite to commit the earlier writes, so only short steps run before
+   * that.
    */
   begin(context: WriteContext, batch: Uint8Array, uncommitted: UncommittedWrites): StepOutcome {
     const isEarly = uncommitted === "here";
@@ -191,7 +209,10 @@ export class TransactionExecutor {
     return DONE;
   }
 
-  /** Begins a further attempt of a lost transaction. Its steps get the random values and times of the earlier attempt. */
+  /**
+   * Begins a further attempt of a lost transaction. Its steps get the random values and times of
+   * the earlier attempt.
+   */
   #beginReplay(context: WriteContext, batch: Uint8Array): StepOutcome {
     let replay: Replay;
     try {
@@ -216,7 +237,10 @@ export class TransactionExecutor {
     this.#earlyBytes = 0;
   }
 
-  /** Rolls back the interactive transaction so that earlier writes can be committed. Returns null if none is open. */
+  /**
+   * Rolls back the interactive transaction so that earlier writes can be committed. Returns null if
+   * none is open.
+   */
   interrupt(): InterruptedTransaction | null {
     const [context, steps] = [this.#context, this.#early];
     if (context === null) return null;
@@ -262,7 +286,10 @@ export class TransactionExecutor {
     }
   }
 
-  /** Returns the time for a step that is being replayed, or null for a new step. It stays within the log time. */
+  /**
+   * Returns the time for a step that is being replayed, or null for a new step. It stays within the
+   * log time.
+   */
   #takeEarlierTime({ timeMs: beganMs }: WriteContext): number | null {
     const earlierMs = this.#earlierTimes.pop();
     if (earlierMs === undefined) return null;
@@ -292,7 +319,9 @@ export class TransactionExecutor {
     return { ...outcome, result: withContext(outcome.result, context) };
   }
 
-  /** Executes an encoded balsa.v1.Batch atomically and records it. See `LoggedStep` for `timeMs`. */
+  /**
+   * Executes an encoded balsa.v1.Batch atomically and records it. See `LoggedStep` for `timeMs`.
+   */
   #run(given: Uint8Array, timeMs = 0): RunOutcome {
     let batch = given;
     const { limits, functions } = this.#parts;
@@ -355,8 +384,9 @@ export class TransactionExecutor {
   }
 
   /**
-   * Executes an optimistic transaction from the start on the leader. Its changes are kept only if it commits. Fails with
-   * TRANSACTION_ABORTED if a step's result differs from the result that the client has seen.
+   * Executes an optimistic transaction from the start on the leader. Its changes are kept only if
+   * it commits. Fails with TRANSACTION_ABORTED if a step's result differs from the result that the
+   * client has seen.
    */
   runOptimistic(context: WriteContext, optimistic: OptimisticTransaction): StepOutcome {
     return this.#runWhole(() => this.#runOptimistic(context, optimistic));
@@ -369,7 +399,8 @@ export class TransactionExecutor {
     if (!isCurrent(optimistic, context.timeMs)) return { kind: "failure", failure: conflict(0) };
     const { timeMs: firstMs, seed } = optimistic.timeMs > 0 ? optimistic : context;
     if (seed.length !== SEED_BYTES) return { kind: "failure", failure: conflict(0) };
-    // The transaction may see timestamps from later writes. If the client has already seen the earlier time, this is a conflict.
+    // The transaction may see timestamps from later writes. If the client has already seen the
+    // earlier time, this is a conflict.
     const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
     this.#parts.functions.beginRequest(timeMs, seed);
     this.#begin("optimistic");
@@ -392,7 +423,10 @@ export class TransactionExecutor {
     return optimistic.end === "open" ? { kind: "provisional", result } : DONE;
   }
 
-  /** Runs a procedure on the leader. Its statements are recorded like the steps of an interactive transaction. */
+  /**
+   * Runs a procedure on the leader. Its statements are recorded like the steps of an interactive
+   * transaction.
+   */
   call(context: WriteContext, call: ProcedureCall, procedure: ProcedureFunction): StepOutcome {
     const { limits, functions } = this.#parts;
     return this.#runWhole(() => {
@@ -401,7 +435,8 @@ export class TransactionExecutor {
       const open = this.#current();
       const outcome = new ProcedureRun(call, this.#procedureSteps, limits).run(procedure);
       if (outcome.kind === "broken") return outcome;
-      // If the result of a resent call were not stored, a delayed earlier attempt could still write.
+      // If the result of a resent call were not stored, a delayed earlier attempt could still
+      // write.
       open.wrote ||= call.isResent && context.session !== 0;
       if (outcome.kind === "failure" || open.bytes + outcome.result.length > limits.requestBytes) {
         this.#rollback();
@@ -445,7 +480,10 @@ export class TransactionExecutor {
     return ending.kind === "done" ? ending : { difference: describe(ending.failure) };
   }
 
-  /** Applies one step. Returns a description of how it diverged from the leader, or null if it matched. */
+  /**
+   * Applies one step. Returns a description of how it diverged from the leader, or null if it
+   * matched.
+   */
   #applyStep(step: LoggedStep, bounds: RequestBounds): string | null {
     const open = this.#current();
     if (step.kind !== "run") {
@@ -470,8 +508,8 @@ export class TransactionExecutor {
   }
 
   /**
-   * Executes a batch that continues on error. On a follower, `expected` lists the statements that failed on the leader. On the
-   * leader, it is null.
+   * Executes a batch that continues on error. On a follower, `expected` lists the statements that
+   * failed on the leader. On the leader, it is null.
    */
   runBatch(
     batch: BoundBatch,
@@ -548,7 +586,10 @@ export class TransactionExecutor {
     return outcome;
   }
 
-  /** Runs a whole transaction on the fast path, and retries it without the fast path if a step needs a savepoint. */
+  /**
+   * Runs a whole transaction on the fast path, and retries it without the fast path if a step needs
+   * a savepoint.
+   */
   #runWhole<T>(run: () => T): T {
     this.#isFast = true;
     try {
@@ -627,7 +668,9 @@ export class TransactionExecutor {
     return null;
   }
 
-  /** Ends the transaction, keeping either all or none of its changes in SQLite's open transaction. */
+  /**
+   * Ends the transaction, keeping either all or none of its changes in SQLite's open transaction.
+   */
   #finish(resultBytes = 0): Done | Failed | Broken {
     const open = this.#current();
     try {
@@ -656,8 +699,8 @@ export class TransactionExecutor {
   }
 
   /**
-   * Rolls back after an error. If the schema changed, the result is `broken`, because the rollback also undoes any session
-   * changes that were flushed for ANALYZE.
+   * Rolls back after an error. If the schema changed, the result is `broken`, because the rollback
+   * also undoes any session changes that were flushed for ANALYZE.
    */
   #abandon(error: unknown): Failed | Broken {
     const failure = toStatementFailure(error, 0);
@@ -696,8 +739,8 @@ export class TransactionExecutor {
 }
 
 /**
- * Returns the error for a batch that failed as a whole. If Balsa has refused one of its statements, SQLite's error may be only
- * a consequence, and the caller would never see the refusal.
+ * Returns the error for a batch that failed as a whole. If Balsa has refused one of its statements,
+ * SQLite's error may be only a consequence, and the caller would never see the refusal.
  */
 function causeOf(last: Failure, failed: readonly FailedStatement[]): Failure {
   const refused = failed.find(({ code }) => code === "REFUSED");
@@ -706,7 +749,9 @@ function causeOf(last: Failure, failed: readonly FailedStatement[]): Failure {
   return { ...last, code: "REFUSED", message, statementIndex: refused.index };
 }
 
-/** Returns the values to log with a failure. A step that Balsa has rejected does not change them. */
+/**
+ * Returns the values to log with a failure. A step that Balsa has rejected does not change them.
+ */
 function valuesAfter({ failure }: Failed, open: Open): ValuesAfterError | undefined {
   if (!isSqlite(failure)) return undefined;
   return { lastInsertRowid: open.rowid ?? undefined, changes: open.changes ?? undefined };
@@ -732,7 +777,10 @@ function tooLarge({ requestBytes }: Limits): Failure {
   return toStatementFailure(limitExceeded("requestBytes", requestBytes, what, advice), 0);
 }
 
-/** Running out of space or memory on a follower is a local fault, not a result of the entry. @throws EngineFault */
+/**
+ * Running out of space or memory on a follower is a local fault, not a result of the entry.
+ * @throws EngineFault
+ */
 function refuseExhausted(outcome: RequestOutcome): void {
   if (outcome.kind !== "broken" || !outcome.exhausted) return;
   const { code, message } = outcome.failure;

@@ -1,9 +1,9 @@
 /**
  * The checks that only the leader makes, on a request that is not yet in the log.
  *
- * Other nodes and restores execute an entry without a validator. A refusal that is added here, or to `refuseStatement` in
- * statement-policy.ts, therefore never stops an existing log from being applied. Compiling a query
- * fills some of SQLite's caches on
+ * Other nodes and restores execute an entry without a validator. A refusal that is added here, or
+ * to `refuseStatement` in statement-policy.ts, therefore never stops an existing log from being
+ * applied. Compiling a query fills some of SQLite's caches on
  * the leader alone (see view-cache-reset.ts); a check must change nothing else.
  */
 
@@ -49,7 +49,9 @@ import {
 } from "../request/request-outcome.ts";
 import { actionForbidden, type ForeignKeys, keysNeededOff, showsKeys } from "./foreign-keys.ts";
 
-/** Checks a statement that has run, given the rows that it changed directly and the schema after it. */
+/**
+ * Checks a statement that has run, given the rows that it changed directly and the schema after it.
+ */
 export type AfterStatement = (changes: number, facts: SchemaFacts) => void;
 
 export interface WriteValidatorParts {
@@ -69,7 +71,10 @@ export class WriteValidator {
     this.user = user;
   }
 
-  /** Call this before each request or transaction step. `isMixed` is true if foreign keys are off for only part of a script. */
+  /**
+   * Call this before each request or transaction step. `isMixed` is true if foreign keys are off
+   * for only part of a script.
+   */
   beforeStep(connection: ConnectionState | undefined, isMixed: boolean): void {
     this.#parts.keys.forbidNewOrphans(connection, isMixed);
   }
@@ -143,7 +148,8 @@ export class WriteValidator {
     const { keys, values } = this.#parts;
     const usesKeys = !facts.plain && countsChanges(prepared);
     const hasActions = () => connectionUseOf(this.#parts.database, prepared).keyActions;
-    // An action can do more than change rows: it can fail, or fire a trigger that ends the transaction.
+    // An action can do more than change rows: it can fail, or fire a trigger that ends the
+    // transaction.
     if (progress.keys === "off" && keys.areOn && (usesKeys ? hasActions() : showsKeys(prepared)))
       throw keysNeededOff();
     if (!usesKeys || !keys.forbidsActions(progress.keys, this.user)) return null;

@@ -15,7 +15,9 @@ import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { OpenDatabases } from "./open-databases.ts";
 import type { PowerCutRecovery } from "./power-cut-recovery.ts";
 
-/** Maximum number of files that one call to `sync` writes to disk, since the writer waits for each. */
+/**
+ * Maximum number of files that one call to `sync` writes to disk, since the writer waits for each.
+ */
 const SYNCS_MAX = 32;
 
 export interface DatabaseCommitsParts {
@@ -42,7 +44,10 @@ export class DatabaseCommits {
     for (const { id, floor } of parts.catalog.unsynced()) this.#floors.set(id, floor ?? 0);
   }
 
-  /** The index up to which all files are on disk, according to the last commit. It is infinite if that holds for all entries. */
+  /**
+   * The index up to which all files are on disk, according to the last commit. It is infinite if
+   * that holds for all entries.
+   */
   get floor(): LogIndex {
     return this.#floors.values().next().value ?? Number.POSITIVE_INFINITY;
   }
@@ -69,15 +74,18 @@ export class DatabaseCommits {
     this.recordSynced();
     for (const open of databases.touched) {
       const { name, id, database } = open;
-      // Such a file has no entry since its last commit, so leaving it out does not affect the floor.
+      // Such a file has no entry since its last commit, so leaving it out does not affect the
+      // floor.
       if (database.isHeld) {
         invariant(!database.hasProposals, "a file with new entries must be part of the commit");
         continue;
       }
       databases.written.add(name);
-      // Without new entries the file keeps its index, because no redo could restore a later one after a power cut.
+      // Without new entries the file keeps its index, because no redo could restore a later one
+      // after a power cut.
       const at = last.index === before ? database.applied : last;
-      // A file that is ahead has only skipped entries. The writer that committed them may not have synced them.
+      // A file that is ahead has only skipped entries. The writer that committed them may not have
+      // synced them.
       const commit = () => database.applied.index <= at.index && database.commit(at);
       if (!databases.use(id, commit)) {
         if (!database.hasProposals) continue;
@@ -104,7 +112,10 @@ export class DatabaseCommits {
     this.#synced.clear();
   }
 
-  /** Writes some files to disk, starting with the lowest floor. @returns whether the next commit will raise any floor */
+  /**
+   * Writes some files to disk, starting with the lowest floor.
+   * @returns whether the next commit will raise any floor
+   */
   sync(countMax = SYNCS_MAX): boolean {
     const { dir, recovery } = this.#parts;
     let count = 0;
@@ -131,8 +142,9 @@ export class DatabaseCommits {
   }
 
   /**
-   * Syncing the WAL makes every commit durable, even while a reader blocks checkpoints: SQLite syncs the database file before it
-   * reuses or deletes a WAL. It holds no locks on the WAL, so opening and closing that file is safe.
+   * Syncing the WAL makes every commit durable, even while a reader blocks checkpoints: SQLite
+   * syncs the database file before it reuses or deletes a WAL. It holds no locks on the WAL, so
+   * opening and closing that file is safe.
    *
    * @returns false if there is no WAL
    */

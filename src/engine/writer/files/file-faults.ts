@@ -33,7 +33,10 @@ export function requireIndex(index: LogIndex, atLeast: LogIndex): void {
   });
 }
 
-/** A disk with less free space may have caused an error, although a rollback has freed some space since. */
+/**
+ * A disk with less free space may have caused an error, although a rollback has freed some space
+ * since.
+ */
 const LOW_BYTES = 64 * 1024 * 1024;
 
 /** Whether the host lacks file descriptors, or space in this directory. */
@@ -65,7 +68,10 @@ export function inodeOf(path: string): number | undefined {
   return statSync(path, { throwIfNoEntry: false })?.ino;
 }
 
-/** Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot be read. */
+/**
+ * Reads a file's index at a fraction of the cost of opening it for writing. Returns -1 if it cannot
+ * be read.
+ */
 export function storedIndex(path: string): LogIndex {
   try {
     return withDatabaseFile(path, { readonly: true }, indexOf);

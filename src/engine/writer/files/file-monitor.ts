@@ -21,7 +21,10 @@ const STAMPS_PER_CHECK = 100;
 const INSPECTIONS_PER_CHECK = 4;
 /** The number of open files that it closes, if they are no longer needed. */
 const CLOSES_PER_CHECK = 16;
-/** The space that the WALs of the open files share. SQLite's own checkpoints keep up to 256 files within it. */
+/**
+ * The space that the WALs of the open files share. SQLite's own checkpoints keep up to 256 files
+ * within it.
+ */
 const WALS_BYTES = 1024 ** 3;
 const PINNED_WAL_BYTES = 64 * 1024 ** 2;
 
@@ -75,8 +78,9 @@ export class FileMonitor {
   }
 
   /**
-   * Checks that a closed file has not lost synced entries, checkpoints it and stamps it. A killed node leaves no seal that would
-   * reveal a swapped file, and a killed writer leaves WALs, which keep their files from being stamped.
+   * Checks that a closed file has not lost synced entries, checkpoints it and stamps it. A killed
+   * node leaves no seal that would reveal a swapped file, and a killed writer leaves WALs, which
+   * keep their files from being stamped.
    */
   #inspect(name: string): void {
     const databases = this.#databases;

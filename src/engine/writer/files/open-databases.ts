@@ -1,6 +1,6 @@
 /**
- * The writer's connections to the databases. A file is opened when it is first used, and closed when
- * it is idle or too many are open. Only main always stays open.
+ * The writer's connections to the databases. A file is opened when it is first used, and closed
+ * when it is idle or too many are open. Only main always stays open.
  *
  * A file that fails is quarantined, and its entries are saved instead of applied
  * (docs/decisions/repair.md#quarantine).
@@ -49,7 +49,10 @@ export interface OpenDatabasesParts {
   readonly catalog: Catalog;
   readonly moves: Pick<MoveTable, "missing">;
   readonly space: Pick<SpaceGuard, "isAmple">;
-  /** Limits the open files besides main. Files with an open transaction are not closed, even beyond this limit. */
+  /**
+   * Limits the open files besides main. Files with an open transaction are not closed, even beyond
+   * this limit.
+   */
   readonly openLimit: Partial<OpenLimit> | undefined;
   /** Opens a file, and creates it if it is missing. */
   connect(path: string, id: number): ReplicatedDatabase;
@@ -80,7 +83,10 @@ export class OpenDatabases {
   readonly quarantines: Quarantines;
   /** The id of main in the catalog's open transaction. */
   mainId: number;
-  /** The connections with an interactive transaction, by name. They are not evicted, and closing one ends its transaction. */
+  /**
+   * The connections with an interactive transaction, by name. They are not evicted, and closing one
+   * ends its transaction.
+   */
   readonly held = new Map<string, ReplicatedDatabase>();
   /** The databases that the next commit includes. */
   readonly touched = new Set<OpenDatabase>();
@@ -112,12 +118,17 @@ export class OpenDatabases {
     return this.#open;
   }
 
-  /** The connection to main, which is open unless main is quarantined or the node is shutting down. */
+  /**
+   * The connection to main, which is open unless main is quarantined or the node is shutting down.
+   */
   get main(): ReplicatedDatabase | undefined {
     return this.#open.get(this.mainId)?.database;
   }
 
-  /** Uses main's connection outside a request. Returns undefined if main is quarantined, or fails now. */
+  /**
+   * Uses main's connection outside a request. Returns undefined if main is quarantined, or fails
+   * now.
+   */
   inMain<T>(use: (connection: WriterConnection) => T): T | undefined {
     const { main, mainId: id } = this;
     if (main === undefined || this.quarantines.has(id)) return undefined;
@@ -129,7 +140,9 @@ export class OpenDatabases {
     }
   }
 
-  /** Opens main unless it is quarantined. The file may still lack commits that a recovery restores. */
+  /**
+   * Opens main unless it is quarantined. The file may still lack commits that a recovery restores.
+   */
   openMain(): void {
     if (this.main !== undefined || this.quarantines.has(this.mainId)) return;
     const row = this.#parts.catalog.main();
@@ -146,14 +159,17 @@ export class OpenDatabases {
     return connection.requests.statements.compileMs > compileMs && !isMainId(id ?? 0);
   }
 
-  /** Whether a commit must precede an entry of this database, so that it or another one can be closed. */
+  /**
+   * Whether a commit must precede an entry of this database, so that it or another one can be
+   * closed.
+   */
   isCommitDue(id = 0): boolean {
     const open = this.#open.get(id);
     if (open !== undefined) return this.mustClose(open.database);
     return this.budget.isFull && this.touched.size >= this.budget.count;
   }
 
-  // --- using a database ---------------------------------------------------------------------------
+  // --- using a database --------------------------------------------------------------------------
 
   /**
    * Returns a database for a request, and includes it in the next commit.
@@ -269,7 +285,10 @@ export class OpenDatabases {
     return difference;
   }
 
-  /** Renames a database in the open transaction of the catalog. Its file keeps its own open transaction. */
+  /**
+   * Renames a database in the open transaction of the catalog. Its file keeps its own open
+   * transaction.
+   */
   rename(name: string, to: string): void {
     this.#parts.catalog.rename(name, to);
     for (const each of [name, to]) this.written.add(each);
@@ -293,7 +312,7 @@ export class OpenDatabases {
     });
   }
 
-  // --- closing ------------------------------------------------------------------------------------
+  // --- closing -----------------------------------------------------------------------------------
 
   /** Closes the least recently used files other than main, for as long as a condition holds. */
   evict(isDue: (id: number) => boolean, keepsWal = false): void {
@@ -346,9 +365,12 @@ export class OpenDatabases {
     this.kept.releaseAll();
   }
 
-  // --- faults -------------------------------------------------------------------------------------
+  // --- faults ------------------------------------------------------------------------------------
 
-  /** Runs code that uses only one database. @returns that database's fault, or null if there was none */
+  /**
+   * Runs code that uses only one database.
+   * @returns that database's fault, or null if there was none
+   */
   attempt(id: number, use: () => unknown): Fault | null {
     const outer = this.#using;
     this.#using = id;
@@ -372,7 +394,10 @@ export class OpenDatabases {
     return fault;
   }
 
-  /** Like `attempt`, but quarantines the database if it fails. @returns whether the code succeeded */
+  /**
+   * Like `attempt`, but quarantines the database if it fails.
+   * @returns whether the code succeeded
+   */
   use(id: number, use: () => unknown): boolean {
     const fault = this.attempt(id, use);
     if (fault !== null) this.fail(id, fault);

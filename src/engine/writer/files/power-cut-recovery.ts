@@ -22,9 +22,14 @@ export interface PowerCutRecoveryParts {
 export class PowerCutRecovery {
   readonly #parts: PowerCutRecoveryParts;
   readonly #databases: OpenDatabases;
-  /** The databases that an earlier writer left unsynced, and that may therefore have lost commits. */
+  /**
+   * The databases that an earlier writer left unsynced, and that may therefore have lost commits.
+   */
   readonly #inherited = new Map<number, CatalogRow>();
-  /** Those that have lost commits, starting with the lowest floor. It is null until `recover` has looked for them. */
+  /**
+   * Those that have lost commits, starting with the lowest floor. It is null until `recover` has
+   * looked for them.
+   */
   #behind: Map<number, CatalogRow> | null = null;
 
   constructor(parts: PowerCutRecoveryParts) {
@@ -45,8 +50,8 @@ export class PowerCutRecovery {
   }
 
   /**
-   * Restores the commits that a power cut has taken, as `StateMachine.recover` describes. The entries of a quarantined database
-   * are saved instead.
+   * Restores the commits that a power cut has taken, as `StateMachine.recover` describes. The
+   * entries of a quarantined database are saved instead.
    *
    * @param applied the index of the catalog
    */

@@ -1,4 +1,7 @@
-/** The writer's list of the databases that are out of service. A change applies at once, and the next commit stores it. */
+/**
+ * The writer's list of the databases that are out of service. A change applies at once, and the
+ * next commit stores it.
+ */
 
 import { existsSync } from "node:fs";
 import type { Quarantine, QuarantineRequest } from "../../../model/quarantine.ts";
@@ -18,7 +21,10 @@ export class Quarantines {
   readonly #mainPath: string;
   readonly #all = new Map<number, Reported>();
   readonly #unsaved = new Set<number>();
-  /** Requests for databases that do not exist yet, because the entry that creates them has crashed the writer. */
+  /**
+   * Requests for databases that do not exist yet, because the entry that creates them has crashed
+   * the writer.
+   */
   readonly early = new Map<number, QuarantineRequest>();
   #health: DatabaseHealth | null = null;
   /** The files that were set aside for a snapshot, and whose databases are in service again. */
@@ -107,7 +113,10 @@ export class Quarantines {
     this.#health = null;
   }
 
-  /** Deletes the files that were set aside and are no longer needed, and notices when an operator has deleted one. */
+  /**
+   * Deletes the files that were set aside and are no longer needed, and notices when an operator
+   * has deleted one.
+   */
   checkSetAside(): void {
     for (const path of this.#obsolete.splice(0)) removeDatabaseFiles(path);
     if (this.#health?.setAside.some(({ path }) => !existsSync(path))) this.#health = null;

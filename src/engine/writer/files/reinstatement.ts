@@ -1,9 +1,11 @@
 /**
- * Returns quarantined databases to service in the writer process (docs/decisions/repair.md#quarantine).
+ * Returns quarantined databases to service in the writer process
+ * (docs/decisions/repair.md#quarantine).
  *
  * The node decides on a repair (node/repair/database-repair.ts), and this class carries it out.
- * Every repair ends in the same way: the saved entries are applied, the file is synced, and only then does the catalog forget
- * them. Before that, a repair may replace the file with another node's copy, or rebuild its indexes.
+ * Every repair ends in the same way: the saved entries are applied, the file is synced, and only
+ * then does the catalog forget them. Before that, a repair may replace the file with another node's
+ * copy, or rebuild its indexes.
  */
 
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
@@ -54,13 +56,19 @@ export class Reinstatement {
     this.confirmAll();
   }
 
-  /** Schedules the repairs that verdicts have called for, in case an earlier attempt was interrupted or came too early. */
+  /**
+   * Schedules the repairs that verdicts have called for, in case an earlier attempt was interrupted
+   * or came too early.
+   */
   confirmAll(): void {
     for (const { id, verdict } of this.#parts.catalog.quarantined())
       if (verdict !== null) this.#confirm(id, verdict);
   }
 
-  /** Applies a verdict on one database. It covers that database's entries from `verdict.index` up to `verdict.at`. */
+  /**
+   * Applies a verdict on one database. It covers that database's entries from `verdict.index` up to
+   * `verdict.at`.
+   */
   applyVerdict(id: number, verdict: Verdict): void {
     const { catalog, databases, begin } = this.#parts;
     const row = catalog.byId(id);
@@ -85,7 +93,10 @@ export class Reinstatement {
     return true;
   }
 
-  /** Stops the repairs that every new writer would start by itself. The node retries a limited number of times instead. */
+  /**
+   * Stops the repairs that every new writer would start by itself. The node retries a limited
+   * number of times instead.
+   */
   crashed(id: number, reason: string): void {
     const { quarantines } = this.#parts.databases;
     const { cause } = quarantines.get(id) ?? {};
@@ -98,7 +109,8 @@ export class Reinstatement {
   }
 
   /**
-   * Runs the waiting jobs. All entries must have been committed, and the catalog must be committed again afterward.
+   * Runs the waiting jobs. All entries must have been committed, and the catalog must be committed
+   * again afterward.
    * @param at the last applied entry
    */
   run(at: EntryId): void {
@@ -127,7 +139,10 @@ export class Reinstatement {
     }
   }
 
-  /** Accepts a quarantined file as it is, apart from its indexes. It is called like `run`. @throws BalsaError REFUSED */
+  /**
+   * Accepts a quarantined file as it is, apart from its indexes. It is called like `run`.
+   * @throws BalsaError REFUSED
+   */
   rebuild(row: CatalogRow, at: EntryId): void {
     const { databases, mainPath, extensions } = this.#parts;
     if (!databases.quarantines.has(row.id)) return;
@@ -162,7 +177,8 @@ export class Reinstatement {
       if (database.applied.index > at.index)
         throw new Error("the file has entries that are not in the log");
       commits.commitDurably(database, at);
-      // A reader may still have the file open, so closing it would leave a WAL, which hides changes by other programs.
+      // A reader may still have the file open, so closing it would leave a WAL, which hides changes
+      // by other programs.
       database.connection.wal.tryTruncate();
     });
     databases.discard(id);
@@ -183,7 +199,8 @@ export class Reinstatement {
     if (!existsSync(copy)) throw new Error("the copy has been removed");
     if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
     const aside = asidePath(mainPath, id);
-    // After an interrupted attempt, the file is already the other node's copy. Keeping only the first also bounds disk use.
+    // After an interrupted attempt, the file is already the other node's copy. Keeping only the
+    // first also bounds disk use.
     if (isDisputed && existsSync(path) && !existsSync(aside)) {
       removeDatabaseFiles(aside);
       withDatabaseFile(path, { timeout: 0 }, (database) =>
@@ -214,7 +231,10 @@ export class Reinstatement {
     return database;
   }
 
-  /** Applies an entry whatever its digest, and skips it if it fails. Only the verdict's own entry is compared. */
+  /**
+   * Applies an entry whatever its digest, and skips it if it fails. Only the verdict's own entry is
+   * compared.
+   */
   #applyUnderVerdict(
     row: CatalogRow,
     before: ReplicatedDatabase,

@@ -13,14 +13,18 @@ export class WrittenDatabases {
     if (this.#names?.add(name).size === NAMES_MAX) this.#names = null;
   }
 
-  /** Replaces `take` while nothing is watched, so that the first watch does not receive old changes as new ones. */
+  /**
+   * Replaces `take` while nothing is watched, so that the first watch does not receive old changes
+   * as new ones.
+   */
   discard(): null {
     this.#names = new Set();
     return null;
   }
 
   /**
-   * Returns the `tableKey`s of everything that may have changed since the last call, or null if anything may have.
+   * Returns the `tableKey`s of everything that may have changed since the last call, or null if
+   * anything may have.
    * @param takeTables does the same for the tables of one database
    */
   take(takeTables: (name: string) => readonly string[] | null): string[] | null {

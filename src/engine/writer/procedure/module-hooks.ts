@@ -1,5 +1,6 @@
 /**
- * Module loader hooks that record how ES modules were loaded, or load that recording instead of the files.
+ * Module loader hooks that record how ES modules were loaded, or load that recording instead of the
+ * files.
  * Node runs them on a separate thread.
  */
 
@@ -31,7 +32,8 @@ export const load: LoadHook = (url, context, next) => {
   if (!url.startsWith("file:")) return next(url, context);
   return remember(url, async () => {
     const { format, source } = await next(url, context);
-    // Given the source of a CommonJS file, Node would replace its `require` with an incomplete imitation.
+    // Given the source of a CommonJS file, Node would replace its `require` with an incomplete
+    // imitation.
     if (format?.startsWith("commonjs")) return { format: "commonjs" };
     const text = source ?? readFileSync(new URL(url));
     return { format, source: typeof text === "string" ? text : new TextDecoder().decode(text) };

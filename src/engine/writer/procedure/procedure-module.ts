@@ -1,8 +1,9 @@
 /**
  * Loads the procedure module in a child process.
  *
- * When a node starts, a separate process imports the module and records its code. Writers load the recorded ES modules,
- * and refuse to run if a file that is loaded with `require` has changed (docs/decisions/writes.md#procedures).
+ * When a node starts, a separate process imports the module and records its code. Writers load the
+ * recorded ES modules, and refuse to run if a file that is loaded with `require` has changed
+ * (docs/decisions/writes.md#procedures).
  */
 
 import { existsSync, writeSync } from "node:fs";
@@ -83,7 +84,10 @@ async function recordProcedures(url: string): Promise<RecordedCode> {
   return { kind: "recorded", url, recording, required };
 }
 
-/** Imports the recorded code. A process can do this only once, because Node caches failed imports too. */
+/**
+ * Imports the recorded code. A process can do this only once, because Node caches failed imports
+ * too.
+ */
 export async function importRecorded(code: RecordedCode): Promise<LoadedProcedures> {
   let isImporting = true;
   let difference: string | null = null;
@@ -112,7 +116,8 @@ async function importProcedures(url: string, data: HooksData): Promise<LoadedPro
   // Importing the module directly would call an exported `then`.
   const wrapper = `export * as exported from ${JSON.stringify(url)}`;
   const { exported } = await import(`data:text/javascript,${encodeURIComponent(wrapper)}`);
-  // Node finds only some of a CommonJS module's exports by name. The default export has all of them.
+  // Node finds only some of a CommonJS module's exports by name. The default export has all of
+  // them.
   const isCommonJs = Object.keys(exported).every(
     (name) =>
       name === "default" ||

@@ -1,8 +1,8 @@
 /**
  * Runs a procedure's function, and provides the `tx` through which it executes statements.
  *
- * The function can catch SQLite's errors. Any other error is recorded here before it is thrown, and fails the call regardless of
- * what the function does next.
+ * The function can catch SQLite's errors. Any other error is recorded here before it is thrown, and
+ * fails the call regardless of what the function does next.
  */
 
 import { createHook } from "node:async_hooks";
@@ -55,7 +55,10 @@ const STEPPING: State = { kind: "stepping" };
 const RETURNED: State = { kind: "returned" };
 /** Maximum length of each text that is copied from a thrown error. */
 const TEXT_MAX = 4_000;
-/** The errors that `tx` has thrown for SQLite. They reach the caller unchanged, unlike errors that a procedure creates. */
+/**
+ * The errors that `tx` has thrown for SQLite. They reach the caller unchanged, unlike errors that a
+ * procedure creates.
+ */
 const sqliteErrors = new WeakMap<object, Failure>();
 
 let running: ProcedureRun | null = null;
@@ -66,7 +69,9 @@ const ASYNCHRONOUS: ReadonlyMap<string, string> = new Map([
   ["Immediate", "a timer"],
   ["FSREQCALLBACK", "an asynchronous file operation"],
 ]);
-/** Detects work that would silently never run, because the writer does not return to the event loop. */
+/**
+ * Detects work that would silently never run, because the writer does not return to the event loop.
+ */
 const asynchronousWork = createHook({
   init(_id, type) {
     const what = ASYNCHRONOUS.get(type);
@@ -76,8 +81,9 @@ const asynchronousWork = createHook({
 });
 
 /**
- * Whether the top-level code of a required or built-in module is running. That code may not use `tx`, so its asynchronous
- * work is ignored, as it is during the import. Only the stack reveals that Node is loading a built-in module.
+ * Whether the top-level code of a required or built-in module is running. That code may not use
+ * `tx`, so its asynchronous work is ignored, as it is during the import. Only the stack reveals
+ * that Node is loading a built-in module.
  */
 function isLoadingModule(): boolean {
   const { stackTraceLimit } = Error;
@@ -87,12 +93,18 @@ function isLoadingModule(): boolean {
   return /node:internal\/(modules\/cjs\/loader|bootstrap\/realm):/.test(String(stack));
 }
 
-/** Makes calls fail if they create promises or timers. This slows down all promises, so only the writer process enables it. */
+/**
+ * Makes calls fail if they create promises or timers. This slows down all promises, so only the
+ * writer process enables it.
+ */
 export function detectAsynchronousWork(): void {
   asynchronousWork.enable();
 }
 
-/** Fails the running call, if there is one. @param problem completes the sentence "procedure NAME …" */
+/**
+ * Fails the running call, if there is one.
+ * @param problem completes the sentence "procedure NAME …"
+ */
 export function refuseRunningCall(problem: string): void {
   running?.refuse(problem);
 }
@@ -102,13 +114,19 @@ export function activeRun(): ProcedureRun | null {
   return running?.isStepping === false ? running : null;
 }
 
-/** Runs `callback` as soon as the running procedure has returned. @returns false if the procedure's own code is not running */
+/**
+ * Runs `callback` as soon as the running procedure has returned.
+ * @returns false if the procedure's own code is not running
+ */
 export function deferInRunningCall(callback: () => void): boolean {
   return !isRequiring() && activeRun()?.deferred.push(callback) !== undefined;
 }
 
 export class ProcedureRun {
-  /** The callbacks of `process.nextTick` and `queueMicrotask`. Streams need them, but they must not use `tx`. */
+  /**
+   * The callbacks of `process.nextTick` and `queueMicrotask`. Streams need them, but they must not
+   * use `tx`.
+   */
   readonly deferred: (() => void)[] = [];
   readonly limits: Limits;
   readonly #call: ProcedureCall;
@@ -249,7 +267,10 @@ export class ProcedureRun {
     this.#fail(this.#refusal(problem));
   }
 
-  /** Fails the call and makes the node replace the writer, so that later calls cannot see what the module did about the error. */
+  /**
+   * Fails the call and makes the node replace the writer, so that later calls cannot see what the
+   * module did about the error.
+   */
   abandon(problem: string): void {
     this.#abandoned ??= this.#refusal(problem);
     this.#fail(this.#abandoned);

@@ -1,6 +1,7 @@
 /**
  * Records the files that procedures load with `require`, and detects when they change.
- * Node's own CommonJS loader reads these files from disk, so they cannot be loaded from a recording like ES modules.
+ * Node's own CommonJS loader reads these files from disk, so they cannot be loaded from a recording
+ * like ES modules.
  */
 
 import { readFileSync } from "node:fs";
@@ -47,8 +48,9 @@ function observeRequire(observe: (request: string, path: string | null) => void)
 }
 
 /**
- * Calls `check` just before `require` reads a file, and `reject` if the file is an ES module or has a syntax error.
- * Child processes cannot require ES modules, because Node would load their imports without the recording.
+ * Calls `check` just before `require` reads a file, and `reject` if the file is an ES module or has
+ * a syntax error. Child processes cannot require ES modules, because Node would load their imports
+ * without the recording.
  */
 function observeLoad(check: (path: string) => void, reject: (problem: string) => never): void {
   const { load } = loader.prototype;
@@ -59,7 +61,8 @@ function observeLoad(check: (path: string) => void, reject: (problem: string) =>
       load.call(this, path);
     } catch (error) {
       const advice = "load it with import instead of require";
-      // An ES module in a package without a type is compiled as CommonJS, which can cause almost any syntax error.
+      // An ES module in a package without a type is compiled as CommonJS, which can cause almost
+      // any syntax error.
       if (error instanceof SyntaxError)
         reject(`cannot require ${path}: ${error.message}. If it is an ES module, ${advice}`);
       if (Object(error).code === "ERR_REQUIRE_ESM") reject(`${path} is an ES module; ${advice}`);
@@ -71,8 +74,10 @@ function observeLoad(check: (path: string) => void, reject: (problem: string) =>
 }
 
 /**
- * Starts recording. The returned function takes the paths of the ES modules and finishes the recording.
- * It adds the files that are named in a `require` that has not run yet, such as one inside a function.
+ * Starts recording. The returned function takes the paths of the ES modules and finishes the
+ * recording.
+ * It adds the files that are named in a `require` that has not run yet, such as one inside a
+ * function.
  */
 export function recordRequired(): (modules: readonly string[]) => RequiredFiles {
   const paths = new Map<string, string | null>();
@@ -114,8 +119,9 @@ function resolveNamed(path: string): void {
 }
 
 /**
- * Compares all files with the recording now, and each file again just before it is loaded. `reject` receives each difference.
- * `isActive` returns true during the import or a call, and false while Balsa's own code is running.
+ * Compares all files with the recording now, and each file again just before it is loaded. `reject`
+ * receives each difference. `isActive` returns true during the import or a call, and false while
+ * Balsa's own code is running.
  */
 export function guardRequired(
   recorded: RequiredFiles,

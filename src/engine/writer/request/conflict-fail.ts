@@ -1,8 +1,9 @@
 /**
  * Reports errors from statements that use OR FAIL, ON CONFLICT FAIL or RAISE(FAIL).
  *
- * SQLite keeps the changes that such a statement made before the error. Balsa rolls them back, because failed requests are not
- * replicated. If Balsa returned SQLite's error code, the caller would assume that the changes had been stored.
+ * SQLite keeps the changes that such a statement made before the error. Balsa rolls them back,
+ * because failed requests are not replicated. If Balsa returned SQLite's error code, the caller
+ * would assume that the changes had been stored.
  */
 
 import type { Database } from "better-sqlite3";
@@ -18,9 +19,11 @@ const WRITES = new Set(["Clear", "Delete", "IdxInsert", "Insert", "VUpdate"]);
 const rollsBack = new WeakMap<PreparedStatement, boolean>();
 
 /**
- * `message` is SQLite's constraint error. `hasChanges` is true if the statement increased total_changes().
+ * `message` is SQLite's constraint error. `hasChanges` is true if the statement increased
+ * total_changes().
  *
- * @returns the error to report instead of SQLite's, or null if SQLite would definitely not have kept any changes
+ * @returns the error to report instead of SQLite's, or null if SQLite would definitely not have
+ *   kept any changes
  */
 export function refusalOfFail(
   database: Database,

@@ -35,7 +35,10 @@ export class Fts5Merges {
       this.#rowsMax.set(table, Math.max(this.#rowsMax.get(table) ?? 0, this.#rowsOf(table)));
   }
 
-  /** Call this after a write. Returns the encoded balsa.v1.Batch with the merges that are due, or null. */
+  /**
+   * Call this after a write. Returns the encoded balsa.v1.Batch with the merges that are due, or
+   * null.
+   */
   takeDue(): Uint8Array | null {
     if (!this.#hasDeleted) return null;
     this.#hasDeleted = false;

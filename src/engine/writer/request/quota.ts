@@ -1,4 +1,7 @@
-/** Enforces a database's limits on the writes that a leader executes (docs/decisions/databases.md#limits). */
+/**
+ * Enforces a database's limits on the writes that a leader executes
+ * (docs/decisions/databases.md#limits).
+ */
 
 import type { Database } from "better-sqlite3";
 import { type DatabaseLimits, NO_LIMITS } from "../../../model/database-limits.ts";
@@ -17,23 +20,37 @@ const UNLIMITED = Number.POSITIVE_INFINITY;
 /** The part of a database's room that its tokens may fill if it has no `maxBytes`. */
 const TOKEN_PART = 1 / 4;
 const TOKEN_BYTES_MIN = 8 * MIB;
-/** The part that a token's statement may fill with the WAL, and again with its statement journal. */
+/**
+ * The part that a token's statement may fill with the WAL, and again with its statement journal.
+ */
 const JOURNAL_PART = 1 / 8;
 const JOURNAL_BYTES_MIN = 16 * MIB;
 /** A deletion gets this many times as much, which is a little more than the whole database. */
 const DELETION_JOURNALS = 2.25;
 /** Closer to the limit, each write runs in a savepoint, so that rejecting it is cheap. */
 const AMPLE_BYTES = 2 * MIB;
-/** Deletions may grow a database to this multiple of its size, plus 1 MiB, as a full-text index or an audit trigger does. */
+/**
+ * Deletions may grow a database to this multiple of its size, plus 1 MiB, as a full-text index or
+ * an audit trigger does.
+ */
 const DELETION_GROWTH = 2;
 /** A larger result counts as data, because its session stores it in the database. */
 const SMALL_RESULT_BYTES = 256;
-/** The limit on a schema that a token extends. Opening a database parses its schema, which cannot be interrupted. */
+/**
+ * The limit on a schema that a token extends. Opening a database parses its schema, which cannot be
+ * interrupted.
+ */
 const SCHEMA_BYTES_MAX = MIB / 2;
-/** A token cannot write beyond this WAL size on any disk, because all databases wait for its checkpoint. */
+/**
+ * A token cannot write beyond this WAL size on any disk, because all databases wait for its
+ * checkpoint.
+ */
 const WAL_BYTES_MAX = 256 * MIB;
 
-/** The kinds of statement in a request, which decide what it may do to a database beyond its size limit. */
+/**
+ * The kinds of statement in a request, which decide what it may do to a database beyond its size
+ * limit.
+ */
 export interface WriteKinds {
   readonly deletes: boolean;
   readonly inserts: boolean;
@@ -59,24 +76,39 @@ export function writeKindsOf(steps: readonly RequestStep[], facts: SchemaFacts):
 }
 
 export class Quota {
-  /** Whether the current step will be repeated after a commit. Its rejection must then end the transaction. */
+  /**
+   * Whether the current step will be repeated after a commit. Its rejection must then end the
+   * transaction.
+   */
   isEarly = false;
-  /** Whether the current request or transaction is from the database's token, and has changed the schema. */
+  /**
+   * Whether the current request or transaction is from the database's token, and has changed the
+   * schema.
+   */
   hasTokenChangedSchema = false;
   readonly #space: Pick<SpaceGuard, "usedBytes" | "room">;
   #limits = NO_LIMITS;
   #isToken = false;
-  /** Whether the limits of the database's tokens apply. In an untrusted database, they apply to all users. */
+  /**
+   * Whether the limits of the database's tokens apply. In an untrusted database, they apply to all
+   * users.
+   */
   #isTenant = false;
   #maxBytes = UNLIMITED;
   #journalBytes = UNLIMITED;
-  /** Whether commits, which have no limit, have grown the WAL far beyond `#journalBytes` while a read has pinned it. */
+  /**
+   * Whether commits, which have no limit, have grown the WAL far beyond `#journalBytes` while a
+   * read has pinned it.
+   */
   #isWalFull = false;
   /** The size at the last measurement, or null if a write without a limit has followed it. */
   #usedBytes: number | null = null;
   /** The smallest size before a deletion since the database was last within its limit. */
   #oversizeBytes = UNLIMITED;
-  /** The size before the first deletion of the current request or transaction, or null if it has none. */
+  /**
+   * The size before the first deletion of the current request or transaction, or null if it has
+   * none.
+   */
   #beforeDeletionBytes: number | null = null;
   /** The large results since the last commit. */
   #resultBytes = 0;
@@ -128,7 +160,10 @@ export class Quota {
     return this.#usedBytes + AMPLE_BYTES > this.#maxBytes;
   }
 
-  /** Bounds a request's files until `fileLimits.lift`. Statements on the fast path use no temporary files. */
+  /**
+   * Bounds a request's files until `fileLimits.lift`. Statements on the fast path use no temporary
+   * files.
+   */
   limitFiles(isFast: boolean, onlyDeletes = false): void {
     if (this.#isTenant)
       fileLimits.impose("token", this.#journalBytes * (onlyDeletes ? DELETION_JOURNALS : 1));
@@ -173,14 +208,19 @@ export class Quota {
     return inserts ? before - 1 : before;
   }
 
-  /** Like `check`, for the result of a whole transaction, which can include the rows of its queries. */
+  /**
+   * Like `check`, for the result of a whole transaction, which can include the rows of its queries.
+   */
   checkResult(bytes: number): void {
     if (bytes <= SMALL_RESULT_BYTES) return;
     this.begin();
     this.check(DELETION, bytes);
   }
 
-  /** Called before a schema change. @returns the check for afterward, which throws BalsaError LIMIT_EXCEEDED */
+  /**
+   * Called before a schema change.
+   * @returns the check for afterward, which throws BalsaError LIMIT_EXCEEDED
+   */
   beforeSchemaChange(database: Database, isAnalyze = false): () => void {
     if (!this.#isToken) return () => {};
     const version = () => database.pragma("main.schema_version", { simple: true });
@@ -221,7 +261,9 @@ export class Quota {
   }
 }
 
-/** The samples of ANALYZE are loaded with the schema, but count less because they are not parsed. */
+/**
+ * The samples of ANALYZE are loaded with the schema, but count less because they are not parsed.
+ */
 function schemaBytes(database: Database): number {
   const number = (sql: string) => Number(database.prepare(sql).pluck().get());
   const hasSamples =

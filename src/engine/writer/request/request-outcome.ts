@@ -17,19 +17,25 @@ export interface Done {
   /** Digest of the request's effects. */
   readonly digest: number;
   /**
-   * Whether the request must be logged. This can be true even if no row changed, because an ignored row may advance an
-   * AUTOINCREMENT sequence undetectably.
+   * Whether the request must be logged. This can be true even if no row changed, because an ignored
+   * row may advance an AUTOINCREMENT sequence undetectably.
    */
   readonly wrote: boolean;
   /** Set if the request returned rows that may differ between nodes. */
   readonly localRows: LocalRows | null;
-  /** Whether the request ran inside a savepoint, which makes virtual tables flush their buffered changes. */
+  /**
+   * Whether the request ran inside a savepoint, which makes virtual tables flush their buffered
+   * changes.
+   */
   readonly guarded: boolean;
   /** Absent after the fast path, which accepts only batches that need no trimming. */
   readonly executed?: ExecutedBatch;
   /** The statements that failed, if the batch continues on error. */
   readonly failed?: readonly FailedStatement[];
-  /** The value that the cluster must store if the request was a libSQL stream's `PRAGMA foreign_keys`. */
+  /**
+   * The value that the cluster must store if the request was a libSQL stream's
+   * `PRAGMA foreign_keys`.
+   */
   readonly libsqlKeys?: string;
 }
 
@@ -46,13 +52,18 @@ export interface Failed {
 export interface Broken {
   readonly kind: "broken";
   readonly failure: Failure;
-  /** Whether disk space or memory ran out, in which case the request may succeed on another node. */
+  /**
+   * Whether disk space or memory ran out, in which case the request may succeed on another node.
+   */
   readonly exhausted: boolean;
 }
 
 export interface RequestBounds {
   readonly limits: Limits;
-  /** Maximum total result size of a write request. `limits.resultBytes` applies separately to each statement's rows. */
+  /**
+   * Maximum total result size of a write request. `limits.resultBytes` applies separately to each
+   * statement's rows.
+   */
   readonly resultBytesMax: number;
 }
 
@@ -63,17 +74,23 @@ export interface TransactionProgress extends LastValues {
   /** See `RequestProgress.isRowidInternal`. */
   isRowidInternal?: boolean;
   /**
-   * Whether the schema has changed. After such a change is rolled back, the connection's state differs from that of a new
-   * connection.
+   * Whether the schema has changed. After such a change is rolled back, the connection's state
+   * differs from that of a new connection.
    */
   changedSchema: boolean;
-  /** Whether the transaction is optimistic. If so, it is rolled back after each step, so sessions must not be flushed into it. */
+  /**
+   * Whether the transaction is optimistic. If so, it is rolled back after each step, so sessions
+   * must not be flushed into it.
+   */
   readonly isRepeated: boolean;
   /** Whether the transaction is a batch that continues on error. */
   readonly isBatch: boolean;
   /** Whether the transaction is a procedure call, which must not change the schema. */
   readonly isProcedure: boolean;
-  /** Whether a read in the current step may stop after its first row. Reads are not logged, so followers never set this. */
+  /**
+   * Whether a read in the current step may stop after its first row. Reads are not logged, so
+   * followers never set this.
+   */
   isOneRowEnough: boolean;
   isSchemaWritable: boolean;
 }
@@ -94,7 +111,10 @@ export interface RequestProgress extends LastValues {
   keys: ConnectionKeys;
   /** Whether the caller has turned on `PRAGMA writable_schema`. Only the leader tracks this. */
   isSchemaWritable: boolean;
-  /** Whether last_insert_rowid() may be the id of an FTS5 page, which depends on when FTS5 has flushed its buffer. */
+  /**
+   * Whether last_insert_rowid() may be the id of an FTS5 page, which depends on when FTS5 has
+   * flushed its buffer.
+   */
   isRowidInternal: boolean;
   /** Maximum size of one statement's rows, in bytes. */
   readonly resultBytes: number;
@@ -104,7 +124,8 @@ export interface RequestProgress extends LastValues {
 const digestTail = Buffer.alloc(16);
 
 /**
- * Computes the digest of a request's effects: a CRC-32 of its result, change count and statement count.
+ * Computes the digest of a request's effects: a CRC-32 of its result, change count and statement
+ * count.
  *
  * @param changes the increase in SQLite's total_changes() @returns an unsigned 32-bit number
  */
@@ -119,7 +140,10 @@ export function describe(failure: Failure): string {
   return `${failure.code}: ${failure.message}`;
 }
 
-/** Adds the connection values that a failed request leaves behind. As in SQLite, a rollback does not restore them. */
+/**
+ * Adds the connection values that a failed request leaves behind. As in SQLite, a rollback does not
+ * restore them.
+ */
 export function withValues(
   outcome: Failed | Broken,
   { rowid, changes }: LastValues,

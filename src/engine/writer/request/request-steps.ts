@@ -1,4 +1,7 @@
-/** Checks all statements of a request before any of them runs, so that rejecting the request does not require a rollback. */
+/**
+ * Checks all statements of a request before any of them runs, so that rejecting the request does
+ * not require a rollback.
+ */
 
 import type { ConnectionKeys } from "../../../model/connection.ts";
 import { checkStatementCount, type Limits } from "../../../model/limits.ts";
@@ -20,13 +23,19 @@ export interface RequestStep {
   readonly args: BoundArgs;
   /** Set if the step drops a temporary table at the end of a request. Such a step has no result. */
   readonly isCleanup?: true;
-  /** The foreign key mode that SQLite would use here. It is set only if the request switches a mode that affects this step. */
+  /**
+   * The foreign key mode that SQLite would use here. It is set only if the request switches a mode
+   * that affects this step.
+   */
   readonly keys?: ConnectionKeys;
 }
 
 export const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
 
-/** @param checking receives the index of each statement before it is checked. @throws BalsaError or SqlError */
+/**
+ * @param checking receives the index of each statement before it is checked.
+ * @throws BalsaError or SqlError
+ */
 export function stepsOf(
   { statements, script }: BoundBatch,
   limits: Limits,

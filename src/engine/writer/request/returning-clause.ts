@@ -1,8 +1,8 @@
 /**
  * Splits `INSERT … RETURNING` into a plain insert and a query that reads the new row.
  *
- * SQLite implements RETURNING as a trigger that fills a temporary table, and opens a statement journal for it. For a single row,
- * that costs more than the insert itself.
+ * SQLite implements RETURNING as a trigger that fills a temporary table, and opens a statement
+ * journal for it. For a single row, that costs more than the insert itself.
  */
 
 import type { Database } from "better-sqlite3";
@@ -17,8 +17,9 @@ import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
 const GENERATED_COLUMN = "SELECT 1 FROM temp.pragma_table_xinfo(?, 'main') WHERE hidden <> 0";
 
 /**
- * Returns null unless the clause only lists stored columns of a rowid table. The query returns the same values as the clause if
- * the insert writes a single row and fires no trigger, which the caller must check.
+ * Returns null unless the clause only lists stored columns of a rowid table. The query returns the
+ * same values as the clause if the insert writes a single row and fires no trigger, which the
+ * caller must check.
  */
 export function splitReturning(
   database: Database,
@@ -31,9 +32,11 @@ export function splitReturning(
   const at = tokens.findIndex((token) => wordOf(text, token) === "returning");
   const keyword = tokens[at];
   if (insertTarget === null || rowid === undefined || keyword === undefined) return null;
-  // If columns shadow every name of the rowid, `rowid` is the primary key, which may not be its alias (see `rowidName`).
+  // If columns shadow every name of the rowid, `rowid` is the primary key, which may not be its
+  // alias (see `rowidName`).
   if (!ROWID_NAMES.includes(rowid)) return null;
-  // An expression has no origin column, unless it is a subquery. Repeated columns could exceed SQLite's maximum row size.
+  // An expression has no origin column, unless it is a subquery. Repeated columns could exceed
+  // SQLite's maximum row size.
   const origins = statement.columns().map(({ column }) => column);
   if (origins.includes(null) || new Set(origins).size < origins.length) return null;
   if (tokens.slice(at).some((token) => isOperator(text, token, "("))) return null;

@@ -13,9 +13,10 @@ const BEGIN = /^begin( (deferred|immediate|exclusive))?( transaction)?$/;
 const COMMIT = /^(commit|end)( transaction)?$/;
 
 /**
- * Returns the positions of the script's BEGIN and COMMIT statements, which are ignored because a script is already a transaction.
- * Dumps contain them, and some migrations start with COMMIT and end with BEGIN. If they do not alternate, the result is empty,
- * and the statement policy rejects them.
+ * Returns the positions of the script's BEGIN and COMMIT statements, which are ignored because a
+ * script is already a transaction. Dumps contain them, and some migrations start with COMMIT and
+ * end with BEGIN. If they do not alternate, the result is empty, and the statement policy rejects
+ * them.
  * @throws BalsaError REFUSED if the last BEGIN has no COMMIT
  */
 export function transactionMarks(statements: readonly SplitStatement[]): ReadonlySet<number> {
@@ -39,7 +40,10 @@ export function transactionMarks(statements: readonly SplitStatement[]): Readonl
   return new Set();
 }
 
-/** The temporary tables and views of a transaction. It maps the kind and name of each to the statement that drops it. */
+/**
+ * The temporary tables and views of a transaction. It maps the kind and name of each to the
+ * statement that drops it.
+ */
 export type Temporaries = ReadonlyMap<string, string>;
 
 export const NO_TEMPORARIES: Temporaries = new Map();
@@ -48,11 +52,14 @@ export const NO_TEMPORARIES: Temporaries = new Map();
 const TEMP = /\btemp(?:orary)?\b/i;
 
 /**
- * Replaces temporary tables and views with ordinary ones, which the caller drops at the end of the transaction.
- * A temporary table belongs to one connection, so the checks that make a write the same on every node would not cover it.
+ * Replaces temporary tables and views with ordinary ones, which the caller drops at the end of the
+ * transaction.
+ * A temporary table belongs to one connection, so the checks that make a write the same on every
+ * node would not cover it.
  *
  * @param before the objects that earlier steps of the transaction have created
- * @returns the new text of each statement or script and the objects that then exist, or null if no object is involved
+ * @returns the new text of each statement or script and the objects that then exist, or null if no
+ *   object is involved
  * @throws BalsaError REFUSED if the replacement would behave differently
  */
 export function withoutTemporary(
@@ -97,7 +104,10 @@ interface Definition {
   readonly verb: string | null;
   readonly kind: string | null;
   readonly isTemporary: boolean;
-  /** The name of a table or view. It is null for other objects and for temporary objects with a schema-qualified name. */
+  /**
+   * The name of a table or view. It is null for other objects and for temporary objects with a
+   * schema-qualified name.
+   */
   readonly name: { readonly name: string; readonly text: string } | null;
   /** The text after the name. */
   readonly rest: string;
@@ -105,7 +115,10 @@ interface Definition {
   readonly isRename: boolean;
 }
 
-/** Parses CREATE [TEMP] TABLE [IF NOT EXISTS] [schema.]name …, DROP TABLE [IF EXISTS] name, and ALTER TABLE name …. */
+/**
+ * Parses CREATE [TEMP] TABLE [IF NOT EXISTS] [schema.]name …, DROP TABLE [IF EXISTS] name, and
+ * ALTER TABLE name ….
+ */
 function definitionOf({ text, tokens }: SplitStatement): Definition {
   const wordAt = (at: number) => wordOf(text, tokens[at]);
   const verb = wordAt(0);

@@ -1,6 +1,7 @@
 /**
- * Rejects a write before it enters the log if it adds more data than the disks can hold (docs/decisions/nodes.md#full-disks).
- * Only used pages are counted, so free pages inside the file can be reused, and deletions succeed unless they add pages.
+ * Rejects a write before it enters the log if it adds more data than the disks can hold
+ * (docs/decisions/nodes.md#full-disks). Only used pages are counted, so free pages inside the file
+ * can be reused, and deletions succeed unless they add pages.
  */
 
 import { dirname } from "node:path";
@@ -14,8 +15,8 @@ import { DiskReserve } from "../../shared/data-dir/disk-reserve.ts";
 
 const MIB = 1024 * 1024;
 /**
- * A measurement remains valid for this long per `AMPLE_BYTES` of free space. Far less data than that can be written in this
- * time.
+ * A measurement remains valid for this long per `AMPLE_BYTES` of free space. Far less data than
+ * that can be written in this time.
  */
 const VALID_MS = 20;
 const VALID_MS_MAX = 250;
@@ -73,7 +74,9 @@ export class SpaceGuard {
     this.#pageBytes = Number(pragma("page_size").get());
   }
 
-  /** Returns the total size of the pages in use, including pages written by the open transaction. */
+  /**
+   * Returns the total size of the pages in use, including pages written by the open transaction.
+   */
   usedBytes(): number {
     return Number((this.#pages.get() ?? 0n) - (this.#freePages.get() ?? 0n)) * this.#pageBytes;
   }
@@ -109,7 +112,10 @@ export class SpaceGuard {
     return this.#room;
   }
 
-  /** Called before a write that runs in a savepoint. @throws BalsaError NO_SPACE if only deletions are possible */
+  /**
+   * Called before a write that runs in a savepoint.
+   * @throws BalsaError NO_SPACE if only deletions are possible
+   */
   begin(onlyDeletes: boolean): void {
     if (this.isAmple()) return;
     this.#measure();
@@ -124,7 +130,10 @@ export class SpaceGuard {
       throw noSpace("the disks are too full for this database", DELETE_FIX);
   }
 
-  /** Frees reserved space if needed. Sessions and empty transactions need a few WAL pages even when the disk is full. */
+  /**
+   * Frees reserved space if needed. Sessions and empty transactions need a few WAL pages even when
+   * the disk is full.
+   */
   beforeCommit(): void {
     if (this.isAmple() || this.#disk?.capacityBytes !== 0) return;
     if (this.#walBytes() < SMALL_COMMIT_BYTES && this.#disk.freeBytes < SMALL_COMMIT_BYTES) {
@@ -150,7 +159,8 @@ export class SpaceGuard {
     if (this.#disk !== null && exceeds(this.#disk.capacityBytes, used)) {
       throw noSpace("the leader's disk is full", fix);
     }
-    // Other nodes need twice the space, once in the WAL and once in the file. The local measurement already includes the WAL.
+    // Other nodes need twice the space, once in the WAL and once in the file. The local measurement
+    // already includes the WAL.
     if (exceeds(limit.bytes, used + (used - before))) throw noSpace(limit.reason, fix);
   }
 
@@ -196,7 +206,10 @@ export class SpaceGuard {
   }
 }
 
-/** Builds the error. It omits byte counts, because a replayed transaction must get an identical message. */
+/**
+ * Builds the error. It omits byte counts, because a replayed transaction must get an identical
+ * message.
+ */
 function noSpace(reason: string, fix: string): BalsaError {
   const message = `no space for this write: ${reason}. ${fix} (${runbookOf("DISK_FULL")})`;
   return new BalsaError("NO_SPACE", message);

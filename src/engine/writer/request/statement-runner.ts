@@ -1,4 +1,7 @@
-/** Runs one prepared statement of a request, encodes its result, and tracks last_insert_rowid() and changes(). */
+/**
+ * Runs one prepared statement of a request, encodes its result, and tracks last_insert_rowid() and
+ * changes().
+ */
 
 import type { Database, RunResult } from "better-sqlite3";
 import type { BatchResultWriter } from "../../../wire/result-codec.ts";
@@ -43,7 +46,10 @@ export class StatementRunner {
     this.#touchSavepoint = parts.touchSavepoint;
   }
 
-  /** Executes a statement and encodes its result. @returns the number of rows that it changed directly */
+  /**
+   * Executes a statement and encodes its result.
+   * @returns the number of rows that it changed directly
+   */
   run(
     prepared: PreparedStatement,
     args: readonly unknown[],
@@ -70,7 +76,8 @@ export class StatementRunner {
     this.#hooks.collect();
     this.#maxRowid.check();
     const { changes } = info;
-    // If a statement inserts nothing and the rowid was not set first, SQLite returns the rowid from an earlier request.
+    // If a statement inserts nothing and the rowid was not set first, SQLite returns the rowid from
+    // an earlier request.
     if (rule !== "keeps" && (isSet || changes > 0)) {
       const rowid = this.#values.readRowid(info.lastInsertRowid);
       // A DELETE changes the rowid only if a virtual table inserts into its shadow tables.
@@ -86,7 +93,10 @@ export class StatementRunner {
     return changes;
   }
 
-  /** Sets last_insert_rowid() and changes() if the statement needs them. @returns whether last_insert_rowid() was set */
+  /**
+   * Sets last_insert_rowid() and changes() if the statement needs them.
+   * @returns whether last_insert_rowid() was set
+   */
   #setValues(
     prepared: PreparedStatement,
     { rowid, changes, connection, transaction }: RequestProgress,
@@ -94,7 +104,8 @@ export class StatementRunner {
     rule: RowidRule,
   ): boolean {
     if (facts.usesConnectionState || usesConnectionState(prepared)) {
-      // Flush virtual tables now. Otherwise they could flush when the statement starts, which would overwrite changes().
+      // Flush virtual tables now. Otherwise they could flush when the statement starts, which would
+      // overwrite changes().
       if (facts.needsSavepoint) this.#touchSavepoint();
       const values = {
         rowid: rowid ?? connection?.rowid ?? null,
@@ -132,7 +143,10 @@ export class StatementRunner {
     return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
   }
 
-  /** Returns the rows. For queries with at most one row, an array is returned because it is faster than an iterator. */
+  /**
+   * Returns the rows. For queries with at most one row, an array is returned because it is faster
+   * than an iterator.
+   */
   #rowsOf(prepared: PreparedStatement, args: readonly unknown[]): Iterable<SqliteValue[]> {
     const { statement } = prepared;
     const isSmall = prepared.class === "readonly" && givesOneRow(this.#database, prepared);

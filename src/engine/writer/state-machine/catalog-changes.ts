@@ -1,4 +1,6 @@
-/** Creates, replaces and drops databases: checks the change, and updates the catalog and the files. */
+/**
+ * Creates, replaces and drops databases: checks the change, and updates the catalog and the files.
+ */
 
 import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -51,7 +53,10 @@ export class CatalogChanges {
     this.#databases = parts.databases;
   }
 
-  /** Turns a request into the action to log, and creates its file. @throws BalsaError if the change is not possible */
+  /**
+   * Turns a request into the action to log, and creates its file.
+   * @throws BalsaError if the change is not possible
+   */
   plan(change: CatalogChange, { seed, timeMs }: WriteContext): CatalogAction {
     const { catalog } = this.#parts;
     const { verb, name, staging } = change;
@@ -74,7 +79,8 @@ export class CatalogChanges {
         "INVALID_ARGUMENT",
         "a file is loaded from a staging database into an ordinary one",
       );
-    // A staging database is counted, but it may exceed the limit so that a database can always be replaced.
+    // A staging database is counted, but it may exceed the limit so that a database can always be
+    // replaced.
     if (row === undefined && !isUpload && catalog.count() - (staging ? 1 : 0) >= DATABASES_MAX) {
       const advice = "drop a database, or use another cluster";
       throw limitExceeded("databases", DATABASES_MAX, "the number of databases", advice);
@@ -100,7 +106,10 @@ export class CatalogChanges {
     return { change, id };
   }
 
-  /** Creates the file for an action from the log, and changes the catalog. @returns the reason if that is not possible */
+  /**
+   * Creates the file for an action from the log, and changes the catalog.
+   * @returns the reason if that is not possible
+   */
   apply({ change, id }: CatalogAction): string | null {
     const { catalog } = this.#parts;
     if (change === undefined) return "the change is missing";
@@ -127,7 +136,8 @@ export class CatalogChanges {
   }
 
   /**
-   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries are all redone.
+   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries
+   * are all redone.
    * @param staging holds the content, or is null for an empty database
    * @throws BalsaError PROTOCOL if the content does not match the change's digest
    */
@@ -186,7 +196,8 @@ export class CatalogChanges {
   }
 
   /**
-   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or it might list them again.
+   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or
+   * it might list them again.
    * @returns whether a database may have been dropped since the last call
    */
   removeUnlisted(): boolean {

@@ -1,4 +1,6 @@
-/** Runs the leader's jobs: chooses the database of each, checks its permission, and limits its time. */
+/**
+ * Runs the leader's jobs: chooses the database of each, checks its permission, and limits its time.
+ */
 
 import { writeTimeout } from "../../../model/database-tokens.ts";
 import { CATALOG, databaseNameOf, isMain, MAIN } from "../../../model/databases.ts";
@@ -89,7 +91,10 @@ export class LeaderJobs {
     throw databaseRepairing(name);
   }
 
-  /** Continues an interactive transaction, unless it has lost its database or its permission since its last step. */
+  /**
+   * Continues an interactive transaction, unless it has lost its database or its permission since
+   * its last step.
+   */
   #step(job: ExecuteJob): ExecuteOutcome {
     const name = databaseNameOf(job);
     const database = name === CATALOG ? this.#files.catalog : this.#files.databases.held.get(name);
@@ -127,14 +132,18 @@ export class LeaderJobs {
     return outcome;
   }
 
-  /** Executes a job that can be interrupted. If it loses its database's SQLite transaction, only that database is restored. */
+  /**
+   * Executes a job that can be interrupted. If it loses its database's SQLite transaction, only
+   * that database is restored.
+   */
   #runWatched(database: ReplicatedDatabase, job: ExecuteJob): ExecuteOutcome {
     const { watch } = this.#parts;
     const { length: proposed } = database.proposals;
     const { runMs = 0, isHeld: wasHeld } = database;
     const { handle } = database.connection.functions.hooks;
     const limitMs = this.#writeMsOf(job);
-    // A step on top of uncommitted writes runs again after their commit, so half of the time is reserved for that.
+    // A step on top of uncommitted writes runs again after their commit, so half of the time is
+    // reserved for that.
     const runsTwice = proposed > 0 && (job.action.kind === "begin" || job.action.kind === "run");
     watch?.start(
       job.id,
@@ -162,7 +171,10 @@ export class LeaderJobs {
     return outcome;
   }
 
-  /** Replaces a database's connection, and repeats the first `count` of its uncommitted writes. @returns `outcome` */
+  /**
+   * Replaces a database's connection, and repeats the first `count` of its uncommitted writes.
+   * @returns `outcome`
+   */
   #restore(
     database: ReplicatedDatabase,
     job: ExecuteJob,
@@ -180,7 +192,10 @@ export class LeaderJobs {
     return outcome;
   }
 
-  /** Quarantines a database if a request has found a fault in it. Any other error is due to the request. */
+  /**
+   * Quarantines a database if a request has found a fault in it. Any other error is due to the
+   * request.
+   */
   #failed(
     database: ReplicatedDatabase,
     { action, writeOptions }: ExecuteJob,

@@ -1,7 +1,9 @@
 /**
- * Turns the rows of a staging database into the file of a new database (docs/decisions/databases.md#one-log).
+ * Turns the rows of a staging database into the file of a new database
+ * (docs/decisions/databases.md#one-log).
  *
- * Imports, forks, moves and restores of one database all end here, on every node, when the entry that loads the file is applied.
+ * Imports, forks, moves and restores of one database all end here, on every node, when the entry
+ * that loads the file is applied.
  */
 
 import { createHash } from "node:crypto";
@@ -31,8 +33,8 @@ export function assemble(staging: Database, path: string, sha256: string): boole
 }
 
 /**
- * Durably gives a file the state of a new database. If it is a copy of a node's file, it keeps only its pragma settings: its
- * sessions would make late retries for the original look like duplicates.
+ * Durably gives a file the state of a new database. If it is a copy of a node's file, it keeps only
+ * its pragma settings: its sessions would make late retries for the original look like duplicates.
  */
 export function adopt(path: string): void {
   const switches = withDatabaseFile(path, {}, (database) => {
@@ -44,7 +46,10 @@ export function adopt(path: string): void {
   finishSeed(path, { index: 0, term: 0 }, switches);
 }
 
-/** Durably detaches a moved file from the log of its source. It keeps its sessions, so retries remain duplicates. */
+/**
+ * Durably detaches a moved file from the log of its source. It keeps its sessions, so retries
+ * remain duplicates.
+ */
 export function adoptMoved(path: string, nowMs: number): void {
   withDatabaseFile(path, {}, (database) => {
     const aheadMs =

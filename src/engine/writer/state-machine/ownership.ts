@@ -2,8 +2,9 @@
  * Decides which databases this cluster owns: every change to the catalog passes through here
  * (docs/decisions/databases.md#shards).
  *
- * Invariant: at most one cluster owns a database. The source releases it only while it has been frozen without a break, and the
- * target activates it only with the secret that the release reveals.
+ * Invariant: at most one cluster owns a database. The source releases it only while it has been
+ * frozen without a break, and the target activates it only with the secret that the release
+ * reveals.
  */
 
 import {
@@ -85,7 +86,9 @@ export class Ownership {
     return this.#parts.catalog.limits.inEffect(databaseNameOf(write), isToken);
   }
 
-  /** Records that a database's token has changed its schema. The catalog's transaction must be open. */
+  /**
+   * Records that a database's token has changed its schema. The catalog's transaction must be open.
+   */
   distrust(id: number): void {
     const { catalog } = this.#parts;
     catalog.limits.distrust(catalog.byId(id)?.name ?? MAIN);
@@ -120,7 +123,8 @@ export class Ownership {
         throw databaseProtected(name);
       const isUnplaced = verb === "create" && change.placed !== true && !isStagingName(name);
       if (isUnplaced && this.#has(SHARD_MARK)) throw needsAllShards("create a database");
-      // The directory has found the name free, so a copy that is arriving belongs to a dropped database.
+      // The directory has found the name free, so a copy that is arriving belongs to a dropped
+      // database.
       const isFree =
         verb === "create" &&
         change.placed === true &&
@@ -196,7 +200,8 @@ export class Ownership {
     if (change?.verb === "limit")
       return this.#parts.catalog.limits.set(name, JSON.parse(change.limits ?? "{}"));
     if (move === undefined) {
-      // Any other change to a name aborts its moves. A new database does not inherit the tokens of an arriving copy.
+      // Any other change to a name aborts its moves. A new database does not inherit the tokens of
+      // an arriving copy.
       if (change?.verb === "create") tokens.replaceAll(name, []);
       if (change?.verb === "drop") this.#dropUploads(name);
       else if (change?.untrusted === true) this.#parts.catalog.limits.distrust(name);

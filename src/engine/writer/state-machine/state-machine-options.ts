@@ -14,15 +14,26 @@ export interface StateMachineOptions {
   readonly path: string;
   readonly limits?: Limits;
   readonly sessionLimits?: SessionLimits;
-  /** This build's engine version. If it is set and differs from the cluster's version, requests are rejected. */
+  /**
+   * This build's engine version. If it is set and differs from the cluster's version, requests are
+   * rejected.
+   */
   readonly engineVersion?: string | undefined;
-  /** A description of this build for use in restores. If set, it is logged with the first SQL after each election. */
+  /**
+   * A description of this build for use in restores. If set, it is logged with the first SQL after
+   * each election.
+   */
   readonly engine?: string | undefined;
   /** The auto-vacuum mode of a new file. It defaults to "none" and may differ between nodes. */
   readonly autoVacuum?: AutoVacuum;
-  /** Disk space that writes must leave free. It may differ between nodes. The default of 0 disables the check. */
+  /**
+   * Disk space that writes must leave free. It may differ between nodes. The default of 0 disables
+   * the check.
+   */
   readonly minFreeBytes?: number;
-  /** Maximum number of cached prepared statements. It defaults to 500 and may differ between nodes. */
+  /**
+   * Maximum number of cached prepared statements. It defaults to 500 and may differ between nodes.
+   */
   readonly preparedStatements?: number;
   /** Limits the named databases that stay open. By default, 256 do. It may differ between nodes. */
   readonly openLimit?: Partial<OpenLimit> | undefined;
@@ -30,7 +41,10 @@ export interface StateMachineOptions {
   readonly extensions?: readonly KnownExtension[];
   /** Returns the procedures, which only a leader needs. There are none by default. */
   readonly procedures?: () => LoadedProcedures;
-  /** Whether the previous writer crashed. Opening main may be the cause, so that waits for the first call to `quarantine`. */
+  /**
+   * Whether the previous writer crashed. Opening main may be the cause, so that waits for the first
+   * call to `quarantine`.
+   */
   readonly isAfterCrash?: boolean;
   /** `FileSeal.takeStamps`. Without it, the stamps are read from the files. */
   readonly takeStamps?: () => string | null;

@@ -73,7 +73,9 @@ const IDLE: Phase = { kind: "idle" };
 const PROPOSED: Phase = { kind: "proposed" };
 const NO_DELAY = (): number => 0;
 
-/** Throws EngineFault if the catalog or the host fails. The instance must not be used after that. */
+/**
+ * Throws EngineFault if the catalog or the host fails. The instance must not be used after that.
+ */
 export class StateMachine {
   trace: ((id: number) => void) | null = null;
   readonly #options: StateMachineOptions;
@@ -89,12 +91,20 @@ export class StateMachine {
   #delayMs = NO_DELAY;
   /** The configuration that is stored in the file or will be stored by the next commit. */
   #configuration: Configuration | null = null;
-  /** Whether this writer produced the most recent SQL entry, in which case its engine is already recorded in the log. */
+  /**
+   * Whether this writer produced the most recent SQL entry, in which case its engine is already
+   * recorded in the log.
+   */
   #isEngineLogged = false;
   #spaceLimit = NO_SPACE_LIMIT;
-  /** Whether the WAL of the catalog may have old pages with the saved entries of a dropped database. */
+  /**
+   * Whether the WAL of the catalog may have old pages with the saved entries of a dropped database.
+   */
   #hasDroppedInWal = false;
-  /** The settings of the catalog and of main, and their combination. Those of main are kept while it is closed. */
+  /**
+   * The settings of the catalog and of main, and their combination. Those of main are kept while it
+   * is closed.
+   */
   #settings = { catalog: DEFAULT_SETTINGS, main: DEFAULT_SETTINGS, both: DEFAULT_SETTINGS };
 
   readonly space: EngineSpace = {
@@ -154,11 +164,12 @@ export class StateMachine {
     return this.#settings.both;
   }
 
-  // --- executing requests on the leader -----------------------------------------------------------------------
+  // --- executing requests on the leader ----------------------------------------------------------
 
   /**
    * Executes a job on the leader, beginning a transaction if none is open.
-   * @param delayMs returns the time elapsed since the job's log time, which is added to the entry's commit time
+   * @param delayMs returns the time elapsed since the job's log time, which is added to the entry's
+   *   commit time
    */
   execute(job: ExecuteJob, delayMs: () => number = NO_DELAY): ExecuteOutcome {
     this.#requireTransaction();
@@ -184,7 +195,10 @@ export class StateMachine {
     }
   }
 
-  /** Without this, the next use of a database whose statement has ended the transaction would look like a fault in its file. */
+  /**
+   * Without this, the next use of a database whose statement has ended the transaction would look
+   * like a fault in its file.
+   */
   #requireTransaction(): void {
     if (this.#phase.kind === "lost")
       throw new EngineFault(`the transaction was lost: ${this.#phase.reason}`);
@@ -192,7 +206,8 @@ export class StateMachine {
 
   /**
    * Repairs a database on an administrator's request. The other nodes fetch the result.
-   * @returns null if the request must be logged. A repeated one is too, because the first entry may have been lost
+   * @returns null if the request must be logged. A repeated one is too, because the first entry may
+   *   have been lost
    */
   #rebuild(name: string): ExecuteOutcome | null {
     if (this.#phase.kind !== "idle") return { kind: "needsOwnTransaction" };
@@ -212,8 +227,9 @@ export class StateMachine {
   }
 
   /**
-   * Commits the leader's executed requests in SQLite. They must all be in the log, which ends at `last`. An interactive
-   * transaction on top of such requests is rolled back and rerun. `committed` is called in between, so that it can checkpoint.
+   * Commits the leader's executed requests in SQLite. They must all be in the log, which ends at
+   * `last`. An interactive transaction on top of such requests is rolled back and rerun.
+   * `committed` is called in between, so that it can checkpoint.
    */
   commit(last: EntryId, committed = (): void => {}): void {
     const { catalog, databases } = this.#files;
@@ -263,7 +279,10 @@ export class StateMachine {
     this.#maintain();
   }
 
-  /** Returns the tables that may have changed since the last call, or null if any table may have. Call it after a commit. */
+  /**
+   * Returns the tables that may have changed since the last call, or null if any table may have.
+   * Call it after a commit.
+   */
   takeWrittenTables(isWatched = true): string[] | null {
     return this.#files.databases.takeWritten(isWatched);
   }
@@ -272,15 +291,21 @@ export class StateMachine {
     return this.#files.ownership.takeTrustChanges();
   }
 
-  /** Stores the cluster membership in the file, because the log entries that contain it may be compacted. */
+  /**
+   * Stores the cluster membership in the file, because the log entries that contain it may be
+   * compacted.
+   */
   configure(configuration: Configuration): void {
     this.#configuration = configuration;
     this.#files.catalog.connection.meta.configure(encodeConfiguration(configuration));
   }
 
-  // --- applying entries ---------------------------------------------------------------------------------------
+  // --- applying entries --------------------------------------------------------------------------
 
-  /** Applies a verdict on a quarantined database ahead of its entry, for a restore that ends before that entry. */
+  /**
+   * Applies a verdict on a quarantined database ahead of its entry, for a restore that ends before
+   * that entry.
+   */
   applyVerdict(id: number, verdict: Verdict): void {
     this.#files.reinstatement.applyVerdict(id, verdict);
     this.#maintain();
@@ -292,7 +317,8 @@ export class StateMachine {
       this.#phase.kind === "idle" && this.#files.databases.held.size === 0,
       "entries must not be applied during a leader transaction",
     );
-    // Every leader starts its term by applying an entry, so the engine is logged again after each election.
+    // Every leader starts its term by applying an entry, so the engine is logged again after each
+    // election.
     this.#isEngineLogged = false;
     const applied = this.#applyTogether(entries);
     this.#maintain();
@@ -313,7 +339,10 @@ export class StateMachine {
     return { last, mismatch: null };
   }
 
-  /** Applies the entry that follows `before`. Returns null if it had the same effects as on the leader. */
+  /**
+   * Applies the entry that follows `before`. Returns null if it had the same effects as on the
+   * leader.
+   */
   #applyEntry(entry: Entry, before: EntryId): Difference | null {
     const { catalog, databases, reinstatement } = this.#files;
     let command: Command;
@@ -330,7 +359,8 @@ export class StateMachine {
         reinstatement.applyVerdict(command.database, { ...action.verdict, at: index });
         return null;
       }
-      // Only release 0.2.0 logged verdicts on the catalog. A catalog that has followed one records it.
+      // Only release 0.2.0 logged verdicts on the catalog. A catalog that has followed one records
+      // it.
       const { index: disputed, digest: expected } = action.verdict;
       if (catalog.settled?.index === disputed) return null;
       const detail = `a majority of the nodes found other effects for entry ${disputed}`;
@@ -350,8 +380,8 @@ export class StateMachine {
   }
 
   /**
-   * Undoes an entry that diverged. It cannot be undone in isolation, so the whole transaction is rolled back, the connection is
-   * replaced, and the preceding entries are reapplied.
+   * Undoes an entry that diverged. It cannot be undone in isolation, so the whole transaction is
+   * rolled back, the connection is replaced, and the preceding entries are reapplied.
    */
   #applyBefore(entries: readonly Entry[], differing: Entry, mismatch: DigestMismatch): Applied {
     this.#reopen();
@@ -364,8 +394,9 @@ export class StateMachine {
   }
 
   /**
-   * Restores the commits that a power cut has taken from the databases. Call it before `apply` and `execute`: first without
-   * entries, and then with the entries from the returned index on, up to the applied index.
+   * Restores the commits that a power cut has taken from the databases. Call it before `apply` and
+   * `execute`: first without entries, and then with the entries from the returned index on, up to
+   * the applied index.
    *
    * @returns the index of the next entry that is needed, or null when all files are complete
    */
@@ -376,14 +407,17 @@ export class StateMachine {
     return next;
   }
 
-  // --- the files ----------------------------------------------------------------------------------------------
+  // --- the files ---------------------------------------------------------------------------------
 
   /** The path of main's current file. */
   get mainFile(): string {
     return databasePath(this.#options.path, this.#files.databases.mainId);
   }
 
-  /** Returns the size of main's WAL, or 0 while a transaction is open. SQLite checkpoints the other files by itself. */
+  /**
+   * Returns the size of main's WAL, or 0 while a transaction is open. SQLite checkpoints the other
+   * files by itself.
+   */
   walSize(): WalSize {
     const size = this.#files.databases.inMain(({ database, wal }) =>
       database.inTransaction ? NO_WAL : wal.size(),
@@ -392,8 +426,9 @@ export class StateMachine {
   }
 
   /**
-   * Syncs the databases, and copies as much of the WALs of main and the catalog into their files as readers allow.
-   * Returns null if requests await their commit. During an interactive transaction in main, its WAL is only synced.
+   * Syncs the databases, and copies as much of the WALs of main and the catalog into their files as
+   * readers allow. Returns null if requests await their commit. During an interactive transaction
+   * in main, its WAL is only synced.
    */
   checkpoint(): Checkpoint | null {
     const { catalog, databases, commits, changes } = this.#files;
@@ -411,7 +446,10 @@ export class StateMachine {
     return { complete: isMainCopied };
   }
 
-  /** Does nothing while a transaction is open. @throws FileChanged if another program has written to the catalog */
+  /**
+   * Does nothing while a transaction is open.
+   * @throws FileChanged if another program has written to the catalog
+   */
   detectChange(): void {
     this.#files.detectChange();
     this.#maintain();
@@ -432,7 +470,10 @@ export class StateMachine {
     return { ...usage, largest: monitor.largest(3) };
   }
 
-  /** Rolls back any open transaction and copies the whole WAL into the file. Returns false if a reader blocked it. */
+  /**
+   * Rolls back any open transaction and copies the whole WAL into the file. Returns false if a
+   * reader blocked it.
+   */
   emptyWal(): boolean {
     return this.#files.shutDown();
   }

@@ -1,4 +1,6 @@
-/** Opens the catalog, and connects the parts that manage the files of the databases that it lists. */
+/**
+ * Opens the catalog, and connects the parts that manage the files of the databases that it lists.
+ */
 
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
@@ -114,7 +116,10 @@ export class WriterFiles {
     this.#linkMain();
   }
 
-  /** Commits the catalog last, so that no file lacks an entry up to its index unless the power fails. */
+  /**
+   * Commits the catalog last, so that no file lacks an entry up to its index unless the power
+   * fails.
+   */
   commit(last: EntryId, timeMs: number): void {
     const { catalog, databases } = this;
     catalog.begin();

@@ -59,7 +59,10 @@ type Tables = Record<string, unknown>;
 /** Options for `drizzle`, the same as for Drizzle's other drivers except for `cache`. */
 export type DrizzleOptions<T extends Tables> = Omit<DrizzleConfig<T>, "cache">;
 
-/** Options for a Drizzle transaction. `behavior` is ignored: write transactions are always "immediate". */
+/**
+ * Options for a Drizzle transaction. `behavior` is ignored: write transactions are always
+ * "immediate".
+ */
 export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTransactionConfig {}
 
 /**
@@ -105,13 +108,17 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
   /**
    * Executes the queries atomically in one round trip, and returns one result per query.
    *
-   * @throws DrizzleQueryError with the `SqlError` or `BalsaError` of `db.batch` as its `cause`, and the same `code`
+   * @throws DrizzleQueryError with the `SqlError` or `BalsaError` of `db.batch` as its `cause`, and
+   *   the same `code`
    * @example
    * import { sqliteTable, text } from "drizzle-orm/sqlite-core";
    *
    * const city = sqliteTable("city", { name: text() });
    * const orm = drizzle(db);
-   * const [, cities] = await orm.batch([orm.insert(city).values({ name: "Faro" }), orm.select().from(city)]);
+   * const [, cities] = await orm.batch([
+   *   orm.insert(city).values({ name: "Faro" }),
+   *   orm.select().from(city),
+   * ]);
    */
   batch<U extends BatchItem<"sqlite">, Q extends Readonly<[U, ...U[]]>>(
     queries: Q,
@@ -144,10 +151,12 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
 }
 
 /**
- * Creates a Drizzle database from a connection URL or a Balsa client. Call `$client.close()` to disconnect.
+ * Creates a Drizzle database from a connection URL or a Balsa client. Call `$client.close()` to
+ * disconnect.
  * An instance on a client is cheap and holds no resources, so you can create one for each request.
  *
- * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option is unknown
+ * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option is
+ *   unknown
  * @example
  * const orm = drizzle(process.env.DATABASE_URL, { schema });
  * const acme = drizzle({ client: db.database("acme"), schema });
@@ -194,15 +203,20 @@ function relationsOf<T extends Tables>(schema: T): Parts<T>["schema"] {
   return analyzed.get(schema) as Parts<T>["schema"];
 }
 
-/** The source of rows while a watched query is being prepared, which Drizzle does synchronously in `then`. */
+/**
+ * The source of rows while a watched query is being prepared, which Drizzle does synchronously in
+ * `then`.
+ */
 let watched: RowSource | null = null;
 
 /**
  * Yields the result of a query, and a new result whenever it changes; see `Statement.watch`.
- * `rows` is what `await query` returns, for `select`, `findMany`, `findFirst`, `$count`, and raw SQL in `orm.all`.
+ * `rows` is what `await query` returns, for `select`, `findMany`, `findFirst`, `$count`, and raw
+ * SQL in `orm.all`.
  *
- * @throws the same errors as `Statement.watch`, during iteration; BalsaError REFUSED for a write or a transaction's query;
- *   INVALID_ARGUMENT if `query` is not a query of this adapter, or an option is invalid
+ * @throws the same errors as `Statement.watch`, during iteration; BalsaError REFUSED for a write or
+ *   a transaction's query; INVALID_ARGUMENT if `query` is not a query of this adapter, or an option
+ *   is invalid
  * @example
  * import { watch } from "balsa/drizzle";
  * import { sqliteTable, text } from "drizzle-orm/sqlite-core";
@@ -231,7 +245,9 @@ interface Parts<T extends Tables> {
   readonly logger: Logger;
   /** Shared by all queries, because Drizzle uses a single connection with SQLite. */
   readonly tracker: ConnectionTracker;
-  /** Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`. */
+  /**
+   * Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`.
+   */
   readonly toRow: <R extends object>(row: R) => R;
 }
 
@@ -292,7 +308,9 @@ class Session<T extends Tables> extends SQLiteSession<
     return this.#on.transaction(inside, ...(given as never[]));
   }
 
-  /** Called by Drizzle's migrator for libSQL, which is not safe if several instances start at once. */
+  /**
+   * Called by Drizzle's migrator for libSQL, which is not safe if several instances start at once.
+   */
   migrate(): never {
     const message =
       'import { migrate } from "balsa/migrate" instead of Drizzle\'s, and call migrate(orm.$client, folder)';
@@ -319,7 +337,10 @@ class Session<T extends Tables> extends SQLiteSession<
   }
 }
 
-/** Drizzle's prepared query for async drivers, extended so that errors carry the same `code` as with better-sqlite3. */
+/**
+ * Drizzle's prepared query for async drivers, extended so that errors carry the same `code` as with
+ * better-sqlite3.
+ */
 class Query extends RemotePreparedQuery {
   /** Every execution passes through this method, which Drizzle's type declarations omit. */
   queryWithCache(...args: unknown[]): Promise<unknown> {
@@ -332,7 +353,10 @@ function throwWithCode(error: Error): never {
   throw Object.assign(error, { code: (error.cause as { code?: string } | undefined)?.code });
 }
 
-/** Creates the callback that executes queries. It returns rows as arrays if Drizzle maps them, and as objects for raw SQL. */
+/**
+ * Creates the callback that executes queries. It returns rows as arrays if Drizzle maps them, and
+ * as objects for raw SQL.
+ */
 function createExecutor(
   on: Database | Transaction,
   { tracker, toRow }: Pick<Parts<Tables>, "tracker" | "toRow">,

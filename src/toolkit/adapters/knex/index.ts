@@ -66,8 +66,9 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
 /**
  * Creates a Knex client class that connects to a Balsa cluster.
  *
- * There is no pool: each query or transaction gets a logical connection, and all of them share the network connections of `db`.
- * The class has no instance fields, because Knex also creates clients from the prototype without calling the constructor.
+ * There is no pool: each query or transaction gets a logical connection, and all of them share the
+ * network connections of `db`. The class has no instance fields, because Knex also creates clients
+ * from the prototype without calling the constructor.
  *
  * @param database a connection URL, or a client from `connect`. Knex's `destroy` closes it.
  * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client
@@ -144,7 +145,10 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
       return query;
     }
 
-    /** Knex's implementation would read the rowid of every insert, which causes conflicts when a transaction is replayed. */
+    /**
+     * Knex's implementation would read the rowid of every insert, which causes conflicts when a
+     * transaction is replayed.
+     */
     override processResponse(query: Query, runner: unknown): unknown {
       return query.ids ?? super.processResponse(query, runner);
     }
@@ -182,7 +186,8 @@ async function pipeRows(
   rows: AsyncGenerator<object, void>,
   stream: Duplex,
 ) {
-  // Fetch the first row now. The stream would only request it in a later event loop turn, after subsequent writes.
+  // Fetch the first row now. The stream would only request it in a later event loop turn, after
+  // subsequent writes.
   const first = inOrder(connection, () => rows.next());
   const all = async function* () {
     const { done, value } = await first;
@@ -233,7 +238,10 @@ function rejectRawBegin(sql: string): void {
   throw new BalsaError("REFUSED", message);
 }
 
-/** Converts bindings as Knex does for better-sqlite3: dates to epoch milliseconds, and booleans to 0 or 1. */
+/**
+ * Converts bindings as Knex does for better-sqlite3: dates to epoch milliseconds, and booleans to 0
+ * or 1.
+ */
 function toValues(bindings: readonly unknown[] = []): unknown[] {
   return bindings.map((value) => {
     return toParameter(types.isDate(value) ? Number(value) : value);

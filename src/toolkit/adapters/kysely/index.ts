@@ -36,7 +36,10 @@ import { MigrationLock } from "./migration-lock.ts";
 
 /** Options for `BalsaDialect`. */
 export interface BalsaDialectConfig {
-  /** A connection URL, or a client from `connect`. Kysely's `destroy` closes it, for all of its databases. */
+  /**
+   * A connection URL, or a client from `connect`. Kysely's `destroy` closes it, for all of its
+   * databases.
+   */
   readonly database: DatabaseOrUrl;
 }
 
@@ -46,13 +49,18 @@ export interface BalsaDialectConfig {
  * @example
  * import { Kysely } from "kysely";
  *
- * const db = new Kysely<{ city: City }>({ dialect: new BalsaDialect({ database: process.env.DATABASE_URL }) });
+ * const db = new Kysely<{ city: City }>({
+ *   dialect: new BalsaDialect({ database: process.env.DATABASE_URL }),
+ * });
  * const cities = await db.selectFrom("city").selectAll().execute();
  */
 export class BalsaDialect implements Dialect {
   readonly #database: Database;
 
-  /** @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option is unknown */
+  /**
+   * @throws BalsaError INVALID_ARGUMENT if `database` is not a valid URL or a client, or an option
+   *   is unknown
+   */
   constructor(config: BalsaDialectConfig) {
     const example = 'new BalsaDialect({ database: "balsa://127.0.0.1:4001" })';
     const given: Partial<BalsaDialectConfig> = config ?? {};
@@ -85,17 +93,20 @@ export class BalsaDialect implements Dialect {
 const watched = new WeakMap<RootOperationNode, RowSource>();
 
 /**
- * Yields the result of a `selectFrom` query, and a new result whenever it changes; see `Statement.watch`.
+ * Yields the result of a `selectFrom` query, and a new result whenever it changes; see
+ * `Statement.watch`.
  * `rows` is what `query.execute()` returns, after all plugins.
  *
- * @throws the same errors as `Statement.watch`, during iteration; BalsaError REFUSED for a write or a transaction's query;
- *   INVALID_ARGUMENT if `query` is not a query of this adapter, or an option is invalid
+ * @throws the same errors as `Statement.watch`, during iteration; BalsaError REFUSED for a write or
+ *   a transaction's query; INVALID_ARGUMENT if `query` is not a query of this adapter, or an option
+ *   is invalid
  * @example
  * import { watch } from "balsa/kysely";
  * import { Kysely } from "kysely";
  *
  * const kysely = new Kysely<{ city: City }>({ dialect: new BalsaDialect({ database: db }) });
- * for await (const { rows } of watch(kysely.selectFrom("city").select("name"))) console.log(rows[0]?.name);
+ * for await (const { rows } of watch(kysely.selectFrom("city").select("name")))
+ *   console.log(rows[0]?.name);
  */
 export function watch<R>(
   query: { withPlugin(plugin: KyselyPlugin): { execute(): Promise<R[]> } },
@@ -117,7 +128,10 @@ export function watch<R>(
   }, options);
 }
 
-/** Adds a migration lock. As on SQLite, migrations run outside a transaction so that `PRAGMA foreign_keys` takes effect. */
+/**
+ * Adds a migration lock. As on SQLite, migrations run outside a transaction so that
+ * `PRAGMA foreign_keys` takes effect.
+ */
 class BalsaAdapter extends SqliteAdapter {
   readonly #lock: MigrationLock;
 
@@ -126,7 +140,10 @@ class BalsaAdapter extends SqliteAdapter {
     this.#lock = new MigrationLock(database);
   }
 
-  /** Stops Kysely 0.29 from blocking all queries while a transaction is open, including queries that the transaction awaits. */
+  /**
+   * Stops Kysely 0.29 from blocking all queries while a transaction is open, including queries that
+   * the transaction awaits.
+   */
   get supportsMultipleConnections(): boolean {
     return true;
   }
@@ -159,14 +176,20 @@ class BalsaDriver implements Driver {
 
   async init(): Promise<void> {}
 
-  /** Creates a logical connection with its own transaction state. All of them share the client's network connections. */
+  /**
+   * Creates a logical connection with its own transaction state. All of them share the client's
+   * network connections.
+   */
   async acquireConnection(): Promise<DatabaseConnection> {
     const { ready, onIssued } = this.#queue.next();
     await ready;
     return new Connection(this.#database, this.#tracker, onIssued);
   }
 
-  /** Begins a transaction and marks the async context, so that writes through the outer `db` are rejected in the callback. */
+  /**
+   * Begins a transaction and marks the async context, so that writes through the outer `db` are
+   * rejected in the callback.
+   */
   async beginTransaction(connection: DatabaseConnection): Promise<void> {
     enableLazyInsertId();
     const begun = send("begin")(connection);
@@ -212,7 +235,10 @@ class Connection implements DatabaseConnection {
     this.#connection.enter(run);
   }
 
-  /** Releases the connection. @throws BalsaError REFUSED if a raw BEGIN or SAVEPOINT left a transaction open */
+  /**
+   * Releases the connection.
+   * @throws BalsaError REFUSED if a raw BEGIN or SAVEPOINT left a transaction open
+   */
   async release(): Promise<void> {
     const wasOpen = this.#connection.isOpen;
     await this.#connection.release();

@@ -1,9 +1,10 @@
 /**
  * Keeps Kysely from reading `insertId` unless the application does.
  *
- * A transaction that has read a generated rowid cannot be replayed after another insert into the table. Kysely copies the
- * value into each `InsertResult` and has no hook for that step, so this module wraps `InsertQueryBuilder.execute`. Without the
- * wrapper, as in a second copy of Kysely, the results are the same but conflicts are more frequent.
+ * A transaction that has read a generated rowid cannot be replayed after another insert into the
+ * table. Kysely copies the value into each `InsertResult` and has no hook for that step, so this
+ * module wraps `InsertQueryBuilder.execute`. Without the wrapper, as in a second copy of Kysely,
+ * the results are the same but conflicts are more frequent.
  */
 
 import { InsertQueryBuilder, InsertResult, type KyselyPlugin } from "kysely";

@@ -1,4 +1,7 @@
-/** A lease that serializes migrations across application instances. The row in Kysely's lock table stores its expiry time. */
+/**
+ * A lease that serializes migrations across application instances. The row in Kysely's lock table
+ * stores its expiry time.
+ */
 
 import type { MigrationLockOptions } from "kysely";
 import type { Database } from "../../../client/index.ts";
@@ -6,7 +9,10 @@ import { BalsaError } from "../../../model/errors.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import { clearTimeout, setInterval, sleep } from "../../../std/timers.ts";
 
-/** How long the lock outlives a crashed process. Must exceed the longest time for which another write can delay a renewal. */
+/**
+ * How long the lock outlives a crashed process. Must exceed the longest time for which another
+ * write can delay a renewal.
+ */
 const LEASE_SECONDS = 60;
 const RENEW_MS = 10_000;
 const POLL_MS = 200;
@@ -21,7 +27,10 @@ export class MigrationLock {
     this.#db = db.with({ deadlineMs: LEASE_SECONDS * 1000 });
   }
 
-  /** Acquires the lock. @throws BalsaError DEADLINE_EXCEEDED if another instance holds it for more than ten minutes */
+  /**
+   * Acquires the lock.
+   * @throws BalsaError DEADLINE_EXCEEDED if another instance holds it for more than ten minutes
+   */
   async acquire(lock: MigrationLockOptions): Promise<void> {
     const lease = `unixepoch() + ${LEASE_SECONDS}`;
     for (let attempt = 0; attempt < ATTEMPTS_MAX; attempt += 1) {

@@ -1,4 +1,7 @@
-/** Builds span names and attributes. Unless `captureValues` is set, they never contain application data. */
+/**
+ * Builds span names and attributes. Unless `captureValues` is set, they never contain application
+ * data.
+ */
 
 import { types } from "node:util";
 import type { Attributes } from "@opentelemetry/api";
@@ -22,9 +25,15 @@ const MODIFIER = /^(?:if|not|exists|or|abort|fail|ignore|replace|rollback)$/i;
 /** Keywords that end a list of tables. */
 const AFTER_TABLES = /^(?:where|group|order|limit|window|returning|set|union|except|intersect)$/i;
 
-/** Error codes whose messages contain only schema names. Other errors, such as syntax errors, may quote a value. */
+/**
+ * Error codes whose messages contain only schema names. Other errors, such as syntax errors, may
+ * quote a value.
+ */
 const WITHOUT_VALUES = /^SQLITE_CONSTRAINT_(?:UNIQUE|PRIMARYKEY|NOTNULL|FOREIGNKEY)$/;
-/** Messages that only name a missing object. Excludes "no such column", which full-text search reports for search terms. */
+/**
+ * Messages that only name a missing object. Excludes "no such column", which full-text search
+ * reports for search terms.
+ */
 const MISSING_NAME = /^no such (?:table|function): [\w.]+$/;
 
 export function callAttributes(
@@ -66,7 +75,10 @@ function formatValue(value: unknown): string {
   return String(value instanceof Real ? value.value : value).slice(0, CAPTURED_LENGTH_MAX);
 }
 
-/** Summarizes SQL as its operations and tables in order of appearance, such as `INSERT city SELECT town`. */
+/**
+ * Summarizes SQL as its operations and tables in order of appearance, such as
+ * `INSERT city SELECT town`.
+ */
 export function summaryOf(sql: string): string {
   const tokens = tokenize(sql).map(({ kind, start, end }) => {
     return { kind, text: sql.slice(start, end) };
@@ -111,7 +123,10 @@ export function addressAttributes(address: string | undefined): Attributes {
   return host === undefined ? {} : { "server.address": host, "server.port": Number(port) };
 }
 
-/** Describes an error for a span. The error comes from a call, or is any value thrown by a transaction callback. */
+/**
+ * Describes an error for a span. The error comes from a call, or is any value thrown by a
+ * transaction callback.
+ */
 export function describeError(
   error: unknown,
   captureValues: boolean,

@@ -1,4 +1,7 @@
-/** Entry point "balsa/opentelemetry": creates a span for each call, following the semantic conventions for database clients. */
+/**
+ * Entry point "balsa/opentelemetry": creates a span for each call, following the semantic
+ * conventions for database clients.
+ */
 
 import {
   type Attributes,
@@ -20,13 +23,17 @@ import { addressAttributes, callAttributes, describeError } from "./attributes.t
 export interface BalsaInstrumentationConfig {
   /** Whether to create spans. Default true. */
   readonly enabled?: boolean;
-  /** Whether to record parameter values, SQL literals and all error messages, which may contain personal data. Default false. */
+  /**
+   * Whether to record parameter values, SQL literals and all error messages, which may contain
+   * personal data. Default false.
+   */
   readonly captureValues?: boolean;
 }
 
 /**
- * OpenTelemetry instrumentation that creates a span for every call made by a Balsa client or adapter in this thread.
- * It is active from construction until `disable()`, and uses the global tracer provider unless it is registered with an SDK.
+ * OpenTelemetry instrumentation that creates a span for every call made by a Balsa client or
+ * adapter in this thread. It is active from construction until `disable()`, and uses the global
+ * tracer provider unless it is registered with an SDK.
  *
  * @example
  * new NodeSDK({ instrumentations: [new BalsaInstrumentation()] }).start();
@@ -114,7 +121,10 @@ export class BalsaInstrumentation {
     this.#tracer = provider.getTracer(this.instrumentationName, this.instrumentationVersion);
   }
 
-  /** Does nothing, because this instrumentation records no metrics. The SDK requires the method. @internal */
+  /**
+   * Does nothing, because this instrumentation records no metrics. The SDK requires the method.
+   * @internal
+   */
   setMeterProvider(_provider: unknown): void {}
 
   #start(call: CallMessage): void {
@@ -125,8 +135,9 @@ export class BalsaInstrumentation {
   }
 
   /**
-   * Chooses the parent of a call's span. Inside a transaction this is the transaction's span, unless the application has started
-   * its own span within it. The active span alone is unreliable: an ORM may send a statement from another request's context.
+   * Chooses the parent of a call's span. Inside a transaction this is the transaction's span,
+   * unless the application has started its own span within it. The active span alone is unreliable:
+   * an ORM may send a statement from another request's context.
    */
   #parentOf({ transaction }: CallMessage): Context {
     const outer = transaction && this.#spans.get(transaction);

@@ -1,8 +1,10 @@
 /**
- * Detects queries on the outer client that would deadlock with the `$transaction` callback that issued them.
+ * Detects queries on the outer client that would deadlock with the `$transaction` callback that
+ * issued them.
  *
- * The async context shows which callbacks started a query, and V8's async stack trace shows whether they are awaiting it.
- * If Prisma renames its private method, a deadlock is only detected once the transaction is idle.
+ * The async context shows which callbacks started a query, and V8's async stack trace shows whether
+ * they are awaiting it. If Prisma renames its private method, a deadlock is only detected once the
+ * transaction is idle.
  * See docs/decisions/clients.md#deadlocks.
  */
 
@@ -12,7 +14,10 @@ import { routeOf } from "../../../client/sql-text.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { clearTimeout, nextTick, nextTurn, performance, setInterval } from "../../../std/timers.ts";
 
-/** Prisma's private method that awaits ENGINE_METHOD to start a transaction, then calls and awaits the callback. */
+/**
+ * Prisma's private method that awaits ENGINE_METHOD to start a transaction, then calls and awaits
+ * the callback.
+ */
 const METHOD = "_transactionWithCallback";
 const ENGINE_METHOD = "transaction";
 const FRAMES_MAX = 200;
@@ -21,45 +26,63 @@ const STALLED =
   "a read through prisma is waiting for an earlier write, which is blocked by an idle prisma.$transaction: " +
   `if the transaction is awaiting this read, ${ADVICE}; otherwise, move slow work out of the transaction`;
 /**
- * How long a transaction may stay idle while a read is waiting: a read that its own callback started, or any other read. The
- * second limit is just below Prisma's default transaction timeout.
+ * How long a transaction may stay idle while a read is waiting: a read that its own callback
+ * started, or any other read. The second limit is just below Prisma's default transaction timeout.
  */
 const IDLE_MS = { own: 1000, other: 4000 };
 const POLL_MS = 100;
 
-/** `idleSince` is when the transaction's last statement finished, or Infinity while a statement is running. */
+/**
+ * `idleSince` is when the transaction's last statement finished, or Infinity while a statement is
+ * running.
+ */
 type Transaction = { readonly idleSince: number; preventRetry(): void; preventReplay(): void };
 
 /** The callback of an interactive transaction. */
 interface Callback {
   isOpen: boolean;
-  /** Whether the callback has started a write or transaction on the outer client that is now blocked. */
+  /**
+   * Whether the callback has started a write or transaction on the outer client that is now
+   * blocked.
+   */
   hasBlockedWrite: boolean;
 }
 
-/** The callbacks that started the running code, innermost first. They may belong to different Prisma clients. */
+/**
+ * The callbacks that started the running code, innermost first. They may belong to different Prisma
+ * clients.
+ */
 const context = new AsyncLocalStorage<readonly Callback[]>();
 // Before Node 24, promises created before the first use of the storage all share one context.
 context.run([], () => {});
 
-/** Whether the calling code is starting an interactive transaction, as opposed to a batch or a nested write. */
+/**
+ * Whether the calling code is starting an interactive transaction, as opposed to a batch or a
+ * nested write.
+ */
 export const hasCallback = (): boolean => awaitedByMethod()[0] === ENGINE_METHOD;
 
 /** Tracks the transactions of one Prisma client. */
 export class CallbackDetector {
-  /** The callbacks of open transactions, by transaction. A transaction without a callback has a placeholder. */
+  /**
+   * The callbacks of open transactions, by transaction. A transaction without a callback has a
+   * placeholder.
+   */
   readonly #open = new Map<Transaction, Callback>();
 
   /**
-   * Begins a transaction. The caller must return the result to Prisma without awaiting anything else.
+   * Begins a transaction. The caller must return the result to Prisma without awaiting anything
+   * else.
    *
-   * @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling code
+   * @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling
+   *   code
    */
   async start<T extends Transaction>(begin: () => Promise<T>): Promise<T> {
     this.checkWrite();
     const isInteractive = hasCallback();
     const enclosing = openCallbacks();
-    // As with Prisma's own adapter, reads from this turn do not wait for a callback queued behind another transaction.
+    // As with Prisma's own adapter, reads from this turn do not wait for a callback queued behind
+    // another transaction.
     if (isInteractive && this.#open.size > 0) await nextTurn();
     const transaction = await begin();
     const callback = { isOpen: true, hasBlockedWrite: false };
@@ -70,7 +93,10 @@ export class CallbackDetector {
     return transaction;
   }
 
-  /** Stops tracking a transaction. Warns if it timed out while blocking its own write, because Prisma's error gives no cause. */
+  /**
+   * Stops tracking a transaction. Warns if it timed out while blocking its own write, because
+   * Prisma's error gives no cause.
+   */
   end(transaction: Transaction): void {
     const callback = this.#open.get(transaction);
     if (callback === undefined) return;
@@ -85,7 +111,10 @@ export class CallbackDetector {
     process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_WRITE_OUTSIDE_TRANSACTION" });
   }
 
-  /** @throws BalsaError NESTED_CALL if an open callback is awaiting a write, or a new transaction (no `sql`) */
+  /**
+   * @throws BalsaError NESTED_CALL if an open callback is awaiting a write, or a new transaction
+   *   (no `sql`)
+   */
   checkWrite(sql?: string): void {
     const callback = this.#open.size > 0 ? this.#caller() : undefined;
     if (callback === undefined || (sql !== undefined && routeOf(sql) === "read")) return;
@@ -98,15 +127,18 @@ export class CallbackDetector {
     callback.hasBlockedWrite = true;
   }
 
-  /** Prevents the replay of a transaction whose callback has started a query on the outer client. */
+  /**
+   * Prevents the replay of a transaction whose callback has started a query on the outer client.
+   */
   noteOuterQuery(): void {
     for (const [transaction, callback] of this.#open)
       if (openCallbacks().includes(callback)) transaction.preventReplay();
   }
 
   /**
-   * Makes a read wait for earlier writes, unless a callback is known to await the read. The returned promise rejects with
-   * NESTED_CALL if a transaction stays idle, because its callback may be awaiting the read in a way that the stack does not show.
+   * Makes a read wait for earlier writes, unless a callback is known to await the read. The
+   * returned promise rejects with NESTED_CALL if a transaction stays idle, because its callback may
+   * be awaiting the read in a way that the stack does not show.
    */
   guardRead(writes: Promise<unknown>): Promise<unknown> | null {
     const caller = this.#caller();
@@ -133,8 +165,8 @@ function openCallbacks(): Callback[] {
 }
 
 /**
- * Whether an open callback is awaiting the calling code. The context alone is not enough: it also covers unawaited calls, and
- * batches that Prisma sends for other requests.
+ * Whether an open callback is awaiting the calling code. The context alone is not enough: it also
+ * covers unawaited calls, and batches that Prisma sends for other requests.
  */
 function isAwaitedBy(callback: Callback): boolean {
   const awaiting = awaitedByMethod().filter((name) => name !== ENGINE_METHOD);
@@ -143,13 +175,15 @@ function isAwaitedBy(callback: Callback): boolean {
 
 /**
  * Sets the async context of every promise reaction until Prisma has called the callback.
- * Call this in a fresh event loop turn, so that the only reactions are those that return the transaction to METHOD.
+ * Call this in a fresh event loop turn, so that the only reactions are those that return the
+ * transaction to METHOD.
  */
 function passToCallback(callbacks: readonly Callback[]): void {
   let isCalled = false;
   const stop = promiseHooks.createHook({
     before: () => (isCalled ? stop() : context.enterWith(callbacks)),
-    // Node 24 skips `before` for promises awaited before the hook was installed, and Prisma's promises restore their own context.
+    // Node 24 skips `before` for promises awaited before the hook was installed, and Prisma's
+    // promises restore their own context.
     init: () => {
       if (callSites().some((site) => site.getFunctionName() === METHOD && !site.isAsync())) {
         isCalled = true;
@@ -161,7 +195,10 @@ function passToCallback(callbacks: readonly Callback[]): void {
   nextTick(() => stop());
 }
 
-/** Returns the name of the function that each METHOD frame on the async stack is awaiting, innermost first. */
+/**
+ * Returns the name of the function that each METHOD frame on the async stack is awaiting, innermost
+ * first.
+ */
 function awaitedByMethod(): (string | null)[] {
   const names = callSites().map((site) => site.getFunctionName());
   return names.filter((_name, at) => names[at + 1] === METHOD);

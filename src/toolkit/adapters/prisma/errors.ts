@@ -1,4 +1,7 @@
-/** Converts errors to the form that Prisma recognizes, so that a unique violation gets the code P2002, for example. */
+/**
+ * Converts errors to the form that Prisma recognizes, so that a unique violation gets the code
+ * P2002, for example.
+ */
 
 import { BalsaError, SqlError } from "../../../model/errors.ts";
 
@@ -6,7 +9,9 @@ import { BalsaError, SqlError } from "../../../model/errors.ts";
 class DriverAdapterError extends Error {
   override readonly name = "DriverAdapterError";
   override readonly cause: object;
-  /** The Prisma error code. Prisma normally derives it from `cause`, but not for a failed commit. */
+  /**
+   * The Prisma error code. Prisma normally derives it from `cause`, but not for a failed commit.
+   */
   readonly code: string | undefined;
 
   constructor({ code, message }: SqlError | BalsaError, cause: object, prismaCode?: string) {
@@ -16,7 +21,10 @@ class DriverAdapterError extends Error {
   }
 }
 
-/** Converts an error for Prisma. Cluster errors pass through unchanged unless Prisma has a matching code. */
+/**
+ * Converts an error for Prisma. Cluster errors pass through unchanged unless Prisma has a matching
+ * code.
+ */
 export function toPrismaError(error: unknown): unknown {
   if (error instanceof SqlError) return new DriverAdapterError(error, causeOf(error));
   if (error instanceof BalsaError && error.code === "TRANSACTION_ABORTED") {
@@ -44,7 +52,10 @@ function causeOf({ code, message }: SqlError): object {
   return { kind: "sqlite", extendedCode: 1, message };
 }
 
-/** Parses "UNIQUE constraint failed: User.email, User.name". An expression index yields a single field: "index 'lower_email'". */
+/**
+ * Parses "UNIQUE constraint failed: User.email, User.name". An expression index yields a single
+ * field: "index 'lower_email'".
+ */
 function parseConstraint(message: string): {
   readonly constraint: object;
   readonly table: string | undefined;

@@ -29,8 +29,9 @@ interface Query {
 /** Options for `PrismaBalsa`, the same as for Prisma's own SQLite adapters. */
 export interface PrismaBalsaOptions {
   /**
-   * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds (`unixepoch-ms`). It must match
-   * existing data: Prisma 6 and earlier stored milliseconds when used without an adapter.
+   * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds
+   * (`unixepoch-ms`). It must match existing data: Prisma 6 and earlier stored milliseconds when
+   * used without an adapter.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
   /** Ignored, because `prisma migrate` does not run through an adapter. */
@@ -40,10 +41,13 @@ export interface PrismaBalsaOptions {
 type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
 
 /**
- * A Prisma driver adapter that connects to a Balsa cluster. Prisma's `$disconnect` closes its connections.
+ * A Prisma driver adapter that connects to a Balsa cluster. Prisma's `$disconnect` closes its
+ * connections.
  *
  * @example
- * new PrismaClient({ adapter: new PrismaBalsa(process.env.DATABASE_URL, { timestampFormat: "unixepoch-ms" }) });
+ * new PrismaClient({
+ *   adapter: new PrismaBalsa(process.env.DATABASE_URL, { timestampFormat: "unixepoch-ms" }),
+ * });
  */
 export class PrismaBalsa {
   readonly provider = "sqlite";
@@ -66,7 +70,10 @@ export class PrismaBalsa {
     this.#format = timestampFormat;
   }
 
-  /** Opens a connection. Prisma calls this before the first query, and again after `$disconnect`. @internal */
+  /**
+   * Opens a connection. Prisma calls this before the first query, and again after `$disconnect`.
+   * @internal
+   */
   async connect(): Promise<PrismaConnection> {
     return new PrismaConnection(connect(this.#cluster).with({ integers: "bigint" }), this.#format);
   }
@@ -118,7 +125,10 @@ class PrismaConnection extends Queryable {
     this.#tracker = tracker;
   }
 
-  /** Reports Balsa's parameter limit. By default, Prisma splits or rejects statements with more than 999 parameters. */
+  /**
+   * Reports Balsa's parameter limit. By default, Prisma splits or rejects statements with more than
+   * 999 parameters.
+   */
   getConnectionInfo() {
     return { maxBindValues: DEFAULT_LIMITS.parameters, supportsRelationJoins: false };
   }
@@ -127,7 +137,9 @@ class PrismaConnection extends Queryable {
     await mapErrors(new SqlConnection(this.#db, { tracker: this.#tracker }).exec(script));
   }
 
-  /** Begins a transaction. Serializable is the only isolation level that Prisma offers for SQLite. */
+  /**
+   * Begins a transaction. Serializable is the only isolation level that Prisma offers for SQLite.
+   */
   startTransaction(): Promise<PrismaTransaction> {
     return this.#callbacks.start(async () => {
       const connection = new SqlConnection(this.#db, {
@@ -174,7 +186,9 @@ class PrismaTransaction extends Queryable {
     return this.#send("COMMIT");
   }
 
-  /** Rolls back the transaction, if it is still open. Prisma also calls this after a failed commit. */
+  /**
+   * Rolls back the transaction, if it is still open. Prisma also calls this after a failed commit.
+   */
   async rollback(): Promise<void> {
     this.#callbacks.end(this);
     if (this.#connection.acceptsRollback) await this.#send("ROLLBACK");
@@ -197,7 +211,10 @@ class PrismaTransaction extends Queryable {
   }
 }
 
-/** Executes a statement outside a transaction. @throws BalsaError REFUSED if the statement would begin a transaction */
+/**
+ * Executes a statement outside a transaction.
+ * @throws BalsaError REFUSED if the statement would begin a transaction
+ */
 async function executeAutocommit(
   connection: SqlConnection,
   sql: string,

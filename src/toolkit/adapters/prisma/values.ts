@@ -1,4 +1,7 @@
-/** Converts parameters and results exactly like Prisma's better-sqlite3 adapter, so that existing databases keep working. */
+/**
+ * Converts parameters and results exactly like Prisma's better-sqlite3 adapter, so that existing
+ * databases keep working.
+ */
 
 import { types } from "node:util";
 import { toParameter } from "../../../client/better-sqlite3.ts";
@@ -14,7 +17,10 @@ const COLUMN = {
   ...{ time: 9, dateTime: 10, json: 11, bytes: 13, unknownNumber: 128 },
 } as const;
 
-/** The declared types that Prisma recognizes. Any other type, such as VARCHAR(10), is inferred from the first non-null value. */
+/**
+ * The declared types that Prisma recognizes. Any other type, such as VARCHAR(10), is inferred from
+ * the first non-null value.
+ */
 const DECLARED: readonly (readonly [RegExp, number])[] = [
   [/^(?:(?:tiny|small|medium)?int|integer|serial|int2)$/i, COLUMN.int32],
   [/^(?:bigint|unsigned big int|int8)$/i, COLUMN.int64],
@@ -37,7 +43,10 @@ export interface ResultSet {
   rows: unknown[][];
 }
 
-/** Converts a query argument to a bind value. @param type Prisma's `scalarType`, which determines how a string is parsed */
+/**
+ * Converts a query argument to a bind value.
+ * @param type Prisma's `scalarType`, which determines how a string is parsed
+ */
 export function toValue(
   given: unknown,
   type: string | undefined,

@@ -39,8 +39,9 @@ const QUOTED_DEFINITION = /^create\s+(?:view|trigger)\b[^"]*"/i;
 const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 
 /**
- * Maps a file name to a cluster, so that `new Database(filename)` connects to that cluster. No file is created.
- * Opening an unregistered name fails with SQLITE_CANTOPEN, so two files never share a database by accident.
+ * Maps a file name to a cluster, so that `new Database(filename)` connects to that cluster. No file
+ * is created. Opening an unregistered name fails with SQLITE_CANTOPEN, so two files never share a
+ * database by accident.
  *
  * @param cluster a connection URL, or the options of `connect`
  * @throws BalsaError INVALID_ARGUMENT if the URL or an option is invalid
@@ -65,14 +66,20 @@ export function redirectFile(
 export class Sqlite3Connection {
   /** The equivalent of `sqlite3_last_insert_rowid()`. */
   lastID = 0;
-  /** The equivalent of `sqlite3_changes()`: the number of rows changed by the last INSERT, UPDATE or DELETE. */
+  /**
+   * The equivalent of `sqlite3_changes()`: the number of rows changed by the last INSERT, UPDATE or
+   * DELETE.
+   */
   changes = 0;
   readonly #cluster: Cluster;
   readonly sql: SqlConnection;
   readonly #isReadOnly: boolean;
   readonly #events: EventEmitter;
 
-  /** @param events emits the `trace` and `profile` events. @throws Error SQLITE_CANTOPEN if the file name is not registered */
+  /**
+   * @param events emits the `trace` and `profile` events.
+   * @throws Error SQLITE_CANTOPEN if the file name is not registered
+   */
   constructor(filename: string, isReadOnly: boolean, events: EventEmitter) {
     const cluster = clusters.get(resolve(filename));
     if (cluster === undefined) {
@@ -101,7 +108,10 @@ export class Sqlite3Connection {
     return this;
   }
 
-  /** Compiles a statement that reads or writes rows, without executing it. @throws SqlError such as a syntax error */
+  /**
+   * Compiles a statement that reads or writes rows, without executing it.
+   * @throws SqlError such as a syntax error
+   */
   async check(statement: ParsedStatement): Promise<void> {
     if (!QUERY.test(statement.text) && !ROW_WRITE.test(statement.text)) return;
     const { sql, args } = statement.request(statement.values([]));
@@ -113,7 +123,10 @@ export class Sqlite3Connection {
     });
   }
 
-  /** Executes a statement. If `onRow` is given, it receives each row, and read-only queries are streamed. */
+  /**
+   * Executes a statement. If `onRow` is given, it receives each row, and read-only queries are
+   * streamed.
+   */
   async execute(
     statement: ParsedStatement,
     bindings: Bindings,
@@ -149,8 +162,9 @@ export class Sqlite3Connection {
   }
 
   /**
-   * Executes a script, one statement at a time. Temporary tables only last for one transaction, so a script that creates one
-   * outside a transaction is sent as a single request, except for its leading and trailing pragmas.
+   * Executes a script, one statement at a time. Temporary tables only last for one transaction, so
+   * a script that creates one outside a transaction is sent as a single request, except for its
+   * leading and trailing pragmas.
    */
   async exec(script: string): Promise<void> {
     const texts = splitStatements(script).map(({ text }) => text);

@@ -29,10 +29,12 @@ const DEFAULT_MODE = OPEN_FLAGS.OPEN_READWRITE | OPEN_FLAGS.OPEN_CREATE | OPEN_F
 export type DoneCallback = (this: Database, error: Error | null) => void;
 
 /**
- * A connection to the cluster that `useCluster` registered for a file name. Foreign keys are off until a pragma enables them.
- * The connection keeps the process alive until it is closed. Events: `open`, `close`, `error`, `trace` and `profile`.
+ * A connection to the cluster that `useCluster` registered for a file name. Foreign keys are off
+ * until a pragma enables them. The connection keeps the process alive until it is closed. Events:
+ * `open`, `close`, `error`, `trace` and `profile`.
  *
- * SQLite errors have an `errno` and a `code` such as SQLITE_CONSTRAINT. Cluster errors are instances of `BalsaError`.
+ * SQLite errors have an `errno` and a `code` such as SQLITE_CONSTRAINT. Cluster errors are
+ * instances of `BalsaError`.
  *
  * @example
  * const db = new Database("app.db");
@@ -49,7 +51,10 @@ export class Database extends EventEmitter {
   /** The open connection, or the error to report while the database is not open. */
   #connection: Sqlite3Connection | Error = driverError("MISUSE", "Database is not open");
 
-  /** @param mode `OPEN_READONLY` rejects writes; `OPEN_CREATE` matters only with the preload, and other flags are ignored */
+  /**
+   * @param mode `OPEN_READONLY` rejects writes; `OPEN_CREATE` matters only with the preload, and
+   *   other flags are ignored
+   */
   constructor(filename: string, mode?: number | DoneCallback, callback?: DoneCallback) {
     super();
     if (typeof filename !== "string") throw new TypeError("String expected");
@@ -99,7 +104,8 @@ export class Database extends EventEmitter {
   /**
    * Executes a statement. See `Statement.run`.
    *
-   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the
+   *   callback.
    * @example
    * new Database("app.db").run("DELETE FROM city WHERE id = ?", id, function (error) {
    *   console.log(error ?? this.changes);
@@ -113,9 +119,12 @@ export class Database extends EventEmitter {
   /**
    * Fetches the first row of a query. See `Statement.get`.
    *
-   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the
+   *   callback.
    * @example
-   * new Database("app.db").get<City>("SELECT * FROM city WHERE id = ?", id, (error, city) => console.log(error ?? city));
+   * new Database("app.db").get<City>("SELECT * FROM city WHERE id = ?", id, (error, city) =>
+   *   console.log(error ?? city),
+   * );
    */
   get<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T | undefined>>): this {
     new Statement(this.#owner, sql).get(...args);
@@ -125,9 +134,12 @@ export class Database extends EventEmitter {
   /**
    * Fetches all rows of a query. See `Statement.all`.
    *
-   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the
+   *   callback.
    * @example
-   * new Database("app.db").all<City>("SELECT * FROM city", (error, cities) => console.log(error ?? cities));
+   * new Database("app.db").all<City>("SELECT * FROM city", (error, cities) =>
+   *   console.log(error ?? cities),
+   * );
    */
   all<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T[]>>): this {
     new Statement(this.#owner, sql).all(...args);
@@ -137,9 +149,12 @@ export class Database extends EventEmitter {
   /**
    * Calls the callback for each row of a query. See `Statement.each`.
    *
-   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the
+   *   callback.
    * @example
-   * new Database("app.db").each<City>("SELECT * FROM city", (error, city) => console.log(error ?? city.name));
+   * new Database("app.db").each<City>("SELECT * FROM city", (error, city) =>
+   *   console.log(error ?? city.name),
+   * );
    */
   each<T = Row>(sql: string, ...args: CallArguments<ResultCallback<T>>): this {
     new Statement(this.#owner, sql).each(...args);
@@ -149,9 +164,12 @@ export class Database extends EventEmitter {
   /**
    * Fetches the rows of a query as an object keyed by the first column. See `Statement.map`.
    *
-   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the
+   *   callback.
    * @example
-   * new Database("app.db").map<string>("SELECT id, name FROM city", (error, names) => console.log(error ?? names[id]));
+   * new Database("app.db").map<string>("SELECT id, name FROM city", (error, names) =>
+   *   console.log(error ?? names[id]),
+   * );
    */
   map<T = unknown>(sql: string, ...args: CallArguments<ResultCallback<Record<string, T>>>): this {
     new Statement(this.#owner, sql).map(...args);
@@ -159,14 +177,20 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Executes a script one statement at a time, stopping at the first error. Earlier statements are not rolled back.
-   * A script that creates a temporary table or view runs atomically instead, and the table or view lasts until the script ends.
+   * Executes a script one statement at a time, stopping at the first error. Earlier statements are
+   * not rolled back.
+   * A script that creates a temporary table or view runs atomically instead, and the table or view
+   * lasts until the script ends.
    *
-   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the callback.
+   * @throws TypeError if `sql` is not a string. SQLite and cluster errors are passed to the
+   *   callback.
    * @example
-   * new Database("app.db").exec("CREATE TABLE city (name TEXT); CREATE INDEX city_name ON city (name)", (error) => {
-   *   if (error) console.error(error);
-   * });
+   * new Database("app.db").exec(
+   *   "CREATE TABLE city (name TEXT); CREATE INDEX city_name ON city (name)",
+   *   (error) => {
+   *     if (error) console.error(error);
+   *   },
+   * );
    */
   exec(sql: string, callback?: DoneCallback): this {
     if (typeof sql !== "string") throw new TypeError("Argument 0 must be a string");
@@ -179,8 +203,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Makes each call wait for all earlier calls, including calls made by their callbacks. Applies within `run` if it is given, and
-   * to all later calls otherwise.
+   * Makes each call wait for all earlier calls, including calls made by their callbacks. Applies
+   * within `run` if it is given, and to all later calls otherwise.
    *
    * @example
    * const db = new Database("app.db");
@@ -194,8 +218,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Turns off serialized mode within `run` if it is given, and for all later calls otherwise. Statements still execute one at a
-   * time.
+   * Turns off serialized mode within `run` if it is given, and for all later calls otherwise.
+   * Statements still execute one at a time.
    *
    * @example
    * const db = new Database("app.db").serialize();
@@ -220,8 +244,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Closes the database once all earlier calls have finished, rolling back any open transaction. The callback receives
-   * SQLITE_MISUSE if the database is already closed.
+   * Closes the database once all earlier calls have finished, rolling back any open transaction.
+   * The callback receives SQLITE_MISUSE if the database is already closed.
    *
    * @example
    * const db = new Database("app.db");
@@ -237,7 +261,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Accepts and ignores `busyTimeout`, `trace` and `profile`. A write waits for other writes until its `deadlineMs` expires.
+   * Accepts and ignores `busyTimeout`, `trace` and `profile`. A write waits for other writes until
+   * its `deadlineMs` expires.
    *
    * @throws BalsaError REFUSED for any other option
    * @example
@@ -249,7 +274,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Always passes a REFUSED error to the callback. To load an extension, start the nodes with `--extension`.
+   * Always passes a REFUSED error to the callback. To load an extension, start the nodes with
+   * `--extension`.
    *
    * @example
    * new Database("app.db").loadExtension("vec0", (error) => console.error(error?.message));
@@ -261,7 +287,8 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Always throws, because a cluster has no local file to copy. Use the `balsa export` command instead.
+   * Always throws, because a cluster has no local file to copy. Use the `balsa export` command
+   * instead.
    *
    * @throws BalsaError REFUSED
    * @example

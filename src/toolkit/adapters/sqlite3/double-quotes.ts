@@ -1,7 +1,9 @@
 /**
- * Accepts strings in double quotes, as the `sqlite3` package does (docs/decisions/clients.md#applications).
+ * Accepts strings in double quotes, as the `sqlite3` package does
+ * (docs/decisions/clients.md#applications).
  *
- * The nodes reject such a string when they compile the statement. It is then sent again, in single quotes.
+ * The nodes reject such a string when they compile the statement. It is then sent again, in single
+ * quotes.
  */
 
 import type { SqlConnection } from "../../../client/sql-connection.ts";
@@ -39,7 +41,9 @@ function replaced(sql: string, tokens: readonly Token[], text: string): string {
   );
 }
 
-/** @param run executes a statement. Its second argument lists the strings that have been requoted */
+/**
+ * @param run executes a statement. Its second argument lists the strings that have been requoted
+ */
 export async function withQuotedStrings<T>(
   given: string,
   run: (sql: string, strings: readonly string[]) => Promise<T>,
@@ -62,7 +66,10 @@ export async function withQuotedStrings<T>(
   }
 }
 
-/** Asks SQLite which use of a name it could not resolve. In backticks, the name fails too, but with another message. */
+/**
+ * Asks SQLite which use of a name it could not resolve. In backticks, the name fails too, but with
+ * another message.
+ */
 async function findString(
   sql: string,
   name: string,
@@ -93,7 +100,10 @@ async function findString(
   return undefined;
 }
 
-/** Restores the double quotes in the names of columns, which SQLite takes from the text of their expressions. */
+/**
+ * Restores the double quotes in the names of columns, which SQLite takes from the text of their
+ * expressions.
+ */
 export function withOriginalNames(row: Row, strings: readonly string[]): Row {
   if (strings.length === 0) return row;
   const nameOf = (name: string) =>
@@ -101,7 +111,10 @@ export function withOriginalNames(row: Row, strings: readonly string[]): Row {
   return Object.fromEntries(Object.entries(row).map(([name, value]) => [nameOf(name), value]));
 }
 
-/** Requotes the strings of a new view or trigger. SQLite compiles its body only when it is used, so a trial has to use it. */
+/**
+ * Requotes the strings of a new view or trigger. SQLite compiles its body only when it is used, so
+ * a trial has to use it.
+ */
 export async function requoteDefinition(connection: SqlConnection, given: string): Promise<string> {
   const use = await statementThatUses(connection, given);
   let latest = given;

@@ -1,4 +1,6 @@
-/** Errors in the format of the `sqlite3` package, which only exposes SQLite's primary result codes. */
+/**
+ * Errors in the format of the `sqlite3` package, which only exposes SQLite's primary result codes.
+ */
 
 import { SqlError } from "../../../model/errors.ts";
 
@@ -12,7 +14,10 @@ export const RESULT_CODES = {
 
 type ResultCode = keyof typeof RESULT_CODES;
 
-/** Creates an error like "SQLITE_CONSTRAINT: NOT NULL constraint failed: t.a", with a matching `code` and `errno`. */
+/**
+ * Creates an error like "SQLITE_CONSTRAINT: NOT NULL constraint failed: t.a", with a matching
+ * `code` and `errno`.
+ */
 export function driverError(name: ResultCode, message: string): Error {
   const code = `SQLITE_${name}`;
   return Object.assign(new Error(`${code}: ${message}`), { errno: RESULT_CODES[name], code });

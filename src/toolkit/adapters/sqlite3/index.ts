@@ -1,7 +1,8 @@
 /**
  * Entry point "balsa/sqlite3": a driver with the callback API of the `sqlite3` package.
  *
- * database.ts and statement.ts implement the API, scheduler.ts orders the calls, and connection.ts executes them.
+ * database.ts and statement.ts implement the API, scheduler.ts orders the calls, and connection.ts
+ * executes them.
  */
 
 import { resolve } from "node:path";
@@ -12,7 +13,10 @@ import { Statement } from "./statement.ts";
 
 const objects: Record<string, Database> = {};
 
-/** Returns the cached `Database` for a file name. Not a class, because it is called both with and without `new`. */
+/**
+ * Returns the cached `Database` for a file name. Not a class, because it is called both with and
+ * without `new`.
+ */
 function cachedDatabase(
   filename: string,
   mode?: number | DoneCallback,

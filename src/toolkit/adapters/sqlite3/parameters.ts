@@ -7,7 +7,10 @@ import { driverError } from "./errors.ts";
 
 type Parameter = null | number | string | Real | Buffer;
 
-/** Parameter values, keyed by 1-based position or by prefixed name. `undefined` leaves the parameter NULL. */
+/**
+ * Parameter values, keyed by 1-based position or by prefixed name. `undefined` leaves the parameter
+ * NULL.
+ */
 export type Bindings = readonly (readonly [key: number | string, value: Parameter | undefined])[];
 
 /** Parses the arguments of a call: `(1, "a")`, `([1, "a"])` or `({ $id: 1, 2: "a" })`. */
@@ -42,7 +45,10 @@ function toParameter(value: unknown): Parameter | undefined {
   return typeof value === "object" || typeof value === "function" ? "[object Object]" : undefined;
 }
 
-/** The first statement in a SQL string, with its parameters numbered as in SQLite. The package ignores any further statements. */
+/**
+ * The first statement in a SQL string, with its parameters numbered as in SQLite. The package
+ * ignores any further statements.
+ */
 export class ParsedStatement {
   readonly text: string;
   /** Each parameter in the text, with its 1-based position. */
@@ -64,7 +70,10 @@ export class ParsedStatement {
     }
   }
 
-  /** Returns the value for each position. @throws Error SQLITE_RANGE if a value has no matching parameter */
+  /**
+   * Returns the value for each position.
+   * @throws Error SQLITE_RANGE if a value has no matching parameter
+   */
   values(bindings: Bindings): Parameter[] {
     const values = new Array<Parameter>(this.#count).fill(null);
     for (const [key, value] of bindings) {
@@ -78,7 +87,10 @@ export class ParsedStatement {
     return values;
   }
 
-  /** Builds the request. Column names derive from the SQL text, so it is only rewritten if it mixes parameter styles. */
+  /**
+   * Builds the request. Column names derive from the SQL text, so it is only rewritten if it mixes
+   * parameter styles.
+   */
   request(values: readonly Parameter[]): { readonly sql: string; readonly args: Args } {
     const names = this.#uses.map(({ token }) => this.text.slice(token.start, token.end));
     if (names.every((name) => name === "?")) return { sql: this.text, args: values };

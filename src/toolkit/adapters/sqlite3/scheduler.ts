@@ -1,10 +1,11 @@
 /**
  * Orders the calls of one `Database` as the `sqlite3` package does.
  *
- * A call is first admitted, then executed. An exclusive call is admitted once all other calls have finished, including calls
- * made by their callbacks: `db.get(sql, () => db.run(…)); db.close()` runs both statements. Admitted calls execute one at
- * a time, as on a single SQLite connection. An exclusive call counts as finished before its callback runs, so calls made
- * by that callback are admitted ahead of queued calls.
+ * A call is first admitted, then executed. An exclusive call is admitted once all other calls have
+ * finished, including calls made by their callbacks: `db.get(sql, () => db.run(…)); db.close()`
+ * runs both statements. Admitted calls execute one at a time, as on a single SQLite connection. An
+ * exclusive call counts as finished before its callback runs, so calls made by that callback are
+ * admitted ahead of queued calls.
  */
 
 import { AsyncResource } from "node:async_hooks";
@@ -14,7 +15,10 @@ import { nextTick } from "../../../std/timers.ts";
 // biome-ignore lint/suspicious/noExplicitAny: each method passes different results to its callback.
 export type Callback = (this: any, error: Error | null, ...results: any[]) => void;
 
-/** The work of one call. Resolves to a function that invokes the application's callback, and must never reject. */
+/**
+ * The work of one call. Resolves to a function that invokes the application's callback, and must
+ * never reject.
+ */
 export type Work = () => Promise<() => void>;
 
 export class Scheduler {
@@ -29,7 +33,8 @@ export class Scheduler {
   /** Queues a call, and invokes `admit` once the call may start. */
   schedule(admit: () => void, isExclusive = false): void {
     if (this.#pending > 0 && (this.#isLocked || isExclusive || this.isSerialized)) {
-      // Preserve the async context, or the call would inherit the previous call's, including another request's span.
+      // Preserve the async context, or the call would inherit the previous call's, including
+      // another request's span.
       const caller = new AsyncResource("balsa/sqlite3");
       this.#waiting.push({
         admit: () => caller.runInAsyncScope(admit),
@@ -62,7 +67,10 @@ export class Scheduler {
   }
 }
 
-/** Calls application code. Anything it throws is rethrown as an uncaught exception, without stopping the scheduler. */
+/**
+ * Calls application code. Anything it throws is rethrown as an uncaught exception, without stopping
+ * the scheduler.
+ */
 export function callUserCode(call: () => void): void {
   try {
     call();
@@ -73,7 +81,10 @@ export function callUserCode(call: () => void): void {
   }
 }
 
-/** Invokes a callback with `target` as `this`. If there is no callback, any error is emitted as an `error` event. */
+/**
+ * Invokes a callback with `target` as `this`. If there is no callback, any error is emitted as an
+ * `error` event.
+ */
 export function respond(
   target: EventEmitter,
   callback: Callback | undefined,

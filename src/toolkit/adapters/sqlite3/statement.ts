@@ -27,18 +27,25 @@ export interface StatementOwner {
 }
 
 /**
- * A prepared statement, as returned by `db.prepare`. Methods take optional parameters and a callback, and can be chained.
- * A call without parameters reuses the previous ones. A call without a callback reports errors through the `error` event.
+ * A prepared statement, as returned by `db.prepare`. Methods take optional parameters and a
+ * callback, and can be chained. A call without parameters reuses the previous ones. A call without
+ * a callback reports errors through the `error` event.
  */
 export class Statement extends EventEmitter {
   declare readonly sql: string;
   /** The rowid of the connection's last insert. Valid in the `run` callback. */
   declare lastID: number;
-  /** The number of rows changed by the connection's last INSERT, UPDATE or DELETE. Valid in the `run` callback. */
+  /**
+   * The number of rows changed by the connection's last INSERT, UPDATE or DELETE. Valid in the
+   * `run` callback.
+   */
   declare changes: number;
   readonly #owner: StatementOwner;
   readonly #parsed: ParsedStatement;
-  /** Calls that are queued until the scheduler admits the statement, or null once it has been admitted. */
+  /**
+   * Calls that are queued until the scheduler admits the statement, or null once it has been
+   * admitted.
+   */
   #queued: Work[] | null = [];
   /** The error that all further calls fail with. */
   #failure: Error | null = null;
@@ -79,7 +86,8 @@ export class Statement extends EventEmitter {
   }
 
   /**
-   * Sets the parameters for later calls. The callback receives SQLITE_RANGE if the statement has no such parameter.
+   * Sets the parameters for later calls. The callback receives SQLITE_RANGE if the statement has no
+   * such parameter.
    *
    * @example
    * const byId = new Database("app.db").prepare("SELECT * FROM city WHERE id = ?");
@@ -111,8 +119,8 @@ export class Statement extends EventEmitter {
   }
 
   /**
-   * Fetches the first row, if any. Each further call without parameters fetches the next row, until `reset` is called. Errors are
-   * passed to the callback.
+   * Fetches the first row, if any. Each further call without parameters fetches the next row, until
+   * `reset` is called. Errors are passed to the callback.
    *
    * @example
    * const byId = new Database("app.db").prepare("SELECT * FROM city WHERE id = ?");
@@ -138,11 +146,13 @@ export class Statement extends EventEmitter {
   }
 
   /**
-   * Fetches an object keyed by the first column. Its values are the second column, or whole rows if there are more columns.
-   * Errors are passed to the callback.
+   * Fetches an object keyed by the first column. Its values are the second column, or whole rows if
+   * there are more columns. Errors are passed to the callback.
    *
    * @example
-   * const byCountry = new Database("app.db").prepare("SELECT id, name FROM city WHERE country = ?");
+   * const byCountry = new Database("app.db").prepare(
+   *   "SELECT id, name FROM city WHERE country = ?",
+   * );
    * byCountry.map<string>("PT", (error, names) => console.log(error ?? names[id]));
    */
   map<T = unknown>(...args: CallArguments<ResultCallback<Record<string, T>>>): this {
@@ -156,8 +166,8 @@ export class Statement extends EventEmitter {
   }
 
   /**
-   * Calls the callback for each row. An optional second callback receives the row count at the end. Errors are passed to the
-   * callbacks.
+   * Calls the callback for each row. An optional second callback receives the row count at the end.
+   * Errors are passed to the callbacks.
    *
    * @example
    * const byCountry = new Database("app.db").prepare("SELECT * FROM city WHERE country = ?");
@@ -199,7 +209,8 @@ export class Statement extends EventEmitter {
   }
 
   /**
-   * Finalizes the statement after its pending calls. Later calls fail with SQLITE_MISUSE. Returns the database.
+   * Finalizes the statement after its pending calls. Later calls fail with SQLITE_MISUSE. Returns
+   * the database.
    *
    * @example
    * const insert = new Database("app.db").prepare("INSERT INTO city (name) VALUES (?)");

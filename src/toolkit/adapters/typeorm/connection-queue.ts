@@ -1,9 +1,9 @@
 /**
  * Shares the single connection of a data source among concurrent callers.
  *
- * On better-sqlite3 every call joins the open transaction, which is safe because no other request runs between its statements.
- * Over a network, requests interleave, so only the code that began the transaction joins it. Other calls wait for it to end.
- * See docs/decisions/clients.md#adapters.
+ * On better-sqlite3 every call joins the open transaction, which is safe because no other request
+ * runs between its statements. Over a network, requests interleave, so only the code that began the
+ * transaction joins it. Other calls wait for it to end. See docs/decisions/clients.md#adapters.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
@@ -23,7 +23,10 @@ interface Waiter<Owner> {
   readonly reject: (error: Error) => void;
 }
 
-/** A queue of statements waiting for the connection. `Owner` is the type of the query runners that issue them. */
+/**
+ * A queue of statements waiting for the connection. `Owner` is the type of the query runners that
+ * issue them.
+ */
 export class ConnectionQueue<Owner> {
   readonly #connection: SqlConnection;
   readonly #idleMs: number;
@@ -34,7 +37,10 @@ export class ConnectionQueue<Owner> {
   /** The number of statements in progress. If a transaction is open, they all belong to it. */
   #running = 0;
   #idleTimer: NodeJS.Timeout | undefined;
-  /** Whether the open transaction has been idle for too long, probably because it is deadlocked with a queued call. */
+  /**
+   * Whether the open transaction has been idle for too long, probably because it is deadlocked with
+   * a queued call.
+   */
   #isStalled = false;
 
   /** @param idleMs after this time, the leader rolls back an idle transaction */
@@ -52,7 +58,10 @@ export class ConnectionQueue<Owner> {
     return this.#holder?.owner === owner || this.joined !== undefined;
   }
 
-  /** Marks the calling code, and everything it starts or awaits from now on, as part of the owner's next transaction. */
+  /**
+   * Marks the calling code, and everything it starts or awaits from now on, as part of the owner's
+   * next transaction.
+   */
   enter(owner: Owner): Ticket<Owner> {
     const ticket = { owner };
     this.#context.enterWith(ticket);
@@ -63,7 +72,8 @@ export class ConnectionQueue<Owner> {
    * Executes a statement once the connection is available to it.
    *
    * @param ticket from `enter`, if the statement begins a transaction
-   * @throws BalsaError NESTED_CALL if the statement is waiting for another caller's transaction, which has stalled
+   * @throws BalsaError NESTED_CALL if the statement is waiting for another caller's transaction,
+   *   which has stalled
    */
   async run<T>(
     owner: Owner,

@@ -1,7 +1,8 @@
 /**
  * Entry point "balsa/typeorm": a data source for TypeORM.
  *
- * TypeORM's better-sqlite3 classes build the SQL and change the schema. This file only replaces query execution.
+ * TypeORM's better-sqlite3 classes build the SQL and change the schema. This file only replaces
+ * query execution.
  */
 
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
@@ -50,7 +51,10 @@ export type BalsaDataSourceOptions = Pick<BaseDataSourceOptions, (typeof OPTION_
  * A failed query throws a `QueryFailedError` with SQLite's or Balsa's error `code`.
  *
  * @example
- * const dataSource = new BalsaDataSource(process.env.DATABASE_URL, { entities: [City], synchronize: true });
+ * const dataSource = new BalsaDataSource(process.env.DATABASE_URL, {
+ *   entities: [City],
+ *   synchronize: true,
+ * });
  * await dataSource.initialize();
  */
 export class BalsaDataSource extends DataSource {
@@ -68,7 +72,8 @@ export class BalsaDataSource extends DataSource {
     // Passing `driver` stops TypeORM from loading better-sqlite3.
     super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
     this.driver = new BalsaDriver(this, toConnectOptions(cluster));
-    // Use a separate async scope, so that only the callback joins the transaction, and not a caller that does not await it.
+    // Use a separate async scope, so that only the callback joins the transaction, and not a caller
+    // that does not await it.
     const { manager } = this;
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
     manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
@@ -110,7 +115,10 @@ class BalsaDriver extends BetterSqlite3Driver {
     this.#cluster = cluster;
   }
 
-  /** The queue of the open connection. @throws BalsaError CLOSED if the data source is not connected */
+  /**
+   * The queue of the open connection.
+   * @throws BalsaError CLOSED if the data source is not connected
+   */
   get queue(): ConnectionQueue<Runner> {
     if (this.#open !== null) return this.#open.queue;
     throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
@@ -144,11 +152,17 @@ class Runner extends BetterSqlite3QueryRunner {
   declare driver: BalsaDriver;
   /** The ticket that `startTransaction` created for its BEGIN statement. */
   #ticket: Ticket<Runner> | null = null;
-  /** The error of a COMMIT that ended this runner's last transaction. The connection may be in another transaction by now. */
+  /**
+   * The error of a COMMIT that ended this runner's last transaction. The connection may be in
+   * another transaction by now.
+   */
   #lostCommit: QueryFailedError | null = null;
   /** The current or last transaction, or null if there has been none. */
   attempt: Attempt | null = null;
-  /** Whether its owner has released the runner since that transaction was lost. TypeORM does not reject its use on SQLite. */
+  /**
+   * Whether its owner has released the runner since that transaction was lost. TypeORM does not
+   * reject its use on SQLite.
+   */
   #isAbandoned = false;
   /** The number of calls that have joined a transaction and will release the runner too. */
   #borrowers = 0;
@@ -206,7 +220,10 @@ class Runner extends BetterSqlite3QueryRunner {
     return super.release();
   }
 
-  /** Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise `save` would run without a transaction. */
+  /**
+   * Resets TypeORM's state after a failed BEGIN, COMMIT or ROLLBACK. Otherwise `save` would run
+   * without a transaction.
+   */
   #forgetEndedTransaction(): void {
     if (this.driver.queue.isInTransaction(this)) return;
     this.isTransactionActive = false;
@@ -261,13 +278,14 @@ class Runner extends BetterSqlite3QueryRunner {
   }
 
   /**
-   * Fails a call that was meant for a transaction that the cluster has ended. Its code may still have branches running, and their
-   * statements would otherwise commit on their own.
+   * Fails a call that was meant for a transaction that the cluster has ended. Its code may still
+   * have branches running, and their statements would otherwise commit on their own.
    */
   #refuseStraggler(sql: string): void {
     const attempt = this.#isAbandoned ? this.attempt : callbacks.getStore();
     if (attempt?.loss == null || attempt.runner.driver !== this.driver) return;
-    // Unrelated work, such as a timer, can inherit the callback's context, so other runners are refused only briefly.
+    // Unrelated work, such as a timer, can inherit the callback's context, so other runners are
+    // refused only briefly.
     const isRecent = performance.now() - attempt.loss.atMs < this.driver.idleMs;
     const mayWrite = routeOf(sql) !== "read" || beginsTransaction(sql);
     if (attempt.runner !== this && !(isRecent && mayWrite)) return;
@@ -312,7 +330,10 @@ function beginsTransaction(sql: string): boolean {
   return controlOf(sql).kind === "begin" || opensSavepoint(sql);
 }
 
-/** Converts spread parameters as better-sqlite3 does: arrays are flattened, and an object holds named values. */
+/**
+ * Converts spread parameters as better-sqlite3 does: arrays are flattened, and an object holds
+ * named values.
+ */
 function toArgs(parameters: readonly unknown[]): Args {
   const [first] = parameters;
   const isNamed = parameters.length === 1 && first?.constructor === Object;

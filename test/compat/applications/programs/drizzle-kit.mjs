@@ -1,4 +1,7 @@
-/** `drizzle-kit push` against a node's URL. It rebuilds the table to change a column. The queries use balsa/drizzle. */
+/**
+ * `drizzle-kit push` against a node's URL. It rebuilds the table to change a column. The queries
+ * use balsa/drizzle.
+ */
 
 import { execFileSync } from "node:child_process";
 import { connect } from "balsa";

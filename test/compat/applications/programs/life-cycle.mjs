@@ -1,8 +1,10 @@
 /**
- * Runs one version of an application: `life-cycle.mjs NAME VERSION TARGET`. The target is `{ file }`, or `{ endpoints, url }`.
+ * Runs one version of an application: `life-cycle.mjs NAME VERSION TARGET`. The target is
+ * `{ file }`, or `{ endpoints, url }`.
  *
- * The application's `open(target, version)` creates or changes the schema with its own tools, and returns `add(n)` and `read()`.
- * Version 2 rebuilds the parent table if the tools support it, and writes while the leader is killed.
+ * The application's `open(target, version)` creates or changes the schema with its own tools, and
+ * returns `add(n)` and `read()`. Version 2 rebuilds the parent table if the tools support it, and
+ * writes while the leader is killed.
  */
 
 import { once } from "node:events";
@@ -12,7 +14,9 @@ const [name, version, target] = process.argv.slice(2);
 const { open } = await import(`./${name}.mjs`);
 const application = await open(JSON.parse(target), Number(version));
 
-/** Retries a transaction that was aborted because the leader died. Any other error fails the run. */
+/**
+ * Retries a transaction that was aborted because the leader died. Any other error fails the run.
+ */
 async function add(from, to) {
   for (let n = from, retries = 0; n <= to; ) {
     try {

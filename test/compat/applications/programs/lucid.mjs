@@ -1,4 +1,7 @@
-/** AdonisJS Lucid with its libSQL client and a node's URL, or with `sqlite3` on the file. `alter()` rebuilds the table. */
+/**
+ * AdonisJS Lucid with its libSQL client and a node's URL, or with `sqlite3` on the file. `alter()`
+ * rebuilds the table.
+ */
 
 import { mkdirSync, writeFileSync } from "node:fs";
 import { pathToFileURL } from "node:url";

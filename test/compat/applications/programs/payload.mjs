@@ -1,4 +1,7 @@
-/** Payload with a node's URL. It generates its own migrations, and rebuilds the table to change a default. */
+/**
+ * Payload with a node's URL. It generates its own migrations, and rebuilds the table to change a
+ * default.
+ */
 
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { sqliteAdapter } from "@payloadcms/db-sqlite";
@@ -41,7 +44,10 @@ export async function open({ file, url = `file:${file}` }, version) {
   };
 }
 
-/** Loads the generated migrations, without the timestamps in their names. Node cannot run Payload's type imports unmodified. */
+/**
+ * Loads the generated migrations, without the timestamps in their names. Node cannot run Payload's
+ * type imports unmodified.
+ */
 async function migrations(dir) {
   const files = readdirSync(dir).filter((file) => /_v\d\.ts$/.test(file));
   return Promise.all(

@@ -1,4 +1,7 @@
-/** Prisma with balsa/prisma, storing dates as milliseconds. The migrations are checked in because `prisma migrate` downloads a binary. */
+/**
+ * Prisma with balsa/prisma, storing dates as milliseconds. The migrations are checked in because
+ * `prisma migrate` downloads a binary.
+ */
 
 import { execFileSync } from "node:child_process";
 import { cpSync, readdirSync, readFileSync } from "node:fs";

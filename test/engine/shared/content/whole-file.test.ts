@@ -1,6 +1,6 @@
 /**
- * Tests checking and compacting a whole database file. Valid content is not reported as corrupt, and a copy behaves like the
- * original.
+ * Tests checking and compacting a whole database file. Valid content is not reported as corrupt,
+ * and a copy behaves like the original.
  */
 
 import { closeSync, openSync, readFileSync, rmSync, writeFileSync, writeSync } from "node:fs";
@@ -100,8 +100,8 @@ test.each([
 });
 
 /**
- * Imports a file in schema format 1, which SQLite wrote until 2012 and which ignores DESC in indexes. `VACUUM INTO` upgrades it
- * to format 4.
+ * Imports a file in schema format 1, which SQLite wrote until 2012 and which ignores DESC in
+ * indexes. `VACUUM INTO` upgrades it to format 4.
  */
 function importLegacy(path: string): void {
   let file = new Database(path);

@@ -1,4 +1,7 @@
-/** Tests that changes made to the catalog and to main.db by other programs are detected, even after a crash at any step. */
+/**
+ * Tests that changes made to the catalog and to main.db by other programs are detected, even after
+ * a crash at any step.
+ */
 
 import { execFileSync } from "node:child_process";
 import {
@@ -293,7 +296,8 @@ describe("a crash before any step", () => {
         isOver ||= step === at;
         if (isOver) throw new Error("crash");
       };
-      // A failed write is returned rather than thrown, and so is a simulated crash during the write.
+      // A failed write is returned rather than thrown, and so is a simulated crash during the
+      // write.
       try {
         seal.close(leader.core);
       } catch (error) {
@@ -423,7 +427,8 @@ describe("an open file", () => {
     leader.core.detectChange();
     rmSync(path + suffix);
     expect(() => leader.core.detectChange()).toThrow(FileChanged);
-    // A reader either creates a new file, which the writer does not write to, or fails to open the database.
+    // A reader either creates a new file, which the writer does not write to, or fails to open the
+    // database.
     try {
       openReader(path).close();
     } catch (error) {

@@ -33,7 +33,9 @@ function written(names: string, keptWals = 10) {
   return { leader, write, fileOf, withWal };
 }
 
-/** Runs SQL as the sqlite3 shell would. It needs its own process, because locks belong to a process. */
+/**
+ * Runs SQL as the sqlite3 shell would. It needs its own process, because locks belong to a process.
+ */
 function runOutside(path: string, sql: string): void {
   const program = 'require("better-sqlite3")(process.argv[1]).exec(process.argv[2]).close()';
   execFileSync(process.execPath, ["--eval", program, path, sql]);

@@ -1,4 +1,7 @@
-/** Tests the copies of named databases: packs, single copies, and files that are loaded through the log. */
+/**
+ * Tests the copies of named databases: packs, single copies, and files that are loaded through the
+ * log.
+ */
 
 import {
   existsSync,

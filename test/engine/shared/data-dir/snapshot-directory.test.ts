@@ -62,8 +62,8 @@ function fresh(): string {
 }
 
 /**
- * Writers that are never closed, as in a killed process. Garbage collection would close them and empty the WAL, so keep them
- * here.
+ * Writers that are never closed, as in a killed process. Garbage collection would close them and
+ * empty the WAL, so keep them here.
  */
 const killed: StateMachine[] = [];
 
@@ -96,7 +96,10 @@ function marks(path: string): string[] {
   return rows;
 }
 
-/** Creates a data directory with an uncheckpointed database and a snapshot of another database that is ready to install. */
+/**
+ * Creates a data directory with an uncheckpointed database and a snapshot of another database that
+ * is ready to install.
+ */
 async function prepared(): Promise<{ dir: string; directory: SnapshotDirectory }> {
   const dir = fresh();
   const other = fresh();
@@ -240,7 +243,10 @@ describe("a snapshot with damaged databases", () => {
     return manifest;
   }
 
-  /** Returns a follower that was killed with its rows still in the WALs, and a leader that has lost two files. */
+  /**
+   * Returns a follower that was killed with its rows still in the WALs, and a leader that has lost
+   * two files.
+   */
   function lastIntactCopies(meanwhile = (_leader: TestLeader) => {}) {
     const leader = leaderWith("main", "a", "b");
     for (const name of ["main", "a", "b"]) leader.run("INSERT INTO t VALUES (1)", [], on(name));

@@ -1,4 +1,7 @@
-/** The hidden column that is named after an FTS5 table holds a counter of the connection, so no write may depend on it. */
+/**
+ * The hidden column that is named after an FTS5 table holds a counter of the connection, so no
+ * write may depend on it.
+ */
 
 import Database from "better-sqlite3";
 import { expect, test } from "vitest";

@@ -1,4 +1,7 @@
-/** Tests uses of virtual tables that SQLite accepts, but that would make nodes diverge or fail at COMMIT. */
+/**
+ * Tests uses of virtual tables that SQLite accepts, but that would make nodes diverge or fail at
+ * COMMIT.
+ */
 
 import { expect, test } from "vitest";
 import {
@@ -35,7 +38,8 @@ test.each([
 });
 
 test("names that merely resemble shadow table names can be used", () => {
-  // FTS5 writes to person_data at each savepoint. A trigger on that table would open another savepoint and recurse forever.
+  // FTS5 writes to person_data at each savepoint. A trigger on that table would open another
+  // savepoint and recurse forever.
   const leader = leaderWithSchema(`CREATE VIRTUAL TABLE person USING fts5(name);
     CREATE TABLE log (person_data); CREATE TABLE u (person_data); CREATE TABLE person_note (a);
     CREATE INDEX notes ON person_note(a); CREATE TABLE child (a REFERENCES person_note);

@@ -1,4 +1,6 @@
-/** Tests which SQLite errors are statement errors and which are faults that terminate the writer. */
+/**
+ * Tests which SQLite errors are statement errors and which are faults that terminate the writer.
+ */
 
 import { closeSync, openSync, readFileSync, writeSync } from "node:fs";
 import { createRequire } from "node:module";

@@ -1,6 +1,6 @@
 /**
- * Once a table contains the largest rowid, 2^63 − 1, SQLite picks new rowids at random, and they would differ between nodes. No
- * statement may therefore store such a row, even temporarily.
+ * Once a table contains the largest rowid, 2^63 − 1, SQLite picks new rowids at random, and they
+ * would differ between nodes. No statement may therefore store such a row, even temporarily.
  */
 
 import { describe, expect, test } from "vitest";
@@ -16,7 +16,10 @@ import {
 const MAX = "9223372036854775807";
 const REFUSED = { code: "REFUSED", message: expect.stringContaining("largest rowid") };
 
-/** Returns SQL that stores the largest rowid, lets SQLite pick another rowid, and then deletes the first row. */
+/**
+ * Returns SQL that stores the largest rowid, lets SQLite pick another rowid, and then deletes the
+ * first row.
+ */
 const PASSING = (table: string, id: string, rest: string) => `
   INSERT INTO ${table}(${id}, ${rest}) VALUES (${MAX}, 1);
   INSERT INTO ${table}(${rest}) VALUES (2);

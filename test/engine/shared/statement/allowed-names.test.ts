@@ -1,4 +1,7 @@
-/** A write may use only the built-in functions and virtual tables on the allowlist. These tests fail if SQLite gains one. */
+/**
+ * A write may use only the built-in functions and virtual tables on the allowlist. These tests fail
+ * if SQLite gains one.
+ */
 
 import Database from "better-sqlite3";
 import { expect, test, vi } from "vitest";

@@ -1,4 +1,7 @@
-/** No SQL from a client, whether accepted or rejected, may change a connection's settings. SQLite itself is the test oracle. */
+/**
+ * No SQL from a client, whether accepted or rejected, may change a connection's settings. SQLite
+ * itself is the test oracle.
+ */
 
 import { inspect } from "node:util";
 import Database from "better-sqlite3";
@@ -46,7 +49,10 @@ const quoted = (name: string) =>
   fc.constantFrom(name, name.toUpperCase(), `"${name}"`, `'${name}'`, `[${name}]`, `\`${name}\``);
 const value = fc.constantFrom("ON", "1", "OFF", "0", "-77", "+77", "'on'", "0x11", "1_1", "t", "");
 
-/** Generates pragmas in every spelling. SQLite accepts most of them, but some have a syntax error after the value. */
+/**
+ * Generates pragmas in every spelling. SQLite accepts most of them, but some have a syntax error
+ * after the value.
+ */
 const pragmaLike = fc
   .tuple(
     fc.constantFrom("", "", "", "EXPLAIN ", "EXPLAIN QUERY PLAN ", "EXPLAIN \v", ";", "SELECT 1;"),
@@ -70,7 +76,10 @@ const tableLike = fc
 
 const hostile = fc.oneof({ arbitrary: pragmaLike, weight: 9 }, { arbitrary: tableLike, weight: 1 });
 
-/** Searches for SQL that changes a connection setting when passed to `run`. Returns null if there is none. */
+/**
+ * Searches for SQL that changes a connection setting when passed to `run`. Returns null if there is
+ * none.
+ */
 function findChange(database: Database.Database, run: (sql: string) => unknown): string | null {
   const before = inspect(settingsOf(database), { depth: 4 });
   const property = fc.property(fc.array(hostile, { minLength: 20, maxLength: 20 }), (texts) => {
@@ -134,7 +143,8 @@ test("the tokenizer finds an illegal token exactly where SQLite does", () => {
   const piece = fc.constantFrom(
     ..." \t\n\v\f\r\uFEFF\u00A0'\"`[]xX01._eE+-*/!|<>=?:@$\\^{é".split(""),
   );
-  // A virtual table accepts arbitrary tokens as arguments, so no syntax error can mask the illegal token.
+  // A virtual table accepts arbitrary tokens as arguments, so no syntax error can mask the illegal
+  // token.
   const property = fc.property(fc.array(piece, { maxLength: 6 }), (pieces) => {
     const sql = `CREATE VIRTUAL TABLE v USING m(${pieces.join("")}\n)`;
     const isIllegal = tokenize(sql).some(({ kind }) => kind === "illegal");

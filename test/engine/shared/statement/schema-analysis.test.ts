@@ -1,4 +1,7 @@
-/** Statements and schemas must be parsed in linear time. With a quadratic parser, these tests would take minutes. */
+/**
+ * Statements and schemas must be parsed in linear time. With a quadratic parser, these tests would
+ * take minutes.
+ */
 
 import { expect, test } from "vitest";
 import { kindOf } from "../../../../src/cli/commands/sql.ts";

@@ -1,4 +1,7 @@
-/** Cluster settings are log entries. They have the same effect on the leader, followers and readers, and survive a restart. */
+/**
+ * Cluster settings are log entries. They have the same effect on the leader, followers and readers,
+ * and survive a restart.
+ */
 
 import { expect, test } from "vitest";
 import { BATCH } from "../../../../src/wire/generated/tags.ts";

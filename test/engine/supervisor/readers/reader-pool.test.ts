@@ -1,4 +1,7 @@
-/** Tests when the reader pool starts a process and when a stream loses its reader, using fake timers and fake processes. */
+/**
+ * Tests when the reader pool starts a process and when a stream loses its reader, using fake timers
+ * and fake processes.
+ */
 
 import { availableParallelism } from "node:os";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";

@@ -1,4 +1,6 @@
-/** The auto_vacuum mode is fixed when the file is created and does not affect the content of tables. */
+/**
+ * The auto_vacuum mode is fixed when the file is created and does not affect the content of tables.
+ */
 
 import { statSync } from "node:fs";
 import Database from "better-sqlite3";

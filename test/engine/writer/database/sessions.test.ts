@@ -1,4 +1,7 @@
-/** Tests exactly-once writes: duplicates, late writes, session expiry and session limits must behave identically on all nodes. */
+/**
+ * Tests exactly-once writes: duplicates, late writes, session expiry and session limits must behave
+ * identically on all nodes.
+ */
 
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -269,7 +272,8 @@ describe("a session whose responses are not acknowledged", () => {
       write(i, 20);
       leader.commit();
     }
-    // Each commit writes a few pages and the open block, whereas all responses together take 1.6 MB.
+    // Each commit writes a few pages and the open block, whereas all responses together take 1.6
+    // MB.
     expect(leader.core.walSize().uncopied).toBeLessThan(10 * 64 * 1024);
   });
 });

@@ -1,4 +1,7 @@
-/** Tests the per-user checks that the writer makes when it executes a request, and which entries carry a seed. */
+/**
+ * Tests the per-user checks that the writer makes when it executes a request, and which entries
+ * carry a seed.
+ */
 
 import { expect, test } from "vitest";
 import { decodeCommand } from "../../../../src/wire/log-codec.ts";

@@ -1,4 +1,7 @@
-/** The change count in a digest matches SQLite's total_changes(), even where Balsa computes the count itself. */
+/**
+ * The change count in a digest matches SQLite's total_changes(), even where Balsa computes the
+ * count itself.
+ */
 
 import { crc32 } from "node:zlib";
 import Sqlite, { type Database } from "better-sqlite3";

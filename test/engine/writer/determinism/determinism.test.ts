@@ -1,7 +1,7 @@
 /**
- * The same log must produce the same file. A leader runs random requests, interleaved with commits, failures, reads and lost
- * transactions. Followers apply its log with different commit boundaries. The content and the stored responses must match byte
- * for byte.
+ * The same log must produce the same file. A leader runs random requests, interleaved with commits,
+ * failures, reads and lost transactions. Followers apply its log with different commit boundaries.
+ * The content and the stored responses must match byte for byte.
  */
 
 import { createHash } from "node:crypto";
@@ -173,7 +173,8 @@ test("the leader's and the followers' files have identical pages, apart from Bal
   }
   leader.commit();
   const pages = (path: string) => {
-    // Skip page 1, whose change counters count commits, and page 2, which holds balsa_meta and its epoch.
+    // Skip page 1, whose change counters count commits, and page 2, which holds balsa_meta and its
+    // epoch.
     const file = readFileSync(path).subarray(2 * 4096);
     return [file.length, createHash("sha256").update(file).digest("hex")];
   };

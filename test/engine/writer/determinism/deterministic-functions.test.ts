@@ -1,4 +1,7 @@
-/** The date, time and random functions match SQLite's, except that the log entry determines the current time and the seed. */
+/**
+ * The date, time and random functions match SQLite's, except that the log entry determines the
+ * current time and the seed.
+ */
 
 import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeEach, describe, expect, test } from "vitest";

@@ -1,4 +1,7 @@
-/** Runs the two SQL generators in test/soak with fixed seeds. Use `make differential REPRODUCE=7` to minimize a failing run. */
+/**
+ * Runs the two SQL generators in test/soak with fixed seeds. Use `make differential REPRODUCE=7` to
+ * minimize a failing run.
+ */
 
 import { expect, test } from "vitest";
 import { run as compareNodes } from "../../../soak/determinism/run.ts";

@@ -1,6 +1,7 @@
 /**
- * One test for each hazard of running SQLite under a replicated log: transactions that roll back implicitly, connection state
- * that leaks into later requests, and values that differ between nodes. Each test runs on a leader and its followers.
+ * One test for each hazard of running SQLite under a replicated log: transactions that roll back
+ * implicitly, connection state that leaks into later requests, and values that differ between
+ * nodes. Each test runs on a leader and its followers.
  */
 
 import { mkdirSync } from "node:fs";
@@ -142,7 +143,8 @@ describe("a statement that fails after its first rows", () => {
     },
   );
 
-  // Replacing the writer delays all writes by more than ten milliseconds, so a constraint error must not trigger it.
+  // Replacing the writer delays all writes by more than ten milliseconds, so a constraint error
+  // must not trigger it.
   test.each([
     ["a rowid table", "CREATE TABLE t (a UNIQUE)", "INSERT INTO t VALUES (1)"],
     [
@@ -643,7 +645,8 @@ describe("SQL that could differ between nodes", () => {
 
   test("the content digest does not mistake a generated column for the rowid", () => {
     const path = freshPath();
-    // This is what `ALTER TABLE t ADD rowid AS (json(a))` did before SQLite 3.54. Reading the column fails.
+    // This is what `ALTER TABLE t ADD rowid AS (json(a))` did before SQLite 3.54. Reading the
+    // column fails.
     const file = new Database(path).unsafeMode(true);
     file.exec(`CREATE TABLE t (a); INSERT INTO t VALUES ('x'); PRAGMA writable_schema = ON;
       UPDATE sqlite_schema SET sql = 'CREATE TABLE t (a, rowid AS (json(a)))'`);

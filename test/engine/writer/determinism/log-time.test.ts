@@ -1,4 +1,7 @@
-/** Tests log time, the value of 'now' in a write, across leader changes and restarts. See also node/log-clock.test.ts. */
+/**
+ * Tests log time, the value of 'now' in a write, across leader changes and restarts. See also
+ * node/log-clock.test.ts.
+ */
 
 import { describe, expect, test } from "vitest";
 import { readCommitTime } from "../../../../src/wire/log-codec.ts";

@@ -59,7 +59,8 @@ describe("writes that would differ between nodes", () => {
       INSERT INTO f VALUES ('one two')`);
     leader.commit();
     leader.run("INSERT INTO f VALUES ('three')");
-    // The insert is not committed yet, so SQLite notifies the virtual table of the following savepoints.
+    // The insert is not committed yet, so SQLite notifies the virtual table of the following
+    // savepoints.
     leader.script("INSERT INTO t VALUES (1), (2); INSERT INTO f(f) VALUES ('rebuild')");
     leader.commit();
     const content = readFileContent(leader.path);
@@ -102,7 +103,8 @@ describe("writes that would differ between nodes", () => {
     expectSameOnFollower(leader);
   });
 
-  // If the connection kept a rolled-back setting, it would merge, page and delete differently from other nodes.
+  // If the connection kept a rolled-back setting, it would merge, page and delete differently from
+  // other nodes.
   test.each([
     ["directly", "INSERT INTO f(f, rank) VALUES ('secure-delete', 1)"],
     ["with quoted names", `INSERT INTO main.'f'("F", 'rank') SELECT 'secure-delete', 1`],

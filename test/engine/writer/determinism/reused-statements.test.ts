@@ -1,6 +1,7 @@
 /**
- * Compares cached statements with freshly prepared statements in plain SQLite, using random indexes, schema changes and values.
- * SQLite itself can return wrong rows for a statement that was prepared before a schema change.
+ * Compares cached statements with freshly prepared statements in plain SQLite, using random
+ * indexes, schema changes and values. SQLite itself can return wrong rows for a statement that was
+ * prepared before a schema change.
  */
 
 import Database from "better-sqlite3";
@@ -30,7 +31,10 @@ const VIEWS = [
   "SELECT id, b AS a, a AS b, c FROM t",
 ];
 const KEYS = ["a", "b", "c", "a, b", "lower(c)", "b + 1"];
-/** Conditions for partial indexes. A parameterized condition implies one of these for only a single value. */
+/**
+ * Conditions for partial indexes. A parameterized condition implies one of these for only a single
+ * value.
+ */
 const PARTS = ["a = 1", "a = 1", "b = 1", "b = 2", "c = 'a'", "a IS 1", "b > 1", "a IS NOT NULL"];
 const CONDITIONS = [
   ...["a = ?", "a = ?", "a = ?", "b = ?", "b = ?", "b = ?", "c = ?"],

@@ -1,7 +1,8 @@
 /**
- * Behavior that SQLite leaves undefined, or that depends on the connection, must be the same on the leader, on followers with
- * different commit boundaries, and on a follower that restarts after every entry. The last tests fail if a newer SQLite adds
- * functions, modules or pragmas that have not been classified yet.
+ * Behavior that SQLite leaves undefined, or that depends on the connection, must be the same on the
+ * leader, on followers with different commit boundaries, and on a follower that restarts after
+ * every entry. The last tests fail if a newer SQLite adds functions, modules or pragmas that have
+ * not been classified yet.
  */
 
 import Database from "better-sqlite3";
@@ -315,11 +316,14 @@ describe("time, random values and connection state are the same on all nodes", (
 });
 
 /**
- * All functions, modules and pragmas in this version of SQLite. When a new one appears, add it here, and also add it to
- * statement-policy.ts if its result is node-specific.
+ * All functions, modules and pragmas in this version of SQLite. When a new one appears, add it
+ * here, and also add it to statement-policy.ts if its result is node-specific.
  */
 const CLASSIFIED = {
-  /** Each function is deterministic, replaced by Balsa, or allowed only in reads (see statement-policy.ts). */
+  /**
+   * Each function is deterministic, replaced by Balsa, or allowed only in reads (see
+   * statement-policy.ts).
+   */
   functions: `-> ->> abs acos acosh asin asinh atan atan2 atanh avg bm25 ceil ceiling changes char coalesce concat concat_ws cos
     cosh
     count cume_dist current_date current_time current_timestamp date datetime degrees dense_rank exp first_value floor format

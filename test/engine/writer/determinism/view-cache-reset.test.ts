@@ -1,4 +1,6 @@
-/** Tests that what SQLite stores on a view when it compiles a statement never affects a later write. */
+/**
+ * Tests that what SQLite stores on a view when it compiles a statement never affects a later write.
+ */
 
 import { describe, expect, test, vi } from "vitest";
 import { ViewCacheReset } from "../../../../src/engine/writer/determinism/view-cache-reset.ts";

@@ -1,4 +1,7 @@
-/** Whatever schema CREATE and ALTER accept, the file can be reopened, replicated, vacuumed, exported and imported. */
+/**
+ * Whatever schema CREATE and ALTER accept, the file can be reopened, replicated, vacuumed, exported
+ * and imported.
+ */
 
 import { copyFileSync } from "node:fs";
 import fc from "fast-check";
@@ -27,7 +30,8 @@ function expectUsable(leader: TestLeader): void {
   try {
     checkSeed(copy, copy);
   } catch (error) {
-    // As in SQLite, a default or view may name a function that does not exist. An import reports that.
+    // As in SQLite, a default or view may name a function that does not exist. An import reports
+    // that.
     if (!/no such function/.test(`${error}`)) throw error;
   }
 }

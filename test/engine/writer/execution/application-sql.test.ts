@@ -1,4 +1,6 @@
-/** Tests the SQL that whole applications send: temporary tables, edits of the schema, and VACUUM. */
+/**
+ * Tests the SQL that whole applications send: temporary tables, edits of the schema, and VACUUM.
+ */
 
 import { describe, expect, test } from "vitest";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";

@@ -1,4 +1,6 @@
-/** Tests turning foreign keys off for a single request, as migration tools do to rebuild a table. */
+/**
+ * Tests turning foreign keys off for a single request, as migration tools do to rebuild a table.
+ */
 
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../../../src/engine/shared/content/content-digest.ts";

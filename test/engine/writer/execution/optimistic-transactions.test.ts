@@ -1,4 +1,7 @@
-/** Tests optimistic transactions by running the client's steps directly against a leader's state machine. */
+/**
+ * Tests optimistic transactions by running the client's steps directly against a leader's state
+ * machine.
+ */
 
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
@@ -41,7 +44,10 @@ class Requests {
     });
   };
 
-  /** Executes requests one at a time, in the order picked by `choose`, until every promise in `all` has settled. */
+  /**
+   * Executes requests one at a time, in the order picked by `choose`, until every promise in `all`
+   * has settled.
+   */
   async run(all: readonly Promise<unknown>[], choose: (count: number) => number): Promise<void> {
     let isOver = false;
     const ended = Promise.allSettled(all).then(() => {
@@ -73,7 +79,10 @@ interface Attempt {
   readonly isCommitted: boolean;
 }
 
-/** Retries the function until it commits, appends the successful attempt to `order`, and returns the number of attempts. */
+/**
+ * Retries the function until it commits, appends the successful attempt to `order`, and returns the
+ * number of attempts.
+ */
 async function transact(requests: Requests, order: Attempt[], run: Run): Promise<number> {
   for (let attempt = 1; ; attempt += 1) {
     const steps = new OptimisticSteps({
@@ -256,7 +265,10 @@ describe("optimistic transactions", () => {
           const leader = leaderWith(TEXTS);
           const requests = new Requests(leader);
           const order: Attempt[] = [];
-          /** For each transaction, checks that the values read by its last attempt still hold after the commit. */
+          /**
+           * For each transaction, checks that the values read by its last attempt still hold after
+           * the commit.
+           */
           const checks = new Map<number, (() => void)[]>();
           const all = plans.map((plan, at) =>
             transact(requests, order, async (run) => {

@@ -1,4 +1,7 @@
-/** Tests that a further attempt of a lost transaction gets the times and random values of the earlier one. */
+/**
+ * Tests that a further attempt of a lost transaction gets the times and random values of the
+ * earlier one.
+ */
 
 import { expect, test } from "vitest";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";

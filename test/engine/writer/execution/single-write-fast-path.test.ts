@@ -1,6 +1,7 @@
 /**
- * The fast path for single writes (single-write-fast-path.ts) must produce the same result, digest, stored responses and file as
- * the full path. Requests with several statements, and statements that have not been seen before, take the full path.
+ * The fast path for single writes (single-write-fast-path.ts) must produce the same result, digest,
+ * stored responses and file as the full path. Requests with several statements, and statements that
+ * have not been seen before, take the full path.
  */
 
 import fc from "fast-check";
@@ -312,7 +313,8 @@ describe("the fast path and the full path", () => {
     for (const id of [1, 2]) leader.run("DELETE FROM a WHERE id = ?", [id]);
     leader.set("foreign_keys", "on");
     leader.run("DELETE FROM a WHERE id = ?", [3]);
-    // This follower has not seen the statement before, and counts the deleted child row in its digest.
+    // This follower has not seen the statement before, and counts the deleted child row in its
+    // digest.
     leader.reopen();
     expect(leader.all("SELECT * FROM child")).toStrictEqual([]);
   });
@@ -550,7 +552,8 @@ test("the memory that holds a result is not reused for later results", () => {
 });
 
 test("the digest of effects never changes between versions", () => {
-  // The digest is the CRC-32 of the result followed by the changes (u64), the statements (u32) and four reserved bytes.
+  // The digest is the CRC-32 of the result followed by the changes (u64), the statements (u32) and
+  // four reserved bytes.
   const cases: [Uint8Array, number, number][] = [
     [Buffer.from("0a041801203f", "hex"), 1, 1],
     [Buffer.alloc(0), 0, 1],

@@ -1,6 +1,6 @@
 /**
- * Compares the fast path for single writes with the full path, using random histories that include schema changes, settings,
- * transactions and invalid requests.
+ * Compares the fast path for single writes with the full path, using random histories that include
+ * schema changes, settings, transactions and invalid requests.
  */
 
 import { afterEach, expect, test } from "vitest";
@@ -133,7 +133,10 @@ const TEXTS = [
   "INSERT INTO nowhere VALUES (?, ?)",
 ];
 
-/** Executes a request and then overwrites its memory, because the writer process reuses that memory too. */
+/**
+ * Executes a request and then overwrites its memory, because the writer process reuses that memory
+ * too.
+ */
 function execute(leader: TestLeader, batch: Uint8Array, request?: Request): ExecuteOutcome {
   const frame = Uint8Array.from(batch);
   const outcome = leader.execute(frame, request);

@@ -1,6 +1,7 @@
 /**
- * Runs every example in the tables of docs/SQL.md on a leader, a follower and a reader, and checks the documented behavior.
- * Also checks the page's claims about time, random values and a request's own changes.
+ * Runs every example in the tables of docs/SQL.md on a leader, a follower and a reader, and checks
+ * the documented behavior. Also checks the page's claims about time, random values and a request's
+ * own changes.
  */
 
 import { describe, expect, test } from "vitest";

@@ -1,4 +1,6 @@
-/** Compares date functions in indexes, generated columns and CHECK constraints with plain SQLite. */
+/**
+ * Compares date functions in indexes, generated columns and CHECK constraints with plain SQLite.
+ */
 
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
@@ -46,7 +48,10 @@ const STATEMENTS: readonly (readonly [sql: string, ...args: (string | Buffer | n
   ["REINDEX"],
 ];
 
-/** Executes the statements on Balsa and on plain SQLite, and compares the errors and the resulting rows. */
+/**
+ * Executes the statements on Balsa and on plain SQLite, and compares the errors and the resulting
+ * rows.
+ */
 function expectAsInSqlite(schema: string, statements: typeof STATEMENTS): void {
   const leader = leaderWithSchema(schema);
   const plain = new Database(":memory:").exec(schema);

@@ -1,6 +1,7 @@
 /**
- * Tests interactive transactions and batches that continue on error. Followers execute each from a single log entry and must end
- * up with the same content and stored responses. Steps that failed or were rolled back leave no changes.
+ * Tests interactive transactions and batches that continue on error. Followers execute each from a
+ * single log entry and must end up with the same content and stored responses. Steps that failed or
+ * were rolled back leave no changes.
  */
 
 import fc from "fast-check";

@@ -1,4 +1,7 @@
-/** Tests the crashes and mix-ups that the rules in docs/decisions/databases.md#one-log prevent, one at a time. */
+/**
+ * Tests the crashes and mix-ups that the rules in docs/decisions/databases.md#one-log prevent, one
+ * at a time.
+ */
 
 import { existsSync, readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -39,7 +42,9 @@ function openSession(leader: TestLeader, name: string, seed: number): number {
   return OpenSessionResponseCodec.decode(outcome.result).session;
 }
 
-/** Returns a leader whose database `a` has committed entry 3, while the catalog is still at entry 2. */
+/**
+ * Returns a leader whose database `a` has committed entry 3, while the catalog is still at entry 2.
+ */
 function leaderWithFileAhead(): TestLeader {
   const leader = leaderWith("a");
   leader.run(INSERT, [1], on("a"));

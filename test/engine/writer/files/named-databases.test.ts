@@ -1,4 +1,7 @@
-/** Tests named databases in the state machine and the readers, including crashes and power cuts between their commits. */
+/**
+ * Tests named databases in the state machine and the readers, including crashes and power cuts
+ * between their commits.
+ */
 
 import {
   readdirSync,
@@ -554,7 +557,10 @@ describe("faults", () => {
       const options = { path: freshPath(), openLimit: { count: 1 + below(3), keptWals: 2 } };
       const { path } = options;
       let core = openCore(options);
-      /** The states that each file may have after a power cut, starting with the last one that was synced. */
+      /**
+       * The states that each file may have after a power cut, starting with the last one that was
+       * synced.
+       */
       const states = new Map<string, (() => void)[]>();
       const record = () => {
         for (const file of [catalogPath(path), ...filesOf(path).values()])

@@ -1,4 +1,7 @@
-/** Tests that a database fails alone in the state machine, keeps its entries, and returns to service. */
+/**
+ * Tests that a database fails alone in the state machine, keeps its entries, and returns to
+ * service.
+ */
 
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, join } from "node:path";
@@ -58,7 +61,10 @@ async function copyOf(path: string, name = "a"): Promise<string> {
   return copy;
 }
 
-/** Returns a leader with three databases and a row in one of them, and the path of a stopped follower. */
+/**
+ * Returns a leader with three databases and a row in one of them, and the path of a stopped
+ * follower.
+ */
 function pair(name = "a"): { leader: TestLeader; path: string } {
   const leader = leaderWith("main", "a", "b");
   leader.run(INSERT, [1], on(name));
@@ -268,7 +274,10 @@ describe("on a follower", () => {
 });
 
 describe.each(["a", "main"])("a verdict on the database %s", (name) => {
-  /** Returns a leader with an extra row, and a follower that has found other effects. The log ends with the verdict. */
+  /**
+   * Returns a leader with an extra row, and a follower that has found other effects. The log ends
+   * with the verdict.
+   */
   function dispute() {
     const { leader, path } = pair(name);
     leader.core.close();

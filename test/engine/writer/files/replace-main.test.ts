@@ -83,7 +83,10 @@ function readMain(path: string): string {
   return found;
 }
 
-/** Returns the different states in which a kill before or after any commit or file operation would leave a node's files. */
+/**
+ * Returns the different states in which a kill before or after any commit or file operation would
+ * leave a node's files.
+ */
 function imagesDuring(path: string, run: () => void): Image[] {
   const dir = dirname(path);
   const images: Image[] = [];
@@ -133,7 +136,10 @@ function restore(image: Image): string {
   return path;
 }
 
-/** Returns the leader after `replaceAndWrite`, and the images of a follower that has applied those entries together. */
+/**
+ * Returns the leader after `replaceAndWrite`, and the images of a follower that has applied those
+ * entries together.
+ */
 function followerImages(): { leader: TestLeader; images: Image[] } {
   const leader = leaderWithRow();
   const path = leader.follower();
@@ -146,7 +152,9 @@ function followerImages(): { leader: TestLeader; images: Image[] } {
   return { leader, images };
 }
 
-/** Asserts that a node gets the leader's content, links to the new file, and keeps no earlier one. */
+/**
+ * Asserts that a node gets the leader's content, links to the new file, and keeps no earlier one.
+ */
 function expectComplete(core: StateMachine, path: string, leader: TestLeader): void {
   recover(core, leader.log);
   catchUp(core, leader.log);
@@ -158,7 +166,10 @@ function expectComplete(core: StateMachine, path: string, leader: TestLeader): v
   expect(readlinkSync(path)).toBe(`databases/${catalogOf(path)[0]?.id}.db`);
 }
 
-/** Restarts from each image. @returns what readers got from main before the restarts, without repetitions */
+/**
+ * Restarts from each image.
+ * @returns what readers got from main before the restarts, without repetitions
+ */
 function restartFromEach(images: readonly Image[], leader: TestLeader): string[] {
   expect(images.some((image) => image.has("main.db.link"))).toBe(true);
   const seen = images.map((image) => {

@@ -115,7 +115,10 @@ test("a deletion cannot store data through a trigger or its result, but can upda
   expect(run("DELETE FROM f")).toBe("ok");
 });
 
-/** Executes the write that a proposal asks for, as the node does. @returns the result of the first write */
+/**
+ * Executes the write that a proposal asks for, as the node does.
+ * @returns the result of the first write
+ */
 function withFollowUp(leader: TestLeader, outcome: ExecuteOutcome): string {
   const piped = decodeOutcome(Buffer.concat(encodeOutcome(outcome)));
   if (piped.kind === "proposal" && piped.followUp !== undefined)

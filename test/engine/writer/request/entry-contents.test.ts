@@ -1,4 +1,6 @@
-/** Tests that a log entry is small enough for every follower, and has only what affects its write. */
+/**
+ * Tests that a log entry is small enough for every follower, and has only what affects its write.
+ */
 
 import { expect, test } from "vitest";
 import { CATALOG } from "../../../../src/model/databases.ts";

@@ -1,7 +1,7 @@
 /**
- * A failed statement leaves no changes, even where SQLite itself would leave some. Every kind of write is combined with every
- * kind of failure on a later row, and is executed on its own, in a script, in a batch that continues on error, and in a
- * transaction.
+ * A failed statement leaves no changes, even where SQLite itself would leave some. Every kind of
+ * write is combined with every kind of failure on a later row, and is executed on its own, in a
+ * script, in a batch that continues on error, and in a transaction.
  */
 
 import Database from "better-sqlite3";

@@ -1,4 +1,7 @@
-/** Tests the writer on a full disk. Requiring 1 TiB of free space leaves only the file's existing pages usable. */
+/**
+ * Tests the writer on a full disk. Requiring 1 TiB of free space leaves only the file's existing
+ * pages usable.
+ */
 
 import { readdirSync, realpathSync, statSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
@@ -143,7 +146,8 @@ describe("a leader whose followers have full disks", () => {
 it("a writer that lost its transaction does not mistake the new data version for an external write", () => {
   const leader = leaderWithSchema(SCHEMA);
   expect(leader.script("INSERT OR ROLLBACK INTO t (id) VALUES (1)").kind).toBe("broken");
-  // SQLite changes the version on its own only after ENOSPC, so simulate that with another connection.
+  // SQLite changes the version on its own only after ENOSPC, so simulate that with another
+  // connection.
   new Database(leader.path).exec("DELETE FROM other").close();
   expect(() => leader.core.detectChange()).not.toThrow();
 });

@@ -1,4 +1,7 @@
-/** Tests that no SQL runs on the catalog, which has the users and tokens, although requests can address it as "*". */
+/**
+ * Tests that no SQL runs on the catalog, which has the users and tokens, although requests can
+ * address it as "*".
+ */
 
 import { expect, test } from "vitest";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";

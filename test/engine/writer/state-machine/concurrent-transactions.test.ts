@@ -1,4 +1,7 @@
-/** Tests that interactive transactions in different databases are open at the same time, and fail alone. */
+/**
+ * Tests that interactive transactions in different databases are open at the same time, and fail
+ * alone.
+ */
 
 import { describe, expect, test, vi } from "vitest";
 import { encodeCatalogChange, limitsChange } from "../../../../src/wire/catalog-codec.ts";

@@ -1,4 +1,7 @@
-/** Tests how the writer stores the tokens for one database, and how the writer and the readers check them. */
+/**
+ * Tests how the writer stores the tokens for one database, and how the writer and the readers check
+ * them.
+ */
 
 import { readFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";

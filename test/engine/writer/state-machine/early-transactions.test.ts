@@ -26,7 +26,10 @@ const LONG = [
 ];
 const first = (sql = "") => encodeBatch([{ sql }]);
 
-/** Creates a leader that has already executed each statement, because only then can it classify a statement as short. */
+/**
+ * Creates a leader that has already executed each statement, because only then can it classify a
+ * statement as short.
+ */
 function leaderThatKnows(): TestLeader {
   const leader = leaderWith(SCHEMA);
   for (const sql of [...SHORT, ...SHORT, LONG[0] as string]) leader.run(sql);

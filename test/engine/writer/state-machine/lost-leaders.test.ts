@@ -1,6 +1,7 @@
 /**
- * The leader fails before a write is executed, appended, committed or answered. A batch that is resent to the next leader returns
- * its original result, and the client can query the outcome of a commit.
+ * The leader fails before a write is executed, appended, committed or answered. A batch that is
+ * resent to the next leader returns its original result, and the client can query the outcome of a
+ * commit.
  */
 
 import { describe, expect, test } from "vitest";
@@ -21,7 +22,10 @@ describe("a leader that fails during a write", () => {
     ["after responding", true],
   ];
 
-  /** Fails the leader at the given point. Returns the next leader and the original response, if there was one. */
+  /**
+   * Fails the leader at the given point. Returns the next leader and the original response, if
+   * there was one.
+   */
   function fail(at: string, hasEntry: boolean, write: (leader: TestLeader) => ExecuteOutcome) {
     const old = leaderWith();
     const session = old.openSession();

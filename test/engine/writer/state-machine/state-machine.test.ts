@@ -1,4 +1,6 @@
-/** Tests a minimal leader and follower: requests, the log entries they produce, and their effects. */
+/**
+ * Tests a minimal leader and follower: requests, the log entries they produce, and their effects.
+ */
 
 import { expect, test } from "vitest";
 import { openReader, readAll, TestLeader } from "../../support/engine-harness.ts";
