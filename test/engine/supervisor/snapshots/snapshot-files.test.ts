@@ -1,6 +1,6 @@
 /** Tests the verification of a fetched snapshot, using a fake process. */
 
-import { existsSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { deserialize, serialize } from "node:v8";
@@ -39,6 +39,7 @@ function files(verdict: string) {
       send: (_type: number, _id: number, payload: Uint8Array) => {
         const { name } = deserialize(payload);
         jobs.push(name);
+        if (name === "verifyAndUnpack") mkdirSync(join(directory.path, "databases-incoming"));
         const type = verdict === "" ? FROM_FILE_WORKER.done : FROM_FILE_WORKER.failed;
         setImmediate(() =>
           events.frame(type, 0, serialize(verdict === "" ? results[name] : { message: verdict })),
