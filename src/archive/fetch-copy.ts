@@ -5,7 +5,7 @@
 
 import { mkdir, open, rm } from "node:fs/promises";
 import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
-import { catalogPath, databasePath, namedDirectory } from "../engine/shared/tables/catalog.ts";
+import { catalogPath, databasePath, databasesDirectory } from "../engine/shared/tables/catalog.ts";
 import { checkFile, findingText } from "../engine/supervisor/children/check-file.ts";
 import type { FileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import type { Extension } from "../model/extension.ts";
@@ -34,7 +34,9 @@ export type FetchedCopy =
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
 export interface CopyTarget {
-  /** A file at this path is removed. The catalog and the databases go to its `namedDirectory`. */
+  /**
+   * A file at this path is removed. The catalog and the databases go to its `databasesDirectory`.
+   */
   readonly path: string;
   readonly extensions: readonly Extension[];
   readonly worker: FileWorker;
@@ -50,7 +52,7 @@ export async function fetchCopy(
 ): Promise<FetchedCopy> {
   const { path, wants } = target;
   removeDatabaseFiles(path);
-  await rm(namedDirectory(path), { recursive: true, force: true });
+  await rm(databasesDirectory(path), { recursive: true, force: true });
   const reader = archive.openBase(base);
   try {
     const all = [base.main, ...(await reader.named())];
@@ -61,7 +63,7 @@ export async function fetchCopy(
       done += bytes;
       return target.fetched(done, total);
     };
-    await mkdir(namedDirectory(path), PRIVATE_DIRECTORY);
+    await mkdir(databasesDirectory(path), PRIVATE_DIRECTORY);
     const files = wanted.map((part) => ({ ...part, path: databasePath(path, part.id) }));
     const parts = [{ ...base.catalog, path: catalogPath(path) }, ...files];
     const lost = new Map<string, string>();

@@ -24,7 +24,7 @@ import {
   type CatalogRow,
   catalogPath,
   databasePath,
-  namedDirectory,
+  databasesDirectory,
 } from "../engine/shared/tables/catalog.ts";
 import { checkFile, findingText } from "../engine/supervisor/children/check-file.ts";
 import type { FileWorker } from "../engine/supervisor/children/file-worker-client.ts";
@@ -75,7 +75,7 @@ export interface AcceptedRisks {
 export interface RestoreOptions extends AcceptedRisks {
   readonly target: RestoreTarget;
   /**
-   * This becomes a link to main, and all files go to its `namedDirectory`. A failure may leave
+   * This becomes a link to main, and all files go to its `databasesDirectory`. A failure may leave
    * files.
    */
   readonly path: string;
@@ -153,7 +153,7 @@ const AHEAD_MS_MAX = 5_000;
 const FAILURES_MAX = 2;
 
 /**
- * Writes the databases as of the target to the `namedDirectory` of `path`.
+ * Writes the databases as of the target to the `databasesDirectory` of `path`.
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive; REFUSED if objects are
  *   missing or damaged, or a risk was not accepted; INTERNAL if the roll-forward diverges from the
@@ -237,7 +237,7 @@ async function restoreLost(
       lost.push({ id, name, reason: messageOf(error) });
     } finally {
       removeDatabaseFiles(scratch);
-      rmSync(namedDirectory(scratch), { recursive: true, force: true });
+      rmSync(databasesDirectory(scratch), { recursive: true, force: true });
     }
   }
   return { ...restored, lost, damaged, sources, warnings: [...warnings] };

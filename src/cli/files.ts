@@ -5,7 +5,7 @@
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { rename, rm } from "node:fs/promises";
 import { dirname } from "node:path";
-import { namedDirectory } from "../engine/shared/tables/catalog.ts";
+import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
 import { syncPath } from "../std/files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { withInterrupt } from "./shutdown.ts";
@@ -47,7 +47,7 @@ export async function renameDurably(from: string, to: string): Promise<void> {
  */
 async function removeDatabase(path: string): Promise<void> {
   await rm(path, { force: true });
-  await rm(namedDirectory(path), { recursive: true, force: true });
+  await rm(databasesDirectory(path), { recursive: true, force: true });
   await removeLeftovers(path);
 }
 

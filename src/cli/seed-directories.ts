@@ -16,7 +16,7 @@ import {
 import { DirectoryLock } from "../engine/shared/data-dir/directory-lock.ts";
 import { linkMain } from "../engine/shared/data-dir/main-link.ts";
 import { catalogOf } from "../engine/shared/data-dir/pack.ts";
-import { catalogPath, databasePath, namedDirectory } from "../engine/shared/tables/catalog.ts";
+import { catalogPath, databasePath, databasesDirectory } from "../engine/shared/tables/catalog.ts";
 import { seedLog } from "../log/seed-log.ts";
 import { MAIN_ID } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";
@@ -101,7 +101,7 @@ async function fill(
   const { databases, catalog, at, settings, check, ...seed } = await source(scratch, signal);
   const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
-  for (const main of mains) await mkdir(namedDirectory(main), PRIVATE_DIRECTORY);
+  for (const main of mains) await mkdir(databasesDirectory(main), PRIVATE_DIRECTORY);
   let sha256 = "";
   for (const one of databases) {
     const paths = mains.map((main) => databasePath(main, one.id));
@@ -125,7 +125,7 @@ async function fill(
   const digest = seed.digest ?? sha256;
   for (const [id, dir] of places) {
     await checkInterrupt(signal);
-    for (const path of [namedDirectory(join(dir, "main.db")), dir]) await syncPath(path);
+    for (const path of [databasesDirectory(join(dir, "main.db")), dir]) await syncPath(path);
     // Write the log last, because a node does not use the databases without it.
     await seedLog(dir, id, digest, at);
   }

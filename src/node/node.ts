@@ -131,9 +131,9 @@ export class Node implements NodeService {
       expectsEntry: () => this.#driver.leader.isBusy,
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
-    const explain = (why: Failure) => this.#integrity.databases.explain(why);
+    const handleFailure = (why: Failure) => this.#integrity.databases.handleFailure(why);
     this.#proposals = new Proposals({
-      explain,
+      handleFailure,
       raft: this.#raft,
       metrics: this.metrics,
       notLeader: () => this.#notLeader(),
@@ -153,16 +153,16 @@ export class Node implements NodeService {
       readers: engine.readers,
       refuseWrite: () => this.#refuseWrite(),
       refuseRead,
-      explain,
+      handleFailure,
       engine,
       refuseRepair: (name) => this.#integrity.databases.refuseRepair(name),
     });
     const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };
-    this.localGate = new LocalGate({ ...reading, explain });
+    this.localGate = new LocalGate({ ...reading, handleFailure });
     this.#watches = new Watches(reading);
     this.#reads = new Reads({
       ...reading,
-      explain,
+      handleFailure,
       readDeadlineMs: config.readDeadlineMs,
       admission: this.#admission,
       metrics: this.metrics,

@@ -120,7 +120,7 @@ export async function openNode(
     const dropped = log.firstIndex() - 1;
     const holds = (mark: EntryId) => holdsEntry(log, mark);
     await reserve.withSpace(() =>
-      engine.recover({ index: dropped, term: log.term(dropped) }, holds),
+      engine.finishInstall({ index: dropped, term: log.term(dropped) }, holds),
     );
     const [{ identity }, { logger }] = [log, parts];
     const file = { id: config.id, identity, engine, holds, logger };

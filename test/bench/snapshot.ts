@@ -115,7 +115,7 @@ async function main(): Promise<void> {
   const server = createServer();
   try {
     for (const engine of engines) {
-      await engine.recover({ index: 0, term: 0 }, () => false);
+      await engine.finishInstall({ index: 0, term: 0 }, () => false);
       (await opened(engine)).kill();
     }
     fill(join(dirs[0], "main.db"), Number(values.mib));

@@ -108,7 +108,7 @@ function pass(ms: number): void {
   repair.sweep();
 }
 
-const codeForCallers = () => repair.explain(toFailure(databaseRepairing("a"))).code;
+const codeForCallers = () => repair.handleFailure(toFailure(databaseRepairing("a"))).code;
 
 test("a copy is installed only once the node has applied all entries in it", () => {
   quarantine(CHANGED);
@@ -259,11 +259,14 @@ test("a file that crashes the writer is tried again only three times", () => {
 test("a request that finds corruption is retried, unless the database has just been repaired", () => {
   const fault: Fault = { cause: "corrupt", reason: "malformed" };
   const found = toFailure(databaseRepairing("a", { ...fault, id: ID }));
-  expect(repair.explain(found).code).toBe("DATABASE_REPAIRING");
+  expect(repair.handleFailure(found).code).toBe("DATABASE_REPAIRING");
   quarantine(fault);
   repair.changed({ quarantined: [], setAside: [], rebuiltIndex: 0 });
-  expect(repair.explain(found)).toMatchObject({ code: "SQLITE_CORRUPT", outcome: "not-applied" });
+  expect(repair.handleFailure(found)).toMatchObject({
+    code: "SQLITE_CORRUPT",
+    outcome: "not-applied",
+  });
   expect(codeForCallers()).toBe("DATABASE_REPAIRING");
   pass(3_600_000);
-  expect(repair.explain(found).code).toBe("DATABASE_REPAIRING");
+  expect(repair.handleFailure(found).code).toBe("DATABASE_REPAIRING");
 });

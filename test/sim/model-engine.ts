@@ -348,7 +348,7 @@ export class ModelWriter implements WriterEngine {
     throw new FileChanged("another program wrote to it");
   }
 
-  emptyWal(): boolean {
+  shutDown(): boolean {
     return true;
   }
 

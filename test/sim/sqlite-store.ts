@@ -16,7 +16,7 @@ import {
   Catalog,
   catalogPath,
   databasePath,
-  namedDirectory,
+  databasesDirectory,
 } from "../../src/engine/shared/tables/catalog.ts";
 import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
 import { storedIndex } from "../../src/engine/writer/files/file-faults.ts";
@@ -58,7 +58,7 @@ export class SqliteStore implements Store {
     this.#random = random;
     this.#openMax = openMax;
     mkdirSync(dirname(this.#path));
-    this.#named = new NamedFiles(namedDirectory(this.#path));
+    this.#named = new NamedFiles(databasesDirectory(this.#path));
   }
 
   openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine {

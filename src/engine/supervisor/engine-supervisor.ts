@@ -37,7 +37,7 @@ import { totalBytes } from "../shared/data-dir/file-stamps.ts";
 import { SnapshotDirectory } from "../shared/data-dir/snapshot-directory.ts";
 import { contentCodec, verdictCodec } from "../shared/ipc/node-actions.ts";
 import { openLimits } from "../shared/sqlite/open-files.ts";
-import { namedDirectory } from "../shared/tables/catalog.ts";
+import { databasesDirectory } from "../shared/tables/catalog.ts";
 import { ChildSupply, type ChildSupplyOptions } from "./children/child-supply.ts";
 import { ReaderPool } from "./readers/reader-pool.ts";
 import { ProcessSnapshotFiles } from "./snapshots/snapshot-files.ts";
@@ -182,7 +182,7 @@ export class EngineSupervisor implements Engine, Compactor {
    * before opening a writer. `base` is the last entry compacted from the log. `holds` returns
    * whether an entry is in the log or is `base`.
    */
-  async recover(base: EntryId, holds: (mark: EntryId) => boolean): Promise<void> {
+  async finishInstall(base: EntryId, holds: (mark: EntryId) => boolean): Promise<void> {
     await this.#directory.recover(base, holds);
     await this.#snapshots.load();
   }
@@ -220,7 +220,7 @@ export class EngineSupervisor implements Engine, Compactor {
     // A killed writer may still finish a commit, which the copy must include.
     this.#whenNoWriter(() => {
       copying = this.#snapshots.compact((error, compacted) => {
-        this.#databaseBytes = totalBytes(namedDirectory(this.#directory.database));
+        this.#databaseBytes = totalBytes(databasesDirectory(this.#directory.database));
         done(error, compacted);
       });
       if (isCancelled) copying.cancel();
@@ -245,7 +245,7 @@ export class EngineSupervisor implements Engine, Compactor {
     const swap = (): void => {
       const finish = (error: Error | null): void => {
         this.#snapshots.resume();
-        this.#databaseBytes = totalBytes(namedDirectory(this.#directory.database));
+        this.#databaseBytes = totalBytes(databasesDirectory(this.#directory.database));
         setImmediate(() => done(error));
       };
       replace().then(() => finish(null), finish);

@@ -16,10 +16,10 @@ import { extractPart, readCatalog, readContents } from "../shared/data-dir/pack.
 import { learnNames } from "../shared/sqlite/extension-names.ts";
 import { tryProcedures } from "../writer/procedure/procedure-module.ts";
 import { readCatalogState } from "./catalog-file.ts";
-import { compactFile, writeBack } from "./compact-file.ts";
 import { digestFile, openRound, prepareRound } from "./digest-jobs.ts";
 import { finishReceiving, useOwnFile, verifyAndUnpack } from "./receive-pack.ts";
 import { describeRollForward, endRollForward, rollForward } from "./roll-forward-jobs.ts";
+import { compactFile, writeBack } from "./vacuum-jobs.ts";
 
 const JOBS = {
   learnNames,

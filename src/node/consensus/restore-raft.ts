@@ -1,4 +1,4 @@
-/** Creates the Raft core from the stored log and the state of the database file. */
+/** Creates the Raft core from the stored log and the state of the catalog. */
 
 import type { EngineState } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";

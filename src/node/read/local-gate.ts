@@ -17,7 +17,7 @@ export interface LocalAdmission {
   readonly lagMs: number;
 }
 
-type Parts = Pick<ReadsParts, "environment" | "gate" | "driver" | "refuseRead" | "explain">;
+type Parts = Pick<ReadsParts, "environment" | "gate" | "driver" | "refuseRead" | "handleFailure">;
 
 export class LocalGate {
   /** Called when all earlier admissions end, which is before any file is replaced. */
@@ -49,7 +49,7 @@ export class LocalGate {
 
   /** Reports the error of a read, so that a damaged file is repaired. */
   failed(why: Failure): void {
-    if (this.#isServing) this.#parts.explain?.(why);
+    if (this.#isServing) this.#parts.handleFailure?.(why);
   }
 
   /**

@@ -27,8 +27,8 @@ export interface ReadsParts {
   readonly driver: { readonly applied: LogIndex };
   /** Returns the error to reject reads with, or null if this node is serving reads. */
   refuseRead(): Failure | null;
-  /** See `DatabaseRepair.explain`. */
-  explain?(why: Failure): Failure;
+  /** See `DatabaseRepair.handleFailure`. */
+  handleFailure?(why: Failure): Failure;
 }
 
 export class Reads {
@@ -199,7 +199,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
 
   failed(failure: Failure): void {
     if (this.#ended) return;
-    const why = this.#parts.explain?.(failure) ?? failure;
+    const why = this.#parts.handleFailure?.(failure) ?? failure;
     this.#end(why);
     this.#sink.failed(why);
   }

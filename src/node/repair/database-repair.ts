@@ -203,7 +203,7 @@ export class DatabaseRepair {
   }
 
   /** Acts on the failure of a request, and returns the failure for its caller. */
-  explain(why: Failure): Failure {
+  handleFailure(why: Failure): Failure {
     if (why.code !== "DATABASE_REPAIRING") return why;
     const { fault, ...facts } = why.facts;
     if (fault !== undefined) {

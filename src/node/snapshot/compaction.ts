@@ -1,5 +1,5 @@
 /**
- * Truncates the start of the log once its entries are durable in the database file.
+ * Truncates the start of the log once its entries are durable in the databases' files.
  * A tail is retained so that a node can catch up from a brief outage without a snapshot. The leader
  * retains additional entries for lagging followers. If the log has an age limit, old entries are
  * not retained, so that deleted data leaves the disk.
@@ -53,7 +53,7 @@ const INTERVAL_PART = 1 / 8;
 
 export class Compaction {
   readonly #parts: CompactionParts;
-  /** All entries up to this index are durable in the main database file. */
+  /** All entries up to this index are durable in the databases' files. */
   #checkpoint: LogIndex = 0;
   #isBusy = false;
   /** The entries up to this index are too old for the tail. */

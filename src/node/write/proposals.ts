@@ -19,8 +19,8 @@ export interface ProposalsParts {
   readonly raft: Pick<RaftLoop, "propose" | "status">;
   readonly metrics: NodeMetrics;
   notLeader(): Failure;
-  /** See `DatabaseRepair.explain`. */
-  explain?(why: Failure): Failure;
+  /** See `DatabaseRepair.handleFailure`. */
+  handleFailure?(why: Failure): Failure;
   /** Admits the waiter once all previously acknowledged writes are known to be committed. */
   barrier(waiter: Waiter): void;
 }
@@ -144,7 +144,10 @@ export class Proposals {
       outcome.kind === "answer"
         ? // Index 0 marks a duplicate of a write that is not committed yet, so its entry is at or before `seen`.
           { kind: "result", bytes: outcome.result, index: outcome.index || seen.index }
-        : { kind: "failure", failure: this.#parts.explain?.(outcome.failure) ?? outcome.failure };
+        : {
+            kind: "failure",
+            failure: this.#parts.handleFailure?.(outcome.failure) ?? outcome.failure,
+          };
     if (outcome.kind !== "answer" && isDataIndependent(outcome.failure, request))
       return deliver(request, answer);
     const { commitIndex, lastIndex } = raft.status();

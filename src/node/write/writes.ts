@@ -41,8 +41,8 @@ export interface WritesParts {
   refuseWrite(): Failure | null;
   /** Returns the reason why this node cannot serve reads right now, or null if it can. */
   refuseRead(): Failure | null;
-  /** See `DatabaseRepair.explain`. */
-  explain?(why: Failure): Failure;
+  /** See `DatabaseRepair.handleFailure`. */
+  handleFailure?(why: Failure): Failure;
   readonly engine: Pick<Engine, "catalogChangeOf">;
   /** See `DatabaseRepair.refuseRepair`. */
   refuseRepair(name: string): Failure | null;
@@ -192,7 +192,7 @@ export class Writes {
     const deadlineAtMs = environment.monotonicMs() + timeoutMs;
     const explaining: BeginSink = {
       opened: (...args) => sink.opened(...args),
-      failed: (why) => sink.failed(this.#parts.explain?.(why) ?? why),
+      failed: (why) => sink.failed(this.#parts.handleFailure?.(why) ?? why),
     };
     const transaction = new ReadTransaction(deadlineAtMs, explaining, {
       id: config.id,

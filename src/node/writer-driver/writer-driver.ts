@@ -38,7 +38,7 @@ export interface WriterDriverEvents {
    * if that is known.
    */
   applied(index: LogIndex, tables: readonly string[] | null): void;
-  /** All entries up to this index are durable in the main database file. */
+  /** All entries up to this index are durable in the databases' files. */
   checkpointed(index: LogIndex): void;
   /** Reports the cluster settings that are stored in the database. */
   settings(settings: ClusterSettings): void;
@@ -48,9 +48,9 @@ export interface WriterDriverEvents {
   suspended?(): void;
   /** Reports the databases that need attention. */
   health(health: DatabaseHealth): void;
-  /** The writer stopped before an entry whose effects differ from the leader's. */
+  /** The writer stopped before an entry whose effects on the catalog differ from the leader's. */
   diverged(mismatch: DigestMismatch): void;
-  /** The writer stopped because another program modified the database. */
+  /** The writer stopped because another program modified the catalog. */
   externallyChanged(what: string): void;
   /** Reports the total size of the database pages in use. */
   spaceUsed(bytes: number): void;
@@ -170,7 +170,7 @@ export class WriterDriver {
     this.#progress.state = { kind: "closed", writer: null };
   }
 
-  /** Kills the writer so that the database file can be replaced. `resume` starts a new writer. */
+  /** Kills the writer so that the files can be replaced. `resume` starts a new writer. */
   suspend(): void {
     const { writer } = this.#progress.state;
     this.#progress.state = { kind: "suspended", writer: null };

@@ -26,7 +26,7 @@ interface Bench {
 async function started(dir = freshDirectory()): Promise<Bench> {
   const engine = new EngineSupervisor({ dir, logger: SILENT });
   onTestFinished(() => new Promise<void>((done) => engine.readers.close(() => engine.close(done))));
-  await engine.recover({ index: 0, term: 0 }, () => false);
+  await engine.finishInstall({ index: 0, term: 0 }, () => false);
   const writer = new WatchedWriter(engine);
   await writer.expect("ready");
   return { dir, engine, writer };

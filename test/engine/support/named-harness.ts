@@ -13,7 +13,7 @@ import {
   type CatalogRow,
   catalogPath,
   databasePath,
-  namedDirectory,
+  databasesDirectory,
 } from "../../../src/engine/shared/tables/catalog.ts";
 import { MetaTable } from "../../../src/engine/shared/tables/meta-table.ts";
 import { checkSnapshot } from "../../../src/engine/supervisor/snapshots/check-pack.ts";
@@ -172,7 +172,7 @@ export function catchUp(core: StateMachine, log: readonly Entry[]): void {
  * @returns the findings
  */
 export async function install(pack: string, manifest: SnapshotManifest): Promise<string[]> {
-  const dir = namedDirectory(pack);
+  const dir = databasesDirectory(pack);
   const findings = await checkSnapshot(inlineWorker(), pack, manifest, dir);
   renameSync(join(dir, CATALOG_FILE), catalogPath(pack));
   return findings;

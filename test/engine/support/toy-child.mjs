@@ -81,7 +81,7 @@ function openWriter() {
       if (!database.inTransaction) database.pragma("wal_checkpoint(PASSIVE)");
     },
     detectChange() {},
-    emptyWal: () => true,
+    shutDown: () => true,
     close() {
       if (database.inTransaction) database.exec("ROLLBACK");
       database.close();

@@ -17,7 +17,7 @@ import { catalogOf } from "../data-dir/pack.ts";
 import { SnapshotDirectory } from "../data-dir/snapshot-directory.ts";
 import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { FILE_TABLES } from "../sqlite/own-tables.ts";
-import { Catalog, catalogPath, databasePath, namedDirectory } from "../tables/catalog.ts";
+import { Catalog, catalogPath, databasePath, databasesDirectory } from "../tables/catalog.ts";
 import { decodeSettings } from "../tables/cluster-settings.ts";
 import { copyOne } from "./copy-databases.ts";
 
@@ -118,7 +118,7 @@ export function extractDatabase(path: string, name: string): void {
   // file, or throws.
   withDatabaseFile(file, {}, (database) => database.pragma("journal_mode = DELETE"));
   renameSync(file, path);
-  rmSync(namedDirectory(path), { recursive: true, force: true });
+  rmSync(databasesDirectory(path), { recursive: true, force: true });
 }
 
 /** Returns the number of named databases in the catalog of a restored main.db. */

@@ -15,9 +15,9 @@ import {
   asidePath,
   Catalog,
   catalogPath,
+  databaseFileName,
   databasePath,
-  namedDirectory,
-  namedFile,
+  databasesDirectory,
 } from "../tables/catalog.ts";
 import { namesIn } from "./file-stamps.ts";
 import { removeDatabaseFiles } from "./pack.ts";
@@ -27,7 +27,7 @@ export function listAside(
   mainPath: string,
   catalog: Catalog,
 ): { id: number; name: string; path: string }[] {
-  const paths = asideFilesIn(namedDirectory(mainPath));
+  const paths = asideFilesIn(databasesDirectory(mainPath));
   return paths.flatMap((path) => {
     const original = /^(.*)-aside\d*(-from\d+|-stray\d+)?$/.exec(path)?.[1];
     if (original === undefined) return [];
@@ -107,7 +107,7 @@ export function setAsideBeforeSnapshot(mainPath: string, incoming: string): void
   const rows = withOwnCatalog(mainPath, (own) => new Map(own.all().map((row) => [row.id, row])));
   for (const { id, fault } of damaged) {
     const path = databasePath(mainPath, id);
-    const other = join(dirname(incoming), namedFile(id));
+    const other = join(dirname(incoming), databaseFileName(id));
     if (rows?.has(id) === false || rank(path, rows?.get(id)?.fault ?? null) <= rank(other, fault))
       continue;
     let aside = `${asidePath(mainPath, id)}1`;

@@ -28,7 +28,7 @@ import { fileSize, PRIVATE_FILE, syncPathNow } from "../../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../../wire/configuration-codec.ts";
 import type { WriterEngine } from "../ipc/child-engines.ts";
 import { FileChanged } from "../sqlite/engine-fault.ts";
-import { catalogPath, namedDirectory, namedFile } from "../tables/catalog.ts";
+import { catalogPath, databaseFileName, databasesDirectory } from "../tables/catalog.ts";
 import { decodeSettings, encodeSettings } from "../tables/cluster-settings.ts";
 import { changedSince, encodeStamps, hasStamp, type Stamp } from "./file-stamps.ts";
 
@@ -91,10 +91,10 @@ export class FileSeal {
    * counts.
    */
   hasChanged(id?: number): boolean {
-    const [stamps, dir] = [this.sealedStamps(), namedDirectory(this.#mainPath)];
+    const [stamps, dir] = [this.sealedStamps(), databasesDirectory(this.#mainPath)];
     const files = stamps === null ? [] : changedSince(dir, stamps);
     if (id === undefined) return files.length > 0;
-    return files.includes(namedFile(id));
+    return files.includes(databaseFileName(id));
   }
 
   /** Returns the stamps of the databases at the last shutdown, or null if there is no seal. */
@@ -168,10 +168,10 @@ export class FileSeal {
    * @throws FileChanged if another program has written to the file
    */
   close(
-    engine: Pick<WriterEngine, "emptyWal" | "detectChange" | "state" | "close">,
+    engine: Pick<WriterEngine, "shutDown" | "detectChange" | "state" | "close">,
   ): string | null {
     this.onStep("empty the WAL");
-    const isEmpty = engine.emptyWal();
+    const isEmpty = engine.shutDown();
     this.checkSameFile();
     // Later writes will change the modification time, and `engine.detectChange` catches earlier
     // writes.
@@ -189,7 +189,7 @@ export class FileSeal {
     try {
       syncPathNow(this.#path);
       const seal = { version: VERSION, catalog: marked };
-      const named = encodeStamps(namedDirectory(this.#mainPath));
+      const named = encodeStamps(databasesDirectory(this.#mainPath));
       this.#write(SEAL_SUFFIX, JSON.stringify({ ...seal, state: toJson(state), named }));
       return null;
     } catch (error) {

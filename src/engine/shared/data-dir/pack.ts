@@ -34,7 +34,7 @@ import {
   Catalog,
   type CatalogRow,
   catalogPath,
-  namedFile,
+  databaseFileName,
 } from "../tables/catalog.ts";
 
 const LENGTH_BYTES = 4;
@@ -117,7 +117,7 @@ export function readContents(pack: string): PackContents {
 export function unpack(pack: string, dir: string): (PackedDatabase & { readonly path: string })[] {
   rmSync(dir, { recursive: true, force: true });
   const { catalog, databases } = readContents(pack);
-  const files = databases.map((part) => ({ ...part, path: join(dir, namedFile(part.id)) }));
+  const files = databases.map((part) => ({ ...part, path: join(dir, databaseFileName(part.id)) }));
   const catalogFile = { ...catalog, path: join(dir, CATALOG_FILE) };
   const [first] = files;
   if (first === undefined) throw new Error("the copy has no databases");

@@ -18,7 +18,7 @@ import { mkdir, readdir, rename, rm, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../../../std/files.ts";
-import { CATALOG_FILE, catalogPath, namedDirectory } from "../tables/catalog.ts";
+import { CATALOG_FILE, catalogPath, databasesDirectory } from "../tables/catalog.ts";
 import { moveAsideFiles, setAsideBeforeSnapshot } from "./aside-files.ts";
 import { CHANGED_SUFFIX, SEAL_SUFFIX } from "./clean-shutdown-seal.ts";
 import { takeWriterLock } from "./writer-lock.ts";
@@ -158,7 +158,7 @@ export class SnapshotDirectory {
     // Take the lock to exclude any writer left behind by a killed node.
     const lock = takeWriterLock(this.#dataDir, LOCK_MS_MAX, () => undefined);
     try {
-      const [catalog, databases] = [catalogPath(this.database), namedDirectory(this.database)];
+      const [catalog, databases] = [catalogPath(this.database), databasesDirectory(this.database)];
       const incoming = join(path, CATALOG_FILE);
       if (existsSync(incoming)) {
         this.onStep("set files aside");

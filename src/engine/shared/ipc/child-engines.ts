@@ -114,7 +114,7 @@ export interface WriterEngine {
    * Rolls back an open transaction and moves the whole WAL into the file.
    * @returns false if a reader prevents it
    */
-  emptyWal(): boolean;
+  shutDown(): boolean;
   /** Closes the database, rolling back any open transaction. */
   close(): void;
 }

@@ -79,7 +79,7 @@ type StoredRow = Omit<CatalogRow, "verdict" | "fault"> & Record<"verdict" | "fau
  * @param mainPath the link main.db, which locates all other files. A restore's link has another
  *   name
  */
-export function namedDirectory(mainPath: string): string {
+export function databasesDirectory(mainPath: string): string {
   return basename(mainPath) === "main.db"
     ? join(dirname(mainPath), "databases")
     : `${mainPath}.databases`;
@@ -87,14 +87,16 @@ export function namedDirectory(mainPath: string): string {
 
 export const CATALOG_FILE = "catalog.db";
 
-/** Returns the catalog that belongs to main.db. That of a restore is in its `namedDirectory`. */
+/**
+ * Returns the catalog that belongs to main.db. That of a restore is in its `databasesDirectory`.
+ */
 export function catalogPath(mainPath: string): string {
-  const dir = basename(mainPath) === "main.db" ? dirname(mainPath) : namedDirectory(mainPath);
+  const dir = basename(mainPath) === "main.db" ? dirname(mainPath) : databasesDirectory(mainPath);
   return join(dir, CATALOG_FILE);
 }
 
 export function databasePath(mainPath: string, id: number): string {
-  return join(namedDirectory(mainPath), namedFile(id));
+  return join(databasesDirectory(mainPath), databaseFileName(id));
 }
 
 /** Returns where a copy is kept that the node gave up although it may have been the right one. */
@@ -106,7 +108,7 @@ export function asidePath(mainPath: string, id: number): string {
  * @throws Error unless the id is an integer. A catalog from an archive or a snapshot could
  *   otherwise choose any path.
  */
-export function namedFile(id: number): string {
+export function databaseFileName(id: number): string {
   if (Number.isSafeInteger(id)) return `${id}.db`;
   throw new Error("the catalog is damaged: an id is not an integer");
 }

@@ -15,7 +15,7 @@ import type {
 } from "../../../ports/snapshot.ts";
 import { fileSize } from "../../../std/files.ts";
 import { type PackedDatabase, removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
-import { CATALOG_FILE, databasePath, namedDirectory } from "../../shared/tables/catalog.ts";
+import { CATALOG_FILE, databasePath, databasesDirectory } from "../../shared/tables/catalog.ts";
 import { checkFile, findingText } from "../children/check-file.ts";
 import type { FileWorker } from "../children/file-worker-client.ts";
 
@@ -31,7 +31,7 @@ export async function checkSnapshot(
   worker: FileWorker,
   pack: string,
   expected: Pick<SnapshotManifest, "index" | "term" | "bytes" | "digest">,
-  dir = namedDirectory(pack),
+  dir = databasesDirectory(pack),
   mainPath?: string,
 ): Promise<string[]> {
   const { bytes, digest } = expected;

@@ -40,8 +40,8 @@ import type { ChildEvents } from "../children/child-process.ts";
 import type { ChildSupply } from "../children/child-supply.ts";
 import { type Budget, ProcessFileWorker } from "../children/file-worker-client.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
-import { compactAll } from "./compact.ts";
 import { type DigestParts, RoundReader } from "./digest-client.ts";
+import { compactAll } from "./vacuum-files.ts";
 
 export interface SnapshotFilesOptions {
   readonly directory: SnapshotDirectory;

@@ -11,7 +11,7 @@ import type { NamedUsage } from "../../shared/ipc/child-engines.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { DatabaseFault, isDamage } from "../../shared/sqlite/engine-fault.ts";
 import { IDLE_OPEN_MAX } from "../../shared/sqlite/open-files.ts";
-import { type Catalog, type CatalogRow, namedFile } from "../../shared/tables/catalog.ts";
+import { type Catalog, type CatalogRow, databaseFileName } from "../../shared/tables/catalog.ts";
 import { CHANGED, indexOf, MISSING, requireIndex } from "./file-faults.ts";
 import type { OpenDatabase, OpenDatabases } from "./open-databases.ts";
 
@@ -129,7 +129,9 @@ export class FileMonitor {
 
   #rowOf(file: string): CatalogRow | undefined {
     const id = Number.parseInt(file, 10);
-    return Number.isSafeInteger(id) && file === namedFile(id) ? this.#catalog.byId(id) : undefined;
+    return Number.isSafeInteger(id) && file === databaseFileName(id)
+      ? this.#catalog.byId(id)
+      : undefined;
   }
 
   /**

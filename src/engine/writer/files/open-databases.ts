@@ -20,9 +20,9 @@ import { OpenFiles, type OpenLimit } from "../../shared/sqlite/open-files.ts";
 import {
   type Catalog,
   type CatalogRow,
+  databaseFileName,
   databasePath,
-  namedDirectory,
-  namedFile,
+  databasesDirectory,
 } from "../../shared/tables/catalog.ts";
 import type { MoveTable } from "../../shared/tables/move-table.ts";
 import type {
@@ -110,7 +110,7 @@ export class OpenDatabases {
     this.quarantines = new Quarantines(catalog, mainPath);
     this.mainId = catalog.main().id;
     this.kept = new KeptWals(openLimit?.keptWals ?? 0);
-    this.closed = new ClosedFiles(namedDirectory(mainPath), catalog.ids(), sealed, this.kept);
+    this.closed = new ClosedFiles(databasesDirectory(mainPath), catalog.ids(), sealed, this.kept);
   }
 
   /** The open databases by id, ordered by last use. */
@@ -218,9 +218,9 @@ export class OpenDatabases {
       const path = this.pathOf(id);
       const inode = inodeOf(path);
       if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
-      if (this.closed.changed(this.closed.find(namedFile(id))).length > 0)
+      if (this.closed.changed(this.closed.find(databaseFileName(id))).length > 0)
         throw new DatabaseFault(CHANGED);
-      this.closed.remove(namedFile(id));
+      this.closed.remove(databaseFileName(id));
       const [diskBytes] = stampOf(path);
       open = {
         name,
@@ -327,7 +327,7 @@ export class OpenDatabases {
   checkAndClose(open: OpenDatabase, keepsWal = false): void {
     this.use(open.id, () => {
       this.check(open);
-      const isKept = keepsWal && this.kept.keep(namedFile(open.id), this.pathOf(open.id));
+      const isKept = keepsWal && this.kept.keep(databaseFileName(open.id), this.pathOf(open.id));
       // Closing does this too, but not while a reader has the file open.
       if (!isKept) open.database.connection.wal.tryTruncate();
       this.closeOne(open);
@@ -356,7 +356,7 @@ export class OpenDatabases {
 
   /** Records the state of a closed file, against which changes by other programs are detected. */
   stamp(id: number): void {
-    this.closed.add(namedFile(id), stampOf(this.pathOf(id)));
+    this.closed.add(databaseFileName(id), stampOf(this.pathOf(id)));
   }
 
   /** Rolls back and closes all files. */
@@ -416,7 +416,7 @@ export class OpenDatabases {
   discard(id: number): void {
     const open = this.#open.get(id);
     if (open !== undefined) this.closeOne(open);
-    this.closed.remove(namedFile(id));
+    this.closed.remove(databaseFileName(id));
   }
 
   /** Saves an entry of a quarantined database in the open transaction of the catalog. */

@@ -39,7 +39,7 @@ export interface ReinstatementParts {
   readonly catalog: Catalog;
   readonly databases: OpenDatabases;
   readonly commits: Pick<DatabaseCommits, "commitDurably" | "forget">;
-  /** Begins a transaction in the file with the catalog. */
+  /** Begins a transaction in the catalog. */
   begin(): void;
 }
 

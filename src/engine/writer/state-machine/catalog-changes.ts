@@ -25,7 +25,7 @@ import type {
 } from "../../../wire/generated/messages.ts";
 import { keepAsideFiles } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
-import { databasePath, namedDirectory } from "../../shared/tables/catalog.ts";
+import { databasePath, databasesDirectory } from "../../shared/tables/catalog.ts";
 import type { TokenTable } from "../../shared/tables/token-table.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { DatabaseCommits } from "../files/database-commits.ts";
@@ -148,7 +148,7 @@ export class CatalogChanges {
     leaderMs = Number.POSITIVE_INFINITY,
   ): void {
     const [dir, path] = [
-      namedDirectory(this.#parts.mainPath),
+      databasesDirectory(this.#parts.mainPath),
       databasePath(this.#parts.mainPath, id),
     ];
     if (!existsSync(dir)) {
@@ -201,7 +201,7 @@ export class CatalogChanges {
    * @returns whether a database may have been dropped since the last call
    */
   removeUnlisted(): boolean {
-    const dir = namedDirectory(this.#parts.mainPath);
+    const dir = databasesDirectory(this.#parts.mainPath);
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
     const listed = new Set(this.#parts.catalog.ids());

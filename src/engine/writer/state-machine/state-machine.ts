@@ -89,7 +89,7 @@ export class StateMachine {
   /** The log time of the current job (see `execute`). */
   #jobMs = 0;
   #delayMs = NO_DELAY;
-  /** The configuration that is stored in the file or will be stored by the next commit. */
+  /** The configuration that is stored in the catalog or will be stored by the next commit. */
   #configuration: Configuration | null = null;
   /**
    * Whether this writer produced the most recent SQL entry, in which case its engine is already
@@ -129,7 +129,7 @@ export class StateMachine {
     },
   };
 
-  /** Opens the file and takes it over from an earlier writer. */
+  /** Opens the files and takes them over from an earlier writer. */
   constructor(options: StateMachineOptions) {
     this.#options = options;
     [this.#files, this.#jobs] = this.#load();
@@ -292,7 +292,7 @@ export class StateMachine {
   }
 
   /**
-   * Stores the cluster membership in the file, because the log entries that contain it may be
+   * Stores the cluster membership in the catalog, because the log entries that contain it may be
    * compacted.
    */
   configure(configuration: Configuration): void {
@@ -471,14 +471,14 @@ export class StateMachine {
   }
 
   /**
-   * Rolls back any open transaction and copies the whole WAL into the file. Returns false if a
-   * reader blocked it.
+   * Rolls back, closes and syncs the databases, and empties the catalog's WAL. Returns false if a
+   * reader has prevented that.
    */
-  emptyWal(): boolean {
+  shutDown(): boolean {
     return this.#files.shutDown();
   }
 
-  /** Rolls back an open transaction, checkpoints, and closes the file. */
+  /** Rolls back an open transaction, checkpoints, and closes the files. */
   close(): void {
     this.#files.close();
   }

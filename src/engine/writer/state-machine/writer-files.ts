@@ -10,7 +10,12 @@ import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { changedSince } from "../../shared/data-dir/file-stamps.ts";
 import { linkMain } from "../../shared/data-dir/main-link.ts";
-import { Catalog, catalogPath, databasePath, namedDirectory } from "../../shared/tables/catalog.ts";
+import {
+  Catalog,
+  catalogPath,
+  databasePath,
+  databasesDirectory,
+} from "../../shared/tables/catalog.ts";
 import type { StoredMeta } from "../../shared/tables/meta-table.ts";
 import { MoveTable } from "../../shared/tables/move-table.ts";
 import {
@@ -66,7 +71,7 @@ export class WriterFiles {
     const { lastIndexAtStart, trace } = parts;
     const { tokens } = this.catalog;
     const [catalog, moves] = [new Catalog(database), new MoveTable(database)];
-    const dir = namedDirectory(mainPath);
+    const dir = databasesDirectory(mainPath);
     const begin = () => this.catalog.begin();
     const connect = (path: string, id: number) => this.#connect(path, id);
     const sealed = options.takeStamps?.() ?? null;
@@ -200,10 +205,10 @@ export class WriterFiles {
     });
     const catalog = new Catalog(file.connection.database);
     if (catalog.exists) return file;
-    mkdirSync(namedDirectory(mainPath), { recursive: true, mode: PRIVATE_DIRECTORY });
+    mkdirSync(databasesDirectory(mainPath), { recursive: true, mode: PRIVATE_DIRECTORY });
     // Closing the only connection moves everything into the file, and syncs it.
     this.#connect(databasePath(mainPath, MAIN_ID), MAIN_ID).close();
-    for (const dir of [namedDirectory(mainPath), dirname(mainPath)]) syncPathNow(dir);
+    for (const dir of [databasesDirectory(mainPath), dirname(mainPath)]) syncPathNow(dir);
     catalog.create();
     return file;
   }

@@ -233,7 +233,7 @@ describe("closing", () => {
     const { core } = leader;
     const engine = {
       state: core.state,
-      emptyWal: () => core.emptyWal(),
+      shutDown: () => core.shutDown(),
       detectChange: () => core.detectChange(),
       close: () => {
         core.close();
@@ -447,7 +447,7 @@ describe("an open file", () => {
       leader.exec("INSERT INTO t VALUES (1)");
       leader.commit();
       leader.core.checkpoint();
-      leader.core.emptyWal();
+      leader.core.shutDown();
       const other = new Database(path);
       other.prepare("SELECT * FROM t").all();
       other.exec("UPDATE t SET n = 2 WHERE n = 5; BEGIN IMMEDIATE; ROLLBACK");

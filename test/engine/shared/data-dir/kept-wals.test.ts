@@ -57,7 +57,7 @@ test("kept WALs are checkpointed in the background, and at a shutdown", () => {
   const { leader, withWal } = written("abcdefg");
   expect(faultsOf(leader.core)).toBe("");
   expect(withWal()).toBe("efg");
-  leader.core.emptyWal();
+  leader.core.shutDown();
   expect([withWal(), leader.core.health.quarantined]).toEqual(["", []]);
 });
 
@@ -81,7 +81,7 @@ test.for(
   CHANGES[how](fileOf("a"));
   if (next === "write") write("a");
   else if (next === "check") leader.core.detectChange();
-  else leader.core.emptyWal();
+  else leader.core.shutDown();
   expect(leader.core.health.quarantined).toMatchObject([
     { name: "a", reason: expect.stringContaining("another program") },
   ]);

@@ -35,10 +35,10 @@ import {
   Catalog,
   catalogPath,
   databasePath,
-  namedDirectory,
+  databasesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
 import { checkCopy } from "../../../../src/engine/supervisor/snapshots/check-pack.ts";
-import { compactAll } from "../../../../src/engine/supervisor/snapshots/compact.ts";
+import { compactAll } from "../../../../src/engine/supervisor/snapshots/vacuum-files.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "../../support/engine-harness.ts";
 import { addColumn, FILE_FAULTS, UNREBUILDABLE_COLUMN } from "../../support/file-faults.ts";
 import { inlineWorker } from "../../support/inline-worker.ts";
@@ -70,7 +70,7 @@ describe("a pack", () => {
 
   test("whose catalog has a path as an id is refused, and so is that id anywhere else", async () => {
     const { pack } = await packOf(leaderWith("a"));
-    const dir = namedDirectory(pack);
+    const dir = databasesDirectory(pack);
     const contents = readContents(pack);
     const named = contents.databases.map((part) => ({
       ...part,
@@ -277,7 +277,7 @@ describe("loading a file", () => {
     expect(failureOf(load(leader, "replace", "a", file, digestOf)).code).toBe("REFUSED");
     expect(readersOf(leader.path).read("a")).toEqual([]);
     expect(
-      readdirSync(namedDirectory(leader.path)).filter((name) => name.endsWith(".db")),
+      readdirSync(databasesDirectory(leader.path)).filter((name) => name.endsWith(".db")),
     ).toHaveLength(3);
   });
 

@@ -27,7 +27,7 @@ import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-
 import {
   Catalog,
   catalogPath,
-  namedDirectory,
+  databasesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
 import { checkSnapshot } from "../../../../src/engine/supervisor/snapshots/check-pack.ts";
 import { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
@@ -255,7 +255,7 @@ describe("a snapshot with damaged databases", () => {
     const core = openFaultyCore({ path: running });
     catchUp(core, leader.log);
     const path = join(dir, "main.db");
-    cpSync(namedDirectory(running), namedDirectory(path), { recursive: true });
+    cpSync(databasesDirectory(running), databasesDirectory(path), { recursive: true });
     for (const suffix of ["", "-wal"])
       cpSync(catalogPath(running) + suffix, catalogPath(path) + suffix);
     meanwhile(leader);
@@ -373,9 +373,9 @@ describe("a snapshot with damaged databases", () => {
       change(leader, "drop", "a");
       leader.commit();
       follow();
-      expect(readdirSync(namedDirectory(path)).filter((name) => NAMED_ASIDE.test(name))).toEqual(
-        [],
-      );
+      expect(
+        readdirSync(databasesDirectory(path)).filter((name) => NAMED_ASIDE.test(name)),
+      ).toEqual([]);
     },
   );
 

@@ -1,7 +1,7 @@
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { stampOf } from "../../../../src/engine/shared/data-dir/file-stamps.ts";
-import { compactFile, writeBack } from "../../../../src/engine/worker/compact-file.ts";
+import { compactFile, writeBack } from "../../../../src/engine/worker/vacuum-jobs.ts";
 import { freshPath, TestLeader } from "../../support/engine-harness.ts";
 import {
   contentsOf,

@@ -11,7 +11,7 @@ import { readFileContent } from "../../../../src/engine/shared/content/content-d
 import {
   catalogPath,
   databasePath,
-  namedDirectory,
+  databasesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
 import type { StatementWithArgs } from "../../../../src/model/statement.ts";
 import {
@@ -767,7 +767,7 @@ describe("files and processes", () => {
 
   test("a database that Balsa did not create is rejected", () => {
     const path = freshPath();
-    mkdirSync(namedDirectory(path));
+    mkdirSync(databasesDirectory(path));
     const other = new Database(databasePath(path, 1));
     other.exec("CREATE TABLE theirs (a)");
     expect(() => openCore({ path })).toThrow(/not created by Balsa/);

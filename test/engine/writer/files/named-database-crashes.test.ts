@@ -12,7 +12,7 @@ import {
   describe as manifestOf,
   packDatabases,
 } from "../../../../src/engine/shared/copies/copy-databases.ts";
-import { catalogPath, namedDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
+import { catalogPath, databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
 import { ContentSnapshot } from "../../../../src/engine/worker/content-snapshot.ts";
 import { openLog } from "../../../../src/log/open-log.ts";
 import { durably, seedLog } from "../../../../src/log/seed-log.ts";
@@ -94,7 +94,7 @@ test.each([1, 2, 3, 4])(
 test("a file that was closed while a reader blocked its checkpoint is synced before the floor passes it", () => {
   onTestFinished(watchSyncs());
   const path = freshPath();
-  const files = new NamedFiles(namedDirectory(path));
+  const files = new NamedFiles(databasesDirectory(path));
   const leader = new TestLeader({ path, openLimit: { count: 1 } });
   for (const name of ["a", "b"]) change(leader, "create", name);
   leader.commit();
@@ -118,7 +118,7 @@ test("a file that was closed while a reader blocked its checkpoint is synced bef
 test("a new file is on disk as soon as the catalog lists it", () => {
   onTestFinished(watchSyncs());
   const leader = new TestLeader();
-  const files = new NamedFiles(namedDirectory(leader.path));
+  const files = new NamedFiles(databasesDirectory(leader.path));
   change(leader, "create", "a");
   leader.commit();
   leader.core.close();

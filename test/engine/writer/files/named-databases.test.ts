@@ -20,8 +20,8 @@ import { copyOne } from "../../../../src/engine/shared/copies/copy-databases.ts"
 import { FileSeal } from "../../../../src/engine/shared/data-dir/clean-shutdown-seal.ts";
 import { catalogOf } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
-import { catalogPath, namedDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
-import { compactAll } from "../../../../src/engine/supervisor/snapshots/compact.ts";
+import { catalogPath, databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
+import { compactAll } from "../../../../src/engine/supervisor/snapshots/vacuum-files.ts";
 import { tableKey } from "../../../../src/model/databases.ts";
 import { OpenSessionResponseCodec } from "../../../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
@@ -112,7 +112,7 @@ describe("the catalog", () => {
   test("files that are not listed are deleted only after a complete checkpoint", () => {
     const leader = leaderWith("a", "b");
     const files = () =>
-      readdirSync(namedDirectory(leader.path)).filter((name) => /\d\d\.db$/.test(name));
+      readdirSync(databasesDirectory(leader.path)).filter((name) => /\d\d\.db$/.test(name));
     const { readers, read } = readersOf(leader.path);
     readers.hold();
     read("b");
@@ -321,7 +321,7 @@ describe("faults", () => {
       const restore = saved(file);
       leader.run("INSERT INTO t VALUES (1)", [], on("d7"));
       leader.commit();
-      leader.core.emptyWal();
+      leader.core.shutDown();
       leader.core.close();
       const ctimes = () => [...filesOf(leader.path).values()].map((path) => statSync(path).ctimeMs);
       const closedMs = Math.max(...ctimes());
@@ -343,7 +343,7 @@ describe("faults", () => {
     const restore = saved(file);
     leader.run("INSERT INTO t VALUES (1)", [], on("a"));
     leader.commit();
-    leader.core.emptyWal();
+    leader.core.shutDown();
     restore();
     leader.reopen();
     withDatabaseFile(file, {}, (other) => {
@@ -355,7 +355,7 @@ describe("faults", () => {
 
   test("the checks cycle through all closed files", () => {
     const leader = leaderWith(...Array.from({ length: 120 }, (_, at) => `d${at}`));
-    leader.core.emptyWal();
+    leader.core.shutDown();
     for (let check = 0; check < 3; check++) leader.core.detectChange();
     const files = [...filesOf(leader.path).values()].slice(1).sort();
     for (const file of [files.at(-1), files[0]] as string[]) {
@@ -431,7 +431,7 @@ describe("faults", () => {
       const leader = leaderWith("a", "b");
       const seal = new FileSeal(leader.path);
       seal.close(leader.core);
-      const extra = `${namedDirectory(leader.path)}/999999.db`;
+      const extra = `${databasesDirectory(leader.path)}/999999.db`;
       writeFileSync(extra, "");
       const removed = filesOf(leader.path).get(name) as string;
       const id = idOf(leader.path, name);

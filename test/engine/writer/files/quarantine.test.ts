@@ -10,7 +10,7 @@ import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { copyOne } from "../../../../src/engine/shared/copies/copy-databases.ts";
 import { verdictCodec } from "../../../../src/engine/shared/ipc/node-actions.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
-import { catalogPath, namedDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
+import { catalogPath, databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
 import { MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
 import { Reinstatement } from "../../../../src/engine/writer/files/reinstatement.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
@@ -143,7 +143,7 @@ describe("on a follower", () => {
     const filesWithMarker = () => {
       catchUp(core, leader.log);
       core.checkpoint();
-      const dir = namedDirectory(path);
+      const dir = databasesDirectory(path);
       const files = [catalogPath(path), `${catalogPath(path)}-wal`];
       files.push(...readdirSync(dir).map((name) => join(dir, name)));
       return files.filter((file) => readFileSync(file).includes(marker));
@@ -214,7 +214,7 @@ describe("on a follower", () => {
     writeAll(leader);
     let core = openFaultyCore({ path });
     catchUp(core, leader.log);
-    core.emptyWal();
+    core.shutDown();
     core.close();
     const current = saved(fileOf(path));
     outdated();

@@ -20,7 +20,7 @@ import { LocalDatabase } from "../../../../src/embedded/local-database.ts";
 import { LocalSnapshots } from "../../../../src/embedded/local-snapshots.ts";
 import { copyOne } from "../../../../src/engine/shared/copies/copy-databases.ts";
 import { catalogOf } from "../../../../src/engine/shared/data-dir/pack.ts";
-import { namedDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
+import { databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
 import { MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import type { BalsaError } from "../../../../src/model/errors.ts";
@@ -128,7 +128,7 @@ function imagesDuring(path: string, run: () => void): Image[] {
 /** @returns the path of main.db */
 function restore(image: Image): string {
   const path = freshPath();
-  mkdirSync(namedDirectory(path));
+  mkdirSync(databasesDirectory(path));
   for (const [name, bytes] of image) {
     if (isLink(name)) symlinkSync(bytes, join(dirname(path), name));
     else writeFileSync(join(dirname(path), name), bytes);
@@ -161,7 +161,7 @@ function expectComplete(core: StateMachine, path: string, leader: TestLeader): v
   core.checkpoint();
   expect(contentsOf(path)).toEqual(contentsOf(leader.path));
   expect(readMain(path)).toBe(readMain(leader.path));
-  const ids = readdirSync(namedDirectory(path)).map((name) => Number.parseInt(name, 10));
+  const ids = readdirSync(databasesDirectory(path)).map((name) => Number.parseInt(name, 10));
   expect(new Set(ids)).toEqual(new Set(catalogOf(path).map(({ id }) => id)));
   expect(readlinkSync(path)).toBe(`databases/${catalogOf(path)[0]?.id}.db`);
 }
@@ -211,7 +211,7 @@ test.each(["is killed", "shuts down"])(
     leader.core.quarantine([]);
     expect(fileNow()).toEqual(before);
     expect(leader.core.checkpoint()).toBeNull();
-    if (how === "shuts down") leader.core.emptyWal();
+    if (how === "shuts down") leader.core.shutDown();
     leader.log.pop();
     leader.reopen();
     recover(leader.core, leader.log);

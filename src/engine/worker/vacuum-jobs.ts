@@ -1,4 +1,4 @@
-/** The steps of a vacuum that run in a file worker. compact.ts calls them. */
+/** The steps of a vacuum that run in a file worker. vacuum-files.ts calls them. */
 
 import { statfsSync } from "node:fs";
 import { dirname } from "node:path";

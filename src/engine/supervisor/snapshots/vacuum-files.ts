@@ -5,7 +5,7 @@ import type { Compacted, DamagedDatabase } from "../../../ports/snapshot.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { fileSize } from "../../../std/files.ts";
 import { catalogPath, databasePath } from "../../shared/tables/catalog.ts";
-import type { FileCompaction } from "../../worker/compact-file.ts";
+import type { FileCompaction } from "../../worker/vacuum-jobs.ts";
 import { checkFile } from "../children/check-file.ts";
 import { Abandoned, type FileWorker } from "../children/file-worker-client.ts";
 
