@@ -32,7 +32,8 @@ const LOCK_MS_MAX = 10_000;
 
 /**
  * Converts a directory, unless it is empty or current. The caller must hold its `DirectoryLock`.
- * @throws BalsaError UNAVAILABLE if the earlier build was stopped while it replaced files
+ * @throws BalsaError UNAVAILABLE if the earlier build was stopped while it replaced files, or
+ *   main.db is a link
  */
 export function convertDirectory(dir: string): void {
   const [mainPath, marker] = [join(dir, "main.db"), join(dir, MARKER)];
@@ -45,6 +46,15 @@ export function convertDirectory(dir: string): void {
       const message =
         `cannot convert ${dir}: Balsa 0.2.0 was stopped while it replaced a database. ` +
         "Nothing has been changed; start the node once with that version to complete the replacement";
+      throw new BalsaError("UNAVAILABLE", message);
+    }
+    if (
+      hasPreviousVersion(dir) &&
+      lstatSync(mainPath, { throwIfNoEntry: false })?.isSymbolicLink()
+    ) {
+      const message =
+        `cannot convert ${dir}: its main.db is a symbolic link, but all databases must be in this directory. ` +
+        "Nothing has been changed; replace the link with the file itself, together with its -wal";
       throw new BalsaError("UNAVAILABLE", message);
     }
     writeFileSync(marker, "", { mode: PRIVATE_FILE });
@@ -64,10 +74,13 @@ export function convertDirectory(dir: string): void {
   }
 }
 
-/** Checks the version of a stopped node's directory, and converts it if needed. */
+/**
+ * Checks the version of a stopped node's directory, and finishes an interrupted conversion. It
+ * begins none, so that the earlier build can still use a directory that has only been read.
+ */
 export function prepareStopped(dir: string): void {
   checkDirectoryVersion(dir);
-  if (!needsConversion(dir)) return;
+  if (hasPreviousVersion(dir) || !needsConversion(dir)) return;
   const lock = DirectoryLock.take(dir);
   try {
     convertDirectory(dir);
@@ -113,7 +126,7 @@ function moveFiles(mainPath: string, path: string): void {
     else renameSync(mainPath + suffix, path + suffix);
   };
   for (const name of readdirSync(dir))
-    if (name.startsWith("main.db-")) move(name.slice("main.db".length));
+    if (/^main\.db-(wal|shm|journal|aside.*)$/.test(name)) move(name.slice("main.db".length));
   sync();
   // This may overwrite the upload from which the earlier build had installed main.db.
   move("");

@@ -92,3 +92,19 @@ test("without a catalog, main.db is kept as a copy that was set aside", () => {
   expect(readFileSync(kept?.path ?? "")).toEqual(before);
   expect(existsSync(`${kept?.path}-wal`)).toBe(true);
 });
+
+test("an operator's own file beside main.db stays where it is", () => {
+  const dir = oldDirectory("stopped");
+  writeFileSync(join(dir, "main.db-backup"), "mine");
+  convertDirectory(dir);
+  expect(readFileSync(join(dir, "main.db-backup"), "utf8")).toBe("mine");
+});
+
+test("a directory whose main.db is a link to another place is refused and left unchanged", () => {
+  const dir = oldDirectory("stopped");
+  const path = join(dir, "main.db");
+  fs.renameSync(path, join(dir, "elsewhere.db"));
+  fs.symlinkSync("elsewhere.db", path);
+  expect(() => convertDirectory(dir)).toThrow("replace the link with the file itself");
+  expect([hasPreviousVersion(dir), fs.readlinkSync(path)]).toEqual([true, "elsewhere.db"]);
+});

@@ -20,6 +20,7 @@ import {
   type FileWorker,
   withFileWorker,
 } from "../../engine/supervisor/children/file-worker-client.ts";
+import { hasPreviousVersion } from "../../log/identity-store.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { prepareStopped } from "../../server/convert-directory.ts";
@@ -207,6 +208,7 @@ async function takeCopy(
       path,
       options.acceptChangedFile,
       options.database,
+      hasPreviousVersion(options.dir),
     ).catch(failLocally);
     return { index, from: options.dir, problem };
   }

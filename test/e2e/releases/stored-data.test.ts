@@ -3,7 +3,7 @@
  * rows.
  */
 
-import { mkdtempSync, readFileSync } from "node:fs";
+import { lstatSync, mkdtempSync, readFileSync, utimesSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -65,6 +65,22 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     expect(named).toEqual(JSON.parse(readFileSync(join(DATA, version, NAMED_ROWS), "utf8")));
     // The release turned foreign keys off, and that setting must still apply.
     await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
+  });
+
+  test("an export has the same rows, does not convert the directory, and detects a changed file", async () => {
+    const dir = unpacked(version);
+    const [node, path] = [join(dir, "node"), join(dir, "export.db")];
+    const isLink = () => lstatSync(join(node, "main.db")).isSymbolicLink();
+    const wasLink = isLink();
+    expect(await balsa("export", path, "--dir", node)).toMatchObject({ code: 0 });
+    const file = new Sqlite(path, { readonly: true }).defaultSafeIntegers();
+    onTestFinished(() => void file.close());
+    expect(await rowsOf((sql) => file.prepare<[], object>(sql).all())).toEqual(rows);
+    expect(isLink()).toBe(wasLink);
+    utimesSync(join(node, "main.db"), 1, 1);
+    expect((await balsa("export", `${path}2`, "--dir", node)).err).toContain(
+      "--accept-changed-file",
+    );
   });
 
   test("a restore that applies the whole archive produces the same rows", async () => {

@@ -79,7 +79,11 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
     const [at, catalog] = [readState(file), new Catalog(file)];
     const through = { index: at.index, timeMs: at.timeMs ?? 0 };
     const copy = async (row: CatalogRow, target: string, source?: Database.Database) => {
-      const { index, timeMs = 0, problem } = await copyListed(path, row, target, source);
+      const {
+        index,
+        timeMs = 0,
+        problem,
+      } = await copyListed(databasePath(path, row.id), row, target, source);
       through.index = Math.max(through.index, index);
       through.timeMs = Math.max(through.timeMs, timeMs);
       return { id: row.id, name: row.name, index, problem };
@@ -144,14 +148,13 @@ async function beginWithFirst(
  * @param source see `copyDatabase`
  */
 async function copyListed(
-  mainPath: string,
+  path: string,
   row: CatalogRow,
   to: string,
   source?: Database.Database,
 ): Promise<
   Pick<PackedDatabase, "index" | "problem"> & Partial<Pick<CopiedState, "term" | "timeMs">>
 > {
-  const path = databasePath(mainPath, row.id);
   let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
   try {
     if (problem === null) {
@@ -209,6 +212,7 @@ export async function copyOne(
   path: string,
   name: string | number,
   to: string,
+  fileOf = ({ id }: CatalogRow) => databasePath(path, id),
 ): Promise<CopiedState> {
   const file = openDatabaseFile(catalogPath(path), { readonly: true });
   try {
@@ -216,7 +220,7 @@ export async function copyOne(
     const [listedAt, catalog] = [readState(file), new Catalog(file)];
     const row = typeof name === "string" ? catalog.byName(name) : catalog.byId(name);
     if (row === undefined) throw noSuchDatabase(`${name}`);
-    const { problem, index, term = 0, timeMs = 0 } = await copyListed(path, row, to);
+    const { problem, index, term = 0, timeMs = 0 } = await copyListed(fileOf(row), row, to);
     if (problem !== null)
       return { ...listedAt, problem: `${problem}. ${lackingText(catalog, row, to)}` };
     // The file has all of its entries up to the index of the catalog.

@@ -23,6 +23,8 @@ import { copyOne } from "./copy-databases.ts";
 
 /**
  * Copies a database of a stopped node.
+ * @param isUnconverted whether the directory is from 0.2.0, where main.db is the file of main
+ *   itself
  * @returns the database's last applied entry
  * @throws like `withStopped`
  */
@@ -31,13 +33,21 @@ export function copyStopped(
   to: string,
   acceptsChangedFile = false,
   database: string = MAIN,
+  isUnconverted = false,
 ): Promise<EntryId & { readonly problem?: string }> {
-  return withStopped(dir, acceptsChangedFile, database, (path) => copyOne(path, database, to));
+  return withStopped(dir, acceptsChangedFile, (path) =>
+    copyOne(path, database, to, ({ id }) => {
+      const file = isUnconverted && database === MAIN ? path : databasePath(path, id);
+      if (!acceptsChangedFile && new FileSeal(path).changedFiles().includes(file))
+        throw changed(modifiedExternally("its size or time differs", file));
+      return file;
+    }),
+  );
 }
 
 /** Returns the names of a stopped node's named databases. @throws like `withStopped` */
 export function listStopped(dir: string, acceptsChangedFile = false): Promise<string[]> {
-  return withStopped(dir, acceptsChangedFile, null, async (path) =>
+  return withStopped(dir, acceptsChangedFile, async (path) =>
     catalogOf(path, true)
       .map(({ name }) => name)
       .filter((name) => name !== MAIN && !isStagingName(name))
@@ -55,7 +65,6 @@ export function listStopped(dir: string, acceptsChangedFile = false): Promise<st
 async function withStopped<T>(
   dir: string,
   acceptsChangedFile: boolean,
-  database: string | null,
   use: (path: string) => Promise<T>,
 ): Promise<T> {
   const path = join(dir, "main.db");
@@ -74,33 +83,18 @@ async function withStopped<T>(
           "Start the node once to complete the replacement",
       );
     }
-    const change = acceptsChangedFile ? null : externalChange(path, database);
-    if (change !== null) {
-      throw new BalsaError(
-        "FILE_CHANGED",
-        `${change}. Copy another node's database, or ` +
-          "copy this one as it is with --accept-changed-file",
-      );
-    }
+    const found = acceptsChangedFile ? null : new FileSeal(path).check();
+    if (found?.kind === "changed") throw changed(modifiedExternally(found.what, catalogPath(path)));
     return await use(path);
   } finally {
     lock.release();
   }
 }
 
-/**
- * Describes how another program has changed the catalog or this database since the node stopped, or
- * returns null.
- */
-function externalChange(path: string, name: string | null): string | null {
-  const seal = new FileSeal(path);
-  const found = seal.check();
-  if (found.kind === "changed") return modifiedExternally(found.what, catalogPath(path));
-  const row = catalogOf(path, true).find((one) => one.name === name);
-  const isChanged = row !== undefined && seal.hasChanged(row.id);
-  return isChanged
-    ? modifiedExternally("its size or time differs", databasePath(path, row.id))
-    : null;
+function changed(change: string): BalsaError {
+  const advice =
+    "Copy another node's database, or copy this one as it is with --accept-changed-file";
+  return new BalsaError("FILE_CHANGED", `${change}. ${advice}`);
 }
 
 /**

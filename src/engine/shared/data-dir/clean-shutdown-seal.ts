@@ -21,14 +21,14 @@ import {
   utimesSync,
   writeSync,
 } from "node:fs";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import type { EngineState, FileCheck } from "../../../ports/engine.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { fileSize, PRIVATE_FILE, syncPathNow } from "../../../std/files.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../../wire/configuration-codec.ts";
 import type { WriterEngine } from "../ipc/child-engines.ts";
 import { FileChanged } from "../sqlite/engine-fault.ts";
-import { catalogPath, databaseFileName, databasesDirectory } from "../tables/catalog.ts";
+import { catalogPath, databasePath, databasesDirectory } from "../tables/catalog.ts";
 import { decodeSettings, encodeSettings } from "../tables/cluster-settings.ts";
 import { changedSince, encodeStamps, hasStamp, type Stamp } from "./file-stamps.ts";
 
@@ -91,10 +91,14 @@ export class FileSeal {
    * counts.
    */
   hasChanged(id?: number): boolean {
+    const files = this.changedFiles();
+    return id === undefined ? files.length > 0 : files.includes(databasePath(this.#mainPath, id));
+  }
+
+  /** Returns the paths of the databases' files that have changed since they were sealed. */
+  changedFiles(): string[] {
     const [stamps, dir] = [this.sealedStamps(), databasesDirectory(this.#mainPath)];
-    const files = stamps === null ? [] : changedSince(dir, stamps);
-    if (id === undefined) return files.length > 0;
-    return files.includes(databaseFileName(id));
+    return stamps === null ? [] : changedSince(dir, stamps).map((name) => join(dir, name));
   }
 
   /** Returns the stamps of the databases at the last shutdown, or null if there is no seal. */
