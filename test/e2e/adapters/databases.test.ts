@@ -169,9 +169,10 @@ test("a span names its database, unless that is main", async () => {
   );
   await acme.transaction((tx) => tx.exec("DELETE FROM t"));
   await valuesIn(db);
+  // This runs no SQL, so it has no span.
   await acme.databases.list();
   unsubscribe();
-  expect(found).toEqual(["acme", "acme", undefined, undefined]);
+  expect(found).toEqual(["acme", "acme", undefined]);
 });
 
 test("the test kit's clients keep recording and repeating in a named database", async () => {
