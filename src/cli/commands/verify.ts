@@ -53,9 +53,9 @@ async function verifyNodes(options: VerifyOptions, output: Output): Promise<Exit
   return report(contents, options, output);
 }
 
-/** Whether the table is the schema of a database that fails in the same way on all nodes. */
-function isUnreadableEverywhere({ name, same, nodes }: ComparedTable): boolean {
-  return same && name.endsWith(SCHEMA_NAME) && nodes[0]?.hash?.startsWith("unreadable") === true;
+/** Whether the table or schema fails in the same way on all nodes. */
+function isUnreadableEverywhere({ same, nodes }: ComparedTable): boolean {
+  return same && nodes[0]?.hash?.startsWith("unreadable") === true;
 }
 
 function report(

@@ -27,12 +27,16 @@ import {
 import { isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../shared/sqlite/extension-files.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../shared/tables/catalog.ts";
+import { decodeSettings } from "../shared/tables/cluster-settings.ts";
 import { TokenReader } from "../shared/tables/token-table.ts";
 
 const ROUND_DATABASES = 64;
 const BUSY_TIMEOUT_MS = 1_000;
 /** A database that is waiting for its turn moves to the next round when its WAL outgrows this. */
 const WAITING_WAL_BYTES_MAX = 16 * 1024 * 1024;
+
+/** Excludes SQLITE_CORRUPT_VTAB, which a misused full-text index causes on every node alike. */
+const DAMAGED = /^unreadable: SQLITE_(?!CORRUPT_VTAB)(CORRUPT|NOTADB|IOERR)/;
 
 type Progress = (table: string, rows: number) => void;
 
@@ -129,21 +133,24 @@ export class ContentSnapshot {
     if (database === undefined)
       return unreadContent(file, fault === null ? lost : "is quarantined");
     const all = readAll(database, (table, rows) => progress(tableName(file, table), rows));
+    const settings = id === CATALOG_ID ? settingsOf(database) : null;
     this.#release(id);
+    // A damaged file has no vote, or it could outvote the only intact copy.
+    const isDamaged = all.some(({ hash }) => DAMAGED.test(hash));
     if (id !== CATALOG_ID) {
       const tables = all.map(({ name, rows, hash }) => ({
         name: tableName(file, name),
         rows,
         hash,
       }));
-      return { id, digests: digestsOf(all), tables };
+      return { id, digests: isDamaged ? null : digestsOf(all), tables };
     }
     const ids = this.#catalog.map((row) => [row.name, `${row.id}`]);
     const hash = createHash("sha256")
-      .update(JSON.stringify([digestsOf(all).all, ids]))
+      .update(JSON.stringify([digestsOf(all).all, ids, settings]))
       .digest("hex");
     const tables = [{ name: CATALOG_NAME, rows: ids.length, hash }];
-    return { id, digests: { content: null, all: hash }, tables };
+    return { id, digests: isDamaged ? null : { content: null, all: hash }, tables };
   }
 
   /** Reads only the selected databases, unless they are unusable. @returns their digests by id */
@@ -186,6 +193,16 @@ function begin(database: Database.Database): EntryId {
   const found = database.prepare<unknown[], EntryId>(select).get();
   if (found === undefined) throw new Error("balsa_meta is empty: this is not a Balsa database");
   return found;
+}
+
+/** Returns the catalog's settings, which include the users, with all keys in a fixed order. */
+function settingsOf(catalog: Database.Database): string {
+  const text = catalog.prepare("SELECT settings FROM main.balsa_meta").pluck().get();
+  return JSON.stringify(decodeSettings(`${text ?? "{}"}`), (_key, value: unknown) =>
+    value instanceof Object && !Array.isArray(value)
+      ? Object.entries(value).sort(([one], [other]) => (one < other ? -1 : 1))
+      : value,
+  );
 }
 
 function readAll(database: Database.Database, progress: Progress = () => {}): TableContent[] {

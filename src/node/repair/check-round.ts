@@ -144,7 +144,7 @@ export class CheckRound {
         for (const table of tables) {
           if (this.#scope.isRequested) this.#tables.push({ database: id, ...table });
           if (digests !== null && table.hash.startsWith("unreadable"))
-            logger.error({ table: table.name, hash: table.hash }, "a table is damaged");
+            logger.error({ table: table.name, hash: table.hash }, "a table cannot be read");
         }
       },
       damaged: ({ id, name, generation, fault }, lines) => {
@@ -264,7 +264,8 @@ export class CheckRound {
       const sources = [...digests].filter(([, digest]) => digest === chosen).map(([node]) => node);
       differs({ at: this.at, id, sources, isDisputed });
     }
-    if (this.isDecided && [...this.#confirmed.values()].every(Boolean))
+    const isClean = this.#damage.length + this.unchecked.size === 0;
+    if (this.isDecided && isClean && [...this.#confirmed.values()].every(Boolean))
       logger.info({ ...this.at }, "the content check found no damage");
   }
 

@@ -47,10 +47,8 @@ export class RoundReader implements RunningDigest {
   #worker: ControlledWorker | null = null;
   #isCancelled = false;
   #files: readonly RoundFile[] = [];
-  /**
-   * Files in service that had no snapshot. Their integrity check shows whether they are damaged.
-   */
-  readonly #unopened = new Set<RoundFile>();
+  /** Files in service that have no digest. Their integrity check shows whether they are damaged. */
+  readonly #unread = new Set<RoundFile>();
   #total = 0;
   #next: number | undefined;
 
@@ -75,7 +73,7 @@ export class RoundReader implements RunningDigest {
   async #run({ from, deep }: DigestScope): Promise<void> {
     await this.#withWorker((worker) => this.#digestAll(worker, from), { cpuMs: STALL_MS_MAX });
     const files = this.#files.filter((file) =>
-      deep ? this.#covers(file) : this.#unopened.has(file),
+      deep ? this.#covers(file) : this.#unread.has(file),
     );
     if (files.length > 0) await this.#withWorker((worker) => this.#checkAll(worker, files));
   }
@@ -113,7 +111,7 @@ export class RoundReader implements RunningDigest {
       const content = await this.#watching(worker, files.slice(done), job);
       if (content instanceof Abandoned) return this.#skip(file, content.reason, files[done + 1]);
       events.database(content);
-      if (content.digests === null && file.fault === null) this.#unopened.add(file);
+      if (content.digests === null && file.fault === null) this.#unread.add(file);
     }
   }
 
@@ -140,8 +138,8 @@ export class RoundReader implements RunningDigest {
       if (fault !== null) events.damaged(file, [`it is quarantined: ${fault}`]);
       const watched = { ...file, walBytesAtStart: walBytes(file) };
       let check = await this.#watching(worker, [watched], checkFile(worker, { path, ...how }));
-      if (check.kind === "intact" && this.#unopened.has(file))
-        check = { kind: "unchecked", reason: "its file is outdated, or could not be opened" };
+      if (check.kind === "intact" && this.#unread.has(file))
+        check = { kind: "unchecked", reason: "its file is outdated, or could not be read" };
       if (check.kind === "intact") continue;
       // A database may be dropped during the round.
       const isDropped =

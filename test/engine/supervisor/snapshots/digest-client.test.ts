@@ -3,8 +3,10 @@
 import { rmSync, truncateSync } from "node:fs";
 import { dirname } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
+import { CATALOG_NAME } from "../../../../src/engine/shared/content/round-file.ts";
 import { catalogOf } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
+import { catalogPath } from "../../../../src/engine/shared/tables/catalog.ts";
 import {
   Abandoned,
   type ControlledWorker,
@@ -22,6 +24,14 @@ const MIB = 1024 * 1024;
 const fileOf = ({ path }: TestLeader, name: string) => filesOf(path).get(name) as string;
 const idOf = ({ path }: TestLeader, name: string) =>
   catalogOf(path, true).find((row) => row.name === name)?.id;
+
+function digestOf(leader: TestLeader, name: string): string | null {
+  const snapshot = new ContentSnapshot(leader.path, []);
+  snapshot.open();
+  const { digests } = snapshot.read(snapshot.files.find((file) => file.name === name)!);
+  snapshot.close();
+  return digests?.all ?? null;
+}
 
 interface Round {
   readonly deep?: boolean;
@@ -135,4 +145,26 @@ test("a round reports a missing file as damaged, and an outdated one as unchecke
     damaged: ["lost"],
     unchecked: [expect.stringContaining('"old" was not checked: its file is outdated')],
   });
+});
+
+test("a database with a damaged table has no digest to vote with, and is reported as damaged", async () => {
+  const leader = leaderWith("bad", "good");
+  leader.core.close();
+  damageTable(fileOf(leader, "bad"));
+  expect([digestOf(leader, "bad"), digestOf(leader, "good")]).toEqual([null, expect.any(String)]);
+  expect(await readRound(leader, {})).toMatchObject({ damaged: ["bad"], unchecked: [] });
+});
+
+test("the catalog's digest covers the users, whatever their order", () => {
+  const leader = leaderWith();
+  leader.core.close();
+  const digestWith = (users: object) => {
+    withDatabaseFile(catalogPath(leader.path), {}, (file) =>
+      file.prepare("UPDATE balsa_meta SET settings = ?").run(JSON.stringify({ users })),
+    );
+    return digestOf(leader, CATALOG_NAME);
+  };
+  const digest = digestWith({ ada: "admin", bob: "read" });
+  expect(digestWith({ bob: "read", ada: "admin" })).toBe(digest);
+  expect(digestWith({ ada: "admin", bob: "admin" })).not.toBe(digest);
 });
