@@ -98,7 +98,9 @@ describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
       const synced = cluster.power
         ?.trace()
         .filter(({ fate, blocks }) => fate === "synced" && blocks > 0);
-      const sizes = synced?.filter(({ path }) => path === `node${away}/snapshots/incoming.db`);
+      const sizes = synced?.filter(({ path }) =>
+        path.startsWith(`node${away}/snapshots/databases-incoming/`),
+      );
       expect(sizes?.reduce((sum, { blocks }) => sum + blocks * 512, 0)).toBeGreaterThan(2_500_000);
       await cluster.cutPower({ seed, ...cut });
       await cluster.restart(...cluster.ids);
