@@ -382,6 +382,28 @@ describe("a round with several databases", () => {
     expect(scopes.at(-1)?.from).toBe(8);
   });
 
+  it("a database that a slow node has postponed is checked even if a later round has begun", () => {
+    read({ 7: "a", 8: "b" });
+    end(9);
+    const payload = contentCodec.encode({ index: 0, digest: "", from: 9 });
+    check.admit([{ ...write(9), payload }]);
+    reading?.opened({ index: 8, term: 1 });
+    end();
+    answer(3, { 7: "a" }, false, 8);
+    role = "leader";
+    expect(untilReading()).toBe(60_000);
+    expect(scopes.at(-1)?.from).toBe(8);
+  });
+
+  it("a file that could be read, but is damaged, has no vote", () => {
+    read({ 7: "a" });
+    reading?.damaged({ id: 7, name: "a", generation: 0, fault: null }, ["bad cell"]);
+    end();
+    answer(2, { 7: "b" }, true);
+    answer(3, { 7: "b" });
+    expect(events).toEqual(["a is damaged: bad cell"]);
+  });
+
   it("a skipped database is a problem until a later round has covered it", () => {
     read({ 7: "a" });
     reading?.unchecked(8, 'database "large" was not checked');

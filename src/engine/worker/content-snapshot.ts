@@ -24,7 +24,7 @@ import {
   unreadContent,
   walBytes,
 } from "../shared/content/round-file.ts";
-import { isSqliteError } from "../shared/sqlite/engine-fault.ts";
+import { isDamage, isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../shared/sqlite/extension-files.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../shared/tables/catalog.ts";
 import { decodeSettings } from "../shared/tables/cluster-settings.ts";
@@ -87,9 +87,18 @@ export class ContentSnapshot {
     this.next = rows[ROUND_DATABASES]?.id;
     for (const row of rows.slice(0, ROUND_DATABASES)) {
       const { id, name, generation, fault } = row;
-      const isTenant = tokens.canWrite(name) || catalog.isUntrusted(name) === true;
+      const isTenant = unlessDamaged(
+        () => tokens.canWrite(name) || catalog.isUntrusted(name) === true,
+      );
       const path = databasePath(this.#path, id);
-      add({ id, name, generation, fault: fault?.reason ?? null, path, isTenant });
+      add({
+        id,
+        name,
+        generation,
+        fault: fault?.reason ?? null,
+        path,
+        isTenant: isTenant !== false,
+      });
       const database = fault === null ? this.#openListed(row, path, at.index) : null;
       if (database !== null) this.#open.set(id, database);
     }
@@ -193,6 +202,16 @@ function begin(database: Database.Database): EntryId {
   const found = database.prepare<unknown[], EntryId>(select).get();
   if (found === undefined) throw new Error("balsa_meta is empty: this is not a Balsa database");
   return found;
+}
+
+/** Damage in the catalog must not end the round, which is what reports it. */
+function unlessDamaged<T>(read: () => T): T | null {
+  try {
+    return read();
+  } catch (error) {
+    if (isDamage(error)) return null;
+    throw error;
+  }
 }
 
 /** Returns the catalog's settings, which include the users, with all keys in a fixed order. */

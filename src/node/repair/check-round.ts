@@ -99,6 +99,10 @@ export class CheckRound {
     this.#events = events;
   }
 
+  get isDaily(): boolean {
+    return !this.#scope.isRequested;
+  }
+
   get isOpening(): boolean {
     return this.#state.kind === "opening";
   }
@@ -148,6 +152,8 @@ export class CheckRound {
         }
       },
       damaged: ({ id, name, generation, fault }, lines) => {
+        // A file that can be read to the end may still be damaged, and must not vote.
+        this.#digests.delete(id);
         this.#damage.push(...lines.map((line) => `database "${name}": ${line}`));
         if (this.isReading && fault === null)
           damaged({ id, name, generation, reason: lines[0] ?? "" });

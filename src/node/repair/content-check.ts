@@ -88,6 +88,8 @@ export class ContentCheck {
   #dueAtMs: number | null = null;
   /** The daily check's latest round once it has been read, and when the next one is due. */
   #previous: { readonly round: CheckRound; dueAtMs: number } | null = null;
+  /** The lowest id that another node has left for later, until a daily round begins there. */
+  #postponed = Number.POSITIVE_INFINITY;
   /** The latest rounds, oldest first. */
   readonly #rounds: CheckRound[] = [];
   /** The index of the latest round whose digests have been logged. */
@@ -134,7 +136,12 @@ export class ContentCheck {
 
   /** Handles digests from another node. A node that reaches the round later asks for them again. */
   received(from: NodeId, report: ContentReport): void {
-    this.#find(report)?.received(from, report);
+    const round = this.#find(report);
+    const next = round?.next;
+    round?.received(from, report);
+    // The report of a slow node can arrive after the following round has begun.
+    if (round?.isDaily === true && round.next !== undefined && round.next !== next)
+      this.#postponed = Math.min(this.#postponed, round.next);
   }
 
   /** Must be called periodically. */
@@ -148,14 +155,14 @@ export class ContentCheck {
     }
     if (contentCheckMs === 0) return;
     this.#dueAtMs ??= this.#nextAfter(0);
-    const from = this.#previous?.round.next;
-    const previous = from === undefined ? null : this.#previous;
+    const from = Math.min(this.#previous?.round.next ?? Number.POSITIVE_INFINITY, this.#postponed);
+    const previous = Number.isFinite(from) ? this.#previous : null;
     if (nowMs < (previous?.dueAtMs ?? this.#dueAtMs)) return;
     if (this.#reading().length > 0 || refuseCheck() !== null) return;
     const retryAtMs = nowMs + contentCheckMs * RETRY_FRACTION;
     if (previous === null) this.#dueAtMs = retryAtMs;
     else previous.dueAtMs = retryAtMs;
-    const scope = { from: from ?? CATALOG_ID, deep: false, isRequested: false };
+    const scope = { from: previous === null ? CATALOG_ID : from, deep: false, isRequested: false };
     this.#lead(scope, { done() {}, failed() {} });
   }
 
@@ -271,10 +278,11 @@ export class ContentCheck {
     return round;
   }
 
-  #began(round: CheckRound, { index, term }: EntryId, { isRequested }: RoundScope): void {
+  #began(round: CheckRound, { index, term }: EntryId, { from, isRequested }: RoundScope): void {
     const { contentCheckMs } = this.#parts;
     round.at = { index, term };
     if (isRequested || contentCheckMs === 0) return;
+    if (from <= this.#postponed) this.#postponed = Number.POSITIVE_INFINITY;
     this.#previous = null;
     this.#dueAtMs = this.#nextAfter(contentCheckMs / 2);
   }

@@ -15,9 +15,9 @@ export function addColumn(path: string, column: string): void {
 }
 
 /** Zeroes the root page of `t`. */
-export function damageTable(path: string): void {
+export function damageTable(path: string, name = "t"): void {
   const page = withDatabaseFile(path, {}, (file) =>
-    Number(file.prepare("SELECT rootpage FROM sqlite_schema WHERE name = 't'").pluck().get()),
+    Number(file.prepare("SELECT rootpage FROM sqlite_schema WHERE name = ?").pluck().get(name)),
   );
   writeFileSync(path, readFileSync(path).fill(0, (page - 1) * PAGE_BYTES, page * PAGE_BYTES));
 }

@@ -168,3 +168,15 @@ test("the catalog's digest covers the users, whatever their order", () => {
   expect(digestWith({ bob: "read", ada: "admin" })).toBe(digest);
   expect(digestWith({ ada: "admin", bob: "admin" })).not.toBe(digest);
 });
+
+test("damage in the catalog's index of tokens is reported, and does not end the round", async () => {
+  const leader = leaderWith("tenant");
+  const token = { sha256: "a".repeat(64), database: "tenant", expiresMs: 0 };
+  const { name, value } = databaseTokenSetting({ ...token, role: "write" });
+  leader.set(name, value);
+  leader.commit();
+  leader.core.close();
+  damageTable(catalogPath(leader.path), "balsa_token_database");
+  const { damaged, tables } = await readRound(leader, { deep: true });
+  expect([damaged, tables]).toEqual([[CATALOG_NAME], expect.arrayContaining(["tenant/t"])]);
+});
