@@ -155,7 +155,9 @@ export class Reinstatement {
       return row.appliedIndex;
     });
     if (fault === null) return;
-    const advice = `try another node's copy after balsa transfer --to ID, or restore the database (${runbookOf("DATABASE_BROKEN")})`;
+    const advice =
+      "try another node's copy after balsa transfer --to ID, " +
+      `or restore the database (${runbookOf("DATABASE_BROKEN")})`;
     throw new BalsaError(
       "REFUSED",
       `the leader's copy of database "${row.name}" cannot be repaired: ${fault.reason}; ${advice}`,
