@@ -280,7 +280,8 @@ test("a replay keeps the generated id, time and random value that the caller has
     (await cluster.killLeader()).start();
     return row;
   });
-  expect(await db.prepare("SELECT * FROM item ORDER BY id").all()).toEqual([seen, await waiting]);
+  const rows = [seen, await waiting];
+  expect(await db.prepare("SELECT * FROM item ORDER BY id").all()).toEqual(rows);
   expect(await db.prepare("SELECT * FROM added").all()).toEqual([{ x: 1 }]);
 });
 
