@@ -32,14 +32,16 @@ afterEach(closeEverything);
 
 test("the leader hands over before it is removed, unless the change would be refused", async () => {
   const { id, configurationIndex } = node.current;
-  const members = node.current.members.flatMap((member) => [member, { ...member, id: id + 1 }]);
+  const members = node.current.members.flatMap((member) =>
+    [0, 1, 2].map((at) => ({ ...member, id: id + at, connected: true })),
+  );
   node.current = { ...node.current, members };
-  const transfers: number[] = [];
-  node.onTransfer = (_call, sink) => sink.done(transfers.push(node.changes.length));
-  const steps = [{ kind: "remove", id }] as const;
+  const transfers: object[] = [];
+  node.onTransfer = ({ to }, sink) => sink.done(transfers.push({ to, after: node.changes.length }));
+  const steps = [id + 1, id].map((id) => ({ kind: "remove", id }) as const);
   await admin.changeMembers({ steps, expected: configurationIndex + 1 });
   await admin.changeMembers({ steps });
-  expect(transfers).toEqual([1]);
+  expect(transfers).toEqual([{ to: id + 2, after: 1 }]);
 });
 
 test("a membership change reaches the node with all its steps and returns the new index", async () => {

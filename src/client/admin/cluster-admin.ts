@@ -214,13 +214,16 @@ export class ClusterAdmin {
     });
     const request = { steps: wire, expected };
     const added = wire.filter(({ kind }) => kind === "add");
-    const removed = wire.length === 1 && wire[0]?.kind === "remove" ? wire[0].id : null;
-    const leader = added.length === 0 && removed === null ? null : await this.leader();
+    const removed = wire.filter(({ kind }) => kind === "remove").map(({ id }) => id);
+    const leader = added.length + removed.length === 0 ? null : await this.leader();
     const ids = leader?.members.map(({ id }) => id) ?? [];
     const isCurrent = expected === undefined || expected === leader?.configurationIndex;
     // A transfer lets open transactions finish. If it fails, the leader can still remove itself.
-    if (leader?.id === removed && isCurrent && ids.length > 1)
-      await this.transferLeadership().catch(() => {});
+    if (leader !== null && removed.includes(leader.id) && isCurrent) {
+      const remaining = leader.members.filter(({ id }) => !removed.includes(id));
+      const successor = remaining.find(({ role, connected }) => role === "voter" && connected);
+      if (successor !== undefined) await this.transferLeadership(successor.id).catch(() => {});
+    }
     // A node started with --join knows no member yet. One started with --peers does, so this call
     // may fail.
     const introduce = async (step: MemberStep) => {
