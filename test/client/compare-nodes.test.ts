@@ -77,6 +77,15 @@ test("a round that a node has skipped is repeated, but only twice", async () => 
   await expect(skipping(3)).rejects.toThrow("node 2 cannot be compared: busy");
 });
 
+test("a skipped round is repeated only when the other nodes have finished reading it", async () => {
+  let polls = 0;
+  await read((node, index) => {
+    if (index > 1) return { state: "done" };
+    return { state: node === 2 ? "skipped" : ++polls < 3 ? "reading" : "waiting" };
+  });
+  expect(polls).toBe(3);
+});
+
 test("a comparison fails if a node is unreachable, or never reaches the round", async () => {
   await expect(read(() => ({ state: "done" }), "no response")).rejects.toThrow(
     "node 2 cannot be compared: no response",

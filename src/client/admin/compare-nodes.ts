@@ -73,7 +73,10 @@ export async function readContents(
   return [...contents.values()].sort((one, other) => one.node - other.node);
 }
 
-/** Polls the nodes until all of them are done, or one has skipped the round. */
+/**
+ * Polls the nodes until all of them are done, or one has skipped the round and none is reading.
+ * A node reads only two rounds at a time, so an earlier retry could be refused.
+ */
 async function awaitResults(
   routes: ReadonlyMap<number, NodeRoute>,
   ask: (route: NodeRoute) => Promise<CheckResultResponse>,
@@ -95,8 +98,8 @@ async function awaitResults(
     signal?.throwIfAborted();
     await Promise.all([...routes].map(poll));
     const pending = [...results].filter(([, { state }]) => state !== "done");
-    if (pending.length === 0 || pending.some(([, { state }]) => state === "skipped"))
-      return results;
+    const states = new Set(pending.map(([, { state }]) => state));
+    if (states.size === 0 || (states.has("skipped") && !states.has("reading"))) return results;
     if (performance.now() - readingAtMs > deadlineMs) {
       const lines = pending.map(
         ([node, { reason }]) => `node ${node} cannot be compared: ${reason}`,
