@@ -514,3 +514,13 @@ describe("a round that balsa verify requests", () => {
     expect(sent.map(({ to }) => to)).toEqual([2, 3]);
   });
 });
+
+it.each([
+  [[1, 2], true],
+  [[1, 2, 3], false],
+])("with the voters %j, whether a check looks for corruption is %s", (voters, deep) => {
+  role = "leader";
+  begin(voters);
+  untilReading();
+  expect(scopes).toMatchObject([{ deep }]);
+});

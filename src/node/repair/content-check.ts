@@ -22,6 +22,7 @@ import type { ContentCodec, ContentStep } from "../../ports/engine.ts";
 import type { BeginCall, BeginCheckSink } from "../../ports/node-service.ts";
 import type { DigestScope } from "../../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
+import { voterIds } from "../../raft/quorum.ts";
 import type { CheckResultResponse, ContentReport } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
@@ -192,8 +193,11 @@ export class ContentCheck {
 
   // --- taking the snapshots ----------------------------------------------------------------------
 
-  #lead(scope: RoundScope, sink: BeginCheckSink): void {
+  #lead(requested: RoundScope, sink: BeginCheckSink): void {
     const { writes, raft, contents, environment } = this.#parts;
+    // Two voters cannot outvote a damaged file, so each must find its own damage.
+    const deep = requested.deep || voterIds(raft.status().configuration).length === 2;
+    const scope = { ...requested, deep };
     const timer = environment.after(BEGIN_MS_MAX, () => round.skip("it took too long to begin"));
     let hold: { cancel(): void } | undefined;
     const opened = () => {
