@@ -320,7 +320,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
 
   #readTerms(statement: Uint8Array, options: ResolvedCallOptions): ReadTerms {
     const { deadlineMs, signal, clientAddress, observed, integers, raw, writeOptions } = options;
-    noteOuterRead(this, options);
+    const after = noteOuterRead(this, options);
     const request = this.#query(statement, options);
     const bytes = statement.length + CALL_BYTES;
     const now = performance.now();
@@ -335,6 +335,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       integers,
       raw,
       writeOptions,
+      after,
     };
   }
 
@@ -431,9 +432,18 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     count(call, 1);
     this.#deadlines.add(call);
     if (isQueued(call) && call.session === null) this.#writes.of(call).add(call);
-    else if (this.local === null || call.link !== this.routes.home) this.#dispatch(call);
-    else this.local.serve(call, () => this.#dispatch(call));
+    else if (call.after === null) this.#start(call);
+    else
+      call.after.then(
+        () => call.settled || this.#start(call),
+        (error: BalsaError) => call.settled || this.#fail(call, error),
+      );
     return call;
+  }
+
+  #start(call: Call): void {
+    if (this.local === null || call.link !== this.routes.home) this.#dispatch(call);
+    else this.local.serve(call, () => this.#dispatch(call));
   }
 
   #admit(call: Call): BalsaError | SqlError | null {
@@ -465,7 +475,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const connection =
       call instanceof TransactionStepCall ? call.begin.connection : link.route(call);
     if (connection === null) {
-      if (call instanceof TransactionStepCall) return this.#settleLost(call);
+      if (call instanceof TransactionStepCall)
+        return this.#fail(call, new BalsaError("TRANSACTION_ABORTED", "the transaction has ended"));
       link.parked.add(call);
       return this.routes.parked(call);
     }
@@ -477,9 +488,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   /** Fails a step that was never sent because its transaction has ended. */
-  #settleLost(call: TransactionStepCall): void {
+  #fail(call: Call, error: BalsaError): void {
     this.#settle(call);
-    call.fail(new BalsaError("TRANSACTION_ABORTED", "the transaction has ended"));
+    call.fail(error);
   }
 
   answered(call: Call): void {

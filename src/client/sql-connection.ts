@@ -24,6 +24,7 @@ import { HeldTransaction } from "./transaction/held-transaction.ts";
 import { takeOptimisticOptions } from "./transaction/optimistically.ts";
 import { opensSavepoint, Savepoints } from "./transaction/savepoints.ts";
 import type { Transaction } from "./transaction/transaction.ts";
+import type { OuterReadGuard } from "./transaction/transaction-scope.ts";
 
 /** The state of a connection whose history is unknown. */
 const NO_STATE: ConnectionState = { rowid: null, changes: null, keys: "default" };
@@ -191,9 +192,9 @@ export class SqlConnection {
     if (this.#attempts !== undefined) this.#attempts.mayRetry = false;
   }
 
-  /** Prevents a replay of the transaction, because its callback has read outside of it. */
-  preventReplay(): void {
-    this.#open?.preventReplay();
+  /** The guard of the open transaction, if there is one. */
+  get outerReadGuard(): OuterReadGuard | undefined {
+    return this.#open?.outerReadGuard;
   }
 
   /**

@@ -221,6 +221,15 @@ test("a transaction fails if it reads through the outer client while its replay 
   await expect(transaction).rejects.toMatchObject({ ...ABORTED, facts: { reason: "outerRead" } });
 });
 
+test("a read through the outer client fails in an optimistic transaction, unless it is stale", async () => {
+  const optimistic = { locking: "optimistic" } as const;
+  for (const [name, read] of Object.entries(OUTER_READS)) {
+    const transaction = db.transaction(async () => void (await read()), optimistic);
+    if (name === "a stale read") await transaction;
+    else await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
+  }
+});
+
 test("a transaction is replayed after a read of another database through the outer client", async () => {
   await db.transaction(async (tx) => {
     await tx.exec("LOCK");

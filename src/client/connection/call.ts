@@ -162,6 +162,11 @@ export abstract class Call implements Carried {
     return undefined;
   }
 
+  /** A promise that must resolve before the call is sent, or null. */
+  get after(): Promise<void> | null {
+    return null;
+  }
+
   /** The consistency of a read, or null for a write. */
   get readConsistency(): Consistency | null {
     return null;

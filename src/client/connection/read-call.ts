@@ -28,6 +28,8 @@ export interface ReadTerms extends CallTerms {
   readonly integers: IntegerMode;
   /** Whether rows are arrays of values. */
   readonly raw: boolean;
+  /** See `noteOuterRead`. */
+  readonly after: Promise<void> | null;
 }
 
 export abstract class ReadCall extends Call {
@@ -51,6 +53,10 @@ export abstract class ReadCall extends Call {
     super(owner, terms);
     this.terms = terms;
     this.consistency = terms.request.consistency;
+  }
+
+  override get after(): Promise<void> | null {
+    return this.terms.after;
   }
 
   get request(): ReadTerms["request"] {

@@ -104,6 +104,7 @@ export class HeldSteps implements TransactionSteps {
   #isReplayable = true;
   /** Whether the function has read the database outside the transaction. */
   #hasOuterRead = false;
+  #locked: Promise<void> | null = null;
   /** Null before the first step and after the end. */
   #attempt: Attempt | null = null;
   #begin: TransactionBeginCall | null = null;
@@ -155,6 +156,12 @@ export class HeldSteps implements TransactionSteps {
     this.#hasOuterRead = true;
     // Until a replay has opened, the transaction has no lock that could protect the read.
     if (this.#loss !== null && this.#attempt?.open === null) this.#endUnchecked(this.#loss);
+  }
+
+  lock(): Promise<void> {
+    // The leader answers an empty step only when the writes before the transaction have committed.
+    this.#locked ??= this.step("run").then(() => {});
+    return this.#locked;
   }
 
   #endUnchecked(loss: BalsaError): void {

@@ -10,6 +10,7 @@ import type { Database } from "../database.ts";
 import { ROLLED_BACK } from "../diagnostics.ts";
 import type { TransactionOptions } from "../options.ts";
 import type { Transaction } from "./transaction.ts";
+import type { OuterReadGuard } from "./transaction-scope.ts";
 
 type End = "commit" | "rollback";
 
@@ -69,9 +70,8 @@ export class HeldTransaction {
     }
   }
 
-  /** See `Transaction.preventReplay`. */
-  preventReplay(): void {
-    this.#tx.preventReplay();
+  get outerReadGuard(): OuterReadGuard {
+    return this.#tx.outerReadGuard;
   }
 
   /** Commits the transaction. If the commit fails, the transaction has ended too. */

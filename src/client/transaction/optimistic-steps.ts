@@ -121,6 +121,16 @@ export class OptimisticSteps implements TransactionSteps {
     if (!this.isEmpty) await this.#parts.send(await this.finish("rollback"));
   }
 
+  /** There is no lock to lose, and a stale read expects no protection. */
+  preventReplay(): void {}
+
+  lock(): Promise<void> {
+    const message =
+      "a read through db inside an optimistic db.transaction has no lock and cannot be validated: " +
+      'use the tx that the function receives, or { consistency: "stale" } if that is intended';
+    return Promise.reject(new BalsaError("NESTED_CALL", message));
+  }
+
   /** Records the final rowids from the commit's result. */
   committed(result: Uint8Array): void {
     const { rowids } = decodeOptimisticResult(result);

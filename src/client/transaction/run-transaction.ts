@@ -40,8 +40,9 @@ export async function runTransaction<T>(
   options: ResolvedTransactionOptions,
 ): Promise<T> {
   checkFunction(run);
-  if (options.readOnly) noteOuterRead(client, options.call);
-  else refuseInside(client, "a transaction", options.call);
+  if (!options.readOnly) refuseInside(client, "a transaction", options.call);
+  const locked = options.readOnly ? noteOuterRead(client, options.call) : null;
+  if (locked !== null) await locked;
   const { tracker } = options.call;
   if (tracker === undefined) return runAttempts(client, run, options);
   const deferring: Run<T> = (tx) => tx.exec("PRAGMA defer_foreign_keys = ON").then(() => run(tx));

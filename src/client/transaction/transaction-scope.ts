@@ -12,12 +12,23 @@ import type { Consistency } from "../../model/statement.ts";
 /** The options of a call that may be inside a transaction. */
 type InnerCall = Parameters<typeof databaseNameOf>[0] & { readonly consistency: Consistency };
 
+/** Protects a transaction against a read that its function makes outside of it. */
+export interface OuterReadGuard {
+  /** Makes the transaction fail instead of being replayed if it loses its lock. */
+  preventReplay(): void;
+  /**
+   * Resolves once the transaction has its lock and all earlier writes have committed, so that the
+   * data cannot change between a read that starts then and the commit. It rejects with
+   * NESTED_CALL if the transaction is optimistic.
+   */
+  lock(): Promise<void>;
+}
+
 interface Scope {
   /** The client that owns the transaction, or null if the scope only points to `outer`. */
   readonly client: object | null;
   readonly database?: string;
-  /** See `TransactionSteps.preventReplay`. */
-  readonly preventReplay?: () => void;
+  readonly guard?: OuterReadGuard;
   isOpen: boolean;
   outer: Scope | undefined;
 }
@@ -28,10 +39,10 @@ const scopes = new AsyncLocalStorage<Scope | undefined>();
 export async function runInScope<T>(
   client: object,
   database: string,
-  preventReplay: () => void,
+  guard: OuterReadGuard,
   run: () => Promise<T>,
 ): Promise<T> {
-  const scope: Scope = { client, database, preventReplay, isOpen: true, outer: scopes.getStore() };
+  const scope: Scope = { client, database, guard, isOpen: true, outer: scopes.getStore() };
   try {
     return await scopes.run(scope, run);
   } finally {
@@ -104,16 +115,25 @@ const warned = new WeakSet<object>();
  * Handles a read through `db`. Inside a transaction on the same database, nothing but the
  * transaction's lock can protect its result, so the transaction must fail if it loses that lock.
  * The first such read that is not stale also emits a process warning.
+ *
+ * @returns a promise that the read must wait for, or null
  */
-export function noteOuterRead(client: object, options: InnerCall): void {
+export function noteOuterRead(client: object, options: InnerCall): Promise<void> | null {
   const scope = enclosing(client);
-  if (scope?.database !== databaseNameOf(options)) return;
-  scope.preventReplay?.();
-  if (options.consistency === "stale" || warned.has(client)) return;
+  if (scope?.guard === undefined || scope.database !== databaseNameOf(options)) return null;
+  scope.guard.preventReplay();
+  if (options.consistency === "stale") return null;
+  if (!warned.has(client)) warnOfOuterRead();
   warned.add(client);
+  const locked = scope.guard.lock();
+  // An iterator may never be started.
+  locked.catch(() => {});
+  return locked;
+}
+
+function warnOfOuterRead(): void {
   const message =
     "a read through db inside db.transaction is not part of the transaction: it misses the transaction's writes, " +
-    "another write may change its result before the commit, and a failover may abort it: " +
-    'use the tx that the function receives, or { consistency: "stale" } if that is intended';
+    'and a failover may abort it: use the tx that the function receives, or { consistency: "stale" } if that is intended';
   process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_READ_OUTSIDE_TRANSACTION" });
 }

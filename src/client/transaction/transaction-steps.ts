@@ -7,6 +7,7 @@ import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import type { Served } from "../connection/served.ts";
 import type { StepRowids } from "./rowids.ts";
+import type { OuterReadGuard } from "./transaction-scope.ts";
 
 export interface StepResponse {
   /** Encoded balsa.v1.BatchResult. */
@@ -18,7 +19,7 @@ export interface StepResponse {
   readonly rowids: StepRowids | null;
 }
 
-export interface TransactionSteps {
+export interface TransactionSteps extends OuterReadGuard {
   readonly served: Served;
   /**
    * Executes a step; steps take effect in call order. `batch` is an encoded balsa.v1.Batch for
@@ -30,11 +31,6 @@ export interface TransactionSteps {
    * rejects otherwise.
    */
   rollback(): Promise<void>;
-  /**
-   * Makes the transaction fail instead of being replayed if it loses its lock. Absent if it has no
-   * lock.
-   */
-  preventReplay?(): void;
 }
 
 export interface TransactionEnds {

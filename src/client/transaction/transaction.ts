@@ -27,7 +27,7 @@ import { toExecResult } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
 import { endingError } from "./transaction-call.ts";
-import { runInScope } from "./transaction-scope.ts";
+import { type OuterReadGuard, runInScope } from "./transaction-scope.ts";
 import { TransactionStatement } from "./transaction-statement.ts";
 import { notAwaited, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
 
@@ -217,9 +217,9 @@ export class Transaction {
     }
   }
 
-  /** Makes the transaction fail instead of being replayed if it loses its lock. @internal */
-  preventReplay(): void {
-    this.#shared.steps.preventReplay?.();
+  /** @internal */
+  get outerReadGuard(): OuterReadGuard {
+    return this.#shared.steps;
   }
 
   /** Runs the function and then closes this object to further calls. @internal */
@@ -229,7 +229,7 @@ export class Transaction {
     try {
       const result = await (options.readOnly
         ? call()
-        : runInScope(client, this.databaseName, () => this.preventReplay(), call));
+        : runInScope(client, this.databaseName, this.outerReadGuard, call));
       if (!this.#isNesting) {
         await this.#savepoints.end("release");
         return result;

@@ -861,7 +861,7 @@ export interface StepRequest {
   /** id of the transaction's BeginRequest */
   readonly transaction: number;
   readonly step: StepKind;
-  /** Encoded balsa.v1.Batch: set for RUN */
+  /** Encoded balsa.v1.Batch: set for RUN; an empty one only waits for all earlier writes to commit */
   readonly batch: Uint8Array;
   readonly timeoutMs: number;
 }

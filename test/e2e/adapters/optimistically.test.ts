@@ -267,6 +267,26 @@ it.each([
   await expect(tool.optimistically(run, RETRIES)).rejects.toMatchObject({ code: "NESTED_CALL" });
 });
 
+it.each([
+  ["Kysely", kysely],
+  ["Knex", onKnex],
+  ["Prisma", prisma],
+])("a read through the outer %s client cannot lose an update", async (_name, open) => {
+  const increment = async (tool: Tool, afterStatement: boolean) => {
+    for (let round = 0; round < 10; round += 1) {
+      await tool.transaction(async (send) => {
+        if (afterStatement) await send("UPDATE counter SET n = n");
+        await send(`UPDATE counter SET n = ${(await read(tool.send)) + 1}`);
+      });
+    }
+  };
+  await Promise.all([true, true, false].map(async (late) => increment(await open(), late)));
+  expect(await counter()).toBe(30);
+  const tool = await open();
+  const optimistic = tool.optimistically(async () => await read(tool.send), RETRIES);
+  await expect(optimistic).rejects.toMatchObject({ code: "NESTED_CALL" });
+});
+
 it("a callback that has started a write through the outer Prisma client is not rerun", async () => {
   const tool = await prisma();
   const writes: Promise<unknown>[] = [];

@@ -266,6 +266,8 @@ export class TransactionExecutor {
     invariant(context !== null, `${step.kind}: a transaction is open`);
     switch (step.kind) {
       case "run":
+        // An empty step waits until other connections can see the writes before the transaction.
+        if (step.batch.length === 0) return uncommitted === "none" ? DONE : NEEDS_COMMIT;
         if (uncommitted !== "none" && !this.#mayRunEarly(step.batch)) return NEEDS_COMMIT;
         return this.#runNext(step.batch, this.#takeEarlierTime(context) ?? timeMs);
       case "commit": {

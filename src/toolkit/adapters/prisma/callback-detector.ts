@@ -11,6 +11,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
 import { routeOf } from "../../../client/sql-text.ts";
+import type { OuterReadGuard } from "../../../client/transaction/transaction-scope.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { clearTimeout, nextTick, nextTurn, performance, setInterval } from "../../../std/timers.ts";
 
@@ -36,7 +37,11 @@ const POLL_MS = 100;
  * `idleSince` is when the transaction's last statement finished, or Infinity while a statement is
  * running.
  */
-type Transaction = { readonly idleSince: number; preventRetry(): void; preventReplay(): void };
+interface Transaction {
+  readonly idleSince: number;
+  readonly outerReadGuard: OuterReadGuard | undefined;
+  preventRetry(): void;
+}
 
 /** The callback of an interactive transaction. */
 interface Callback {
@@ -129,10 +134,15 @@ export class CallbackDetector {
 
   /**
    * Prevents the replay of a transaction whose callback has started a query on the outer client.
+   * @returns a promise that a read must wait for
    */
-  noteOuterQuery(): void {
-    for (const [transaction, callback] of this.#open)
-      if (openCallbacks().includes(callback)) transaction.preventReplay();
+  noteOuterQuery(sql: string): Promise<void> | undefined {
+    for (const [{ outerReadGuard }, callback] of this.#open) {
+      if (!openCallbacks().includes(callback)) continue;
+      outerReadGuard?.preventReplay();
+      if (routeOf(sql) === "read") return outerReadGuard?.lock();
+    }
+    return undefined;
   }
 
   /**

@@ -3,6 +3,7 @@
 import { ConnectionTracker } from "../../../client/connection-tracker.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
 import { SqlConnection } from "../../../client/sql-connection.ts";
+import type { OuterReadGuard } from "../../../client/transaction/transaction-scope.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
@@ -117,8 +118,8 @@ class PrismaConnection extends Queryable {
     tracker.order.guardRead = (writes) => callbacks.guardRead(writes);
     super((sql, args) => {
       callbacks.checkWrite(sql);
-      callbacks.noteOuterQuery();
-      return executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
+      const execute = () => executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
+      return callbacks.noteOuterQuery(sql)?.then(execute) ?? execute();
     }, format);
     this.#callbacks = callbacks;
     this.#db = db;
@@ -177,8 +178,8 @@ class PrismaTransaction extends Queryable {
     this.#connection.preventRetry();
   }
 
-  preventReplay(): void {
-    this.#connection.preventReplay();
+  get outerReadGuard(): OuterReadGuard | undefined {
+    return this.#connection.outerReadGuard;
   }
 
   commit(): Promise<void> {

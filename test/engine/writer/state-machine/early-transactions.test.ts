@@ -69,6 +69,15 @@ test.each([
   },
 );
 
+test("an empty step waits for SQLite to commit the preceding writes, and logs nothing", () => {
+  const leader = leaderThatKnows();
+  leader.run("INSERT INTO a(v) VALUES (1)");
+  leader.begin(first(SHORT[0]));
+  expect(leader.transact({ kind: "run", batch: new Uint8Array(0) }).kind).toBe("answer");
+  expect(leader.blockedSteps).toBe(1);
+  expect(leader.transact("commit").kind).toBe("answer");
+});
+
 test("a transaction with many results waits for SQLite to commit the preceding writes", () => {
   const leader = leaderThatKnows();
   leader.run("INSERT INTO a(v) VALUES (1)");
