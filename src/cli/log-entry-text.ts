@@ -8,8 +8,8 @@ import { messageOf } from "../std/error-message.ts";
 import { unreachable } from "../std/invariant.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { recordReplacer } from "../wire/configuration-codec.ts";
-import type { Command, TransactionAction } from "../wire/generated/messages.ts";
-import { decodeCommand } from "../wire/log-codec.ts";
+import type { LoggedStep } from "../wire/generated/messages.ts";
+import { decodeCommand, stepsOfPart } from "../wire/log-codec.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
 import { cellText, jsonText } from "./cell.ts";
 
@@ -22,7 +22,7 @@ type SqliteValue = null | bigint | number | string | Uint8Array;
 export function entryText(entry: Entry, onUndecodable = (): void => {}): string {
   const head = `${entry.index} term ${entry.term} ${entry.kind}`;
   try {
-    if (entry.kind === "command") return `${head} ${commandText(decodeCommand(entry.payload))}`;
+    if (entry.kind === "command") return `${head} ${commandText(entry.payload)}`;
     if (entry.kind === "configuration")
       return `${head} ${changeText(knownChange(entry.payload))}\n`;
     return `${head}\n`;
@@ -32,7 +32,8 @@ export function entryText(entry: Entry, onUndecodable = (): void => {}): string 
   }
 }
 
-function commandText({ timeMs, session, sequence, user, writeOptions, action }: Command): string {
+function commandText(payload: Uint8Array): string {
+  const { timeMs, session, sequence, user, writeOptions, action } = decodeCommand(payload);
   const sender = user === ANONYMOUS ? "" : ` user ${user}`;
   const name = writeOptions?.database;
   const database = isMain(name) || name === CATALOG ? "" : ` database ${name}`;
@@ -46,8 +47,11 @@ function commandText({ timeMs, session, sequence, user, writeOptions, action }: 
     case "transaction": {
       const what =
         action.procedure === undefined ? "transaction" : `procedure ${cellText(action.procedure)}`;
-      return `${time} ${owner} ${what}\n${statementsOf(action).map(statementText).join("")}`;
+      const parts = action.parts === undefined ? "" : `, after its ${action.parts} parts`;
+      return `${time} ${owner} ${what}${parts}\n${statementsOf(action.steps).map(statementText).join("")}`;
     }
+    case "part":
+      return `part of a transaction\n${statementsOf(stepsOfPart(payload)).map(statementText).join("")}`;
     case "openSession":
       return `${time} opens a session\n`;
     case "resolveTransaction":
@@ -72,7 +76,7 @@ function commandText({ timeMs, session, sequence, user, writeOptions, action }: 
 }
 
 /** Returns the statements in a transaction's log entry. Reads are not logged. */
-function statementsOf({ steps }: TransactionAction): readonly BoundStatement[] {
+function statementsOf(steps: readonly LoggedStep[]): readonly BoundStatement[] {
   return steps.flatMap((step) => {
     return step.kind === "run" && step.batch.length > 0 ? decodeBatch(step.batch).statements : [];
   });
@@ -147,6 +151,7 @@ function detailJson({ kind, payload }: Entry): string {
     acknowledgedThrough,
     action: action.kind,
     procedure,
+    parts: action.kind === "transaction" ? action.parts : undefined,
   };
   const facts = `,${JSON.stringify(context).slice(1, -1)}`;
   switch (action.kind) {
@@ -155,7 +160,9 @@ function detailJson({ kind, payload }: Entry): string {
       return `${facts},"script":${script},"statements":[${statements.map(statementJson)}]`;
     }
     case "transaction":
-      return `${facts},"statements":[${statementsOf(action).map(statementJson)}]`;
+      return `${facts},"statements":[${statementsOf(action.steps).map(statementJson)}]`;
+    case "part":
+      return `,"action":"part","statements":[${statementsOf(stepsOfPart(payload)).map(statementJson)}]`;
     case "setting":
       return `${facts},"setting":${JSON.stringify(action.setting)}`;
     case "content":

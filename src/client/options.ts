@@ -76,7 +76,8 @@ export interface CallOptions {
   readonly idleMs?: number | undefined;
   /**
    * How long a transaction may stay open, including any replays, in milliseconds. Default 30,000,
-   * minimum 1. The nodes limit it to their `--transaction-total-ms`.
+   * minimum 1. The nodes limit it to their `--transaction-total-ms`. Unless it is read-only, each
+   * MiB that it sends restarts this time, and adds a second to its commit's deadline.
    */
   readonly totalMs?: number | undefined;
 }

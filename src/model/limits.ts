@@ -8,6 +8,11 @@ export interface Limits {
    * MiB log entry limit.
    */
   readonly requestBytes: number;
+  /**
+   * Maximum total size of the statements and parameters that a pessimistic transaction writes, in
+   * bytes. Each call counts 32 bytes more.
+   */
+  readonly transactionBytes: number;
   /** Maximum size of a single text or blob value, in bytes. */
   readonly valueBytes: number;
   /** Maximum size of a statement's or script's SQL text, in bytes. */
@@ -41,18 +46,26 @@ const MIB = 1024 * 1024;
 /** The maximum size of a log entry's payload. Nodes and archives need not accept a larger one. */
 export const ENTRY_BYTES_MAX = 8 * MIB;
 
+/** The size that a step of a transaction counts for, excluding its batch. */
+export const STEP_BYTES = 32;
+
+/** A larger transaction is logged in parts of this size. A part can exceed it by one step. */
+export const PART_BYTES = MIB;
+
 /** SQLite's limit on the parameters of a statement. */
 export const PARAMETERS_MAX = 32_766;
 
 /** The highest values that the limits can be set to. */
 export const LIMITS_MAX: Readonly<Partial<Limits>> = {
   requestBytes: ENTRY_BYTES_MAX - 64 * 1024,
+  transactionBytes: 2048 * MIB,
   resultBytes: 128 * MIB,
   parameters: PARAMETERS_MAX,
 };
 
 export const DEFAULT_LIMITS: Limits = {
   requestBytes: 7 * MIB,
+  transactionBytes: 256 * MIB,
   valueBytes: 6 * MIB,
   statementBytes: 1 * MIB,
   statements: 10_000,
@@ -63,6 +76,28 @@ export const DEFAULT_LIMITS: Limits = {
   pendingBytes: 64 * MIB,
   memoryBytes: 512 * MIB,
 };
+
+/** The memory that a writer needs without a transaction, and for each byte of one. */
+const WRITER_BYTES = 128 * MIB;
+const MEMORY_PER_BYTE = 1.5;
+
+/**
+ * Completes the two limits that depend on each other, because a writer keeps a transaction's
+ * statements in memory.
+ * @param hostBytes the default of `memoryBytes` on this machine
+ */
+export function withMemoryLimits(given: Partial<Limits>, hostBytes: number): Partial<Limits> {
+  const neededBytes = WRITER_BYTES + MEMORY_PER_BYTE * (Number(given.transactionBytes) || 0);
+  const { memoryBytes = Math.ceil(Math.max(hostBytes, neededBytes)) } = given;
+  const fitting = Math.floor((memoryBytes - WRITER_BYTES) / MEMORY_PER_BYTE) || 0;
+  const {
+    transactionBytes = Math.min(
+      DEFAULT_LIMITS.transactionBytes,
+      Math.max(ENTRY_BYTES_MAX, fitting),
+    ),
+  } = given;
+  return { ...given, memoryBytes, transactionBytes };
+}
 
 /**
  * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts.

@@ -1,12 +1,40 @@
 /** Reasons for the end of an interactive transaction that both the leader and the client use. */
 
 import { BalsaError, type Failure, failure } from "./errors.ts";
+import { PART_BYTES, STEP_BYTES } from "./limits.ts";
 
 /**
  * The `facts.reason` of a transaction that was rolled back because the leader's writer crashed or
  * was replaced.
  */
 export const WRITER_EXITED = "the writer process exited";
+
+/** The time that a commit gets, in addition to its deadline, to replicate each MiB. */
+const COMMIT_MS_PER_PART = 1_000;
+
+/**
+ * The size of the steps that a transaction has sent. Its time limits grow with it, so that they
+ * stop a slow transaction but not a large one.
+ */
+export class TransactionSize {
+  bytes = 0;
+
+  /** @returns true if the step completes another MiB, which starts `totalMs` again */
+  add(batch: Uint8Array): boolean {
+    const before = this.#parts;
+    this.bytes += STEP_BYTES + batch.length;
+    return this.#parts > before;
+  }
+
+  /** How much longer than its deadline the commit may take. */
+  get commitMs(): number {
+    return this.#parts * COMMIT_MS_PER_PART;
+  }
+
+  get #parts(): number {
+    return Math.floor(this.bytes / PART_BYTES);
+  }
+}
 
 export function totalTimeout(totalMs: number): BalsaError {
   const limit = "totalMs, at most --transaction-total-ms";

@@ -71,7 +71,8 @@ export interface NodeOptions {
   /** Maximum idle time of an interactive transaction. Default 30,000, range 1 to 86,400,000. */
   readonly transactionIdleMs?: number;
   /**
-   * Maximum total duration of an interactive transaction. Default 120,000, range 1 to 86,400,000.
+   * Maximum duration of an interactive transaction, for each MiB that it sends. Default 120,000,
+   * range 1 to 86,400,000.
    */
   readonly transactionTotalMs?: number;
   /**

@@ -29,6 +29,8 @@ export type ExecuteOutcome =
       readonly kind: "proposal";
       readonly payload: Uint8Array;
       readonly result: Uint8Array;
+      /** The entries that must directly precede `payload`, if it ends a large transaction. */
+      readonly parts?: readonly Uint8Array[];
       /** A warning for the node to log. */
       readonly warning?: string;
       /**
@@ -211,7 +213,8 @@ export interface WriterEvents {
   executed(id: number, outcome: ExecuteOutcome): void;
   /**
    * SQLite has committed the entries from one `apply` call, up to `last`. After a mismatch, only
-   * earlier entries are committed.
+   * earlier entries are committed. Otherwise, any later ones are parts of a transaction, which the
+   * writer keeps until it receives the entry that follows them.
    */
   applied(last: EntryId, mismatch: DigestMismatch | null): void;
   committed(last: EntryId): void;

@@ -19,7 +19,7 @@ import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
-import { DEFAULT_LIMITS } from "../model/limits.ts";
+import { DEFAULT_LIMITS, withMemoryLimits } from "../model/limits.ts";
 import type { Problem } from "../model/problems.ts";
 import { checkOptions, type NodeConfig, type NodeOptions } from "../node/config.ts";
 import { holdsEntry } from "../node/consensus/restore-raft.ts";
@@ -97,7 +97,7 @@ export async function openNode(
   options: ArchivingNodeOptions,
   parts: NetworkParts,
 ): Promise<RunningNode> {
-  const limits = { memoryBytes: defaultMemoryBytes(), ...options.limits };
+  const limits = withMemoryLimits(options.limits ?? {}, defaultMemoryBytes());
   const config = checkOptions({ ...options, limits }, ownEngineVersion());
   const store = storeOf(options);
   makeDirectory(config.dir);

@@ -3,8 +3,9 @@
 import { BalsaError } from "../model/errors.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
-import { CommandCodec } from "./generated/codecs.ts";
-import type { Command } from "./generated/messages.ts";
+import { NO_BYTES } from "./codec.ts";
+import { CommandCodec, TransactionActionCodec } from "./generated/codecs.ts";
+import type { Command, LoggedStep } from "./generated/messages.ts";
 import { COMMAND } from "./generated/tags.ts";
 import { malformed } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
@@ -37,7 +38,8 @@ export function encodeCommand(command: Command): Buffer {
 
 function versionOf({ untrusted, action }: Command): number {
   const isMarked = untrusted ?? (action.kind === "catalog" && action.change?.untrusted);
-  return isMarked === true ? 7 : COMMAND_VERSION_BASE;
+  const isChained = action.kind === "part" || partCountOf(action) > 0;
+  return isMarked === true || isChained ? 7 : COMMAND_VERSION_BASE;
 }
 
 /**
@@ -60,6 +62,39 @@ export function decodeCommand(bytes: Uint8Array): Command {
 }
 
 export function encodeNodeAction(action: NodeAction, database?: number): Buffer {
+  return encodeWithoutTime(action, database);
+}
+
+/** Encodes some steps of a large transaction as an entry of their own. */
+export function encodePart(steps: readonly LoggedStep[]): Buffer {
+  const transaction = TransactionActionCodec.encode({ steps, nowMs: 0, result: NO_BYTES });
+  return encodeWithoutTime({ kind: "part", transaction });
+}
+
+/** Whether a command was made by `encodePart`. One that cannot be decoded was not. */
+export function isPart(payload: Uint8Array): boolean {
+  try {
+    return !hasLogTime(payload) && decodeCommand(payload).action.kind === "part";
+  } catch {
+    return false;
+  }
+}
+
+/**
+ * Returns the steps of a part, or none for any other command.
+ * @throws BalsaError PROTOCOL
+ */
+export function stepsOfPart(payload: Uint8Array): readonly LoggedStep[] {
+  const { action } = decodeCommand(payload);
+  return action.kind === "part" ? TransactionActionCodec.decode(action.transaction).steps : [];
+}
+
+/** Returns how many of the preceding entries are parts of this action. */
+export function partCountOf(action: LoggedAction): number {
+  return action.kind === "transaction" ? (action.parts ?? 0) : 0;
+}
+
+function encodeWithoutTime(action: LoggedAction, database?: number): Buffer {
   const numbers = { timeMs: 0, seed: new Uint8Array(0), session: 0, sequence: 0 };
   return encodeCommand({
     ...numbers,

@@ -20,11 +20,17 @@ import { hasProblems } from "../../src/archive/verify.ts";
 import { runProgram } from "../../src/cli/program.ts";
 import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import { contentCodec, verdictCodec } from "../../src/engine/shared/ipc/node-actions.ts";
+import { databasePath } from "../../src/engine/shared/tables/catalog.ts";
+import {
+  endRollForward,
+  type RollForwardBatch,
+} from "../../src/engine/worker/roll-forward-jobs.ts";
 import { MAIN_ID } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import type { Command } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
+import { abandoningWorker } from "../engine/support/inline-worker.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 const ONLY_MAIN = { database: "main" };
@@ -97,6 +103,54 @@ describe("restore targets", () => {
       /later writes could/,
     );
     expect(await cluster.restore({ kind: "latest" })).toMatchObject({ index: 2 });
+  });
+});
+
+describe("a transaction that is logged as a chain", () => {
+  /** Commits three steps as entries 2 to 4, and archives each in an object of its own. */
+  async function archiveChain(): Promise<string> {
+    const { writer } = cluster;
+    writer.timeMs = cluster.nowMs;
+    writer.transact("begin");
+    for (const _ of [1, 2, 3]) writer.step("INSERT INTO t (a) VALUES (?)", ["x".repeat(600_000)]);
+    writer.transact("commit");
+    for (const index of [2, 3, 4]) {
+      if (index === 4) writer.commit();
+      cluster.node(1).applied = index;
+      await cluster.pass(2_000);
+    }
+    return readFileContent(writer.path).digest;
+  }
+
+  test("a restore has all of it, or none of it if the target lies inside", async () => {
+    const [before, beforeMs] = [cluster.digests.get(1), cluster.nowMs - 1];
+    const after = await archiveChain();
+    for (const [index, digest] of [
+      [2, before],
+      [3, before],
+      [4, after],
+    ] as const)
+      expect(await cluster.restore({ kind: "index", index })).toMatchObject({ index, digest });
+    expect(await cluster.restore({ kind: "time", timeMs: beforeMs })).toMatchObject({
+      digest: before,
+    });
+  });
+
+  test("a restore whose worker crashes inside it starts again, instead of applying the rest", async () => {
+    const after = await archiveChain();
+    let crashes = 0;
+    const worker = abandoningWorker((input) => {
+      const { path, entries = [] } = input as RollForwardBatch;
+      if (entries[0]?.index !== 3 || crashes++ > 0) return null;
+      endRollForward(path);
+      return "signal SIGKILL";
+    });
+    const { path, lost } = await cluster.restore({ kind: "latest" }, { worker });
+    expect([crashes, lost, readFileContent(databasePath(path, MAIN_ID)).digest]).toEqual([
+      3,
+      [],
+      after,
+    ]);
   });
 });
 

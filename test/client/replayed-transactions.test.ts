@@ -306,6 +306,26 @@ test("a transaction whose steps exceed the size of a request is not replayed", a
   await small.close({ deadlineMs: 0 });
 });
 
+test("statements that are not awaited one by one stay within the limits on pending requests", async () => {
+  const limits = { pendingRequests: 1_100, pendingBytes: 6_000_000 };
+  const small = connect({ endpoints: cluster.endpoints, limits });
+  const texts = [
+    ...Array(1_200).fill("INSERT"),
+    ...Array(14).fill(`INSERT ${"x".repeat(500_000)}`),
+  ];
+  let commitMs = 0;
+  const record: Script = (request, stream) => {
+    if (request.body.kind === "step") commitMs = request.body.timeoutMs;
+    return serve(request, stream);
+  };
+  for (const node of cluster.nodes) node.script = record;
+  await small.transaction((tx) => Promise.all(texts.map((sql) => run(tx, sql))));
+  expect(received).toHaveLength(texts.length + 2);
+  // The commit has more time than the default deadline, to replicate the steps.
+  expect(commitMs).toBeGreaterThan(10_000);
+  await small.close({ deadlineMs: 0 });
+});
+
 test("totalMs spans all attempts", async () => {
   at("INSERT", () => {
     fault = (name) => name === "INSERT";

@@ -251,7 +251,7 @@ export function request(
 
 /** The parts of the driver's environment that a test can replace. */
 type DriverFakes = WriterDriverEvents &
-  Pick<Proposals, "propose" | "respond"> &
+  Pick<Proposals, "propose" | "respond" | "chain" | "await"> &
   Pick<WriterDriverParts, "isLowOnSpace" | "idOf"> & { timeMs(): number };
 
 /**
@@ -268,13 +268,16 @@ export function makeDriver(
     log.terms.push(2);
     return { index: log.lastIndex(), term: 2 };
   };
+  const chain = () => {
+    throw new Error("this test has no large transactions");
+  };
   return new WriterDriver({
     idOf: fakes.idOf ?? (() => "1-a-1"),
     engine,
     log,
     environment,
     logger: silent,
-    proposals: { propose, respond() {}, ...fakes },
+    proposals: { propose, chain, respond() {}, await() {}, ...fakes },
     clock: { timeMs: () => environment.wallMs(), ...fakes },
     writeDeadlineMs: 30_000,
     procedureDeadlineMs: 2_000,

@@ -26,7 +26,7 @@ function setUp(isReadLocally: boolean, entries = 1) {
     isDue = false;
     follower.catchUp(false);
     clock.advance(batchMs);
-    follower.endBatch();
+    follower.endBatch(entries);
     afterBatch();
     let ms = batchMs;
     for (; !isDue && ms < 200; ms += 1) clock.advance(1);

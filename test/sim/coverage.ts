@@ -60,6 +60,8 @@ export const COVERED = [
   "writes out of order",
   "writes overtaken",
   "interactive transactions",
+  "chains finished",
+  "chains left unfinished",
   "invalid requests refused",
   "transactions after a refusal",
   "transactions",

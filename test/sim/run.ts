@@ -469,6 +469,8 @@ class Simulation {
     const { scheduler, referee, lines, coverage, trace } = this.#world;
     const { acknowledged, reads } = this.#history;
     coverage.add("elections", referee.elections.elections);
+    coverage.add("chains finished", referee.chains.finished);
+    coverage.add("chains left unfinished", referee.chains.unfinished);
     const damaged = lines.filter((line) =>
       line.includes("its content differs from the majority's"),
     );

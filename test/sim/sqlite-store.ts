@@ -22,6 +22,7 @@ import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
 import { storedIndex } from "../../src/engine/writer/files/file-faults.ts";
 import { StateMachine } from "../../src/engine/writer/state-machine/state-machine.ts";
 import { MAIN, MAIN_ID } from "../../src/model/databases.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import type { EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
@@ -35,6 +36,8 @@ interface Pack {
   readonly named: FileContents;
 }
 
+/** With this limit, a transaction is logged in parts of 256 bytes. */
+const LIMITS = { ...DEFAULT_LIMITS, transactionBytes: 64 * 1024 };
 const HAS_LEDGER = "SELECT 1 FROM sqlite_schema WHERE name = 'ledger'";
 
 export class SqliteStore implements Store {
@@ -66,6 +69,7 @@ export class SqliteStore implements Store {
       path: this.#path,
       engineVersion,
       isAfterCrash,
+      limits: LIMITS,
       openLimit: { count: this.#openMax, keptWals: 1 },
     };
     if (this.poison?.crashes === "writer" && this.poison.id === this.locate(MAIN)?.id) {

@@ -27,6 +27,8 @@ const SELECT = "SELECT coalesce(max(value), 0) AS value FROM counter WHERE id = 
 const SET =
   "INSERT INTO counter VALUES (?, ?) ON CONFLICT (id) DO UPDATE SET value = excluded.value";
 const ROLL_BACK = "INSERT OR ROLLBACK INTO counter VALUES (-1, NULL)";
+/** A step that fills a part of a large transaction. */
+const FILL = `UPDATE ledger SET noise = random() WHERE rowid = last_insert_rowid() -- ${"x".repeat(99)}`;
 const NOTHING = new Uint8Array(0);
 
 export interface WorkloadParts extends SessionParts {
@@ -113,7 +115,7 @@ export class SimClient extends SimSession {
 
   /**
    * Increments a counter in an interactive transaction, which is idle between its steps, and is
-   * sometimes rolled back by one.
+   * sometimes rolled back by one. Some are large enough to be logged as a chain.
    */
   #hold(): void {
     const { history, random, trace, coverage, writeOptions } = this.#parts;
@@ -156,9 +158,13 @@ export class SimClient extends SimSession {
           value = Number(decodeBatchResult(result, "number")[0]?.rows[0]?.["value"] ?? 0);
           history.attempt(key, row, new Map([[key, value]]));
           const set = isDoomed ? { sql: ROLL_BACK } : { sql: SET, args: [key, value + 1] };
-          step(encodeBatch([{ sql: INSERT, args: [row, key] }]), () =>
-            step(encodeBatch([set]), () => step(NOTHING, () => once(() => end(true)))),
-          );
+          step(encodeBatch([{ sql: INSERT, args: [row, key] }]), () => {
+            for (let left = row % 3 === 0 ? 2 + (row % 23) : 0; left > 0; left -= 1) {
+              const fill = { step: "run", batch: encodeBatch([{ sql: FILL }]) } as const;
+              running.step({ ...fill, timeoutMs: 1_000 }, { done() {}, failed });
+            }
+            step(encodeBatch([set]), () => step(NOTHING, () => once(() => end(true))));
+          });
         };
         const { sequence } = write;
         const numbers = { session: this.session, sequence, acknowledgedThrough: sequence - 1 };

@@ -6,9 +6,11 @@
 import { afterEach, expect, test } from "vitest";
 import { cases, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
+import { gate } from "../support/gate.ts";
 import { untilDropped } from "../support/log-compaction.ts";
 
 const NAMES = ["main", "a", "b", "c", "d"];
+const PARTS = 200;
 
 let cluster: FaultCluster;
 
@@ -20,6 +22,8 @@ test("no database loses an acknowledged write when the power fails", {
 }, async () => {
   // A single node has nobody to be repaired from, so its own files and log must suffice.
   const args = ["--log-tail-entries", "10", "--log-level", "debug"];
+  // With this limit, a transaction is logged in parts of 1,000 bytes.
+  args.push("--max-transaction-bytes", "256000");
   cluster = await FaultCluster.start({ nodes: 1, powerCut: { realSync: false }, args });
   const db = cluster.connect({ deadlineMs: 60_000 });
   for (const name of NAMES) {
@@ -37,15 +41,38 @@ test("no database loses an acknowledged write when the power fails", {
     }
     return db.seenIndex;
   };
+  await db.database("a").exec("CREATE TABLE large (round, text)");
+  const writeLarge = (round: number, beforeCommit = () => {}, signal?: AbortSignal) =>
+    db.database("a").transaction(
+      async (tx) => {
+        const insert = tx.prepare("INSERT INTO large VALUES (?, ?)");
+        await Promise.all(Array.from({ length: PARTS }, () => insert.run(round, "x".repeat(900))));
+        beforeCommit();
+      },
+      { signal },
+    );
+  const rowsOf = async (round: number) =>
+    (await db.database("a").prepare("SELECT 1 FROM large WHERE round = ?").all(round)).length;
   for (let round = 0; round < cases(12, 2); round += 1) {
     const index = await write(20);
     await write(10);
     // A busy node checkpoints rarely, and drops no entries until it does.
     await untilDropped(index, () => cluster.logOf(1));
     await write(20);
+    await writeLarge(2 * round);
+    // The power fails while another large transaction is being logged.
+    const [committing, giveUp] = [gate(), new AbortController()];
+    const interrupted = writeLarge(2 * round + 1, committing.open, giveUp.signal).then(
+      () => [PARTS],
+      () => [0, PARTS],
+    );
+    await committing.opened;
     await cluster.cutPower({ seed: seed + round, ...(round % 3 === 1 ? { keep: 0.5 } : {}) });
+    giveUp.abort();
     await cluster.restart(1);
     await cluster.recovered();
     expect(await Promise.all(NAMES.map(count))).toEqual(NAMES.map(() => written));
+    expect(await rowsOf(2 * round)).toBe(PARTS);
+    expect(await interrupted).toContain(await rowsOf(2 * round + 1));
   }
 });

@@ -64,7 +64,7 @@ const TIMES = {
   writeDeadlineMs: ["execution time limit for a write", 30_000, 1, DAY_MS],
   procedureDeadlineMs: ["execution time limit for a procedure call", 2_000, 1, DAY_MS],
   transactionIdleMs: ["maximum idle time between requests in a transaction", 30_000, 1, DAY_MS],
-  transactionTotalMs: ["total time limit for a transaction", 120_000, 1, DAY_MS],
+  transactionTotalMs: ["time limit for a transaction, per MiB sent", 120_000, 1, DAY_MS],
   snapshotMsMax: [
     "maximum time a streamed read may pin the WAL or delay other reads",
     60_000,
@@ -99,6 +99,7 @@ const RESOURCES = {
 
 const LIMITS: { readonly [name in keyof Limits]: string } = {
   requestBytes: "total size of a request's statements and parameters, in bytes",
+  transactionBytes: "total size of a transaction's writes, in bytes; less on a small machine",
   valueBytes: "size of a text or blob value, in bytes",
   statementBytes: "size of a statement or script, in bytes",
   statements: "statements in one batch or script",

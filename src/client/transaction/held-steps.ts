@@ -8,7 +8,7 @@
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
-import { totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
+import { TransactionSize, totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
 import { performance } from "../../std/timers.ts";
 import type { StepKind } from "../../wire/generated/messages.ts";
 import { splitRowids } from "../../wire/result-codec.ts";
@@ -20,7 +20,7 @@ import { answerOf } from "../connection/answer.ts";
 import { RETRY } from "../connection/retry.ts";
 import type { Served } from "../connection/served.ts";
 import { publishRetry } from "../diagnostics.ts";
-import type { ResolvedTransactionOptions } from "../options.ts";
+import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
 import { StepRowids } from "./rowids.ts";
 import type { TransactionBeginCall, TransactionStepCall } from "./transaction-call.ts";
 import {
@@ -37,10 +37,10 @@ type StepOutcome = Uint8Array | StepError;
 
 const NOTHING = new Uint8Array(0);
 /**
- * The size that a step counts for, excluding its batch. It matches the leader's limit on a
- * transaction's size.
+ * Further steps wait while this many, or this many bytes, are in flight. A function that does not
+ * await each statement would otherwise exceed the limits on pending requests.
  */
-const STEP_BYTES = 32;
+const WINDOW = { steps: 1_000, bytes: 4 * 1024 * 1024 };
 /** Maximum number of replayed steps in flight. */
 const REPLAY_WINDOW = 32;
 /** Maximum number of replays that are interrupted before any further step completes. */
@@ -77,6 +77,8 @@ class Attempt {
   /** The number of steps that have been sent, and of those whose outcomes have been processed. */
   sent = 0;
   done = 0;
+  /** The size of the batches that have been sent and have no outcome. */
+  pendingBytes = 0;
   /** Outcomes that have overtaken an earlier step's, by position. */
   readonly outcomes = new Map<number, StepOutcome>();
 }
@@ -99,7 +101,9 @@ export class HeldSteps implements TransactionSteps {
   readonly #steps: (Step | null)[] = [];
   /** The number of steps whose outcomes the caller has seen. */
   #seen = 0;
-  #bytes = 0;
+  readonly #size = new TransactionSize();
+  /** The number of steps that `#size` includes. */
+  #counted = 0;
   #seed: Uint8Array = NOTHING;
   #isReplayable = true;
   /** Whether the function has read the database outside the transaction. */
@@ -140,8 +144,6 @@ export class HeldSteps implements TransactionSteps {
     return answerOf((resolve, reject) => {
       if (this.#ended !== null) return reject(this.#ended);
       this.#steps.push({ kind, batch, resolve, reject, checksum: "", rowids: null, timeMs: 0 });
-      this.#bytes += STEP_BYTES + batch.length;
-      if (this.#bytes > this.#parts.client.requestLimits.requestBytes) this.#isReplayable = false;
       if (this.numbered === null) this.open(kind === "run" ? batch : NOTHING);
       else this.#sendSteps();
     });
@@ -182,6 +184,19 @@ export class HeldSteps implements TransactionSteps {
     if (this.numbered !== null) this.#parts.client.endTransaction(this.numbered);
   }
 
+  /** Counts a step when it is first sent, which is when the leader counts it. */
+  #count(at: number, batch: Uint8Array): void {
+    if (at < this.#counted) return;
+    this.#counted = at + 1;
+    const { client, options } = this.#parts;
+    if (this.#size.add(batch) && !options.readOnly) {
+      this.#endsAt = performance.now() + options.call.totalMs;
+      const begin = this.#attempt?.open;
+      if (begin != null) begin.deadline = Math.max(begin.deadline, this.#endsAt);
+    }
+    if (this.#size.bytes > client.requestLimits.requestBytes) this.#isReplayable = false;
+  }
+
   #start(batch: Uint8Array, options: ResolvedTransactionOptions): TransactionBeginCall {
     const attempt = new Attempt();
     this.#attempt = attempt;
@@ -201,6 +216,7 @@ export class HeldSteps implements TransactionSteps {
     this.#opening?.resolve();
     if (this.#loss === null && result.length > 0) {
       attempt.sent = 1;
+      this.#count(0, (this.#steps[0] as Step).batch);
       this.#answered(attempt, 0, result);
     } else this.#sendSteps();
   }
@@ -214,9 +230,15 @@ export class HeldSteps implements TransactionSteps {
       const step = { kind, batch, isReplay: at < this.#seen };
       const wasUncertain = this.isCommitUncertain;
       if (step.kind === "commit") this.isCommitUncertain = true;
-      client.step(attempt.open, step, options.call, {
-        done: (result) => this.#attempt === attempt && this.#answered(attempt, at, result),
+      this.#count(at, batch);
+      attempt.pendingBytes += batch.length;
+      client.step(attempt.open, step, kind === "commit" ? this.#commitOptions : options.call, {
+        done: (result) => {
+          attempt.pendingBytes -= batch.length;
+          if (this.#attempt === attempt) this.#answered(attempt, at, result);
+        },
         failed: (error, call) => {
+          attempt.pendingBytes -= batch.length;
           if (this.#attempt !== attempt) return;
           if (step.kind === "commit" && !mayBeApplied(error, call))
             this.isCommitUncertain = wasUncertain;
@@ -226,7 +248,14 @@ export class HeldSteps implements TransactionSteps {
     }
   }
 
-  #maySend({ sent, done }: Attempt): boolean {
+  get #commitOptions(): ResolvedCallOptions {
+    const { call } = this.#parts.options;
+    const { commitMs } = this.#size;
+    return commitMs === 0 ? call : { ...call, deadlineMs: call.deadlineMs + commitMs };
+  }
+
+  #maySend({ sent, done, pendingBytes }: Attempt): boolean {
+    if (sent - done >= WINDOW.steps || pendingBytes >= WINDOW.bytes) return false;
     if (done < this.#seen) return sent < Math.min(this.#seen, done + REPLAY_WINDOW);
     const kind = this.#steps[sent]?.kind;
     // A commit waits for all results, because the results of a committed transaction cannot be

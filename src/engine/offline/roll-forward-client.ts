@@ -9,7 +9,7 @@ import type Database from "better-sqlite3";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
-import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
+import { commitTimeOf, decodeCommand, partCountOf } from "../../wire/log-codec.ts";
 import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 import { EngineFault } from "../shared/sqlite/engine-fault.ts";
@@ -43,11 +43,12 @@ const asNoop = (entry: Entry): Entry => ({ ...entry, kind: "noop", payload: NO_P
 
 /**
  * Whether an entry can begin or end an outage, or causes work after its commit, which must not be
- * blamed on another entry.
+ * blamed on another entry. The end of a chain is too, because its parts cannot be sent again.
  */
 function isAppliedAlone({ kind, payload }: Entry): boolean {
-  const action = kind === "command" ? decodeCommand(payload).action.kind : null;
-  return action === "catalog" || action === "content" || action === "verdict";
+  if (kind !== "command") return false;
+  const { action } = decodeCommand(payload);
+  return ["catalog", "content", "verdict"].includes(action.kind) || partCountOf(action) > 0;
 }
 
 function abandonedText(entry: string, { reason, isOverBudget }: Abandoned): string {
@@ -189,7 +190,7 @@ export class RollForwardClient {
     const entries = this.#narrow(all);
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
     const later = disputed === undefined ? undefined : verdict && { id: disputed, verdict };
-    const step = { path: this.#path, entries, skipped, failed, verdict: later };
+    const step = { path: this.#path, entries, after: this.at, skipped, failed, verdict: later };
     const [bytes, limitMs] =
       disputed === undefined ? rollForwardBudget(this.#path, entries) : this.#savedBudget(disputed);
     const extraMs = this.#scope.isUnlimited === true ? Number.POSITIVE_INFINITY : limitMs;

@@ -94,6 +94,8 @@ export class WriterClient implements Writer {
   /** The ids of the pending jobs, in order. Frames contain only their lower 32 bits. */
   #executing: number[] = [];
   #answered = 0;
+  /** The parts that have arrived for the next outcome. */
+  readonly #parts: Uint8Array[] = [];
   /** The number of calls that are waiting for a response. */
   #awaited = 0;
   /** The number of consecutive intervals without a frame. */
@@ -258,8 +260,12 @@ export class WriterClient implements Writer {
         // Build the message only on failure, because this is a hot path.
         if (job >>> 0 !== id) invariant(false, `answer to job ${id}, expected ${job}`);
         this.#countAnswer();
-        return this.#events.executed(job, decodeOutcome(payload));
+        const outcome = decodeOutcome(payload);
+        if (this.#parts.length > 0) Object.assign(outcome, { parts: this.#parts.splice(0) });
+        return this.#events.executed(job, outcome);
       }
+      case FROM_WRITER.part:
+        return void this.#parts.push(payload);
       case FROM_WRITER.applied: {
         const { last, mismatch } = decodeApplied(payload);
         this.#dirty = true;

@@ -11,6 +11,8 @@ export interface RollForwardBatch {
   /** The path of main.db. The files stay open until `endRollForward`. */
   readonly path: string;
   readonly entries: readonly Entry[];
+  /** The `at` of the last outcome. */
+  readonly after: EntryId;
   /** The ids of further databases whose entries are left out. */
   readonly skipped: readonly number[];
   /** The databases to quarantine first, or as soon as an entry creates them. */
@@ -33,12 +35,13 @@ export type RollForwardOutcome =
 const rollForwards = new Map<string, RollForward>();
 
 export function rollForward(
-  { path, entries, skipped, failed, verdict }: RollForwardBatch,
+  { path, entries, after, skipped, failed, verdict }: RollForwardBatch,
   extensions: readonly KnownExtension[],
 ): RollForwardOutcome {
   try {
     const run = rollForwards.get(path) ?? new RollForward(path, extensions);
     rollForwards.set(path, run);
+    run.continueAfter(after);
     run.skip(skipped);
     if (failed.length > 0) run.quarantine(failed);
     if (verdict !== undefined) run.applyVerdict(verdict.id, verdict.verdict);

@@ -11,6 +11,7 @@ import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
+import { NO_BYTES } from "../../wire/codec.ts";
 import { catalogOf } from "../shared/data-dir/pack.ts";
 import { contentCodec } from "../shared/ipc/node-actions.ts";
 import { unknownEntryError } from "../shared/ipc/roll-forward-errors.ts";
@@ -33,6 +34,8 @@ export class RollForward {
   /** The last entry at which each database matched a logged content digest, by id. */
   readonly #checked = new Map<number, LogIndex>();
   readonly #skipped = new Set<number>();
+  /** The last entry that `apply` has taken, or null at first and after a mismatch. */
+  #taken: EntryId | null = null;
 
   /** @throws EngineFault if the file is not a node's database */
   constructor(path: string, extensions: readonly KnownExtension[] = []) {
@@ -41,10 +44,24 @@ export class RollForward {
     this.#engine = new StateMachine({ path, extensions });
   }
 
-  /** The last entry that has been applied to the database. */
+  /**
+   * The last entry that has been applied. If it is a part of a transaction, the files have the
+   * index before that chain, and the same content.
+   */
   get at(): EntryId {
     const { appliedIndex: index, appliedTerm: term } = this.#engine.state;
-    return { index, term };
+    return this.#taken ?? { index, term };
+  }
+
+  /**
+   * Continues after an entry that an earlier process has taken. The parts that it kept are lost, so
+   * their transaction cannot be applied, and quarantines its database if it follows.
+   */
+  continueAfter({ index: last, term }: EntryId): void {
+    const lost: Entry[] = [];
+    for (let index = this.at.index + 1; index <= last; index += 1)
+      lost.push({ index, term, kind: "noop", payload: NO_BYTES });
+    this.#applyAll(lost);
   }
 
   /** The log time of the last entry, in milliseconds since 1970. */
@@ -98,8 +115,10 @@ export class RollForward {
   }
 
   #applyAll(entries: readonly Entry[]): DigestMismatch | null {
-    if (entries.length === 0) return null;
+    const last = entries.at(-1);
+    if (last === undefined) return null;
     const { mismatch } = this.#engine.apply(entries);
+    this.#taken = mismatch === null ? { index: last.index, term: last.term } : null;
     if (mismatch?.isUnknown === true) throw unknownEntryError(mismatch.index, mismatch.detail);
     if (this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
     return mismatch;

@@ -242,6 +242,8 @@ class WriterLoop {
         const outcome = this.#execute(decodeJob(id, payload), nowMs);
         // The node may replace this writer as soon as it has the outcome.
         this.#sendHealth();
+        if (outcome.kind === "proposal" && outcome.parts !== undefined)
+          for (const part of outcome.parts) channel.send(FROM_WRITER.part, 0, part);
         return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
       }
       case TO_WRITER.apply: {

@@ -14,6 +14,7 @@ import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { Waiter } from "../read/read-gate.ts";
 import type { WriteRequest } from "../writer-driver/write-request.ts";
+import { Chain } from "./chain.ts";
 
 export interface ProposalsParts {
   readonly raft: Pick<RaftLoop, "propose" | "status">;
@@ -117,19 +118,29 @@ export class Proposals {
    * Raft refuses the entry.
    */
   propose(request: WriteRequest, payload: Uint8Array, result: Uint8Array): EntryId | null {
-    const { raft, metrics, notLeader } = this.#parts;
+    const { raft, notLeader } = this.#parts;
     const proposed = raft.propose(payload);
     if (proposed.kind !== "accepted") {
       const isFull = proposed.reason === "tooMuchUncommitted";
       request.fail(isFull ? TOO_MUCH_UNCOMMITTED : notLeader());
       return null;
     }
-    const at = proposed.last;
+    this.await(request, proposed.last, result);
+    return proposed.last;
+  }
+
+  /** Returns a chain that has not proposed anything yet. Call `await` with its last entry. */
+  chain(payloads: readonly Uint8Array[]): Chain {
+    return new Chain(this.#parts.raft, payloads);
+  }
+
+  /** Answers the request with `result` once the entry that has just been proposed is committed. */
+  await(request: WriteRequest, at: EntryId, result: Uint8Array): void {
+    const { metrics } = this.#parts;
     // The request may already have timed out in the writer, behind a long write.
     if (request.stage !== "answered") request.stage = "proposed";
     const answer: Answer = { kind: "result", bytes: result, index: at.index };
     this.#pending.push({ at, kind: "write", request, answer, sinceMs: metrics.nowMs() });
-    return at;
   }
 
   /**

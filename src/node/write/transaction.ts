@@ -7,7 +7,7 @@
 
 import { databaseNameOf } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
-import { totalTimeout } from "../../model/transaction-ends.ts";
+import { TransactionSize, totalTimeout } from "../../model/transaction-ends.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
@@ -40,6 +40,8 @@ export interface LeaderTransactionParts {
   readonly metrics: NodeMetrics;
   readonly idleMs: number;
   readonly totalMs: number;
+  /** See `Limits.transactionBytes`. Beyond it, steps no longer start `totalMs` again. */
+  readonly bytesMax: number;
   /** The maximum duration of each step. */
   readonly writeDeadlineMs: number;
   nextId(): number;
@@ -56,6 +58,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   readonly #startedAtMs: number;
   /** Steps that have not been answered yet. */
   readonly #steps = new Set<WriteRequest>();
+  readonly #size = new TransactionSize();
   #state: "waiting" | "open" | "committing" | "ended" = "waiting";
   #lastBatch: Uint8Array;
   #endError: Failure | null = null;
@@ -73,6 +76,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.call = call;
     this.database = databaseNameOf(call);
     this.#lastBatch = call.batch;
+    this.#size.add(call.batch);
     this.#startedAtMs = parts.metrics.nowMs();
     this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
       done: (result, index) => this.#opened(index, result),
@@ -92,11 +96,11 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   }
 
   step(call: StepCall, sink: ExecuteSink): { cancel(): void } {
-    const { environment, admission, leader, writeDeadlineMs } = this.#parts;
-    const timeoutMs =
-      call.timeoutMs > 0 ? Math.min(call.timeoutMs, writeDeadlineMs) : writeDeadlineMs;
-    const deadlineAtMs = environment.monotonicMs() + timeoutMs;
+    const { environment, admission, leader, writeDeadlineMs, bytesMax } = this.#parts;
     const { step, batch } = call;
+    const extraMs = step === "commit" ? this.#size.commitMs : 0;
+    const timeoutMs = Math.min(call.timeoutMs || Infinity, writeDeadlineMs + extraMs);
+    const deadlineAtMs = environment.monotonicMs() + timeoutMs;
     const isLast = step === "commit" || step === "rollback";
     const action = step === "run" ? { kind: step, batch } : { kind: step };
     const request = this.#request(action, deadlineAtMs, sink);
@@ -115,6 +119,9 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     }
     this.#steps.add(request);
     if (step === "run") this.#lastBatch = batch;
+    if (this.#size.add(batch) && this.#size.bytes <= bytesMax) this.#startTotalTimer();
+    // Reads would wait for uncommitted earlier writes until all parts have been replicated.
+    request.needsCleanWriter = extraMs > 0;
     this.#idleTimer?.cancel();
     if (isLast) this.#state = "committing";
     this.waiting.push(request);
@@ -202,10 +209,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     if (this.#state !== "waiting") return;
     this.#state = "open";
     this.openedAtMs = this.#parts.metrics.nowMs();
-    const { environment, totalMs } = this.#parts;
-    this.#totalTimer = environment.after(totalMs, () =>
-      this.abort(toFailure(totalTimeout(totalMs))),
-    );
+    this.#startTotalTimer();
     this.#startIdleTimer();
     const admit = () => {
       if (!this.isOver) this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
@@ -227,6 +231,14 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
       metrics.stepped(request.startedAtMs, error, this.database, action.batch);
     if (isFinalStep(request)) this.#close(error);
     else if (this.#steps.size === 0) this.#startIdleTimer();
+  }
+
+  #startTotalTimer(): void {
+    const { environment, totalMs } = this.#parts;
+    this.#totalTimer?.cancel();
+    this.#totalTimer = environment.after(totalMs, () =>
+      this.abort(toFailure(totalTimeout(totalMs))),
+    );
   }
 
   /** Restarts the idle timeout. Called when no step is in progress. */

@@ -178,6 +178,7 @@ export class Writes {
       metrics,
       idleMs: capped(call.idleMs, config.transactionIdleMs),
       totalMs: capped(call.totalMs, config.transactionTotalMs),
+      bytesMax: config.limits.transactionBytes,
       writeDeadlineMs: config.writeDeadlineMs,
       nextId: () => this.#newId(),
     });

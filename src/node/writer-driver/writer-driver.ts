@@ -327,6 +327,7 @@ export class WriterDriver {
 
   /** Sends the writer whatever work is due in the current state. */
   #pump(): void {
+    this.leader.advanceChain();
     switch (this.#progress.state.kind) {
       case "leading":
         return this.leader.pump();
@@ -426,7 +427,7 @@ export class WriterDriver {
     const shared = this.#progress;
     // Update the indexes first, because the events below can cause entries to be sent to the
     // writer.
-    this.#follower.endBatch();
+    this.#follower.writerOpened();
     const hasAdvanced = database.appliedIndex > shared.applied;
     shared.applied = database.appliedIndex;
     shared.committing = database.appliedIndex;
@@ -458,8 +459,10 @@ export class WriterDriver {
   }
 
   #batchApplied(last: EntryId, mismatch: DigestMismatch | null): void {
-    this.#follower.endBatch();
+    this.#follower.endBatch(last.index);
     if (mismatch !== null) this.#enter("halted");
+    // Parts are no progress, because the entry that ends their chain may crash every writer.
+    else if (last.index <= this.applied) return this.#pump();
     this.#advance(last.index);
     if (mismatch !== null) this.#parts.events.diverged(mismatch);
   }

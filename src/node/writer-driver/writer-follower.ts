@@ -55,6 +55,8 @@ export class WriterFollower {
   readonly #pump: () => void;
   /** The time at which the current batch was sent, or null if no batch is in progress. */
   #applyingSinceMs: number | null = null;
+  /** The time at which the writer was sent the first of the parts that it keeps, if any. */
+  #chainSinceMs: number | null = null;
   #throttle: Timer | null = null;
   #intervalMs = THROTTLE_MS;
   /** The size of the current batch, or null if the next batch may follow it immediately. */
@@ -62,6 +64,11 @@ export class WriterFollower {
   #staleReadAtMs = Number.NEGATIVE_INFINITY;
   /** The upper bound of the most recent batch. */
   #batchEnd: LogIndex = 0;
+  /**
+   * The last entry that this writer has been sent and has not applied, or 0. Between batches, it is
+   * a part of a large transaction, which the writer keeps.
+   */
+  #sent: LogIndex = 0;
   /**
    * Entries up to this index are applied one at a time, to isolate an entry that crashes the
    * writer.
@@ -75,7 +82,7 @@ export class WriterFollower {
   }
 
   get isApplyingLongWrite(): boolean {
-    const sinceMs = this.#applyingSinceMs;
+    const sinceMs = this.#chainSinceMs ?? this.#applyingSinceMs;
     return sinceMs !== null && this.#parts.environment.monotonicMs() - sinceMs >= LONG_WRITE_MS;
   }
 
@@ -87,16 +94,27 @@ export class WriterFollower {
     const { applied, committing, applicable, demanded } = this.#progress;
     // If this node has just stepped down, its last COMMIT may still be in progress.
     if (this.#applyingSinceMs !== null || committing > applied) return false;
-    if (applied >= applicable) return true;
+    if (Math.max(applied, this.#sent) >= applicable) return true;
     const isUrgent = isElected || demanded > applied;
     if (isUrgent || this.#throttle === null) this.#applyNext(isUrgent);
     return false;
   }
 
-  /** Records that no batch is in progress, because it was applied or the writer was replaced. */
-  endBatch(): void {
+  /** Records that there is a new writer, which has no batch and no parts. */
+  writerOpened(): void {
+    this.endBatch(this.#sent);
+  }
+
+  /** Records that no batch is in progress, and how far the writer has applied the log. */
+  endBatch(applied: LogIndex): void {
     const sinceMs = this.#applyingSinceMs;
     this.#applyingSinceMs = null;
+    if (applied < this.#sent) {
+      this.#chainSinceMs ??= sinceMs;
+      return;
+    }
+    this.#sent = 0;
+    this.#chainSinceMs = null;
     if (sinceMs === null || this.#throttled === null) return;
     const { environment, isReadLocally } = this.#parts;
     const { entries, bytes } = this.#throttled;
@@ -135,13 +153,14 @@ export class WriterFollower {
 
   #applyNext(isUrgent: boolean): void {
     const { log, admit, environment, events } = this.#parts;
-    const from = this.#progress.applied + 1;
+    const from = Math.max(this.#progress.applied, this.#sent) + 1;
     const countMax = from <= this.#isolateThrough ? 1 : BATCH_ENTRIES_MAX;
     this.#batchEnd = Math.min(this.#progress.applicable, from + countMax - 1);
     try {
       const entries = log.entries(from, this.#batchEnd + 1, BATCH_BYTES_MAX);
       const count = admit(entries);
       if (count === 0) return;
+      this.#sent = from + count - 1;
       this.#applyingSinceMs = environment.monotonicMs();
       const bytes = entries.reduce((sum, { payload }) => sum + payload.length, 0);
       this.#throttled = isUrgent ? null : { entries: count, bytes };

@@ -22,6 +22,7 @@ import type { Listable } from "../listable.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { CachedClock } from "../time/cached-clock.ts";
 import type { LogClock } from "../time/log-clock.ts";
+import type { Chain } from "../write/chain.ts";
 import { type Proposals, UNCOMMITTED } from "../write/proposals.ts";
 import { GroupCommit } from "./group-commit.ts";
 import {
@@ -41,7 +42,7 @@ export interface WriterLeaderParts {
   readonly environment: Environment;
   readonly logger: Logger;
   /** Receives the outcome of each executed request. */
-  readonly proposals: Pick<Proposals, "propose" | "respond">;
+  readonly proposals: Pick<Proposals, "propose" | "chain" | "await" | "respond">;
   readonly clock: Pick<LogClock, "timeMs">;
   readonly writeDeadlineMs: number;
   readonly procedureDeadlineMs: number;
@@ -63,6 +64,8 @@ interface Driver {
 
 /** Before a leadership handover, the leader only finishes the work that it has begun. */
 type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draining"; done(): void };
+
+type Proposal = Extract<ExecuteOutcome, { kind: "proposal" }>;
 
 /** A running request that the writer has been asked to interrupt. */
 interface Stop {
@@ -107,6 +110,7 @@ const SETTING_WAIT_MS = 2_000;
  */
 const LOG_HOLDER_AFTER_MS = 1_000;
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
+const TOO_MUCH_MEMORY = "a write used too much memory";
 const MAY_APPLY = "The write may still be applied";
 
 export class WriterLeader {
@@ -149,6 +153,13 @@ export class WriterLeader {
   #firstCall: WriteRequest | undefined;
   /** The call that had exceeded its time limit at the last check. */
   #overdueCall: WriteRequest | null = null;
+  /**
+   * The large transaction whose entries are being proposed. It outlasts its writer, so only another
+   * entry can leave a chain unfinished.
+   */
+  #large: { request: WriteRequest; outcome: Proposal; chain: Chain } | null = null;
+  /** The outcomes that have arrived since. Their requests stay in `executing`. */
+  readonly #postponed = new Deque<[id: number, outcome: ExecuteOutcome]>();
 
   constructor(parts: WriterLeaderParts, progress: WriterProgress, driver: Driver) {
     this.#parts = parts;
@@ -168,7 +179,7 @@ export class WriterLeader {
    */
   get isCaughtUp(): boolean {
     const { applied } = this.#progress;
-    if (this.#noop === null || applied < this.#noop.index) return false;
+    if (this.#noop === null || applied < this.#noop.index || this.#large !== null) return false;
     // Entries proposed in this turn of the event loop may not have reached the log yet.
     return applied === Math.max(this.#parts.log.lastIndex(), this.#lastProposed.index);
   }
@@ -211,6 +222,7 @@ export class WriterLeader {
    */
   requests(): (WriteRequest | HoldingTransaction)[] {
     const all = [...this.executing.toArray(), ...this.#scheduler.waiting()];
+    if (this.#large !== null) all.unshift(this.#large.request);
     return all.map((request) => request.transaction ?? request).filter(({ isOver }) => !isOver);
   }
 
@@ -234,7 +246,7 @@ export class WriterLeader {
   }
 
   get #running(): WriterHolder["request"] | null {
-    const head = this.executing.first();
+    const head = this.#large?.request ?? this.executing.first();
     return head?.transaction ?? head ?? null;
   }
 
@@ -346,6 +358,9 @@ export class WriterLeader {
     const wasClean = !this.#isHeld && this.isClean;
     this.#loseTransactions("the node is no longer the leader");
     const rejected = [...this.executing.drain(), ...(keepWaiting ? [] : this.#scheduler.drain())];
+    if (this.#large !== null) rejected.unshift(this.#large.request);
+    this.#large = null;
+    this.#postponed.drain();
     return { wasClean, rejected };
   }
 
@@ -381,6 +396,8 @@ export class WriterLeader {
   requeue(keepsBegins = false): void {
     this.#hasProcedures = false;
     this.#stop = null;
+    if (this.#large !== null) this.#large.chain.mayRestart = false;
+    this.#postponed.drain();
     for (const holder of this.#scheduler.holders) this.#scheduler.expectReplay(holder);
     for (const request of this.executing.drain()) {
       if (request.crashes > 1 && request.isOver) this.#scheduler.suspend(request);
@@ -403,7 +420,7 @@ export class WriterLeader {
 
   /** Sends queued requests to the writer, and sends a COMMIT when one is possible and due. */
   pump(): void {
-    for (;;) {
+    while (this.#large === null) {
       const isDue = this.#hasUncommitted && this.#isCommitDue();
       // Open transactions continue until the COMMIT can be sent.
       const isPaused = isDue && this.#isReplicated;
@@ -436,7 +453,8 @@ export class WriterLeader {
   }
 
   #canCommit(): boolean {
-    return this.executing.length === 0 && this.#hasUncommitted && this.#isReplicated;
+    const isIdle = this.executing.length === 0 && this.#large === null;
+    return isIdle && this.#hasUncommitted && this.#isReplicated;
   }
 
   #commit(): void {
@@ -496,7 +514,8 @@ export class WriterLeader {
 
   /** Handles the writer's outcome for the oldest executing request. */
   executed(id: number, outcome: ExecuteOutcome): void {
-    const { proposals, events, logger } = this.#parts;
+    if (this.#large !== null) return this.#postponed.push([id, outcome]);
+    const { proposals, events } = this.#parts;
     const request = this.executing.shift();
     if (request === undefined || request.id !== id) {
       return events.broken(new Error(`the writer answered request ${id} out of order`));
@@ -508,14 +527,14 @@ export class WriterLeader {
     this.#scheduler.executed(request);
     this.#driver.progressed();
     this.#headSinceMs = this.#clock.nowMs();
-    if (outcome.kind === "proposal") {
+    if (outcome.kind === "proposal" && outcome.parts !== undefined) {
+      request.stage = "proposed";
+      const chain = proposals.chain([...outcome.parts, outcome.payload]);
+      this.#large = { request, outcome, chain };
+    } else if (outcome.kind === "proposal") {
       const entry = proposals.propose(request, outcome.payload, outcome.result);
       if (entry === null) return this.#driver.replaceWriter("leadership", "a proposal was refused");
-      this.#lastProposed = entry;
-      if (outcome.warning !== undefined) logger.warn({ index: entry.index }, outcome.warning);
-      this.#lastWritten = entry.index;
-      if (outcome.followUp !== undefined)
-        this.#parts.followUp?.(request.database, outcome.followUp);
+      this.#proposed(request, outcome, entry);
     } else if (outcome.kind === "needsOwnTransaction") {
       request.needsOwnTransaction = true;
       this.#scheduler.putBack(request);
@@ -535,6 +554,29 @@ export class WriterLeader {
         this.#endTransaction(request, null);
     }
     this.#driver.pump();
+  }
+
+  #proposed({ database }: WriteRequest, { warning, followUp }: Proposal, entry: EntryId): void {
+    this.#lastProposed = entry;
+    this.#lastWritten = entry.index;
+    if (warning !== undefined) this.#parts.logger.warn({ index: entry.index }, warning);
+    if (followUp !== undefined) this.#parts.followUp?.(database, followUp);
+  }
+
+  /** Proposes more of a large transaction, if there is one, in any state of the writer. */
+  advanceChain(): void {
+    if (this.#large === null) return;
+    const { request, outcome, chain } = this.#large;
+    const end = chain.advance(this.#progress.applicable);
+    this.#lastProposed = chain.last ?? this.#lastProposed;
+    if (end === "waiting") return this.#scheduleDeadlineCheck();
+    this.#large = null;
+    if (end === "interrupted") return request.fail(aborted(WRITER_EXITED));
+    this.#parts.proposals.await(request, end, outcome.result);
+    this.#headSinceMs = this.#clock.nowMs();
+    this.#proposed(request, outcome, end);
+    while (this.#large === null && this.#postponed.length > 0)
+      this.executed(...(this.#postponed.shift() as [number, ExecuteOutcome]));
   }
 
   #broken(request: WriteRequest, outcome: Extract<ExecuteOutcome, { kind: "broken" }>): void {
@@ -569,6 +611,7 @@ export class WriterLeader {
       const nowMs = this.#parts.environment.monotonicMs();
       const isWaiting = this.#scheduler.sweep(nowMs, (request) => this.#explainTimeout(request));
       if (this.executing.length > 0 || isWaiting) this.#scheduleDeadlineCheck();
+      if (this.#large !== null) return this.#driver.pump();
       for (const request of this.#scheduler.urgent()) this.#preemptFor(request, nowMs);
       const head = this.executing.first();
       if (head !== undefined && this.#isLeading) this.#checkRunning(head, nowMs);
@@ -705,6 +748,8 @@ export class WriterLeader {
     const head = this.executing.first();
     const limitBytes = this.#parts.memoryBytes();
     if (!this.#isLeading || head === undefined || bytes <= limitBytes) return;
+    // `head` has finished already, so it is not to blame.
+    if (this.#postponed.length > 0) return this.#driver.replaceWriter("memory", TOO_MUCH_MEMORY);
     head.crashes += 1;
     // Earlier requests may account for the memory use, so retry once in a new process.
     // Only its client can retry a transaction, which is worthwhile if another open transaction may
@@ -719,6 +764,6 @@ export class WriterLeader {
       this.#scheduler.suspend(head);
     }
     this.#scheduler.charge(head, Number.POSITIVE_INFINITY);
-    this.#driver.replaceWriter("memory", "a write used too much memory");
+    this.#driver.replaceWriter("memory", TOO_MUCH_MEMORY);
   }
 }

@@ -2893,6 +2893,8 @@ function Command$encode(m,w,q){
     w.uint32(176).uint32(m.runMs)
   if(m.untrusted!==undefined)
     w.uint32(184).bool(m.untrusted)
+  if(m.action.kind==="part")
+    PartAction$encode(m.action,w.uint32(210).fork(m.action.transaction.length),q+1).ldelim()
   return w
 }
 function Command$decode(r,l,e,n){
@@ -3004,6 +3006,11 @@ function Command$decode(r,l,e,n){
       case 170:{
         m.action=CatalogAction$decode(r,r.uint64(),undefined,n+1)
         m.action.kind="catalog"
+        break
+      }
+      case 210:{
+        m.action=PartAction$decode(r,r.uint64(),undefined,n+1)
+        m.action.kind="part"
         break
       }
       default:
@@ -3488,6 +3495,8 @@ function TransactionAction$encode(m,w,q){
     w.uint32(26).bytes(m.result)
   if(m.procedure!==undefined)
     w.uint32(34).string(m.procedure)
+  if(m.parts!==undefined)
+    w.uint32(40).uint32(m.parts)
   return w
 }
 function TransactionAction$decode(r,l,e,n){
@@ -3504,7 +3513,7 @@ function TransactionAction$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={steps:[],nowMs:0,result:NO_BYTES,procedure:undefined}
+  m={steps:[],nowMs:0,result:NO_BYTES,procedure:undefined,parts:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3524,6 +3533,54 @@ function TransactionAction$decode(r,l,e,n){
       }
       case 34:{
         m.procedure=r.string()
+        break
+      }
+      case 40:{
+        m.parts=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const PartActionCodec: Codec<messages.PartAction> = new Codec(PartAction$encode, PartAction$decode);
+function PartAction$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.transaction)
+  return w
+}
+function PartAction$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={transaction:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.transaction=r.bytes()
         break
       }
       default:

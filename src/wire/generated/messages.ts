@@ -481,7 +481,8 @@ export interface Command {
     | { readonly kind: "setting"; readonly setting: Setting }
     | { readonly kind: "verdict"; readonly verdict: LoggedVerdict }
     | { readonly kind: "content"; readonly content: LoggedContent }
-    | ({ readonly kind: "catalog" } & CatalogAction);
+    | ({ readonly kind: "catalog" } & CatalogAction)
+    | ({ readonly kind: "part" } & PartAction);
 }
 
 /** Makes a write idempotent and deterministic on every node. The leader sends it to its writer process with each action. */
@@ -562,6 +563,14 @@ export interface TransactionAction {
   readonly result: Uint8Array;
   /** the procedure that executed the steps; only for display */
   readonly procedure?: string | undefined;
+  /** how many entries directly before this one hold its earlier steps; needs version 7 */
+  readonly parts?: number | undefined;
+}
+
+/** Steps of a large transaction, which take effect only with the TransactionAction that ends their chain (docs/decisions/writes.md#large-transactions). */
+export interface PartAction {
+  /** Encoded balsa.v1.TransactionAction: has only steps */
+  readonly transaction: Uint8Array;
 }
 
 export interface LoggedStep {

@@ -14,6 +14,7 @@ import { RunningCommand } from "../../cli/command.ts";
 
 const LIMITS = {
   requestBytes: 200_000,
+  transactionBytes: 400_000,
   valueBytes: 100_000,
   statementBytes: 5_000,
   statements: 10,
@@ -161,15 +162,15 @@ describe("request limits", () => {
     }
   });
 
-  it("a transaction fails at the step that exceeds the maximum size of a log entry", async () => {
+  it("a transaction fails at the step that exceeds its maximum size", async () => {
     let steps = 0;
     const grown = db.transaction(async (tx) => {
       for (; steps < 5; steps += 1) {
         await tx.prepare("INSERT INTO t VALUES (?)").run(Buffer.alloc(90_000));
       }
     });
-    expect(await failureOf(grown)).toMatchObject(refused("requestBytes"));
-    expect(steps).toBe(2);
+    expect(await failureOf(grown)).toMatchObject(refused("transactionBytes"));
+    expect(steps).toBe(4);
   });
 
   it("writes wait when their results exceed the session's capacity, and each is applied once", async () => {
@@ -215,5 +216,5 @@ describe("request limits", () => {
 const HUGE = {
   ...{ requestBytes: 1e9, valueBytes: 1e9, statementBytes: 1e9, statements: 1e9 },
   ...{ parameters: 1e9, resultBytes: 1e9, pendingWrites: 1, pendingReads: 1, pendingBytes: 1 },
-  memoryBytes: 1e9,
+  ...{ memoryBytes: 1e9, transactionBytes: 1e9 },
 };

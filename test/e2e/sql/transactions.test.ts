@@ -42,6 +42,15 @@ describe("a transaction", () => {
   const keys = async () =>
     (await db.prepare("SELECT k FROM t ORDER BY id").all()).map(({ k }) => k);
 
+  it("a transaction that is larger than a log entry reaches all nodes", async () => {
+    await db.transaction(async (tx) => {
+      const insert = tx.prepare("INSERT INTO t(k, v) VALUES (?, ?)");
+      for (let k = 0; k < 100; k += 1) await insert.run(k, Buffer.alloc(100_000, k));
+    });
+    expect(await keys()).toHaveLength(100);
+    await cluster.assertIdentical();
+  });
+
   it("a transaction's writes are invisible to other clients until it commits", async () => {
     const outside = cluster.connect();
     const seen = await db.transaction(async (tx) => {

@@ -41,9 +41,9 @@ export function expectAgreement(leader: TestLeader): void {
 
 function restartedFollower({ log }: TestLeader): string {
   const path = freshPath();
-  for (const entry of log) {
+  for (const { index } of log) {
     const core = openCore({ path });
-    expect(core.apply([entry]).mismatch).toBeNull();
+    expect(core.apply(log.slice(core.state.appliedIndex, index)).mismatch).toBeNull();
     core.close();
   }
   return path;

@@ -207,9 +207,10 @@ export class TestLeader {
 
   #take(outcome: ExecuteOutcome): ExecuteOutcome {
     if (outcome.kind === "proposal") {
-      const { payload, result } = outcome;
-      this.log.push({ index: this.log.length + 1, term: 1, kind: "command", payload });
-      this.results.push(result);
+      for (const payload of [...(outcome.parts ?? []), outcome.payload]) {
+        this.log.push({ index: this.log.length + 1, term: 1, kind: "command", payload });
+        this.results.push(outcome.result);
+      }
     }
     return outcome;
   }
@@ -265,9 +266,8 @@ export class TestLeader {
     const core = openCore({ path, extensions: this.extensions });
     for (let at = 0, round = 0; at < this.log.length; round++) {
       const count = Math.max(1, size(round));
-      const { last, mismatch } = core.apply(this.log.slice(at, at + count));
-      expect(mismatch).toBeNull();
-      at = last.index;
+      expect(core.apply(this.log.slice(at, at + count)).mismatch).toBeNull();
+      at += count;
     }
     core.close();
     return path;

@@ -19,6 +19,7 @@ import { ProgressTruth } from "./progress-truth.ts";
 import { QueueBounds } from "./queue-bounds.ts";
 import { StateMachineSafety } from "./state-machine-safety.ts";
 import type { Checker, NodeView } from "./view.ts";
+import { WholeChains } from "./whole-chains.ts";
 
 export interface RefereeParts {
   readonly founders: readonly NodeId[];
@@ -35,6 +36,7 @@ export class Referee {
   readonly elections = new ElectionSafety();
   readonly ledger = new CommittedLedger();
   readonly versions = new EngineVersionRule();
+  readonly chains = new WholeChains();
   readonly configurations: ConfigurationChain;
   readonly #parts: RefereeParts;
   readonly #checkers: readonly Checker[];
@@ -46,6 +48,7 @@ export class Referee {
     this.configurations = new ConfigurationChain(ledger, parts.founders);
     ledger.onCommitted = (index, { change }, entry) => {
       this.versions.committed(entry);
+      this.chains.committed(entry);
       if (change !== null) this.configurations.committed(index, change);
     };
     // Order matters, because later checkers depend on earlier ones such as the ledger.
@@ -65,6 +68,7 @@ export class Referee {
       new IndexOrder((id) => parts.checkpointOf(id)),
       new ProgressTruth(disks, isDamaged),
       new QueueBounds(),
+      this.chains,
     ];
   }
 

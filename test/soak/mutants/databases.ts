@@ -28,6 +28,20 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
 
   // 2. The catalog commits last.
   {
+    guards: ["P11"],
+    effect: "a file is committed inside the chain of a large transaction",
+    function: "ReplicatedDatabase.redo",
+    change: { call: "indexBefore", becomes: "entry.index - 1" },
+    killedBy: ["engine/writer/database/chain-joiner: a quarantine saves it"],
+  },
+  {
+    guards: ["P11"],
+    effect: "a chain continues after another entry has interrupted it",
+    function: "Chain.advance",
+    change: { begin: "this.#before = this.#raft.status().lastIndex - this.#count;" },
+    killedBy: ["node/chain: starts again"],
+  },
+  {
     guards: ["P1"],
     effect: "the catalog commits before the databases",
     function: "StateMachine.#commit",

@@ -6,7 +6,7 @@ const WRITES: readonly Mutant[] = [
   {
     guards: ["P1"],
     effect: "a write is acknowledged when it is proposed",
-    function: "Proposals.propose",
+    function: "Proposals.await",
     change: { call: "push", becomes: "deliver(request, answer)" },
     killedBy: ["node/proposals"],
   },

@@ -245,8 +245,13 @@ function lackingText(
   const saved = quarantine.savedRange(id, index);
   if (index < appliedIndex) return `The file lacks all writes after log entry ${index}`;
   if (saved === null) return "The file has all acknowledged writes";
-  const [first] = quarantine.saved(id, index);
-  const since = new Date(readCommitTime(first?.payload ?? new Uint8Array(0))).toISOString();
+  let sinceMs = 0;
+  // The parts of a transaction have no time.
+  for (const { payload } of quarantine.saved(id, index)) {
+    sinceMs = readCommitTime(payload);
+    if (sinceMs > 0) break;
+  }
+  const since = new Date(sinceMs).toISOString();
   return `The file lacks the writes since ${since}: ${saved.count} log entries between ${saved.first} and ${saved.last}`;
 }
 

@@ -35,6 +35,7 @@ import type { ProcedureCode } from "./procedure-code.ts";
  *   `committed` if the tables are known.
  * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
  * - `health`, `trust` and `using` can precede any other frame.
+ * - A `part` for each of a proposal's `parts` precedes its `executed`.
  * - After `changed`, the writer responds only to `close`.
  * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains
  *   the error or null.
@@ -77,6 +78,7 @@ export const FROM_WRITER = {
   using: 19,
   done: 20,
   trust: 21,
+  part: 24,
 } as const;
 
 /**

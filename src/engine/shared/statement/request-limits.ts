@@ -18,6 +18,7 @@ import { sqliteValueBytes } from "../../../wire/value-codec.ts";
  */
 export const UNBOUNDED: Limits = {
   requestBytes: Infinity,
+  transactionBytes: Infinity,
   valueBytes: Infinity,
   statementBytes: Infinity,
   statements: Infinity,

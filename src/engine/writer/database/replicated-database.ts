@@ -21,7 +21,7 @@ import {
   type WriteAction,
   withoutForeignKeys,
 } from "../../../model/write-action.ts";
-import type { DigestMismatch, ExecuteJob, ExecuteOutcome, Verdict } from "../../../ports/engine.ts";
+import type { ExecuteJob, ExecuteOutcome, Verdict } from "../../../ports/engine.ts";
 import type { Entry, EntryId } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { invariant, unreachable } from "../../../std/invariant.ts";
@@ -42,6 +42,7 @@ import {
   decodeCommand,
   encodeCommand,
   type LoggedAction,
+  partCountOf,
 } from "../../../wire/log-codec.ts";
 import {
   callNotAlone,
@@ -68,6 +69,15 @@ import type {
 import { findProcedure, type LoadedProcedures } from "../procedure/procedure-module.ts";
 import { loggedBatch } from "../request/logged-batch.ts";
 import { type Done, describe, type RequestOutcome } from "../request/request-outcome.ts";
+import { ChainJoiner, indexBefore, stepsOf, type WholeEntry } from "./chain-joiner.ts";
+import {
+  commandOf,
+  type Difference,
+  lastNowOf,
+  needsOwnTransaction,
+  undecodableBatch,
+  unknownEntry,
+} from "./commands.ts";
 import { isFinal, OVERTAKEN, type SessionLimits } from "./sessions.ts";
 import { SpaceReclaimer } from "./space-reclaimer.ts";
 import { WriterConnection, type WriterConnectionOptions } from "./writer-connection.ts";
@@ -98,18 +108,11 @@ export interface ReplicatedDatabaseParts {
   };
 }
 
-/** Describes an entry that had different effects on this node than on the leader. */
-export interface Difference {
-  readonly mismatch: DigestMismatch;
-  /**
-   * Stores the entry's result. It is null if the entry was only partly applied and must be rolled
-   * back.
-   */
-  readonly keep: (() => void) | null;
-}
-
 /** Actions that change a database. */
-export type DatabaseAction = Exclude<LoggedAction, { readonly kind: "verdict" | "content" }>;
+export type DatabaseAction = Exclude<
+  LoggedAction,
+  { readonly kind: "verdict" | "content" | "part" }
+>;
 
 /** The effect of an entry on this node. */
 type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
@@ -280,15 +283,17 @@ export class ReplicatedDatabase {
    * @throws EngineFault if one has other effects now
    */
   reexecute(proposals: readonly Uint8Array[]): void {
-    for (const payload of proposals) {
-      const command = decodeCommand(payload);
-      // Index 0 marks a result as not yet logged.
-      const entry: Entry = { index: 0, term: 0, kind: "command", payload };
+    // Index 0 marks a result as not yet logged.
+    const entries = proposals.map(
+      (payload): Entry => ({ index: 0, term: 0, kind: "command", payload }),
+    );
+    for (const entry of new ChainJoiner().commands(entries)) {
+      const command = decodeCommand(entry.payload);
       const difference = this.apply(entry, command, command.action as DatabaseAction);
       if (difference !== null)
         throw new EngineFault(`a write cannot be repeated: ${difference.mismatch.detail}`);
-      this.proposals.push(payload);
     }
+    this.proposals.push(...proposals);
   }
 
   /** Stores the verdict in the open transaction. */
@@ -585,18 +590,23 @@ export class ReplicatedDatabase {
   #finishStep(outcome: StepOutcome): ExecuteOutcome {
     if (outcome.kind === "broken") this.#broken = outcome.failure.message;
     if (outcome.kind !== "committed") return outcome;
-    const { context, digest, transaction } = outcome;
+    const { context, digest, transaction, parts } = outcome;
     // A resent procedure call is logged even if it only reads.
     const isOvertaken =
       this.connection.sessions.isOvertaken(context) &&
-      transaction.steps.some(({ batch }) => batch.length > 0);
+      (parts.length > 0 || transaction.steps.some(({ batch }) => batch.length > 0));
     if (isOvertaken) return this.#discardOvertaken();
     // Other nodes need the result only to store it in the session.
     const result = context.session === 0 ? NO_BYTES : transaction.result;
     const action: LoggedAction = { kind: "transaction", ...transaction, result };
     const command = this.#executedCommand(context, digest, action);
     if (this.runMs !== undefined) Object.assign(command, { runMs: Math.ceil(this.runMs) });
-    return this.#propose(command, transaction.result);
+    if (parts.length === 0) return this.#propose(command, transaction.result);
+    this.proposals.push(...parts);
+    const proposal = this.#propose(command, transaction.result);
+    // The steps in the parts may have read a later time than the others.
+    this.connection.functions.latestNowMs = this.timeMs;
+    return proposal.kind === "proposal" ? { ...proposal, parts } : proposal;
   }
 
   #proposeSession(context: WriteContext): ExecuteOutcome {
@@ -628,7 +638,7 @@ export class ReplicatedDatabase {
    * none may be open.
    * @returns null if the entry had the same effects as on the leader
    */
-  apply(entry: Entry, command: Command, action: DatabaseAction): Difference | null {
+  apply(entry: WholeEntry, command: Command, action: DatabaseAction): Difference | null {
     const { settings, requests } = this.connection;
     const { index } = entry;
     const { session, timeMs, digest } = command;
@@ -648,7 +658,7 @@ export class ReplicatedDatabase {
       const detail = this.#admissionProblem(command);
       if (detail !== null) return differs(0, detail);
     }
-    const effect = orCorruption(() => this.#reportedEffectOf(index, command, action));
+    const effect = orCorruption(() => this.#reportedEffectOf(entry, command, action));
     if (typeof effect === "string") return undecodableBatch(entry, action) ?? differs(0, effect);
     const { digest: found, result, wrote } = effect;
     if (!wrote) return differs(found, "it wrote nothing", result);
@@ -658,13 +668,12 @@ export class ReplicatedDatabase {
   }
 
   /** Like `apply`, for an entry that the file may have already. It commits as needed. */
-  redo(entry: Entry, command: Command): Difference | null {
+  redo(entry: WholeEntry, command: Command): Difference | null {
     const { index, term } = entry;
     const { action } = command;
-    if (index <= this.applied.index || action.kind === "verdict" || action.kind === "content")
-      return null;
+    if (index <= this.applied.index || !changesDatabase(action)) return null;
     // The term of the preceding entry is unknown, but only that of the catalog is ever used.
-    if (needsOwnTransaction(command)) this.commit({ index: index - 1, term });
+    if (needsOwnTransaction(command)) this.commit({ index: indexBefore(entry), term });
     const difference = this.apply(entry, command, action);
     if (difference === null && needsOwnTransaction(command)) this.commit({ index, term });
     return difference;
@@ -676,19 +685,20 @@ export class ReplicatedDatabase {
     if (command.session !== 0) this.connection.sessions.remember(command, result, index);
   }
 
-  #reportedEffectOf(index: number, command: Command, action: DatabaseAction): Effect | string {
-    if (index === 0) return this.#effectOf(command, action);
+  #reportedEffectOf(entry: WholeEntry, command: Command, action: DatabaseAction): Effect | string {
+    const { index } = entry;
+    if (index === 0) return this.#effectOf(entry, command, action);
     const { applying, id = 0 } = this.#parts;
     applying?.(index, id, command.runMs ?? commitTimeOf(command) - command.timeMs);
     try {
-      return this.#effectOf(command, action);
+      return this.#effectOf(entry, command, action);
     } finally {
       applying?.(0, 0, 0);
     }
   }
 
   /** Executes the action and returns its effect, or a string that describes why it failed. */
-  #effectOf(command: Command, action: DatabaseAction): Effect | string {
+  #effectOf(entry: WholeEntry, command: Command, action: DatabaseAction): Effect | string {
     switch (action.kind) {
       case "batch": {
         const outcome = this.#runBatch(command, action.batch, UNBOUNDED, action.failed);
@@ -699,7 +709,8 @@ export class ReplicatedDatabase {
         return outcome.kind === "done" ? outcome : describe(outcome.failure);
       }
       case "transaction": {
-        const outcome = this.connection.transactions.apply(command, action, UNBOUNDED);
+        if (partCountOf(action) !== (entry.parts?.length ?? 0)) return "its parts are missing";
+        const outcome = this.connection.transactions.apply(command, action, stepsOf(entry, action));
         if ("difference" in outcome) return outcome.difference;
         return { digest: outcome.digest, result: action.result, wrote: true };
       }
@@ -735,65 +746,11 @@ export class ReplicatedDatabase {
   }
 }
 
+function changesDatabase(action: LoggedAction): action is DatabaseAction {
+  return action.kind !== "verdict" && action.kind !== "content" && action.kind !== "part";
+}
+
 function runsSql(action: WriteAction): boolean {
   if (action.kind === "batch") return !isCatalogChange(action.batch);
   return batchBytes(action) > 0 || action.kind === "run";
-}
-
-/** Whether the entry changes a pragma that SQLite can change only between transactions. */
-export function needsOwnTransaction({ writeOptions, action }: Command): boolean {
-  return writeOptions?.foreignKeys === false || action.kind === "setting";
-}
-
-/**
- * Builds a command field by field, because object spreads are slow in V8 and accounted for a sixth
- * of the writer's time.
- */
-function commandOf(
-  context: WriteContext,
-  digest: number,
-  action: LoggedAction,
-  seed = NO_SEED,
-  commitMs?: number,
-): Command {
-  return {
-    timeMs: context.timeMs,
-    commitMs,
-    seed,
-    session: context.session,
-    sequence: context.sequence,
-    acknowledgedThrough: context.acknowledgedThrough,
-    user: context.user,
-    writeOptions: context.writeOptions,
-    digest,
-    action,
-  };
-}
-
-/** Builds the mismatch for an entry that this build cannot decode. */
-export function unknownEntry({ index }: Entry, detail: string): Difference {
-  return { mismatch: { index, expected: 0, found: 0, detail, isUnknown: true }, keep: null };
-}
-
-/**
- * Batches are decoded only when they run, so an unknown value in a batch first shows up as a failed
- * statement.
- */
-function undecodableBatch(entry: Entry, action: LoggedAction): Difference | null {
-  try {
-    if (action.kind === "batch") decodeBatch(action.batch);
-    if (action.kind === "transaction") for (const { batch } of action.steps) decodeBatch(batch);
-    return null;
-  } catch (error) {
-    return unknownEntry(entry, upgradeAdvice(messageOf(error)));
-  }
-}
-
-/**
- * Returns the latest value of 'now' in an entry. A transaction's log time is its start time, so its
- * steps may be later.
- */
-function lastNowOf(timeMs: number, action: LoggedAction): number {
-  if (action.kind !== "transaction") return timeMs;
-  return action.steps.reduce((latest, step) => Math.max(latest, step.timeMs), timeMs);
 }

@@ -11,7 +11,7 @@ import { isDeepStrictEqual } from "node:util";
 import { crc32 } from "node:zlib";
 import type { Database, Statement } from "better-sqlite3";
 import { BalsaError, type Failure, failure, toFailure } from "../../../model/errors.ts";
-import { type Limits, limitExceeded, SEED_BYTES } from "../../../model/limits.ts";
+import { type Limits, limitExceeded, SEED_BYTES, STEP_BYTES } from "../../../model/limits.ts";
 import type { StepAction } from "../../../model/write-action.ts";
 import type { ExecuteOutcome } from "../../../ports/engine.ts";
 import { checksumOfAscii } from "../../../std/crc.ts";
@@ -59,6 +59,7 @@ import type { RequestStep } from "../request/request-steps.ts";
 import { dropsOf, NO_TEMPORARIES, type Temporaries, withoutTemporary } from "../request/script.ts";
 import { conflict, isCurrent, NEEDS_WRITER, OptimisticResults } from "./optimistic-results.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
+import { StepLog } from "./step-log.ts";
 
 export type StepOutcome =
   | Exclude<ExecuteOutcome, { kind: "proposal" | "needsOwnTransaction" }>
@@ -78,6 +79,8 @@ interface Committed {
   readonly context: WriteContext;
   readonly digest: number;
   readonly transaction: TransactionAction;
+  /** See `StepLog.parts`. */
+  readonly parts: readonly Uint8Array[];
 }
 
 /** A step that was executed on top of writes that SQLite has not committed. */
@@ -112,9 +115,9 @@ interface Open extends TransactionProgress {
   wrote: boolean;
   localRows: LocalRows | null;
   digest: number;
-  readonly steps: LoggedStep[];
-  /** Approximate size of `steps`. */
-  bytes: number;
+  /** It stays empty on a follower. */
+  readonly log: StepLog;
+  readonly isLogged: boolean;
   /**
    * Whether the schema has changed, with one flag for the transaction and one for each open nested
    * transaction.
@@ -129,8 +132,6 @@ interface Open extends TransactionProgress {
   readonly outerTemporaries: Temporaries[];
 }
 
-/** Size of a recorded step, excluding its batch. */
-const STEP_BYTES = 32;
 const NESTED_MAX = 100;
 /** The length at which a failed statement's message is cut if its batch continues. */
 const LOGGED_MESSAGE_MAX = 4096;
@@ -185,6 +186,11 @@ export class TransactionExecutor {
   /** Whether an interactive transaction is open. */
   get isOpen(): boolean {
     return this.#context !== null;
+  }
+
+  /** The size of the open transaction's recorded steps. */
+  get bytes(): number {
+    return this.#open?.log.bytes ?? 0;
   }
 
   /**
@@ -330,9 +336,8 @@ export class TransactionExecutor {
     if (timeMs > 0) functions.beginStep(timeMs);
     const open = this.#current();
     const { statement } = open;
-    if (open.bytes + batch.length + STEP_BYTES > limits.requestBytes) {
-      return { kind: "failure", failure: tooLarge(limits) };
-    }
+    const tooLarge = open.log.refusal(batch.length + STEP_BYTES);
+    if (tooLarge !== null) return { kind: "failure", failure: tooLarge };
     let outcome = this.#runFast(batch, limits);
     if (outcome === null) {
       let bound: BoundBatch;
@@ -372,7 +377,7 @@ export class TransactionExecutor {
     result: Uint8Array = EMPTY,
     procedure?: string,
   ): StepOutcome {
-    const { steps, temporaries } = this.#current();
+    const { log, temporaries } = this.#current();
     this.#context = null;
     for (const drop of dropsOf(temporaries)) {
       const dropped = this.#run(encodeScript(drop, UNBOUNDED));
@@ -381,8 +386,9 @@ export class TransactionExecutor {
     const ending = this.#finish(result.length);
     if (ending.kind !== "done") return { kind: ending.kind, failure: ending.failure };
     if (!ending.wrote) return { kind: "answer", result, index: 0 };
-    const { digest } = ending;
-    return { kind: "committed", context, digest, transaction: { steps, nowMs, result, procedure } };
+    const { steps, parts } = log;
+    const transaction = { steps, nowMs, result, procedure, parts: parts.length || undefined };
+    return { kind: "committed", context, digest: ending.digest, transaction, parts };
   }
 
   /**
@@ -440,13 +446,14 @@ export class TransactionExecutor {
       // If the result of a resent call were not stored, a delayed earlier attempt could still
       // write.
       open.wrote ||= call.isResent && context.session !== 0;
-      if (outcome.kind === "failure" || open.bytes + outcome.result.length > limits.requestBytes) {
+      if (outcome.kind === "failure") {
         this.#rollback();
-        return outcome.kind === "failure"
-          ? outcome
-          : { kind: "failure", failure: tooLarge(limits) };
+        return outcome;
       }
-      return this.#commit(context, 0, outcome.result, call.name);
+      const tooLarge = open.log.refusal(outcome.result.length);
+      if (tooLarge === null) return this.#commit(context, 0, outcome.result, call.name);
+      this.#rollback();
+      return { kind: "failure", failure: tooLarge };
     });
   }
 
@@ -463,23 +470,24 @@ export class TransactionExecutor {
     return failure === null ? DONE : { kind: "failure", failure };
   }
 
-  /** Executes the leader's recorded steps on a follower. */
-  apply(context: WriteContext, transaction: TransactionAction, limits: Limits): ApplyOutcome {
-    return this.#runWhole(() => this.#apply(context, transaction, limits));
-  }
-
-  #apply(context: WriteContext, { steps, nowMs }: TransactionAction, limits: Limits): ApplyOutcome {
-    const { timeMs, seed } = context;
-    this.#parts.functions.beginRequest(nowMs > 0 ? nowMs : timeMs, seed);
-    if (steps.some(({ kind }) => kind === "rollbackTo")) this.#parts.flush();
-    this.#begin();
-    const bounds = { limits, resultBytesMax: Number.POSITIVE_INFINITY };
-    for (const [at, step] of steps.entries()) {
-      const difference = this.#applyStep(step, bounds);
-      if (difference !== null) return { difference: `step ${at}: ${difference}` };
-    }
-    const ending = this.#finish();
-    return ending.kind === "done" ? ending : { difference: describe(ending.failure) };
+  /** Executes the leader's recorded steps on a follower. `all` includes those of the parts. */
+  apply(context: WriteContext, action: TransactionAction, all: Iterable<LoggedStep>): ApplyOutcome {
+    const { nowMs, steps, parts } = action;
+    const bounds = { limits: UNBOUNDED, resultBytesMax: Number.POSITIVE_INFINITY };
+    return this.#runWhole(() => {
+      this.#parts.functions.beginRequest(nowMs > 0 ? nowMs : context.timeMs, context.seed);
+      if (parts !== undefined || steps.some(({ kind }) => kind === "rollbackTo"))
+        this.#parts.flush();
+      this.#begin("applied");
+      let at = 0;
+      for (const step of all) {
+        const difference = this.#applyStep(step, bounds);
+        if (difference !== null) return { difference: `step ${at}: ${difference}` };
+        at += 1;
+      }
+      const ending = this.#finish();
+      return ending.kind === "done" ? ending : { difference: describe(ending.failure) };
+    });
   }
 
   /**
@@ -606,7 +614,7 @@ export class TransactionExecutor {
     }
   }
 
-  #begin(kind: "held" | "optimistic" | "batch" | "procedure" = "held"): void {
+  #begin(kind: "held" | "optimistic" | "batch" | "procedure" | "applied" = "held"): void {
     invariant(this.#open === null, "one transaction at a time");
     this.#savepoint.run();
     this.#requests.keys.begin();
@@ -622,8 +630,8 @@ export class TransactionExecutor {
       wrote: false,
       localRows: null,
       digest: 0,
-      steps: [],
-      bytes: 0,
+      log: new StepLog(this.#parts.limits, kind === "held"),
+      isLogged: kind !== "applied",
       levels: [false],
       temporaries: NO_TEMPORARIES,
       outerTemporaries: [],
@@ -734,8 +742,7 @@ export class TransactionExecutor {
   }
 
   #keep(open: Open, step: LoggedStep, digest: number): void {
-    open.steps.push(step);
-    open.bytes += STEP_BYTES + (step.kind === "run" ? step.batch.length + step.failed.length : 0);
+    if (open.isLogged) open.log.add(step);
     open.digest = checksumOfAscii(String(digest), open.digest);
   }
 }
@@ -771,12 +778,6 @@ function refuseContinuing({ onError }: BoundBatch): void {
     "a batch that continues after an error is not allowed in a transaction: send its statements one by one, and " +
     "only those that fail will be rolled back";
   throw new BalsaError("INVALID_ARGUMENT", message);
-}
-
-function tooLarge({ requestBytes }: Limits): Failure {
-  const advice = "its statements form a single log entry, so split the transaction";
-  const what = "the transaction";
-  return toStatementFailure(limitExceeded("requestBytes", requestBytes, what, advice), 0);
 }
 
 /**

@@ -10,7 +10,7 @@ import { statSync } from "node:fs";
 import { dirname } from "node:path";
 import { isMainId, MAIN } from "../../../model/databases.ts";
 import { databaseRepairing, type Fault } from "../../../model/quarantine.ts";
-import type { Entry, LogIndex } from "../../../raft/entry.ts";
+import type { LogIndex } from "../../../raft/entry.ts";
 import { fileSize } from "../../../std/files.ts";
 import type { Command } from "../../../wire/generated/messages.ts";
 import { ClosedFiles, stampOf } from "../../shared/data-dir/file-stamps.ts";
@@ -25,11 +25,9 @@ import {
   databasesDirectory,
 } from "../../shared/tables/catalog.ts";
 import type { MoveTable } from "../../shared/tables/move-table.ts";
-import type {
-  DatabaseAction,
-  Difference,
-  ReplicatedDatabase,
-} from "../database/replicated-database.ts";
+import type { WholeEntry } from "../database/chain-joiner.ts";
+import type { Difference } from "../database/commands.ts";
+import type { DatabaseAction, ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { WriterConnection } from "../database/writer-connection.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
 import {
@@ -72,7 +70,7 @@ export interface OpenDatabase {
   readonly database: ReplicatedDatabase;
   readonly inode: number | undefined;
   /** The entries that a follower has applied in the open transaction. */
-  entries: Entry[];
+  entries: WholeEntry[];
   /** The size of the file and its WAL at the last check. */
   diskBytes: number;
   /** Whether the file is known to have all commits that the catalog records. */
@@ -256,7 +254,7 @@ export class OpenDatabases {
    */
   applyEntry(
     id: number,
-    entry: Entry,
+    entry: WholeEntry,
     command: Command,
     action: DatabaseAction,
   ): Difference | null {
@@ -420,9 +418,10 @@ export class OpenDatabases {
   }
 
   /** Saves an entry of a quarantined database in the open transaction of the catalog. */
-  save(id: number, entry: Entry): void {
+  save(id: number, entry: WholeEntry): void {
     this.#parts.begin();
-    this.#parts.catalog.quarantine.save(id, entry);
+    for (const each of [...(entry.parts ?? []), entry])
+      this.#parts.catalog.quarantine.save(id, each);
     // Its live queries must move to another node.
     this.written.add(this.quarantines.get(id)?.name ?? "");
   }

@@ -7,6 +7,7 @@ import type { Entry, EntryId, LogIndex } from "../../../raft/entry.ts";
 import type { Command } from "../../../wire/generated/messages.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
 import type { Catalog, CatalogRow } from "../../shared/tables/catalog.ts";
+import { ChainJoiner, type WholeEntry } from "../database/chain-joiner.ts";
 import { diverged, storedIndex } from "./file-faults.ts";
 import type { OpenDatabases } from "./open-databases.ts";
 
@@ -31,6 +32,7 @@ export class PowerCutRecovery {
    * looked for them.
    */
   #behind: Map<number, CatalogRow> | null = null;
+  #chains = new ChainJoiner();
 
   constructor(parts: PowerCutRecoveryParts) {
     this.#parts = parts;
@@ -61,9 +63,10 @@ export class PowerCutRecovery {
     const [first] = this.#behind.values();
     const last = entries.at(-1);
     if (first === undefined) return null;
-    if (last === undefined) return (first.floor ?? 0) + 1;
-    const lacking = new Map<number, [Entry, Command][]>();
-    for (const entry of entries) {
+    if (last === undefined) return this.#startAt(first);
+    const lacking = new Map<number, [WholeEntry, Command][]>();
+    const whole = this.#chains.join(entries);
+    for (const entry of whole) {
       const command = entry.kind === "command" ? decodeCommand(entry.payload) : null;
       const id = command?.database ?? 0;
       if (command === null || !this.#behind.has(id) || command.action.kind === "verdict") continue;
@@ -71,12 +74,13 @@ export class PowerCutRecovery {
         lacking.set(id, [[entry, command]]);
     }
     const isComplete = last.index >= applied;
+    const end = isComplete ? last : (whole.at(-1) ?? last);
     for (const [id, row] of this.#behind) {
       const own = lacking.get(id) ?? [];
       if (databases.quarantines.has(id)) for (const [entry] of own) databases.save(id, entry);
       else if (isComplete || own.length > 0) {
         // The entries before this step must then be saved too.
-        if (!databases.use(id, () => this.#redo(row, own, last))) return (first.floor ?? 0) + 1;
+        if (!databases.use(id, () => this.#redo(row, own, end))) return this.#startAt(first);
       }
     }
     if (!isComplete) return last.index + 1;
@@ -90,7 +94,16 @@ export class PowerCutRecovery {
     return null;
   }
 
-  #redo(row: CatalogRow, entries: readonly [Entry, Command][], { index, term }: EntryId): void {
+  #startAt({ floor }: CatalogRow): LogIndex {
+    this.#chains = new ChainJoiner();
+    return (floor ?? 0) + 1;
+  }
+
+  #redo(
+    row: CatalogRow,
+    entries: readonly [WholeEntry, Command][],
+    { index, term }: EntryId,
+  ): void {
     const database = this.#databases.open(row, row.syncedIndex);
     for (const [entry, command] of entries) {
       const difference = database.redo(entry, command);

@@ -15,7 +15,7 @@ import type { Extension } from "../../../model/extension.ts";
 import { runbookOf } from "../../../model/problems.ts";
 import type { Fault } from "../../../model/quarantine.ts";
 import type { DigestMismatch, EntryEffect, RepairJob, Verdict } from "../../../ports/engine.ts";
-import type { Entry, EntryId } from "../../../raft/entry.ts";
+import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
 import { findDamage } from "../../shared/content/find-damage.ts";
@@ -28,6 +28,7 @@ import {
   type CatalogRow,
   databasePath,
 } from "../../shared/tables/catalog.ts";
+import { ChainJoiner, indexBefore, type WholeEntry } from "../database/chain-joiner.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { DatabaseCommits } from "./database-commits.ts";
 import { diverged } from "./file-faults.ts";
@@ -221,7 +222,8 @@ export class Reinstatement {
     const { id, verdict } = row;
     let database = databases.open(row, atLeast);
     let count = 0;
-    for (const entry of catalog.quarantine.saved(id, database.applied.index)) {
+    const saved = catalog.quarantine.saved(id, database.applied.index);
+    for (const entry of new ChainJoiner().commands(saved)) {
       if (verdict !== null && entry.index >= verdict.index && entry.index < verdict.at) {
         database = this.#applyUnderVerdict(row, database, entry, verdict);
         continue;
@@ -240,12 +242,12 @@ export class Reinstatement {
   #applyUnderVerdict(
     row: CatalogRow,
     before: ReplicatedDatabase,
-    entry: Entry,
+    entry: WholeEntry,
     verdict: Verdict,
   ): ReplicatedDatabase {
     const { databases } = this.#parts;
     const { index, term } = entry;
-    before.commit({ index: index - 1, term });
+    before.commit({ index: indexBefore(entry), term });
     const difference = before.redo(entry, decodeCommand(entry.payload));
     const found: DigestMismatch | null = difference?.mismatch ?? null;
     if (found?.isUnknown === true) throw diverged(found);

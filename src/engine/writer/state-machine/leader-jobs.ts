@@ -5,6 +5,7 @@
 import { writeTimeout } from "../../../model/database-tokens.ts";
 import { CATALOG, databaseNameOf, isMain, MAIN } from "../../../model/databases.ts";
 import { BalsaError, type Failure, toFailure } from "../../../model/errors.ts";
+import type { Limits } from "../../../model/limits.ts";
 import { databaseRepairing } from "../../../model/quarantine.ts";
 import { isOfDatabase } from "../../../model/settings.ts";
 import { aborted } from "../../../model/transaction-ends.ts";
@@ -24,10 +25,14 @@ const NO_TRANSACTION = {
   kind: "aborted",
   failure: aborted("its database has been closed, moved or taken out of service"),
 } as const;
+const NO_ROOM = aborted(
+  "together with larger transactions in other databases, it exceeds --max-transaction-bytes",
+);
 /** After these errors, repeating the earlier writes would probably fail too. */
 const SHORTAGE = /^NO_SPACE$|NOMEM$/;
 
 export interface LeaderJobsParts extends Pick<StateMachineOptions, "engineVersion" | "watch"> {
+  readonly limits: Limits;
   /** Whether any request has been proposed since the last commit. */
   hasProposals(): boolean;
   /** Called with the outcome of each job that has reached its database. */
@@ -113,10 +118,29 @@ export class LeaderJobs {
     const isOut = this.#files.databases.quarantines.has(database.id ?? 0);
     if (isOut || this.#files.ownership.isFrozen(databaseNameOf(job), job.timeMs))
       return NO_TRANSACTION.failure;
+    if (job.action.kind !== "run") return null;
+    if (this.#mustMakeRoom(database)) return NO_ROOM;
     const limitMs = this.#writeMsOf(job);
-    return job.action.kind === "run" && (database.runMs ?? 0) >= limitMs
+    return (database.runMs ?? 0) >= limitMs
       ? { ...writeTimeout(limitMs), code: "TRANSACTION_TIMEOUT" }
       : null;
+  }
+
+  /**
+   * The transactions that exceed the size of a request share the memory for one transaction. If it
+   * is used up, only the largest continues.
+   */
+  #mustMakeRoom({ connection }: ReplicatedDatabase): boolean {
+    const { requestBytes, transactionBytes } = this.#parts.limits;
+    const own = connection.transactions.bytes;
+    if (own <= requestBytes) return false;
+    let [total, largest] = [0, 0];
+    for (const held of this.#files.databases.held.values()) {
+      const { bytes } = held.connection.transactions;
+      if (bytes > requestBytes) total += bytes;
+      largest = Math.max(largest, bytes);
+    }
+    return total > transactionBytes && own < largest;
   }
 
   #writeMsOf(job: ExecuteJob): number {

@@ -9,7 +9,7 @@
 
 import type { TrustChanges } from "../../../model/database-limits.ts";
 import { databaseNameOf, noSuchDatabase } from "../../../model/databases.ts";
-import { NO_SPACE_LIMIT } from "../../../model/limits.ts";
+import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../../model/limits.ts";
 import type { QuarantineRequest } from "../../../model/quarantine.ts";
 import {
   type ClusterSettings,
@@ -37,13 +37,9 @@ import type { EngineSpace, NamedUsage } from "../../shared/ipc/child-engines.ts"
 import { NO_PROCEDURES } from "../../shared/ipc/procedure-code.ts";
 import { EngineFault } from "../../shared/sqlite/engine-fault.ts";
 import { Catalog, databasePath } from "../../shared/tables/catalog.ts";
-import {
-  type Difference,
-  type LeaderParts,
-  needsOwnTransaction,
-  type ReplicatedDatabase,
-  unknownEntry,
-} from "../database/replicated-database.ts";
+import { ChainJoiner, indexBefore, type WholeEntry } from "../database/chain-joiner.ts";
+import { type Difference, needsOwnTransaction, unknownEntry } from "../database/commands.ts";
+import type { LeaderParts, ReplicatedDatabase } from "../database/replicated-database.ts";
 import { type Checkpoint, NO_WAL, type WalSize } from "../database/wal-state.ts";
 import { LeaderJobs } from "./leader-jobs.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
@@ -82,6 +78,7 @@ export class StateMachine {
   #files: WriterFiles;
   #jobs: LeaderJobs;
   #phase = IDLE;
+  #chains = new ChainJoiner();
   /** The log time of the last entry in any database. */
   #timeMs = 0;
   #originIndex = 0;
@@ -311,7 +308,10 @@ export class StateMachine {
     this.#maintain();
   }
 
-  /** Applies entries on a follower in a single transaction. */
+  /**
+   * Applies entries on a follower in a single transaction. If they end inside a chain, `last`
+   * precedes that chain, and the next call must continue after the last of them.
+   */
   apply(entries: readonly Entry[]): Applied {
     invariant(
       this.#phase.kind === "idle" && this.#files.databases.held.size === 0,
@@ -320,15 +320,15 @@ export class StateMachine {
     // Every leader starts its term by applying an entry, so the engine is logged again after each
     // election.
     this.#isEngineLogged = false;
-    const applied = this.#applyTogether(entries);
+    const applied = this.#applyTogether(this.#chains.join(entries));
     this.#maintain();
     return applied;
   }
 
-  #applyTogether(entries: readonly Entry[]): Applied {
+  #applyTogether(entries: readonly WholeEntry[]): Applied {
     let last = this.#files.catalog.applied;
     for (const entry of entries) {
-      if (entry.index !== last.index + 1) {
+      if (indexBefore(entry) !== last.index) {
         throw new EngineFault(`entry ${entry.index} does not follow ${last.index}`);
       }
       const difference = entry.kind === "command" ? this.#applyEntry(entry, last) : null;
@@ -343,7 +343,7 @@ export class StateMachine {
    * Applies the entry that follows `before`. Returns null if it had the same effects as on the
    * leader.
    */
-  #applyEntry(entry: Entry, before: EntryId): Difference | null {
+  #applyEntry(entry: WholeEntry, before: EntryId): Difference | null {
     const { catalog, databases, reinstatement } = this.#files;
     let command: Command;
     try {
@@ -353,7 +353,7 @@ export class StateMachine {
     }
     const { index, term } = entry;
     const { action } = command;
-    if (action.kind === "content") return null;
+    if (action.kind === "content" || action.kind === "part") return null;
     if (action.kind === "verdict") {
       if (command.database !== undefined) {
         reinstatement.applyVerdict(command.database, { ...action.verdict, at: index });
@@ -383,7 +383,12 @@ export class StateMachine {
    * Undoes an entry that diverged. It cannot be undone in isolation, so the whole transaction is
    * rolled back, the connection is replaced, and the preceding entries are reapplied.
    */
-  #applyBefore(entries: readonly Entry[], differing: Entry, mismatch: DigestMismatch): Applied {
+  #applyBefore(
+    entries: readonly WholeEntry[],
+    differing: Entry,
+    mismatch: DigestMismatch,
+  ): Applied {
+    this.#chains = new ChainJoiner();
     this.#reopen();
     // Some entries may already be committed, such as those that precede a setting.
     const { index: from } = this.#files.catalog.applied;
@@ -501,7 +506,7 @@ export class StateMachine {
 
   /** Opens the files, and takes over the committed state of the catalog. */
   #load(): [WriterFiles, LeaderJobs] {
-    const { engineVersion, watch, applying } = this.#options;
+    const { engineVersion, watch, applying, limits = DEFAULT_LIMITS } = this.#options;
     const files = new WriterFiles(this.#options, {
       leader: this.#leaderParts,
       spaceLimit: () => this.#spaceLimit,
@@ -516,6 +521,7 @@ export class StateMachine {
     const jobs = new LeaderJobs(files, {
       engineVersion,
       watch,
+      limits,
       hasProposals: () => this.#phase.kind === "proposed",
       ran: (database, job, outcome) => this.#ran(database, job, outcome),
       entryDiscarded: () => {

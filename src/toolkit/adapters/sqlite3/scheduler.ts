@@ -10,6 +10,7 @@
 
 import { AsyncResource } from "node:async_hooks";
 import type { EventEmitter } from "node:events";
+import { Deque } from "../../../std/deque.ts";
 import { nextTick } from "../../../std/timers.ts";
 
 // biome-ignore lint/suspicious/noExplicitAny: each method passes different results to its callback.
@@ -24,7 +25,7 @@ export type Work = () => Promise<() => void>;
 export class Scheduler {
   /** Whether all calls are exclusive, as in `db.serialize`. */
   isSerialized = false;
-  readonly #waiting: { readonly admit: () => void; readonly isExclusive: boolean }[] = [];
+  readonly #waiting = new Deque<{ readonly admit: () => void; readonly isExclusive: boolean }>();
   /** Whether the most recently admitted call is exclusive. */
   #isLocked = false;
   #pending = 0;
@@ -58,7 +59,7 @@ export class Scheduler {
   }
 
   admitWaiting(): void {
-    for (let next = this.#waiting[0]; next !== undefined; next = this.#waiting[0]) {
+    for (let next = this.#waiting.first(); next !== undefined; next = this.#waiting.first()) {
       if (this.#pending > 0 && (this.#isLocked || next.isExclusive)) return;
       this.#waiting.shift();
       this.#isLocked = next.isExclusive;

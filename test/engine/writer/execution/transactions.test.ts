@@ -142,21 +142,6 @@ describe("a transaction", () => {
     expectAgreement(leader);
   });
 
-  test("a step is rejected if it would make the transaction too large for one log entry", () => {
-    const leader = leaderWith();
-    leader.transact("begin");
-    const mib = new Uint8Array(2 ** 20);
-    const codes: string[] = [];
-    for (let i = 0; i < 9; i++) {
-      const outcome = leader.step("INSERT INTO a(v) VALUES (?)", [mib]);
-      codes.push(outcome.kind === "failure" ? outcome.failure.code : outcome.kind);
-    }
-    expect(codes.filter((code) => code === "LIMIT_EXCEEDED")).toHaveLength(3);
-    expect(leader.transact("commit").kind).toBe("proposal");
-    expect(leader.log.at(-1)?.payload.length).toBeLessThan(7 * 2 ** 20);
-    expectAgreement(leader);
-  });
-
   test("a transaction can execute a script that changes the schema", () => {
     const leader = leaderWith();
     leader.transact("begin");
