@@ -18,7 +18,6 @@ import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from 
 import { type Mode, RowPrinter } from "../row-printer.ts";
 import { untilInterrupt } from "../shutdown.ts";
 import { commandOf, type Script, type ShellState } from "./dot-commands.ts";
-import { DumpTransaction } from "./dump-transaction.ts";
 import { InsertQueue, LineError, type QueuedInsert } from "./insert-queue.ts";
 
 const WAITING =
@@ -58,7 +57,6 @@ export class Shell implements ShellState {
   consistency: Consistency = "linearizable";
   /** Runs explicit transactions and tracks per-connection state. */
   readonly #connection: SqlConnection;
-  readonly #transaction: DumpTransaction;
   readonly #internals: DumpInternals;
   readonly #typed: Source = { pending: "", line: 0, first: 0, queue: null };
   #isRunning = false;
@@ -76,7 +74,6 @@ export class Shell implements ShellState {
     // which exits afterwards.
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
     this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
-    this.#transaction = new DumpTransaction(this.#connection, db, output);
     this.#internals = new DumpInternals(output);
     // Everything that the shell prints to standard output is a result, such as a dump.
     const data: Output["data"] = (text, color) =>
@@ -207,7 +204,7 @@ export class Shell implements ShellState {
   /** Rolls back an open transaction. */
   async close(): Promise<void> {
     this.redirect(null);
-    await this.#transaction.close();
+    if (this.isInTransaction) await this.#connection.query("ROLLBACK");
   }
 
   async #line(source: Source, text: string): Promise<void> {
@@ -290,10 +287,8 @@ export class Shell implements ShellState {
     const inputs = inserts.map(({ statement: { text }, input }) => {
       return inserts.length === 1 && text.length < 100_000 ? { sql: text } : input;
     });
-    if (this.isInTransaction) {
-      const statements = inserts.map(({ statement }) => statement);
-      await this.#transaction.run(statements, () => this.#connection.step(inputs));
-    } else await this.writeDb.batch(inputs);
+    if (this.isInTransaction) await this.#connection.step(inputs);
+    else await this.writeDb.batch(inputs);
     this.#executed += inserts.length;
   }
 
@@ -313,13 +308,10 @@ export class Shell implements ShellState {
       for await (const row of rows) printer.add(rows.columns, row);
       return printer.end(rows.columns);
     }
-    const send = () => this.#connection.queryRaw(sql);
     const db = isTyped || route === "read" ? this.db : this.writeDb;
-    const { columns, rows, changes } = await (control.kind !== "none"
-      ? this.#transaction.control(control, send)
-      : this.isInTransaction || isControl
-        ? this.#transaction.run([statement], send)
-        : db.prepare(sql).raw().query());
+    const { columns, rows, changes } = await (this.isInTransaction || isControl
+      ? this.#connection.queryRaw(sql)
+      : db.prepare(sql).raw().query());
     if (isQueryPlan(sql)) return this.output.out(queryPlanText(rows));
     printer.all(columns, rows);
     if (!isTyped) return;

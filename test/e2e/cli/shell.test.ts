@@ -268,18 +268,10 @@ test("a dump larger than a log entry takes effect completely or not at all", asy
   const table = "CREATE TABLE IF NOT EXISTS huge (id INTEGER PRIMARY KEY, text);";
   const dump = (end: string) =>
     shell(`PRAGMA foreign_keys=OFF;\nBEGIN;\n${table}\n${rows}\n${end}`);
-  for (const end of ["INSERT INTO huge VALUES(1, 'twice');\nCOMMIT;", "ROLLBACK;"]) {
-    expect((await dump(end)).err).toMatch(/new tables partly filled/);
-    expect((await shell(".tables huge")).out).toBe("");
-  }
-  expect(await dump("CREATE VIEW ids AS SELECT id FROM huge;\nCOMMIT;")).toMatchObject({ code: 0 });
-  const moved = await shell("UPDATE huge SET id = -id, text = ''; SELECT count(*) FROM ids;");
-  expect(moved.out).toBe("100\n");
-  // Dropping a pre-existing table would lose its rows.
-  expect((await dump("COMMIT;")).err).toMatch(/^balsa: line \d+: LIMIT_EXCEEDED.*Use balsa load/);
-  expect((await shell("SELECT count(*) FROM huge; DROP VIEW ids; DROP TABLE huge;")).out).toBe(
-    "100\n",
-  );
+  expect((await dump("INSERT INTO huge VALUES(1, 'twice');\nCOMMIT;")).err).toMatch(/UNIQUE/);
+  expect((await shell(".tables huge")).out).toBe("");
+  expect(await dump("COMMIT;")).toEqual({ code: 0, out: "", err: "" });
+  expect((await shell("SELECT count(*) FROM huge; DROP TABLE huge;")).out).toBe("100\n");
 });
 
 test("inserts from an open pipe are executed, and Ctrl-C reports how many have run", async () => {
@@ -308,13 +300,13 @@ test.each([
   });
 });
 
-test("closing the output stops a script with status 1 and undoes its partly committed transaction", async () => {
+test("closing the output stops a script with status 1 and rolls back its transaction", async () => {
   const command = new RunningCommand(["shell", "--endpoints", cluster.endpoints.join()], "pipe");
-  const rows = inserts("cut", 90, () => `'${"x".repeat(90_000)}'`).join("\n");
+  const rows = inserts("cut", 90).join("\n");
   command.child.stdout?.destroy();
   command.child.stdin?.write(`BEGIN;\nCREATE TABLE cut (a);\n${rows}\n.print unread\n`);
   expect((await command.ended).code).toBe(1);
-  expect(command.err).toMatch(/too large for one commit.*the output was closed: .*rolled back/s);
+  expect(command.err).toMatch(/the output was closed: .*rolled back/s);
   expect((await shell(".tables cut")).out).toBe("");
 });
 
