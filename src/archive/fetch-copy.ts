@@ -41,6 +41,8 @@ export interface CopyTarget {
   readonly extensions: readonly Extension[];
   readonly worker: FileWorker;
   wants(name: string, id: number): boolean;
+  /** Called with the sizes of the wanted databases by name. It may throw to stop the restore. */
+  readonly beforeFetch?: ((sizes: ReadonlyMap<string, number>) => Promise<void>) | undefined;
   fetched(bytes: number, total: number): Promise<void>;
 }
 
@@ -58,6 +60,7 @@ export async function fetchCopy(
     const all = [base.main, ...(await reader.named())];
     const wanted = all.filter(({ name, id }) => wants(name, id));
     const total = wanted.reduce((sum, { bytes }) => sum + bytes, base.catalog.bytes);
+    await target.beforeFetch?.(new Map(wanted.map(({ name, bytes }) => [name, bytes])));
     let done = 0;
     const progress = (bytes: number) => {
       done += bytes;

@@ -52,6 +52,7 @@ import { ArchiveKeyError } from "./encryption/archive-keys.ts";
 import { EngineGuard, missingExtensions } from "./engine-guard.ts";
 import { encodeEngine, ownEngine } from "./engine-identity.ts";
 import {
+  type CopyTarget,
   type FetchedCopy,
   type FetchedDatabase,
   fetchCopy,
@@ -72,7 +73,7 @@ export interface AcceptedRisks {
   readonly keepDamaged?: boolean;
 }
 
-export interface RestoreOptions extends AcceptedRisks {
+export interface RestoreOptions extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
   readonly target: RestoreTarget;
   /**
    * This becomes a link to main, and all files go to its `databasesDirectory`. A failure may leave

@@ -19,7 +19,14 @@ import { needsAllShards, SHARD_MARK } from "../model/moves.ts";
 import { checkNames } from "../model/option-names.ts";
 import { encodeCatalogChange, limitsChange } from "../wire/catalog-codec.ts";
 import type { Client, DatabasePlacer } from "./client.ts";
-import { type LoadTarget, loadDatabase, type PartSink, readFromCluster } from "./load-database.ts";
+import {
+  type CopyProgress,
+  type FileSink,
+  type LoadTarget,
+  loadDatabase,
+  readFromCluster,
+  sizeOfDatabase,
+} from "./load-database.ts";
 import {
   CALL_NAMES,
   type CallOptions,
@@ -38,10 +45,12 @@ export interface ListDatabasesOptions extends CallOptions {
 export interface CreateDatabaseOptions extends CallOptions {
   /**
    * A database to copy, such as a template. The copy has all writes that were acknowledged before
-   * the call. It may have up to 1 GiB, and `deadlineMs` applies to each step of the transfer. By
-   * default, the new database is empty.
+   * the call. `deadlineMs` applies to each step of the transfer. By default, the new database is
+   * empty.
    */
   readonly from?: string | undefined;
+  /** Called repeatedly while `from` is copied. */
+  readonly onCopyProgress?: ((progress: CopyProgress) => void) | undefined;
 }
 
 /** The databases of a cluster, or of all shards; see `Database.databases`. */
@@ -95,22 +104,25 @@ export class Databases {
    *
    * @param name 1 to 63 lowercase letters, digits, "_" and "-", beginning with a letter or digit
    * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, NO_SUCH_DATABASE for
-   *   `from`, or LIMIT_EXCEEDED beyond 10,000 databases or 1 GiB
+   *   `from`, NO_SPACE unless each node has twice its size free, or LIMIT_EXCEEDED beyond 10,000
+   *   databases
    * @example
    * await db.databases.create("acme");
    * await db.database("acme").exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
    * await db.databases.create("trial", { from: "acme" });
    */
-  async create(name: string, { from, ...options }: CreateDatabaseOptions = {}): Promise<void> {
-    checkNames("create", options, ["from", ...CALL_NAMES]);
+  async create(name: string, given: CreateDatabaseOptions = {}): Promise<void> {
+    const { from, onCopyProgress: onProgress = () => {}, ...options } = given;
+    checkNames("create", options, ["from", "onCopyProgress", ...CALL_NAMES]);
+    if (typeof onProgress !== "function") throw invalid("onCopyProgress", "must be a function");
     if (from === undefined) return this.#change("create", name, options);
     checkDatabaseName(from);
     await Databases.load(this, { name, replace: false, from }, options, (sink, steps) =>
-      this.#placer.onOwner(
-        from,
-        steps,
-        async (client) => void (await readFromCluster(client, from, steps, sink)),
-      ),
+      this.#placer.onOwner(from, steps, async (client) => {
+        const bytes = await sizeOfDatabase(client, from, steps);
+        await sink.expect(bytes);
+        await readFromCluster(client, { database: from, bytes, onProgress }, steps, sink);
+      }),
     );
   }
 
@@ -123,7 +135,7 @@ export class Databases {
     databases: Databases,
     target: LoadTarget,
     options: CallOptions,
-    read: (sink: PartSink, steps: ResolvedCallOptions) => Promise<void>,
+    read: (sink: FileSink, steps: ResolvedCallOptions) => Promise<void>,
   ): Promise<void> {
     const { name, replace, from } = target;
     const kind = replace ? "onOwner" : "create";
@@ -134,7 +146,7 @@ export class Databases {
       if (exists && !replace) throw databaseExists(name);
       if (!exists && replace && !existing.includes(SHARD_MARK)) throw noSuchDatabase(name);
       const identity = () => (replace ? target.identity?.() : assigned);
-      const load = { name, replace, from, placed: databases.#placed, identity, existing };
+      const load = { name, replace, from, placed: databases.#placed, identity };
       const isUntrusted = async () =>
         target.wasUntrusted?.() || (from !== undefined && databases.#isUntrusted(from, options));
       await loadDatabase(

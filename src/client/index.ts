@@ -63,6 +63,7 @@ export {
   type RetryMessage,
   subscribe,
 } from "./diagnostics.ts";
+export type { CopyProgress } from "./load-database.ts";
 export type {
   BatchOptions,
   CallOptions,

@@ -1,30 +1,51 @@
 /**
  * Loads an SQLite file into a running cluster as a named database
- * (docs/decisions/databases.md#one-log).
+ * (docs/decisions/databases.md#copies).
  *
- * The file is written to a hidden staging database with ordinary writes. One last write makes every
- * node assemble it.
+ * The file is written to a hidden staging database with ordinary writes, from which every node
+ * assembles it. One last write turns it into the database.
  */
 
-import { createHash, randomBytes } from "node:crypto";
-import { LOAD_BYTES_MAX, STAGING_PREFIX, STAGING_TABLE } from "../model/databases.ts";
+import { randomBytes } from "node:crypto";
+import { STAGING_TABLE, UPLOAD_IDLE_MS_MAX } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
-import { limitExceeded } from "../model/limits.ts";
-import { performance, sleep } from "../std/timers.ts";
-import { encodeCatalogChange, uploadName } from "../wire/catalog-codec.ts";
+import { clearTimeout, performance, setInterval, sleep } from "../std/timers.ts";
+import {
+  encodeCatalogChange,
+  hashPart,
+  nextUploadDigest,
+  uploadName,
+} from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
 import { chooseSource, exportDatabase } from "./admin/database-export.ts";
 import { routeTo } from "./admin/survey.ts";
 import type { Client } from "./client.ts";
 import { pauseMs, RETRY } from "./connection/retry.ts";
-import type { ResolvedCallOptions } from "./options.ts";
+import { inDatabase, type ResolvedCallOptions } from "./options.ts";
 import { Statement } from "./statement.ts";
 
-/**
- * Receives the parts of a file in order. A part at offset 0 starts over. `bytes` is the size of the
- * whole file.
- */
-export type PartSink = (part: Uint8Array, offset: number, bytes: number) => Promise<void>;
+/** How far the copy of a database has got. */
+export interface CopyProgress {
+  /** The bytes copied so far. It is 0 while a node prepares the copy, and can start over. */
+  readonly bytes: number;
+  readonly totalBytes: number;
+}
+
+/** Receives a file. */
+export interface FileSink {
+  /** Whether a part has failed. It may have been stored anyway, so no other part may follow. */
+  readonly hasFailed: boolean;
+  /**
+   * Announces the approximate size of the file, before any costly work.
+   * @throws BalsaError NO_SPACE if a node has no room for it
+   */
+  expect(bytes: number): Promise<void>;
+  /**
+   * Takes the parts in order. A part at offset 0 starts over. `bytes` is the size of the whole
+   * file.
+   */
+  write(part: Uint8Array, offset: number, bytes: number): Promise<void>;
+}
 
 /** A file to load, and the database that receives it. */
 export interface Load {
@@ -42,9 +63,7 @@ export interface Load {
   identity(): string | undefined;
   /** Whether the file is a copy of an untrusted database. It is called after `read`. */
   isUntrusted(): Promise<boolean>;
-  /** The names in the catalog, including those of staging databases. */
-  readonly existing: readonly string[];
-  read(sink: PartSink): Promise<void>;
+  read(sink: FileSink): Promise<void>;
 }
 
 export interface LoadTarget
@@ -57,10 +76,18 @@ export interface LoadTarget
   wasUntrusted?(): boolean;
 }
 
-/** The minimum deadline for copying or assembling a file, which takes seconds per GiB. */
-const FILE_MS_MIN = 120_000;
-/** A staging database of this age belongs to a client that died. */
-const ABANDONED_MS = 86_400_000;
+/** How long a step may wait, whatever its deadline, once the upload has taken that long itself. */
+const PATIENCE_MS_MAX = 120_000;
+const KEEPALIVE_MS = UPLOAD_IDLE_MS_MAX / 12;
+const MIB = 1024 * 1024;
+/** A smaller file is not worth asking every node for its free space. */
+const CHECKED_BYTES_MIN = 16 * MIB;
+/** About how much of an upload the log retains. */
+const LOG_BYTES = 256 * MIB;
+/** How long a node may take to measure its disk. */
+const MEASURE_MS = 200;
+/** A node's work on a copy extends the deadline of only this many attempts, since all may fail. */
+const PREPARATIONS_MAX = 3;
 
 /**
  * Uploads a file, and creates or replaces a database with it.
@@ -68,161 +95,214 @@ const ABANDONED_MS = 86_400_000;
  */
 export async function loadDatabase(
   client: Client,
-  { name, replace, from = name, placed, identity, isUntrusted, existing, read }: Load,
+  { name, replace, from = name, placed, identity, isUntrusted, read }: Load,
   options: ResolvedCallOptions,
 ): Promise<void> {
-  for (const other of existing) if (isAbandoned(other)) await dropStaging(client, other, options);
   const upload = new FileUpload(client, options, from, randomBytes(8).toString("hex"));
   try {
     await upload.begin();
-    await upload.send(read);
+    await read(upload);
     const verb = replace ? "replace" : "create";
     const untrusted = (await isUntrusted()) || undefined;
-    await upload.load({ verb, name, placed, identity: identity(), untrusted }, FILE_MS_MIN);
+    await upload.load({ verb, name, placed, identity: identity(), untrusted }, PATIENCE_MS_MAX);
   } catch (error) {
     await upload.drop();
     throw error;
   }
 }
 
-/** A file in a staging database. */
-export class FileUpload {
+/**
+ * A file in a staging database. A later version of the file must be divided in the same way, and
+ * only its changed parts are sent. Call `load` or `drop` at the end.
+ */
+export class FileUpload implements FileSink {
   readonly #client: Client;
   readonly #options: ResolvedCallOptions;
-  readonly #staging: string;
+  readonly #newName: () => string;
+  #staging: string;
   /** The hash of each stored part, by its offset. */
   readonly #stored = new Map<number, string>();
-  #digest = createHash("sha256");
+  #digest = "";
+  #bytes = 0;
+  hasFailed = false;
+  readonly #beganMs = performance.now();
+  #writtenMs = 0;
+  #keepalive: NodeJS.Timeout | undefined;
 
   /** @param options the options of a call to main; `uploadName` describes the others */
   constructor(client: Client, options: ResolvedCallOptions, database: string, id: string) {
     this.#client = client;
     this.#options = options;
-    this.#staging = uploadName(database, Date.now(), id);
+    this.#newName = () => uploadName(database, Date.now(), id);
+    this.#staging = this.#newName();
   }
 
   async begin(): Promise<void> {
-    await this.#client.write(
-      encodeCatalogChange({ verb: "create", name: this.#staging }),
-      this.#options,
-    );
+    const create = encodeCatalogChange({ verb: "create", name: this.#staging });
+    await this.#client.write(create, this.#options);
     await this.#run(
-      `CREATE TABLE ${STAGING_TABLE} (position INTEGER PRIMARY KEY, data BLOB NOT NULL)`,
+      `CREATE TABLE ${STAGING_TABLE} (position INTEGER NOT NULL, data BLOB NOT NULL)`,
     );
+    let count = 0;
+    const keepAlive = () => {
+      if (performance.now() - this.#writtenMs < KEEPALIVE_MS) return;
+      this.#run(`PRAGMA user_version = ${++count}`).catch(() => {});
+    };
+    this.#keepalive = setInterval(keepAlive, KEEPALIVE_MS).unref();
   }
 
-  /**
-   * Stores the file. A later version of it must be divided in the same way, and only its changed
-   * parts are sent.
-   */
-  async send(read: Load["read"]): Promise<void> {
-    let size = 0;
-    await read(async (part, offset, bytes) => {
-      checkLoadSize(bytes);
-      size = bytes;
-      if (offset === 0) this.#digest = createHash("sha256");
-      this.#digest.update(part);
-      const hash = createHash("sha256").update(part).digest("hex");
-      if (this.#stored.get(offset) === hash) return;
-      // The write may take effect even if it fails.
-      this.#stored.set(offset, "");
-      await this.#run(`REPLACE INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
-      this.#stored.set(offset, hash);
-    });
-    const surplus = [...this.#stored.keys()].filter((offset) => offset >= size);
-    for (const offset of surplus) this.#stored.delete(offset);
-    if (surplus.length > 0)
-      await this.#run(`DELETE FROM ${STAGING_TABLE} WHERE position >= ?`, size);
+  async expect(bytes: number): Promise<void> {
+    if (bytes < CHECKED_BYTES_MIN) return;
+    const ask = async () => (await this.#client.status(this.#options, { usage: true })).nodes;
+    // A node reports the measurement that the previous request has started.
+    await ask();
+    await sleep(MEASURE_MS);
+    // The staging database and the assembled file exist side by side.
+    const needed = 2 * bytes + Math.min(bytes, LOG_BYTES);
+    const { clusterId } = this.#client.options;
+    for (const { status } of await ask()) {
+      const free = status?.usage?.disk?.freeBytes ?? needed;
+      if (free >= needed || (clusterId ?? status?.clusterId) !== status?.clusterId) continue;
+      const [size, has, needs] = [bytes, free, needed].map((count) => Math.round(count / MIB));
+      const message =
+        `no space for a copy of ${size} MiB: node ${status?.id} has ${has} MiB free, ` +
+        `and needs ${needs} MiB until the copy is complete. Free up space or enlarge its disk`;
+      throw new BalsaError("NO_SPACE", message);
+    }
   }
 
-  /** Makes the nodes assemble the file for this change, and drop the staging database. */
+  async write(part: Uint8Array, offset: number, bytes: number): Promise<void> {
+    this.#bytes = bytes;
+    const hash = hashPart(part);
+    if (this.#stored.get(offset) === hash) return;
+    try {
+      if (this.#stored.size === 0) await this.#prepare(bytes);
+      await this.#run(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
+    } catch (error) {
+      this.hasFailed = true;
+      throw error;
+    }
+    this.#stored.set(offset, hash);
+    this.#digest = nextUploadDigest(this.#digest, offset, hash);
+  }
+
+  async #prepare(bytes: number): Promise<void> {
+    // The check of an imported file blocks this thread, so the leader may have dropped the upload.
+    if (performance.now() - this.#writtenMs > UPLOAD_IDLE_MS_MAX / 2) {
+      await this.drop();
+      this.#staging = this.#newName();
+      await this.begin();
+    }
+    await this.expect(bytes);
+  }
+
+  /** Makes the nodes use the file for this change, and drop the staging database. */
   async load(change: CatalogChange, deadlineMsMin: number): Promise<void> {
-    const batch = encodeCatalogChange({
-      ...change,
-      staging: this.#staging,
-      sha256: this.#digest.digest("hex"),
-    });
-    await this.#client.write(batch, {
+    clearTimeout(this.#keepalive);
+    const file = { staging: this.#staging, sha256: this.#digest, bytes: this.#bytes };
+    const batch = encodeCatalogChange({ ...change, ...file });
+    const options = {
       ...this.#options,
       deadlineMs: Math.max(this.#options.deadlineMs, deadlineMsMin),
-    });
+    };
+    // A leader that has not kept up with the parts assembles some more in each attempt.
+    for (let before: string | undefined; ; ) {
+      try {
+        return void (await this.#client.write(batch, options));
+      } catch (error) {
+        const waiting = error instanceof BalsaError ? error.facts["waitingParts"] : undefined;
+        if (waiting === undefined || waiting === before) throw error;
+        before = waiting;
+      }
+    }
   }
 
-  drop(): Promise<void> {
-    return dropStaging(this.#client, this.#staging, this.#options);
+  /** Never rejects, because the leader drops the upload later if this fails. */
+  async drop(): Promise<void> {
+    clearTimeout(this.#keepalive);
+    const drop = encodeCatalogChange({ verb: "drop", name: this.#staging });
+    await this.#client.write(drop, { ...this.#options, signal: undefined }).catch(() => {});
   }
 
-  #run(sql: string, ...args: (number | Uint8Array)[]) {
-    return new Statement(this.#client, sql, {
+  async #run(sql: string, ...args: (number | Uint8Array)[]): Promise<void> {
+    const patienceMs = Math.min(Math.round(performance.now() - this.#beganMs), PATIENCE_MS_MAX);
+    await new Statement(this.#client, sql, {
       ...this.#options,
+      deadlineMs: Math.max(this.#options.deadlineMs, patienceMs),
       writeOptions: { database: this.#staging },
     }).run(...args);
+    this.#writtenMs = performance.now();
   }
 }
 
-/** Never rejects, because a later load drops the database if this fails. */
-async function dropStaging(
+/** Returns the size of a database's file. @param options the options of a call to main */
+export async function sizeOfDatabase(
   client: Client,
-  name: string,
+  database: string,
   options: ResolvedCallOptions,
-): Promise<void> {
-  await client
-    .write(encodeCatalogChange({ verb: "drop", name }), { ...options, signal: undefined })
-    .catch(() => {});
+): Promise<number> {
+  const call = { ...inDatabase(options, database), consistency: "linearizable" } as const;
+  const read = async (pragma: string) =>
+    Number((await new Statement(client, `PRAGMA ${pragma}`, call).get())?.[pragma]);
+  const [pages, pageBytes] = await Promise.all([read("page_count"), read("page_size")]);
+  return pages * pageBytes;
 }
 
-/** @throws BalsaError LIMIT_EXCEEDED if a file is too large to load into a running cluster */
-export function checkLoadSize(
-  bytes: number,
-  advice = "start a cluster from it instead, with balsa import",
-): void {
-  if (bytes <= LOAD_BYTES_MAX) return;
-  throw limitExceeded("loadBytes", LOAD_BYTES_MAX, `a file of ${bytes} bytes`, advice);
-}
-
-function isAbandoned(name: string): boolean {
-  if (!name.startsWith(STAGING_PREFIX)) return false;
-  return Date.now() - Number.parseInt(name.slice(STAGING_PREFIX.length), 10) > ABANDONED_MS;
+/** A database to read from a cluster. */
+export interface ClusterRead {
+  readonly database: string;
+  /** Its approximate size, for the progress before the first part. */
+  readonly bytes: number;
+  readonly preferredNode?: number | undefined;
+  /** Called after each part, and once a second while a node prepares the copy. */
+  onProgress(progress: CopyProgress): void | Promise<void>;
 }
 
 /**
  * Reads a database's current file from any node. If that node fails or is busy, it starts over
- * until the deadline.
+ * until it has made no progress for the deadline.
  * @returns the id of that node
  */
 export async function readFromCluster(
   client: Client,
-  database: string,
+  { database, bytes: expectedBytes, preferredNode, onProgress }: ClusterRead,
   options: ResolvedCallOptions,
-  sink: PartSink,
-  preferredNode?: number,
+  sink: FileSink,
 ): Promise<number> {
   const { deadlineMs, signal = new AbortController().signal } = options;
   const { tls, clusterId } = client.options;
   let preferred = preferredNode;
-  const request = { tls, database, stale: false, silenceMs: Math.max(deadlineMs, FILE_MS_MIN) };
+  const silenceMs = Math.max(deadlineMs, PATIENCE_MS_MAX);
   let endMs = performance.now() + deadlineMs;
-  let furthest = 0;
+  let [furthest, preparations] = [0, 0];
   for (const beganMs = performance.now(); ; ) {
-    let offset = 0;
+    let [offset, hasPrepared] = [0, false];
+    const onPreparing = async () => {
+      hasPrepared = true;
+      await onProgress({ bytes: 0, totalBytes: expectedBytes });
+    };
     try {
       const { nodes } = await client.status(options);
       const own = nodes.filter(
         ({ status }) => clusterId === undefined || status?.clusterId === clusterId,
       );
-      const source = chooseSource(own, preferred) ?? chooseSource(own, undefined, request.database);
+      const source = chooseSource(own, preferred) ?? chooseSource(own, undefined, database);
       preferred = undefined;
       if (source === undefined) throw new BalsaError("UNAVAILABLE", "no node can be copied");
-      const call = { ...request, ...routeTo(nodes, source), signal };
+      const route = routeTo(nodes, source);
+      const call = { ...route, tls, database, stale: false, silenceMs, signal, onPreparing };
       await exportDatabase(call, async (part, { bytes }) => {
-        await sink(part, offset, bytes);
+        await sink.write(part, offset, bytes);
         offset += part.length;
         if (offset > furthest) [furthest, endMs] = [offset, performance.now() + deadlineMs];
+        await onProgress({ bytes: offset, totalBytes: bytes });
       });
       return source.id;
     } catch (error) {
       const isFinal = !(error instanceof BalsaError) || RETRY[error.code] === "never";
-      if (isFinal || performance.now() >= endMs) throw error;
+      if (isFinal || sink.hasFailed) throw error;
+      if (hasPrepared && ++preparations <= PREPARATIONS_MAX) endMs = performance.now() + deadlineMs;
+      if (performance.now() >= endMs) throw error;
       await sleep(pauseMs(performance.now() - beganMs));
     }
   }

@@ -19,16 +19,13 @@ export const CATALOG = "*";
 export type DatabaseVersion = readonly [name: string, id: number, index: number | null];
 export const DATABASES_MAX = 10_000;
 /**
- * Maximum size of a file that is loaded into a running cluster. All writes wait while the nodes
- * assemble it.
- */
-export const LOAD_BYTES_MAX = 1024 ** 3;
-/**
  * A database with this prefix is hidden. It holds the parts of a file that is being loaded, in the
  * table `STAGING_TABLE`.
  */
 export const STAGING_PREFIX = "_";
 export const STAGING_TABLE = "part";
+/** The leader drops an upload that has had no write for this long, because its client has died. */
+export const UPLOAD_IDLE_MS_MAX = 120_000;
 /** Matches the tables and views that blobs, jobs, migrations and the console add to a database. */
 export const LIBRARY_TABLE =
   /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration|console_load)$/;
@@ -63,6 +60,11 @@ function invalidName(name: unknown): BalsaError {
 
 export function isStagingName(name: string): boolean {
   return name.startsWith(STAGING_PREFIX) && isDatabaseName(name.slice(STAGING_PREFIX.length));
+}
+
+/** Whether a name is that of a staging database from `uploadName`. */
+export function isUploadName(name: string): boolean {
+  return /^_\d+-/.test(name);
 }
 
 /**

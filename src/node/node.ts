@@ -477,7 +477,7 @@ export class Node implements NodeService {
     this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);
     this.#watches.sweep();
     this.#storage.sweep();
-    this.#writes.periodic.sweep();
+    this.#writes.sweep();
     this.#members.membership.sweep();
     this.#members.trust.sweep();
     this.#members.revocations.sweep();

@@ -392,6 +392,8 @@ export interface DatabaseSize {
 export interface Engine {
   /** See `NamedUsage.largest`. */
   readonly largest?: readonly DatabaseSize[];
+  /** Returns the batches that drop the uploads of `NamedUsage.abandoned`, once per report. */
+  takeUploadDrops?(): Uint8Array[];
   /** The databases in which all requests count as those of its tokens. */
   readonly untrusted?: { has(database: string): boolean };
   /** @param isAfterCrash makes the writer open no database until it has received the quarantines */

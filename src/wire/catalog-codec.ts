@@ -89,6 +89,19 @@ function tagOf(database: string): string {
   return createHash("sha256").update(database).digest("hex").slice(0, 12);
 }
 
+export function hashPart(data: Uint8Array): string {
+  return createHash("sha256").update(data).digest("hex");
+}
+
+/**
+ * Extends the digest of an upload by one part. Unlike a hash of the file, it can be continued after
+ * a restart, and when a part is overwritten.
+ * @param digest the previous result, or "" for the first part
+ */
+export function nextUploadDigest(digest: string, position: number, partHash: string): string {
+  return createHash("sha256").update(`${digest} ${position} ${partHash}`).digest("hex");
+}
+
 /** Builds one step of a move. */
 export function moveChange(
   name: string,

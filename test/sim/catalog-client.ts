@@ -4,10 +4,9 @@
  * earlier one were lost.
  */
 
-import { createHash } from "node:crypto";
 import Database from "better-sqlite3";
 import { CATALOG, MAIN } from "../../src/model/databases.ts";
-import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
+import { encodeCatalogChange, hashPart, nextUploadDigest } from "../../src/wire/catalog-codec.ts";
 import type { CatalogChange } from "../../src/wire/generated/messages.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";
 import type { Covered } from "./coverage.ts";
@@ -56,15 +55,18 @@ export class CatalogClient extends SimSession {
   }
 
   protected replace(name: string, staging: string, counted: Covered, done?: () => void): Step[] {
-    const sha256 = createHash("sha256").update(this.#file).digest("hex");
+    const file = {
+      sha256: nextUploadDigest("", 0, hashPart(this.#file)),
+      bytes: this.#file.length,
+    };
     const upload = [
-      { sql: "CREATE TABLE IF NOT EXISTS part (data)" },
-      { sql: "REPLACE INTO part (rowid, data) VALUES (1, ?)", args: [this.#file] },
+      { sql: "CREATE TABLE IF NOT EXISTS part (position, data)" },
+      { sql: "REPLACE INTO part (rowid, position, data) VALUES (1, 0, ?)", args: [this.#file] },
     ];
     return [
       this.#change({ verb: "create", name: staging }, "databases created"),
       this.#write(staging, encodeBatch(upload)),
-      this.#change({ verb: "replace", name, staging, sha256 }, counted, done),
+      this.#change({ verb: "replace", name, staging, ...file }, counted, done),
     ];
   }
 

@@ -1,16 +1,16 @@
 /**
- * Loads one database into a running cluster: from a file for `balsa database import`, or from the
- * archive for `restore`.
+ * Loads one database into a running cluster: from a file for `balsa database import`, from the
+ * archive for `restore`, or from another database for `create --from`.
  */
 
-import { createReadStream, statSync } from "node:fs";
-import { mkdtemp, rename, rm } from "node:fs/promises";
-import { tmpdir } from "node:os";
+import { statSync } from "node:fs";
+import { mkdtemp, open, readdir, rename, rm } from "node:fs/promises";
+import { hostname, tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import { type AcceptedRisks, requireIntact } from "../../archive/restore.ts";
 import { Databases } from "../../client/databases.ts";
-import { checkLoadSize, type LoadTarget } from "../../client/load-database.ts";
+import type { FileSink, LoadTarget } from "../../client/load-database.ts";
 import { requestAutoVacuum, vacuumInto } from "../../engine/shared/content/whole-file.ts";
 import { extractDatabase } from "../../engine/shared/copies/export-database.ts";
 import { copySeed } from "../../engine/shared/copies/import-database.ts";
@@ -24,6 +24,7 @@ import type { ExtensionOptions } from "../../model/extension.ts";
 import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withAdmin, withDatabases } from "../connection-options.ts";
+import { requireLocalSpace } from "../files.ts";
 import { archiveKeyOption, extensionOption } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { checkImport } from "../seed-directories.ts";
@@ -50,11 +51,31 @@ interface RestoreOptions extends LoadOptions, TargetOptions, ClusterOption, Acce
 }
 
 const PART_BYTES = 256 * 1024;
+const ALL_OR_NOTHING = "the database has either all of the file or none of it";
+const ELSEWHERE = "free up space, or set TMPDIR to a directory on a larger disk";
+
+export function fork(
+  name: string,
+  from: string,
+  options: ConnectionOptions,
+  output: Output,
+): Promise<void> {
+  return withInterrupt(ALL_OR_NOTHING, (signal) =>
+    withDatabases(options, (db) =>
+      db.databases.create(name, {
+        from,
+        signal,
+        onCopyProgress: ({ bytes: done, totalBytes: total }) =>
+          output.progress({ step: done === 0 ? "preparing the copy" : "copying", done, total }),
+      }),
+    ),
+  );
+}
 
 export function defineImport(command: Command, output: Output): void {
   command
     .argument("<name>", "database to create or replace")
-    .argument("<file>", "SQLite file of up to 1 GiB; must not be open in another program")
+    .argument("<file>", "SQLite file; must not be open in another program")
     .option("--replace", "replace the content of an existing database, after asking")
     .option("--yes", "do not ask")
     .addOption(extensionOption())
@@ -105,8 +126,13 @@ async function restore(name: string, options: RestoreOptions, output: Output): P
     identity: () => identity,
     wasUntrusted: () => isUntrusted,
   };
-  const restored = await load(into, options, output, async (path, signal) => {
-    const task = { ...options, archive, target, extensions, database: name };
+  const restored = await load(into, options, output, async (path, signal, sink) => {
+    const beforeFetch = async (sizes: ReadonlyMap<string, number>) => {
+      const total = [...sizes.values()].reduce((sum, bytes) => sum + bytes, 0);
+      await requireLocalSpace(dirname(path), total, ELSEWHERE);
+      await sink.expect(sizes.get(name) ?? 0);
+    };
+    const task = { ...options, archive, target, extensions, database: name, beforeFetch };
     const result = await withFileWorker({ dir: dirname(path), extensions, signal }, (worker) =>
       restoreFiles({ ...task, worker }, path, output, signal),
     );
@@ -147,8 +173,11 @@ async function importFile(
     await confirm(`this discards all data of the database ${name}`, name, output);
   const source = resolve(file);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
-  checkLoadSize(statSync(source, { throwIfNoEntry: false })?.size ?? 0);
-  await load({ name, replace }, options, output, async (path, signal) => {
+  await load({ name, replace }, options, output, async (path, signal, sink) => {
+    const bytes = statSync(source, { throwIfNoEntry: false })?.size ?? 0;
+    // A named database is rebuilt, which needs a second copy.
+    await requireLocalSpace(dirname(path), name === MAIN ? bytes : 2 * bytes, ELSEWHERE);
+    await sink.expect(bytes);
     await copySeed(
       source,
       [path],
@@ -158,6 +187,7 @@ async function importFile(
     checkImport(source, path, extensions, output);
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
       if (name === MAIN || !requestAutoVacuum(database)) return false;
+      output.progress({ step: "compacting the copy" });
       vacuumInto(database, `${path}.rebuilt`);
       return true;
     });
@@ -174,22 +204,29 @@ function load<T>(
   target: LoadTarget,
   options: LoadOptions,
   output: Output,
-  write: (path: string, signal: AbortSignal) => Promise<T>,
+  write: (path: string, signal: AbortSignal, sink: FileSink) => Promise<T>,
 ): Promise<T> {
-  return withInterrupt("the database has either all of the file or none of it", async (signal) => {
-    const dir = await mkdtemp(join(tmpdir(), "balsa-load-"));
+  return withInterrupt(ALL_OR_NOTHING, async (signal) => {
+    const dir = await createScratchDirectory();
     const path = join(dir, "load.db");
     let result: T | undefined;
     try {
       await withDatabases(options, (db) =>
         Databases.load(db.databases, target, { signal }, async (sink) => {
-          result = await write(path, signal);
-          const { size: total } = statSync(path);
-          let done = 0;
-          for await (const part of createReadStream(path, { highWaterMark: PART_BYTES })) {
-            await sink(part, done, total);
-            done += part.length;
-            output.progress({ step: "uploading", done, total });
+          result = await write(path, signal, sink);
+          const file = await open(path);
+          try {
+            // From here on, a killed command leaves no local file.
+            await rm(dir, { recursive: true, force: true });
+            const { size: total } = await file.stat();
+            let done = 0;
+            for await (const part of file.createReadStream({ highWaterMark: PART_BYTES })) {
+              await sink.write(part, done, total);
+              done += part.length;
+              output.progress({ step: "uploading", done, total });
+            }
+          } finally {
+            await file.close();
           }
         }),
       );
@@ -198,4 +235,24 @@ function load<T>(
       await rm(dir, { recursive: true, force: true });
     }
   });
+}
+
+/** Creates a temporary directory, and removes those that killed commands have left on this host. */
+async function createScratchDirectory(): Promise<string> {
+  // Containers can share the directory without sharing their process ids.
+  const prefix = `balsa-load-${hostname()}-`;
+  for (const name of await readdir(tmpdir()).catch(() => [])) {
+    const pid = name.startsWith(prefix) && /^(\d+)-\w{6}$/.exec(name.slice(prefix.length))?.[1];
+    if (typeof pid !== "string" || isRunning(Number(pid))) continue;
+    await rm(join(tmpdir(), name), { recursive: true, force: true }).catch(() => {});
+  }
+  return mkdtemp(join(tmpdir(), `${prefix}${process.pid}-`));
+}
+
+function isRunning(pid: number): boolean {
+  try {
+    return process.kill(pid, 0);
+  } catch (error) {
+    return (error as NodeJS.ErrnoException).code !== "ESRCH";
+  }
 }

@@ -14,7 +14,7 @@ import {
 import type { Output } from "../result.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
-import { defineImport, defineRestore } from "./database-load.ts";
+import { defineImport, defineRestore, fork } from "./database-load.ts";
 import { defineToken } from "./database-token.ts";
 
 interface CreateOptions extends ConnectionOptions {
@@ -40,9 +40,11 @@ export function define(databases: Command, output: Output): void {
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
   add("create", "create an empty database, or a copy of another")
     .argument("<name>", 'up to 63 lowercase letters, digits, "_" and "-"')
-    .option("--from <name>", "database to copy, of up to 1 GiB")
+    .option("--from <name>", "database to copy")
     .action(async (name, options: CreateOptions) => {
-      await withDatabases(options, (db) => db.databases.create(name, { from: options.from }));
+      await (options.from === undefined
+        ? withDatabases(options, (db) => db.databases.create(name))
+        : fork(name, options.from, options, output));
       output.out(`created database ${name}\n`);
     });
   defineImport(add("import", "create or replace one database from a SQLite file"), output);

@@ -32,7 +32,7 @@ import {
   withAdmin,
   withDatabase,
 } from "../connection-options.ts";
-import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
+import { checkTarget, createDatabaseFile, requireLocalSpace, warnAboutNamed } from "../files.ts";
 import { extensionOption, parseId } from "../options.ts";
 import {
   CliError,
@@ -230,6 +230,9 @@ async function takeCopy(
     };
     const { index, node, problem } = await untilRelayed(() =>
       exportDatabase(request, async (piece, { bytes }) => {
+        // The copy is then compacted into a second file.
+        if (received === 0)
+          await requireLocalSpace(dirname(path), 2 * bytes, "choose a larger disk");
         await writeFully(file, piece, received);
         received += piece.length;
         output.progress({ step, done: received, total: bytes });

@@ -15,6 +15,7 @@ import {
   type RestoreTarget,
   timeOfCopy,
 } from "../../archive/coverage.ts";
+import type { CopyTarget } from "../../archive/fetch-copy.ts";
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
 import { toPlainFile } from "../../engine/offline/plain-file.ts";
 import { prepareSeed } from "../../engine/offline/restored-seed.ts";
@@ -243,7 +244,7 @@ export function reportLost(
     : EXIT.ok;
 }
 
-interface Task extends AcceptedRisks {
+interface Task extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
   readonly archive: Archive;
   readonly target: RestoreTarget;
   readonly database?: string | undefined;

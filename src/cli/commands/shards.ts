@@ -46,7 +46,7 @@ export function define(shards: Command, output: Output): void {
   const pause = () =>
     new Option(
       "--max-pause-ms <ms>",
-      "how long a database's writes may wait (default: 8000)",
+      "how long a database's writes may wait (default: while its copy makes progress)",
     ).argParser(parseInteger(100, 600_000));
   subcommand("add", "add a cluster as a shard, or change its weight", add)
     .argument("<name>", "name of the shard")
@@ -171,11 +171,15 @@ function withProgress<T>(
   { options, output }: Context,
   run: (options: MoveOptions) => Promise<T>,
 ): Promise<T> {
+  let label = "";
+  const onCopyProgress: MoveOptions["onCopyProgress"] = ({ bytes, totalBytes }) =>
+    output.progress({ step: label, done: bytes, total: totalBytes });
   const onProgress: MoveOptions["onProgress"] = ({ database, from, to, step, done, total }) => {
+    label = `moving ${database} (${done + 1} of ${total}): ${step}`;
     if (step === "clean-up") output.out(`${database}: ${from} -> ${to}\n`);
     output.progress({ step: `moving ${database}`, done, total, unit: "databases" });
   };
   return withInterrupt("run the command again to resume", (signal) =>
-    run({ maxPauseMs: options.maxPauseMs, onProgress, signal }),
+    run({ maxPauseMs: options.maxPauseMs, onProgress, onCopyProgress, signal }),
   );
 }

@@ -24,11 +24,10 @@ export interface ExportOptions extends NodeRoute {
   readonly stale: boolean;
   /** Exports the file even if the database is quarantined on the node. */
   readonly asIs?: boolean;
-  /**
-   * Maximum time to wait for data, in milliseconds. It includes the time that the node needs to
-   * copy the file.
-   */
+  /** Maximum time to wait for a message, in milliseconds. */
   readonly silenceMs: number;
+  /** Called about once a second while the node prepares the copy. */
+  onPreparing?(): Promise<void>;
   readonly signal: AbortSignal;
 }
 
@@ -88,7 +87,7 @@ export async function exportDatabase(
   signal.addEventListener("abort", abort, { once: true });
   try {
     if (signal.aborted) call.cancel();
-    return await receive(call, silence, take);
+    return await receive(call, silence, take, options.onPreparing);
   } catch (error) {
     if (signal.aborted) throw new BalsaError("CANCELLED", "the export was interrupted");
     throw silence.explain(error);
@@ -104,6 +103,7 @@ async function receive(
   call: ClientReadableStream<Buffer>,
   silence: SilenceTimer,
   take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
+  onPreparing: ExportOptions["onPreparing"],
 ): Promise<ExportFacts> {
   const digest = createHash("sha256");
   let facts: ExportResponse | null = null;
@@ -111,6 +111,10 @@ async function receive(
   for await (const message of call) {
     silence.restart();
     const response = ExportResponseCodec.decode(message as Buffer);
+    if (facts === null && response.digest === "") {
+      await onPreparing?.();
+      continue;
+    }
     facts ??= response;
     if (response.data.length === 0) continue;
     received += response.data.length;

@@ -3,13 +3,14 @@
  * (docs/decisions/backups.md#damaged-databases).
  */
 
-import { LOAD_BYTES_MAX } from "../../model/databases.ts";
 import type { Entry } from "../../raft/entry.ts";
 import { fileSize } from "../../std/files.ts";
 import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
 import { SLOWDOWN_MAX } from "../shared/ipc/apply-limit.ts";
 import { databasePath } from "../shared/tables/catalog.ts";
 
+/** The entries of 0.2.0 do not state the size of a loaded file, which had this limit. */
+const UNSIZED_LOAD_BYTES_MAX = 1024 ** 3;
 const BUDGET_MS_MIN = 60_000;
 /** The average duration assumed for entries that were too fast to record theirs. */
 const FAST_ENTRY_MS = 1;
@@ -27,7 +28,8 @@ export function rollForwardBudget(
     const { action, database } = command;
     leaderMs += Math.max(FAST_ENTRY_MS, commitTimeOf(command) - command.timeMs);
     if (database !== undefined) ids.add(database);
-    if (action.kind === "catalog" && action.change?.staging !== undefined) bytes += LOAD_BYTES_MAX;
+    if (action.kind === "catalog" && action.change?.staging !== undefined)
+      bytes += action.change.bytes ?? UNSIZED_LOAD_BYTES_MAX;
     if (action.kind === "content" && action.content.index > 0)
       for (const id of Object.keys(JSON.parse(action.content.digest))) ids.add(Number(id));
   }

@@ -30,7 +30,7 @@ import type {
   SnapshotFiles,
 } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
-import { catalogChangeOf } from "../../wire/catalog-codec.ts";
+import { catalogChangeOf, encodeCatalogChange } from "../../wire/catalog-codec.ts";
 import { readCommitTime } from "../../wire/log-codec.ts";
 import { FileSeal } from "../shared/data-dir/clean-shutdown-seal.ts";
 import { totalBytes } from "../shared/data-dir/file-stamps.ts";
@@ -127,6 +127,7 @@ export class EngineSupervisor implements Engine, Compactor {
   /** The size of all databases, which the writer reports every second. */
   #databaseBytes = 0;
   largest: readonly DatabaseSize[] = [];
+  #abandoned: string[] = [];
 
   constructor(options: EngineSupervisorOptions) {
     this.#supply = new ChildSupply(supplyOptions(options));
@@ -157,6 +158,10 @@ export class EngineSupervisor implements Engine, Compactor {
       snapshotMsMax: this.#snapshotMsMax,
       databaseBytes: () => this.#databaseBytes,
     });
+  }
+
+  takeUploadDrops(): Uint8Array[] {
+    return this.#abandoned.splice(0).map((name) => encodeCatalogChange({ verb: "drop", name }));
   }
 
   /** Process ID of the spare process, or 0 if there is none. */
@@ -287,7 +292,8 @@ export class EngineSupervisor implements Engine, Compactor {
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
-      namedUsage: ({ diskBytes, largest = [], pinned }) => {
+      namedUsage: ({ diskBytes, largest = [], pinned, abandoned = [] }) => {
+        this.#abandoned = [...abandoned];
         this.largest = largest;
         this.#databaseBytes = diskBytes;
         this.#pool.endTokenReads(pinned);

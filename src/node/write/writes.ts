@@ -43,7 +43,7 @@ export interface WritesParts {
   refuseRead(): Failure | null;
   /** See `DatabaseRepair.handleFailure`. */
   handleFailure?(why: Failure): Failure;
-  readonly engine: Pick<Engine, "catalogChangeOf">;
+  readonly engine: Pick<Engine, "catalogChangeOf" | "takeUploadDrops">;
   /** See `DatabaseRepair.refuseRepair`. */
   refuseRepair(name: string): Failure | null;
 }
@@ -51,7 +51,7 @@ export interface WritesParts {
 type FailureSink = Pick<ExecuteSink, "failed">;
 
 export class Writes {
-  readonly periodic: PeriodicWrite;
+  readonly #periodic: PeriodicWrite;
   readonly #parts: WritesParts;
   readonly #leader: WriterLeader;
   readonly #owner: WriteOwner;
@@ -75,7 +75,13 @@ export class Writes {
       cancelled: (request, error) => this.#leader.cancel(request, error),
     };
     const write = (call: ExecuteCall) => this.#executeOwn(call);
-    this.periodic = new PeriodicWrite({ config, environment, write });
+    this.#periodic = new PeriodicWrite({ config, environment, write });
+  }
+
+  /** Makes the leader's own writes. Must be called periodically. */
+  sweep(): void {
+    this.#periodic.sweep();
+    for (const batch of this.#parts.engine.takeUploadDrops?.() ?? []) this.followUp(CATALOG, batch);
   }
 
   /**

@@ -22,7 +22,10 @@ const READ_MS_MAX = 10_000;
  * The export is aborted if the client reads nothing for this long, so that the copy can be
  * released.
  */
-const STALL_MS_MAX = 60_000;
+const STALL_MS_MAX = 180_000;
+/** How often the client learns that the node is still copying, which takes seconds per GiB. */
+const HEARTBEAT_MS = 1_000;
+const EMPTY = Buffer.alloc(0);
 
 /** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
 export async function serveExport(
@@ -44,9 +47,10 @@ export async function serveExport(
           if (asIs && /^DATABASE_(REPAIRING|BROKEN)$/.test(why.code)) return currentIndex(node);
           throw why;
         });
-    copy = await completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done)).catch(
-      unavailable,
-    );
+    const heartbeat = setInterval(() => call.cancelled || call.write(EMPTY), HEARTBEAT_MS);
+    copy = await completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done))
+      .catch(unavailable)
+      .finally(() => clearInterval(heartbeat));
     if (copy.manifest.problem !== undefined && !asIs) throw databaseRepairing(name);
     await send(call, id, copy);
     call.end();

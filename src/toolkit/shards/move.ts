@@ -6,9 +6,15 @@
  */
 
 import { randomBytes } from "node:crypto";
-import { checkLoadSize, FileUpload, readFromCluster } from "../../client/load-database.ts";
+import {
+  type CopyProgress,
+  FileUpload,
+  readFromCluster,
+  sizeOfDatabase,
+} from "../../client/load-database.ts";
 import { CATALOG } from "../../model/databases.ts";
 import { copyName, type MoveRecord } from "../../model/moves.ts";
+import { performance } from "../../std/timers.ts";
 import { activation, limitsChange, moveChange, ticketOf } from "../../wire/catalog-codec.ts";
 import { byName, type Directory } from "./directory.ts";
 import { hasCode, refusal, routeBetween, type Shard } from "./shard.ts";
@@ -39,11 +45,14 @@ export interface MoveProgress extends PlannedMove {
 export interface MoveOptions {
   /**
    * The longest time that a database's writes may wait, in milliseconds. After it, they resume and
-   * the move fails. Default 8,000, range 100 to 600,000. Keep it below the `deadlineMs` of the
-   * database's clients.
+   * the move fails. The range is 100 to 600,000. By default, writes wait for as long as the copy
+   * makes progress, and resume 8 s after it has stalled. Writes that wait beyond their own
+   * `deadlineMs` fail.
    */
   readonly maxPauseMs?: number | undefined;
   readonly onProgress?: ((progress: MoveProgress) => void) | undefined;
+  /** Called repeatedly during the steps `copy` and `catch-up`, which each read the whole file. */
+  readonly onCopyProgress?: ((progress: CopyProgress) => void) | undefined;
   /**
    * Aborting this signal makes the call fail with CANCELLED, once the current move has been rolled
    * back or completed.
@@ -59,41 +68,55 @@ export interface MoveTask {
   onStep(step: MoveProgress["step"]): void;
 }
 
+/** Without `maxPauseMs`, the freeze lasts this long, and is renewed while the copy progresses. */
+const LEASE_MS = 8_000;
+const RENEWAL_MS = 500;
+
 /** A smaller database is not copied in advance, because that would hardly shorten its pause. */
 const COPY_AHEAD_BYTES_MIN = 1024 * 1024;
 
 /** @throws BalsaError DATABASE_MOVED if the source does not own the database */
 export async function moveDatabase(
   task: MoveTask,
-  pauseMs: number,
-  signal: AbortSignal | undefined,
+  { maxPauseMs, onCopyProgress, signal }: MoveOptions,
 ): Promise<void> {
   const { directory, name, source, target, onStep } = task;
   const secret = randomBytes(32).toString("hex");
   const ticket = ticketOf(secret);
   const route = routeBetween(source, target);
   const upload = new FileUpload(target.client, { ...target.options, signal }, name, ticket);
+  const pauseMs = maxPauseMs ?? LEASE_MS;
+  let renewAtMs = Number.POSITIVE_INFINITY;
+  const freeze = async () => {
+    await source.change(moveChange(name, { step: "freeze", ticket, pauseMs }));
+    if (maxPauseMs === undefined) renewAtMs = performance.now() + RENEWAL_MS;
+  };
+  const onProgress = async (progress: CopyProgress) => {
+    onCopyProgress?.(progress);
+    if (performance.now() >= renewAtMs) await freeze();
+  };
   // The files of two nodes can differ in their layout, so the same node is read both times.
-  let node: number | undefined;
-  const copy = () =>
-    upload.send(async (sink) => {
-      node = await readFromCluster(source.client, name, { ...source.options, signal }, sink, node);
-    });
+  let preferredNode: number | undefined;
+  const copy = async (bytes: number) => {
+    const read = { database: name, bytes, preferredNode, onProgress };
+    const options = { ...source.options, signal };
+    preferredNode = await readFromCluster(source.client, read, options, upload);
+  };
   await source.change(moveChange(name, { step: "leave", ticket, route }));
   try {
     // Checked after the first step, which keeps a drained target from being removed unnoticed.
     if (byName(await directory.shards(), target.name).weight === 0)
       throw refusal(`shard "${target.name}" is drained: give it a weight with balsa shards add`);
     const identity = (await source.inventory()).names.get(name);
-    const bytes = await sizeOf(source, name);
-    checkLoadSize(bytes, "leave it in place, and move other databases");
+    const bytes = await sizeOfDatabase(source.client, name, source.options);
+    await upload.expect(bytes);
     onStep("copy");
     await upload.begin();
-    if (bytes >= COPY_AHEAD_BYTES_MIN) await copy();
+    if (bytes >= COPY_AHEAD_BYTES_MIN) await copy(bytes);
     onStep("freeze");
-    await source.change(moveChange(name, { step: "freeze", ticket, pauseMs }));
+    await freeze();
     onStep("catch-up");
-    await copy();
+    await copy(bytes);
     const tokens = await source.askLeader((admin) => admin.databaseTokens(name));
     const limits = await source.limits(name);
     onStep("receive");
@@ -192,11 +215,4 @@ export async function checkCompatible(source: Shard, target: Shard): Promise<voi
     throw refusal(
       `databases cannot move from shard "${source.name}" to "${target.name}", which ${problem}`,
     );
-}
-
-async function sizeOf(shard: Shard, name: string): Promise<number> {
-  const read = async (pragma: string) =>
-    Number((await shard.database(name).prepare(`PRAGMA ${pragma}`).get())?.[pragma]);
-  const [pages, pageBytes] = await Promise.all([read("page_count"), read("page_size")]);
-  return pages * pageBytes;
 }

@@ -50,12 +50,11 @@ export interface RebalanceOptions extends MoveOptions {
 
 export interface RebalanceResult {
   readonly moved: PlannedMove[];
-  /** The databases that stayed, because they are too large or their target has too many. */
+  /** The databases that stayed, because their target has too many. */
   readonly skipped: (PlannedMove & { readonly error: BalsaError })[];
 }
 
-const MOVE_OPTIONS = ["maxPauseMs", "onProgress", "signal"];
-const PAUSE_MS = 8_000;
+const MOVE_OPTIONS = ["maxPauseMs", "onProgress", "onCopyProgress", "signal"];
 const WEIGHT_MAX = 1_000_000;
 
 /**
@@ -305,8 +304,9 @@ export class ShardAdmin {
    *
    * @param to the name of a shard, or null to unpin the database and move it to where `rebalance`
    *   would
-   * @throws BalsaError NO_SUCH_DATABASE; LIMIT_EXCEEDED beyond 1 GiB; REFUSED if the shards are not
-   *   set up alike, the pause would exceed `maxPauseMs`, or another move took over
+   * @throws BalsaError NO_SUCH_DATABASE; NO_SPACE unless each node of the target has twice its size
+   *   free; REFUSED if the shards are not set up alike, the pause would exceed `maxPauseMs`, or
+   *   another move took over
    * @example
    * await shardAdmin.move("acme", "c");
    */
@@ -415,8 +415,9 @@ export class ShardAdmin {
   }
 
   /** Returns a function that moves a database from wherever it is. */
-  #mover({ maxPauseMs = PAUSE_MS, onProgress, signal }: MoveOptions, total: number) {
-    const pauseMs = integerIn("maxPauseMs", maxPauseMs, 100, 600_000);
+  #mover(options: MoveOptions, total: number) {
+    const { maxPauseMs, onProgress } = options;
+    if (maxPauseMs !== undefined) integerIn("maxPauseMs", maxPauseMs, 100, 600_000);
     const directory = this.#directory;
     const compatible = new Set<string>();
     return (name: string, target: Shard, done: number) =>
@@ -427,7 +428,7 @@ export class ShardAdmin {
         compatible.add(`${from} ${to}`);
         const onStep = (step: MoveProgress["step"]) =>
           onProgress?.({ database: name, from, to, step, done, total });
-        await moveDatabase({ directory, name, source, target, onStep }, pauseMs, signal);
+        await moveDatabase({ directory, name, source, target, onStep }, options);
       });
   }
 

@@ -3867,6 +3867,8 @@ function CatalogChange$encode(m,w,q){
     w.uint32(122).string(m.limits)
   if(m.untrusted!==undefined)
     w.uint32(128).bool(m.untrusted)
+  if(m.bytes!==undefined)
+    w.uint32(136).uint64(m.bytes)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3883,7 +3885,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:"",staging:undefined,sha256:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined}
+  m={verb:"create",name:"",staging:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3901,6 +3903,10 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 90:{
         m.sha256=r.string()
+        break
+      }
+      case 136:{
+        m.bytes=r.uint64()
         break
       }
       case 98:{

@@ -323,6 +323,7 @@ export interface ExportRequest {
   readonly asIs?: boolean | undefined;
 }
 
+/** The first message with a digest describes the file, and the later ones have its data. While the node prepares the copy, it sends an empty message every second. */
 export interface ExportResponse {
   /** last log index that the file contains */
   readonly index: number;
@@ -616,10 +617,12 @@ export interface WireConnectionState {
 export interface CatalogChange {
   readonly verb: CatalogChangeVerb;
   readonly name: string;
-  /** With create or replace: a database whose name begins with "_", and which is dropped. The column data of its table part holds the new database's SQLite file in rowid order. */
+  /** With create or replace: a database whose name begins with "_", and which is dropped. Writing each row of its table part (position, data), in rowid order, gives the new database's SQLite file. Rows must only be appended. */
   readonly staging?: string | undefined;
-  /** hex-encoded SHA-256 of that file */
+  /** Starts as "", and for each row becomes the SHA-256 of "PREVIOUS POSITION SHA256(DATA)", in hex. */
   readonly sha256?: string | undefined;
+  /** The size of that file. Only entries of 0.2.0 lack it: their file is the concatenated data, and sha256 is its hash. */
+  readonly bytes?: number | undefined;
   /** with the verb move */
   readonly move?: Move | undefined;
   /** with create: the directory of shards has chosen this cluster. A shard requires it */

@@ -10,7 +10,7 @@ import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
-import type { Database as Client } from "../../../src/client/index.ts";
+import type { Database as Client, CopyProgress } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
@@ -96,6 +96,14 @@ test("a file of several parts is imported while the leader is killed", async () 
   expect(await importing).toMatchObject({ code: 0 });
   expect(await valuesIn("imported")).toEqual([1, 2]);
   await cluster.assertIdentical();
+});
+
+test("a fork reports its progress in bytes", async () => {
+  const seen: CopyProgress[] = [];
+  await db.databases.create("forked", { from: "imported", onCopyProgress: (at) => seen.push(at) });
+  await db.databases.drop("forked");
+  expect(seen.length).toBeGreaterThan(20);
+  expect(seen.at(-1)?.bytes).toBe(seen.at(-1)?.totalBytes);
 });
 
 test("an export has one database, and warns if it was not named", async () => {

@@ -217,7 +217,8 @@ test("the catalog reveals the databases that changed while a node could not name
     { name: "c-replaced", replace: true },
     {},
     async (sink, steps) => {
-      await readFromCluster(client, "c-written", steps, sink);
+      const read = { database: "c-written", bytes: 0, onProgress() {} };
+      await readFromCluster(client, read, steps, sink);
     },
   );
   await db.databases.drop("c-dropped");

@@ -1,6 +1,5 @@
 /** Helpers for the tests of named databases in the state machine. */
 
-import { createHash } from "node:crypto";
 import { renameSync, rmSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, onTestFinished, vi } from "vitest";
@@ -22,7 +21,11 @@ import type { StateMachine } from "../../../src/engine/writer/state-machine/stat
 import { CATALOG } from "../../../src/model/databases.ts";
 import type { SnapshotManifest } from "../../../src/ports/snapshot.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
-import { encodeCatalogChange } from "../../../src/wire/catalog-codec.ts";
+import {
+  encodeCatalogChange,
+  hashPart,
+  nextUploadDigest,
+} from "../../../src/wire/catalog-codec.ts";
 import { decodeRowChunk } from "../../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { type Request, TestLeader } from "./engine-harness.ts";
@@ -44,8 +47,20 @@ export function change(
 
 /**
  * Uploads a file to a staging database, in four entries.
- * @returns the catalog change that loads it
+ * @returns the fields of the change that loads it
  */
+export function stage(leader: TestLeader, staging: string, file: Buffer, digestOf = file) {
+  change(leader, "create", staging);
+  leader.script("CREATE TABLE part (position, data)", on(staging));
+  let sha256 = "";
+  for (const [from, to] of [[0, 100], [100]] as const) {
+    leader.run("INSERT INTO part VALUES (?, ?)", [from, file.subarray(from, to)], on(staging));
+    sha256 = nextUploadDigest(sha256, from, hashPart(digestOf.subarray(from, to)));
+  }
+  return { staging, sha256, bytes: file.length };
+}
+
+/** Like `stage`. @returns the catalog change that loads the file */
 export function upload(
   leader: TestLeader,
   verb: "create" | "replace",
@@ -53,12 +68,8 @@ export function upload(
   file: Buffer,
   { staging = "_s", digestOf = file } = {},
 ): Uint8Array {
-  change(leader, "create", staging);
-  leader.script("CREATE TABLE part (data)", on(staging));
-  for (const part of [file.subarray(0, 100), file.subarray(100)])
-    leader.run("INSERT INTO part VALUES (?)", [part], on(staging));
-  const sha256 = createHash("sha256").update(digestOf).digest("hex");
-  return Uint8Array.from(encodeCatalogChange({ verb, name, staging, sha256 }));
+  const staged = stage(leader, staging, file, digestOf);
+  return Uint8Array.from(encodeCatalogChange({ verb, name, ...staged }));
 }
 
 /** Loads a file through a staging database, in five entries. */

@@ -157,6 +157,13 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     change: { call: "dropOwnTables" },
     killedBy: ["engine/writer/files/named-database-crashes: a restored database"],
   },
+  {
+    guards: ["P42"],
+    effect: "an assembled file is loaded whatever its digest",
+    function: "takeAssembled",
+    change: { begin: "sha256 = file.digest;" },
+    killedBy: ["engine/shared/data-dir/packs: loading a file"],
+  },
 
   // Tokens for one database.
   {

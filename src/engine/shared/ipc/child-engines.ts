@@ -37,6 +37,8 @@ export interface NamedUsage {
    * checkpoint.
    */
   readonly pinned: readonly string[];
+  /** The uploads that no client writes to any more. */
+  readonly abandoned?: readonly string[];
   /** The largest databases, including main. They are listed only while disk space is low. */
   readonly largest?: readonly DatabaseSize[];
 }

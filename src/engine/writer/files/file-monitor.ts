@@ -14,6 +14,7 @@ import { IDLE_OPEN_MAX } from "../../shared/sqlite/open-files.ts";
 import { type Catalog, type CatalogRow, databaseFileName } from "../../shared/tables/catalog.ts";
 import { CHANGED, indexOf, MISSING, requireIndex } from "./file-faults.ts";
 import type { OpenDatabase, OpenDatabases } from "./open-databases.ts";
+import { IdleUploads } from "./uploads.ts";
 
 /** The number of closed files that one call to `detectChange` checks. */
 const STAMPS_PER_CHECK = 100;
@@ -34,6 +35,7 @@ export class FileMonitor {
   /** The open files that `detectChange` has not checked in its current round. */
   #unchecked: OpenDatabase[] = [];
   #reportedBytes = -1;
+  readonly #uploads = new IdleUploads();
 
   constructor(databases: OpenDatabases, catalog: Catalog) {
     this.#databases = databases;
@@ -154,6 +156,7 @@ export class FileMonitor {
       memoryBytes: databases.budget.bytes,
       keptWals: databases.kept.count,
       pinned: pinned.map(([, name]) => name),
+      abandoned: this.#uploads.check(this.#catalog.hidden(), performance.now()),
     };
   }
 

@@ -2,7 +2,7 @@
  * Creates, replaces and drops databases: checks the change, and updates the catalog and the files.
  */
 
-import { existsSync, mkdirSync, readdirSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import {
   checkDatabaseName,
@@ -29,9 +29,10 @@ import { databasePath, databasesDirectory } from "../../shared/tables/catalog.ts
 import type { TokenTable } from "../../shared/tables/token-table.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { DatabaseCommits } from "../files/database-commits.ts";
+import type { FileRemover } from "../files/file-remover.ts";
 import type { OpenDatabases, OpenDatabasesParts } from "../files/open-databases.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
-import { adopt, adoptMoved, assemble } from "./load-database.ts";
+import { loadFile, prepareLoad } from "./load-database.ts";
 
 export interface CatalogChangesParts
   extends Pick<OpenDatabasesParts, "mainPath" | "catalog" | "connect"> {
@@ -39,6 +40,7 @@ export interface CatalogChangesParts
   readonly commits: Pick<DatabaseCommits, "forget">;
   readonly tokens: Pick<TokenTable, "replaceAll">;
   readonly space: Pick<SpaceGuard, "requireAmple">;
+  readonly remover: Pick<FileRemover, "remove">;
 }
 
 const ID_BYTES = 6;
@@ -89,12 +91,13 @@ export class CatalogChanges {
     while (catalog.byId(id) !== undefined) id += 1;
     if (name === MAIN) id = (this.#databases.mainId % (FIRST_NAMED_ID - 1)) + 1;
     const source = staging === undefined ? null : this.#databases.byName(staging);
-    this.#parts.space.requireAmple(source?.connection.space.usedBytes() ?? 0);
+    this.#parts.space.requireAmple(0);
     try {
-      this.#createFile(id, source, change, timeMs);
+      if (source !== null) prepareLoad(source.connection.database, change, timeMs);
+      this.#createFile(id, source, change);
     } catch (error) {
       removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
-      if (error instanceof BalsaError && error.code === "DATABASE_FROZEN") throw error;
+      if (error instanceof BalsaError && error.code !== "PROTOCOL") throw error;
       const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test(
         (error as NodeJS.ErrnoException).code ?? "",
       );
@@ -141,12 +144,7 @@ export class CatalogChanges {
    * @param staging holds the content, or is null for an empty database
    * @throws BalsaError PROTOCOL if the content does not match the change's digest
    */
-  #createFile(
-    id: number,
-    staging: ReplicatedDatabase | null,
-    { sha256 = "", move }: CatalogChange,
-    leaderMs = Number.POSITIVE_INFINITY,
-  ): void {
+  #createFile(id: number, staging: ReplicatedDatabase | null, change: CatalogChange): void {
     const [dir, path] = [
       databasesDirectory(this.#parts.mainPath),
       databasePath(this.#parts.mainPath, id),
@@ -155,13 +153,9 @@ export class CatalogChanges {
       mkdirSync(dir, PRIVATE_DIRECTORY);
       syncPathNow(dirname(dir));
     }
+    this.#parts.remover.remove(path);
     removeDatabaseFiles(path);
-    if (staging !== null) {
-      if (!assemble(staging.connection.database, path, sha256))
-        throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
-      if (move === undefined) adopt(path);
-      else adoptMoved(path, leaderMs);
-    }
+    if (staging !== null) loadFile(staging.connection.database, path, change);
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
@@ -209,7 +203,7 @@ export class CatalogChanges {
       const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
       this.#databases.closed.remove(name);
-      rmSync(join(dir, name), { force: true });
+      this.#parts.remover.remove(join(dir, name));
     }
     return true;
   }

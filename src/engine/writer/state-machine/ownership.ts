@@ -182,9 +182,7 @@ export class Ownership {
       require(ticketOf(secret ?? "") === ticket, "the secret does not match its ticket");
     if (step === "freeze" || step === "release")
       require(record?.state === "leaving", "it was aborted, or another move has taken over");
-    if (step === "freeze")
-      require(record?.frozenUntilMs === 0, "it has frozen the database before");
-    if (step === "release")
+    if (step === "release" || (step === "freeze" && record?.frozenUntilMs !== 0))
       require(timeMs <
         (record?.frozenUntilMs ?? 0), "writes have resumed; allow more time with --max-pause-ms");
     if (step === "reclaim")

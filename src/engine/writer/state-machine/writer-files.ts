@@ -4,7 +4,7 @@
 
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
-import { isMainId, MAIN_ID } from "../../../model/databases.ts";
+import { isMainId, isUploadName, MAIN_ID } from "../../../model/databases.ts";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
@@ -27,9 +27,11 @@ import { DEFAULT_SESSION_LIMITS } from "../database/sessions.ts";
 import type { WriterConnectionOptions } from "../database/writer-connection.ts";
 import { DatabaseCommits } from "../files/database-commits.ts";
 import { FileMonitor } from "../files/file-monitor.ts";
+import { FileRemover } from "../files/file-remover.ts";
 import { OpenDatabases, type OpenDatabasesParts } from "../files/open-databases.ts";
 import { PowerCutRecovery } from "../files/power-cut-recovery.ts";
 import { Reinstatement } from "../files/reinstatement.ts";
+import { AssembledFile } from "../files/uploads.ts";
 import { CatalogChanges } from "./catalog-changes.ts";
 import { Ownership } from "./ownership.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
@@ -55,6 +57,7 @@ export class WriterFiles {
   readonly changes: CatalogChanges;
   readonly ownership: Ownership;
   readonly reinstatement: Reinstatement;
+  readonly #remover = new FileRemover();
   readonly #options: StateMachineOptions;
   readonly #parts: WriterFilesParts;
   /** The id of main in the catalog's last commit. */
@@ -106,6 +109,7 @@ export class WriterFiles {
       connect,
       databases,
       commits,
+      remover: this.#remover,
     });
     this.changes = changes;
     this.ownership = new Ownership({ catalog, moves, tokens, databases, changes });
@@ -127,10 +131,14 @@ export class WriterFiles {
    */
   commit(last: EntryId, timeMs: number): void {
     const { catalog, databases } = this;
+    const uploads = [...databases.touched].filter(({ name }) => isUploadName(name));
     catalog.begin();
     this.commits.commit(last, catalog.applied.index);
     catalog.timeMs = timeMs;
     catalog.commit(last);
+    for (const { database } of uploads)
+      if (!database.isHeld && catalog.connection.space.isAmple())
+        new AssembledFile(database.connection.database).advance();
     if (this.#committedMainId === databases.mainId) return;
     this.#committedMainId = databases.mainId;
     this.#linkMain();
@@ -147,6 +155,7 @@ export class WriterFiles {
   detectChange(): void {
     this.catalog.detectChange();
     this.monitor.detectChange();
+    this.#remover.tick();
     this.#linkMain();
   }
 
@@ -175,6 +184,7 @@ export class WriterFiles {
   close(): void {
     this.databases.close();
     this.catalog.close();
+    this.#remover.close();
   }
 
   #connectionOptions(path: string, isResident = false): WriterConnectionOptions {

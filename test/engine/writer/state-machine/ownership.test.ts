@@ -1,6 +1,5 @@
 /** Tests the steps of a move between two state machines, in and out of order. */
 
-import { createHash } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
 import { copyOne } from "../../../../src/engine/shared/copies/copy-databases.ts";
@@ -24,6 +23,7 @@ import {
   leaderWith,
   on,
   readersOf,
+  stage,
 } from "../../support/named-harness.ts";
 
 const ROUTE = { source: "1", cluster: "2", shard: "b", endpoints: "b:4001" };
@@ -62,14 +62,7 @@ class Mover {
     const [path, staging] = [freshPath(), `_${this.target.log.length}`];
     if (!filesOf(this.source.path).has("a")) return "DATABASE_MOVED";
     await copyOne(this.source.path, "a", path);
-    const file = readFileSync(path);
-    change(this.target, "create", staging);
-    this.target.run("CREATE TABLE part AS SELECT ? AS data", [file], on(staging));
-    return this.step(
-      "receive",
-      { tokens },
-      { staging, sha256: createHash("sha256").update(file).digest("hex") },
-    );
+    return this.step("receive", { tokens }, stage(this.target, staging, readFileSync(path)));
   }
 
   async prepare(tokens?: MovedToken[]): Promise<this> {
@@ -112,6 +105,16 @@ test("a freeze outlasts a new writer but not its time limit, and then cannot be 
   // The clock is now behind that of the write, as it can be on a new leader.
   source.reopen();
   expect([mover.step("freeze"), mover.step("release")]).toEqual(["REFUSED", "REFUSED"]);
+});
+
+test("a freeze that is renewed in time keeps writes waiting, and can be released", async () => {
+  const mover = await new Mover().prepare();
+  const { source } = mover;
+  source.timeMs += PAUSE_MS - 10;
+  expect(mover.step("freeze")).toBe("ok");
+  source.timeMs += PAUSE_MS - 10;
+  expect(source.fail(INSERT, [1], on("a")).code).toBe("DATABASE_FROZEN");
+  expect(mover.step("release")).toBe("ok");
 });
 
 test("a freeze that ends amid pipelined writes does not reorder them", async () => {
