@@ -309,7 +309,9 @@ class Simulation {
     this.#mustProgress("a healthy cluster makes progress");
     for (const client of this.#clients) client.stop();
     if (this.#victim !== null) this.#healVictim(this.#victim, world.victim ?? MAIN);
-    this.#until(CONVERGENCE_MS, () => this.#isQuiet());
+    // A node that has installed a snapshot serves only after its writer has opened the files.
+    const isServing = ({ life }: Host) => life?.node.status().unavailableReason === undefined;
+    this.#until(CONVERGENCE_MS, () => this.#isQuiet() && this.#members().every(isServing));
     demand(this.#isQuiet(), "convergence", () => JSON.stringify(this.#indexes()));
     this.#compareDatabases();
   }
