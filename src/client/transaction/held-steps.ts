@@ -9,7 +9,7 @@
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import { TransactionSize, totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
-import { performance } from "../../std/timers.ts";
+import { clearTimeout, performance, setInterval } from "../../std/timers.ts";
 import type { StepKind } from "../../wire/generated/messages.ts";
 import { splitRowids } from "../../wire/result-codec.ts";
 import { encodeScript } from "../../wire/statement-codec.ts";
@@ -45,6 +45,10 @@ const WINDOW = { steps: 1_000, bytes: 4 * 1024 * 1024 };
 const REPLAY_WINDOW = 32;
 /** Maximum number of replays that are interrupted before any further step completes. */
 const STALLS_MAX = 5;
+/** How long a read through the outer client waits for the lock while `holders` has a member. */
+const OUTER_READ_MS = 1_000;
+/** The transactions of this process that have a lock. */
+const holders = new Set<HeldSteps>();
 /**
  * Like SQLite's errors, these depend only on the statement and the data, so a replay must reproduce
  * them.
@@ -161,9 +165,23 @@ export class HeldSteps implements TransactionSteps {
   }
 
   lock(): Promise<void> {
-    // The leader answers an empty step only when the writes before the transaction have committed.
-    this.#locked ??= this.step("run").then(() => {});
+    this.#locked ??= new Promise((resolve) => {
+      const timer = setInterval(() => this.#avoidDeadlock(), OUTER_READ_MS);
+      const done = () => resolve(clearTimeout(timer));
+      // The leader answers an empty step only when the writes before the transaction have
+      // committed. If the transaction fails, other callers may still need the read.
+      this.step("run").then(done, done);
+    });
     return this.#locked;
+  }
+
+  /** The lock's holder may be awaiting the same read, for example through a cache of promises. */
+  #avoidDeadlock(): void {
+    if (this.#endsAt !== null || holders.size === 0) return;
+    const message =
+      "a read through the outer client has waited too long for the transaction's lock, whose holder may need the read: " +
+      'it can be retried, and should read through its tx, or with { consistency: "stale" }';
+    this.#end(new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "outerRead" } }));
   }
 
   #endUnchecked(loss: BalsaError): void {
@@ -209,6 +227,7 @@ export class HeldSteps implements TransactionSteps {
 
   #opened(attempt: Attempt, begin: TransactionBeginCall, result: Uint8Array): void {
     attempt.open = begin;
+    if (!this.#parts.options.readOnly) holders.add(this);
     this.served = begin.served;
     // A node enforces `totalMs` only for its own attempt.
     if (this.#endsAt !== null) begin.deadline = this.#endsAt;
@@ -406,6 +425,7 @@ export class HeldSteps implements TransactionSteps {
   }
 
   #stop(): void {
+    holders.delete(this);
     this.#attempt = null;
     if (this.#begin !== null) this.#parts.client.abandon(this.#begin);
   }

@@ -31,6 +31,7 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
+import { gate } from "../../support/gate.ts";
 
 let cluster: TestCluster;
 /** An unrelated client. */
@@ -285,6 +286,31 @@ it.each([
   const tool = await open();
   const optimistic = tool.optimistically(async () => await read(tool.send), RETRIES);
   await expect(optimistic).rejects.toMatchObject({ code: "NESTED_CALL" });
+});
+
+it("two transactions that share a read through the outer client do not deadlock", async () => {
+  const db = cluster.connect({ retries: 1 });
+  let cached: Promise<unknown> | undefined;
+  const setting = () => (cached ??= db.prepare("SELECT 1").get());
+  const [isLocked, isReading] = [gate(), gate()];
+  const holder = db.transaction(
+    async (tx) => {
+      await tx.exec("UPDATE counter SET n = n + 1");
+      isLocked.open();
+      await isReading.opened;
+      await setting();
+    },
+    { retries: 0 },
+  );
+  await isLocked.opened;
+  await db.transaction(async (tx) => {
+    const read = setting();
+    isReading.open();
+    await read;
+    await tx.exec("UPDATE counter SET n = n + 1");
+  });
+  await holder;
+  expect(await counter()).toBe(2);
 });
 
 it("a callback that has started a write through the outer Prisma client is not rerun", async () => {
