@@ -48,7 +48,7 @@ beforeEach(() => {
   begin([1, 2, 3]);
 });
 
-function begin(voters: readonly number[], clusterId = "80000000"): void {
+function begin(voters: readonly number[], clusterId = "80000000", learners: number[] = []): void {
   const { environment } = clock;
   check = new ContentCheck({
     id: 1,
@@ -90,7 +90,8 @@ function begin(voters: readonly number[], clusterId = "80000000"): void {
       },
     },
     raft: {
-      status: () => ({ role, configuration: votersOnly(voters) }) as RaftStatus,
+      status: () =>
+        ({ role, configuration: { ...votersOnly(voters), learners } }) as unknown as RaftStatus,
       propose: (payload) => {
         proposed.push(payload);
         const at = { index: 10 + proposed.length, term: 2 };
@@ -516,11 +517,23 @@ describe("a round that balsa verify requests", () => {
 });
 
 it.each([
-  [[1, 2], true],
-  [[1, 2, 3], false],
-])("with the voters %j, whether a check looks for corruption is %s", (voters, deep) => {
+  [[1, 2], [], true],
+  [[1], [2], true],
+  [[1], [], false],
+  [[1, 2, 3], [], false],
+])("with voters %j and learners %j, a check looks for corruption: %s", (voters, learners, deep) => {
   role = "leader";
-  begin(voters);
+  begin(voters, undefined, learners);
   untilReading();
   expect(scopes).toMatchObject([{ deep }]);
+});
+
+it("a difference is found even if the deciding vote arrives many rounds later", () => {
+  for (let index = 6; index < 160; index += 1) {
+    check.admit([beginning(index)]);
+    finish(index === 6 ? "wrong" : "same", null, index - 1);
+    receive(2, index, "same");
+  }
+  receive(3, 6, "same");
+  expect(events.at(-1)).toBe("differs at 6, take one of 2,3");
 });

@@ -75,7 +75,7 @@ function report(
       lines,
       unchecked,
     }));
-    const result = { same: isSame, index, tables, ...(deep ? { damage } : {}) };
+    const result = { same: isSame, index, tables, damage };
     output.out(`${JSON.stringify(result, null, 2)}\n`);
   } else {
     for (const table of differing) output.out(`${differenceText(table)}\n`);

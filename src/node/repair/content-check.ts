@@ -22,7 +22,7 @@ import type { ContentCodec, ContentStep } from "../../ports/engine.ts";
 import type { BeginCall, BeginCheckSink } from "../../ports/node-service.ts";
 import type { DigestScope } from "../../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
-import { voterIds } from "../../raft/quorum.ts";
+import { memberIds, voterIds } from "../../raft/quorum.ts";
 import type { CheckResultResponse, ContentReport } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
@@ -61,8 +61,11 @@ const RETRY_FRACTION = 1 / 24;
 const ROUND_MS = 5_000;
 /** Maximum number of rounds that a node reads at the same time. */
 const READING_MAX = 2;
-/** Rounds are kept after they have been read, because other nodes may ask for their digests. */
-const ROUNDS_KEPT = 8;
+/**
+ * Rounds are kept after they have been read, because the digests of other nodes may arrive later.
+ * The daily check does not wait for them, so all of its rounds for 16,000 databases are kept.
+ */
+const ROUNDS_KEPT = { daily: 256, requested: 8 };
 /** A status names at most this many skipped databases. */
 const PROBLEMS_MAX = 10;
 
@@ -195,8 +198,10 @@ export class ContentCheck {
 
   #lead(requested: RoundScope, sink: BeginCheckSink): void {
     const { writes, raft, contents, environment } = this.#parts;
-    // Two voters cannot outvote a damaged file, so each must find its own damage.
-    const deep = requested.deep || voterIds(raft.status().configuration).length === 2;
+    const { configuration } = raft.status();
+    // With fewer than three voters, a damaged file would be the right one for the other members.
+    const lacksMajority = voterIds(configuration).length < 3 && memberIds(configuration).length > 1;
+    const deep = requested.deep || lacksMajority;
     const scope = { ...requested, deep };
     const timer = environment.after(BEGIN_MS_MAX, () => round.skip("it took too long to begin"));
     let hold: { cancel(): void } | undefined;
@@ -274,8 +279,9 @@ export class ContentCheck {
   #add(scope: RoundScope, events: Omit<RoundEvents, "read">): CheckRound {
     const reading = this.#reading();
     if (reading.length >= READING_MAX) reading[0]?.skip("later rounds have begun");
-    const unused = this.#rounds.findIndex(({ isReading }) => !isReading);
-    if (this.#rounds.length >= ROUNDS_KEPT) this.#rounds.splice(unused, 1);
+    const kept = this.#rounds.filter((one) => !one.isReading && one.isDaily !== scope.isRequested);
+    const unused = kept.at(-ROUNDS_KEPT[scope.isRequested ? "requested" : "daily"]);
+    if (unused !== undefined) this.#rounds.splice(this.#rounds.indexOf(unused), 1);
     const read = (next: number | undefined) => this.#read(round, scope, next);
     const round = new CheckRound(this.#parts, scope, { ...events, read });
     this.#rounds.push(round);
