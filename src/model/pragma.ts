@@ -76,3 +76,9 @@ export function switchValueOf({ value }: Pragma): "on" | "off" | undefined {
   const word = foldCase(value ?? "");
   return Object.hasOwn(SWITCH_VALUES, word) ? SWITCH_VALUES[word] : undefined;
 }
+
+/**
+ * An internal pragma that fails if the open transaction has left new rows without a parent since
+ * its last use. A dry run needs it, because it never reaches the check before the commit.
+ */
+export const CHECK_ORPHANS = "check_new_orphans";

@@ -74,7 +74,9 @@ export class DatabaseTurns {
       if (isOpen && kind !== "commit" && kind !== "rollback")
         return void this.#heldMs.set(database, usedMs);
     }
-    if (outcome.kind === "needsOwnTransaction" || outcome.kind === "interrupted") usedMs = WAITING;
+    const isReturned = kind === "batch" && outcome.kind === "needsCommit";
+    if (isReturned || outcome.kind === "needsOwnTransaction" || outcome.kind === "interrupted")
+      usedMs = WAITING;
     this.#usedMs.set(database, (this.#usedMs.get(database) ?? 0) + usedMs);
   }
 

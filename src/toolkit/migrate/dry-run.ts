@@ -7,6 +7,7 @@
 
 import type { Database, Transaction } from "../../client/index.ts";
 import { SqlError } from "../../model/errors.ts";
+import { CHECK_ORPHANS } from "../../model/pragma.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { LostTriggers } from "./lost-triggers.ts";
 import type { Migration } from "./migration-files.ts";
@@ -29,13 +30,12 @@ export async function dryRun(
       const keys = foreignKeys && hasKeys ? keysOf(migration.sql) : "on";
       if (keys === "off") throw UNDO;
       await triggers.before(migration);
-      const mustCount = hasKeys && !passed.has(migration);
-      const before = mustCount ? await countOrphans(tx) : 0;
       await tx.exec(migration.sql).catch((error) => {
         if (!isStatementError(error)) throw error;
         throw keys === "either" ? UNDO : withLocation(error, migration, 0);
       });
-      if (mustCount && (await countOrphans(tx)) > before) throw orphanError(migration);
+      if (hasKeys && (await hasNewOrphans(tx)) && !passed.has(migration))
+        throw orphanError(migration);
       await endRequest(tx, migration);
       passed.add(migration);
     }
@@ -69,16 +69,12 @@ async function endRequest(tx: Transaction, { sql }: Migration): Promise<void> {
   if (/defer_foreign_keys/i.test(sql)) await tx.exec("PRAGMA defer_foreign_keys = OFF");
 }
 
-/**
- * Counts orphaned rows. A foreign key that does not match its parent's columns counts as one
- * orphan.
- */
-async function countOrphans(tx: Transaction): Promise<number> {
-  const check = tx.prepare("SELECT count(*) FROM pragma_foreign_key_check").raw();
+async function hasNewOrphans(tx: Transaction): Promise<boolean> {
   try {
-    return Number((await check.get())?.[0]);
+    await tx.exec(`PRAGMA ${CHECK_ORPHANS}`);
+    return false;
   } catch (error) {
-    if (error instanceof SqlError) return 1;
+    if (error instanceof SqlError) return true;
     throw error;
   }
 }

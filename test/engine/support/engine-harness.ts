@@ -153,6 +153,10 @@ export class TestLeader {
   execute(batch: Uint8Array, request: Request = {}): ExecuteOutcome {
     const job = this.#job({ kind: "batch", batch }, request);
     const outcome = this.#execute(job);
+    if (outcome.kind === "needsCommit") {
+      this.commit();
+      return this.#take(this.#execute(job));
+    }
     if (outcome.kind !== "needsOwnTransaction") return this.#take(outcome);
     // Like a node, run the request in a separate transaction, with a commit before and after it.
     this.commit();

@@ -298,6 +298,10 @@ export class Leader {
     if (session && this.#session === 0) this.#openSession();
     const job = this.#job({ kind: "batch", batch }, session);
     let outcome = this.#core.execute(job);
+    if (outcome.kind === "needsCommit") {
+      this.commit();
+      outcome = this.#core.execute(job);
+    }
     if (outcome.kind === "needsOwnTransaction") {
       this.#coverage.add("event: request without foreign keys");
       this.commit();

@@ -6,7 +6,7 @@
  */
 
 import { BalsaError } from "../../../model/errors.ts";
-import { type Pragma, switchValueOf } from "../../../model/pragma.ts";
+import { CHECK_ORPHANS, type Pragma, switchValueOf } from "../../../model/pragma.ts";
 import {
   ALLOW_WRITABLE_SCHEMA,
   DEFAULT_SETTINGS,
@@ -72,6 +72,7 @@ const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = 
   // schema-editor.ts tracks this value.
   writable_schema: ["off", "0", "false", "no", "reset", "on", "1", "true", "yes"],
   ...accepting(["on", "1", "true", "yes"], "short_column_names trusted_schema"),
+  [CHECK_ORPHANS]: null,
   locking_mode: ["normal"],
   encoding: ["utf-8", "utf8"],
 };

@@ -347,7 +347,7 @@ export class ReplicatedDatabase {
     const { settings, requests, transactions } = this.connection;
     const isFirst = action.kind === "batch" || action.kind === "begin";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
-    if (isFirst) requests.validateFor(context.user);
+    if (isFirst) requests.validateFor(context.user, this.hasProposals);
     this.begin();
     const uncommitted = this.hasProposals ? "here" : isEarly ? "elsewhere" : "none";
     switch (action.kind) {
@@ -404,7 +404,7 @@ export class ReplicatedDatabase {
       return { kind: "broken", failure: outcome.failure };
     }
     if (outcome.kind === "failure") {
-      if (outcome.needsOwnTransaction) return { kind: "needsOwnTransaction" };
+      if (outcome.retry !== undefined) return { kind: outcome.retry };
       return { kind: "failure", failure: outcome.failure };
     }
     const { result, digest, wrote, failed = NONE_FAILED, libsqlKeys, executed } = outcome;
@@ -506,7 +506,7 @@ export class ReplicatedDatabase {
     const nowMs = lastNowOf(command.timeMs, command.action);
     if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
-    const warning = this.connection.requests.dropped.takeWarning();
+    const warning = this.connection.requests.keys.takeWarning();
     const followUp = this.connection.requests.merges.takeDue();
     const proposal = { kind: "proposal", payload, result } as const;
     if (warning !== null) Object.assign(proposal, { warning });

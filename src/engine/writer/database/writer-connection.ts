@@ -10,6 +10,7 @@ import type { Limits } from "../../../model/limits.ts";
 import type { AutoVacuum } from "../../../model/settings.ts";
 import type { SpaceLimit } from "../../../ports/engine.ts";
 import { fileSize } from "../../../std/files.ts";
+import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { EngineFault } from "../../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../../shared/sqlite/extension-files.ts";
 import { CACHE_KIB } from "../../shared/sqlite/open-files.ts";
@@ -88,7 +89,7 @@ export class WriterConnection {
     this.settings = new ActiveSettings(this.database);
     this.sessions = new Sessions(this.database, options.sessionLimits);
     this.functions = new DeterministicFunctions(this.database);
-    const { path, mainPath, minFreeBytes = 0, spaceLimit: limit } = options;
+    const { path, mainPath, minFreeBytes = 0, extensions = [], spaceLimit: limit } = options;
     this.space = new SpaceGuard(this.database, { path, mainPath, minFreeBytes, limit });
     const flush = () => this.sessions.flush();
     this.requests = new RequestExecutor(this.database, {
@@ -97,7 +98,8 @@ export class WriterConnection {
       settings: this.settings,
       space: this.space,
       preparedStatements: options.preparedStatements ?? PREPARED_STATEMENTS,
-      undeclared: undeclaredNames(options.extensions ?? []),
+      undeclared: undeclaredNames(extensions),
+      withCommitted: (use) => withDatabaseFile(path, { extensions, readonly: true }, use),
     });
     const { requests, functions } = this;
     const { limits } = options;

@@ -34,9 +34,6 @@ export function droppedTable({ verb, explain, text }: StatementShape): string | 
 
 export class DroppedTables {
   readonly #database: Database;
-  /** Dropped tables that other tables still reference and that have not been recreated. */
-  readonly #parents = new Set<string>();
-  #hasSchemaChanged = false;
 
   constructor(database: Database) {
     this.#database = database;
@@ -49,7 +46,7 @@ export class DroppedTables {
    * @returns whether foreign keys that refer to the table were hidden from SQLite
    */
   drop(table: string, areKeysOn: boolean, run: () => void): boolean {
-    return this.#detach(table, this.#childrenOf(table), areKeysOn, run);
+    return this.#detach(this.#childrenOf(table), areKeysOn, run);
   }
 
   /**
@@ -58,11 +55,10 @@ export class DroppedTables {
    */
   rebuild(table: string, areKeysOn: boolean, run: () => void): void {
     const others = this.#childrenOf(table).filter(({ name }) => foldCase(name) !== table);
-    this.#detach(table, others, areKeysOn, run);
+    this.#detach(others, areKeysOn, run);
   }
 
-  #detach(table: string, children: readonly Child[], areKeysOn: boolean, run: () => void): boolean {
-    if (children.length > 0) this.#parents.add(table);
+  #detach(children: readonly Child[], areKeysOn: boolean, run: () => void): boolean {
     const isHidden = children.length > 0 && areKeysOn;
     if (isHidden)
       rewriteSchema(
@@ -72,46 +68,6 @@ export class DroppedTables {
     run();
     if (isHidden) rewriteSchema(this.#database, children);
     return isHidden;
-  }
-
-  schemaChanged(): void {
-    this.#hasSchemaChanged = true;
-  }
-
-  /**
-   * Describes the rows that the last write orphaned by dropping a table. Returns null if there is
-   * nothing new to report.
-   */
-  takeWarning(): string | null {
-    if (!this.#hasSchemaChanged) return null;
-    this.#hasSchemaChanged = false;
-    const found = [...this.#parents].flatMap((parent) => this.#describeOrphans(parent));
-    return found.length === 0 ? null : `DROP TABLE has left ${found.join("; ")}`;
-  }
-
-  #describeOrphans(parent: string): string[] {
-    const count = (sql: string, ...args: string[]) =>
-      Number(this.#database.prepare(`SELECT count(*) FROM ${sql}`).pluck(true).get(args));
-    const children = this.#childrenOf(parent);
-    const exists = count("main.sqlite_schema WHERE type = 'table' AND lower(name) = ?", parent) > 0;
-    if (exists || children.length === 0) this.#parents.delete(parent);
-    const until = exists ? "" : ", unless that table is created again";
-    return children.flatMap(({ name }) => {
-      try {
-        const rows = count(
-          "temp.pragma_foreign_key_check(?) WHERE lower(parent) = ?",
-          name,
-          parent,
-        );
-        return rows === 0
-          ? []
-          : [
-              `${rows} ${rows === 1 ? "row" : "rows"} of ${name} without a parent in ${parent}${until}`,
-            ];
-      } catch {
-        return [`a foreign key of ${name} that does not match the columns of its parent`];
-      }
-    });
   }
 
   #childrenOf(table: string): Child[] {

@@ -13,13 +13,21 @@ import { BalsaError, type Failure, SqlError } from "../../../model/errors.ts";
 import type { ClusterSettings, Setting } from "../../../model/settings.ts";
 import { columnChangeOf } from "../../shared/statement/alter-column.ts";
 import { settingOf } from "../../shared/statement/pragmas.ts";
-import type { ClassifiedStatement } from "../../shared/statement/prepared-statement.ts";
+import type {
+  ClassifiedStatement,
+  PreparedStatement,
+} from "../../shared/statement/prepared-statement.ts";
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
 import { COUNTED_VERBS } from "../../shared/statement/statement-shape.ts";
+import { KeyChanges } from "./key-changes.ts";
+import { Orphans } from "./orphans.ts";
 
 const FOR_A_REQUEST =
   "send it in one script or batch with the statements that need it, which defers the checks to the end of that " +
   "request; DROP TABLE does not need it, because it keeps the rows that refer to the table";
+
+const REBUILD_ALONE =
+  "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
 
 /**
  * SQLite counts deferred foreign key violations, but hides a negative count. If the count is
@@ -50,6 +58,9 @@ export interface KeySettings {
   readonly epoch: number;
 }
 
+/** Calls a function with a second connection, which sees the database as of its last commit. */
+export type WithCommitted = <T>(use: (database: Database) => T) => T;
+
 export class ForeignKeys {
   /** The name of the database for error messages, or null for main. */
   databaseName: string | null = null;
@@ -65,14 +76,19 @@ export class ForeignKeys {
   #wasDeferrable = false;
   #hasUncounted = false;
   #hasWritten = false;
-  /**
-   * The violations that existed at the start, or null if orphaned rows do not need to be counted at
-   * the end.
-   */
-  #violationsBefore: Violations | null = null;
+  /** The remaining fields are used only on the leader. */
+  readonly #withCommitted: WithCommitted;
+  #forbidsOrphans = false;
+  /** The new orphans that the last `checkStage` has found. */
+  #reportedOrphans = 0;
+  #changes: KeyChanges | null = null;
+  /** Dropped tables that other tables still reference and that have not been created again. */
+  readonly #missing = new Set<string>();
+  #warning: string | null = null;
 
-  constructor(database: Database, settings: KeySettings) {
+  constructor(database: Database, settings: KeySettings, withCommitted: WithCommitted) {
     this.#database = database;
+    this.#withCommitted = withCommitted;
     this.#settings = settings;
     this.#totalChanges = database.prepare<unknown[], bigint>("SELECT total_changes()").pluck(true);
   }
@@ -109,7 +125,16 @@ export class ForeignKeys {
     this.#wasDeferrable = false;
     this.#hasUncounted = false;
     this.#hasWritten = false;
-    this.#violationsBefore = null;
+    this.#forbidsOrphans = false;
+    this.#reportedOrphans = 0;
+    this.#changes = null;
+    this.#warning = null;
+  }
+
+  /** What the request or transaction has changed. Only the leader records it. */
+  get changes(): KeyChanges {
+    this.#changes ??= new KeyChanges(this.#database);
+    return this.#changes;
   }
 
   /**
@@ -120,7 +145,13 @@ export class ForeignKeys {
     const { areKeysSuspended, current } = this.#settings;
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
       return;
-    this.#violationsBefore ??= countViolations(this.#database);
+    this.#forbidsOrphans = true;
+  }
+
+  /** Records an INSERT, UPDATE or DELETE on the leader, unless SQLite checks it immediately. */
+  trackWrite(prepared: PreparedStatement): void {
+    if (this.areOn ? this.#wasDeferrable : this.#forbidsOrphans)
+      this.changes.write(prepared, !this.areOn);
   }
 
   /**
@@ -202,87 +233,119 @@ export class ForeignKeys {
    */
   check(deferrable: boolean): void {
     // Run the probe only when necessary, because it changes the schema, which is slow.
-    if (deferrable || this.#wasDeferrable) this.#checkDeferred();
-    const before = this.#violationsBefore;
-    if (before !== null) checkNoNewViolations(before, countViolations(this.#database));
+    const mayDefer = deferrable || this.#wasDeferrable;
+    const isCounted = mayDefer && this.#hasDeferredViolations();
+    const isUncounted = mayDefer && this.#hasUncounted && this.#hasWritten;
+    if (isCounted && !isUncounted)
+      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed");
+    const changes = this.#changes;
+    const mayWarn = changes?.hasChangedSchema && changes.dropped.size + this.#missing.size > 0;
+    const isNeeded = changes !== null && (isUncounted || this.#forbidsOrphans || mayWarn);
+    const orphans = isNeeded ? new Orphans(this.#database) : null;
+    if (orphans !== null && isUncounted) this.#checkUncounted(orphans);
+    // SQLite requires a count of 0 to commit, even if the count is wrong.
+    if (isCounted) {
+      const why = "a deferred foreign key was violated in a transaction that drops a parent table";
+      throw new BalsaError("REFUSED", `${why}, so it cannot be checked: ${REBUILD_ALONE}`);
+    }
+    if (orphans === null) return;
+    const added = this.#forbidsOrphans ? this.#newOrphans(orphans, !this.areOn) : NO_ORPHANS;
+    if (added.count > 0) throw moreOrphans(added.table);
+    if (mayWarn) this.#warning = this.#describeDropped(orphans);
   }
 
-  #checkDeferred(): void {
+  #hasDeferredViolations(): boolean {
     this.#database.exec(PROBE);
     const before = this.#totalChanges.get();
     this.#database.exec("DROP TABLE temp.balsa_child");
     const after = this.#totalChanges.get();
     this.#database.exec("ROLLBACK TO balsa_probe; RELEASE balsa_probe");
-    if (this.#hasUncounted && this.#hasWritten) this.#checkUncounted(after !== before);
-    else if (after !== before) {
-      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed");
-    }
+    return after !== before;
+  }
+
+  /** Checks the rows directly, because SQLite's count may be wrong. */
+  #checkUncounted(orphans: Orphans): void {
+    const keys = orphans.keys.filter(this.changes.suspects(true));
+    const broken = keys.find((key) => orphans.hasTable(key.parent) && orphans.count(key) !== 0);
+    if (broken === undefined) return;
+    const message = `rows of ${broken.child} have no parent; if that is intended, ${REBUILD_ALONE}`;
+    throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", `FOREIGN KEY constraint failed: ${message}`);
+  }
+
+  /** See `CHECK_ORPHANS`. @throws SqlError */
+  checkStage(): void {
+    const { count, table } = this.#newOrphans(new Orphans(this.#database), true);
+    const reported = this.#reportedOrphans;
+    this.#reportedOrphans = count;
+    if (count > reported) throw moreOrphans(table);
   }
 
   /**
-   * Checks the rows directly, because SQLite's count may be wrong. SQLite still requires a count of
-   * 0 to commit.
+   * Compares the violations with those at the last commit, which are counted only if there are any
+   * now. Only totals are compared, because a request may move rows to another table.
+   *
+   * @param withWrites false if SQLite has checked the writes
+   * @returns how many more violations there are, and one table that has more
    */
-  #checkUncounted(isCounted: boolean): void {
-    const advice =
-      "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
-    const violations = [...countViolations(this.#database, HAS_PARENT_TABLE)];
-    const [table] = violations.find(([, count]) => count > 0) ?? [];
-    if (table !== undefined) {
-      const message = `FOREIGN KEY constraint failed: rows of ${table} have no parent; if that is intended, ${advice}`;
-      throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
-    }
-    if (!isCounted) return;
-    const why = "a deferred foreign key was violated in a transaction that drops a parent table";
-    throw new BalsaError("REFUSED", `${why}, so it cannot be checked: ${advice}`);
+  #newOrphans(orphans: Orphans, withWrites: boolean): typeof NO_ORPHANS {
+    const violationsIn = (each: Orphans, isAtStart: boolean): Violations => {
+      const violations = new Map(each.mismatched().map((table) => [table, 1]));
+      for (const key of each.keys.filter(this.changes.suspects(withWrites, isAtStart))) {
+        const count = each.count(key) ?? 0;
+        if (count > 0) violations.set(key.child, (violations.get(key.child) ?? 0) + count);
+      }
+      return violations;
+    };
+    const after = violationsIn(orphans, false);
+    if (after.size === 0) return NO_ORPHANS;
+    const before = this.#withCommitted((database) => violationsIn(new Orphans(database), true));
+    const [table] = [...after].find(([name, count]) => count > (before.get(name) ?? 0)) ?? [""];
+    return { count: Math.max(0, sum(after) - sum(before)), table };
+  }
+
+  /** Describes the rows whose parent table has been dropped, or has been created again since. */
+  #describeDropped(orphans: Orphans): string | null {
+    const parents = new Set(this.changes.dropped);
+    for (const name of this.#missing) if (orphans.hasTable(name)) parents.add(name);
+    for (const name of parents) this.#missing.delete(name);
+    const found = orphans.keys.flatMap((key) => {
+      const { child, parent } = key;
+      if (!parents.has(parent)) return [];
+      const exists = orphans.hasTable(parent);
+      if (!exists) this.#missing.add(parent);
+      const rows = orphans.count(key);
+      if (rows === 0) return [];
+      if (rows === null)
+        return `a foreign key of ${child} that does not match the columns of its parent`;
+      const until = exists ? "" : ", unless that table is created again";
+      return `${rows} ${rows === 1 ? "row" : "rows"} of ${child} without a parent in ${parent}${until}`;
+    });
+    return found.length === 0 ? null : `DROP TABLE has left ${found.join("; ")}`;
+  }
+
+  /** Describes the rows that the last write orphaned by dropping a table, or returns null. */
+  takeWarning(): string | null {
+    const warning = this.#warning;
+    this.#warning = null;
+    return warning;
   }
 }
 
-const HAS_PARENT_TABLE = "parent COLLATE NOCASE IN (SELECT name FROM main.sqlite_schema)";
-
-/** The number of orphaned rows in each table. */
+/** The orphaned rows of each table that has any. A table that cannot be checked counts as one. */
 type Violations = ReadonlyMap<string, number>;
 
-/**
- * Counts orphaned rows. A foreign key that does not match its parent's columns cannot be checked,
- * and counts as one row.
- */
-function countViolations(database: Database, where = "1"): Violations {
-  const tables = database
-    .prepare<unknown[], string>(
-      "SELECT DISTINCT s.name FROM sqlite_schema s, temp.pragma_foreign_key_list(s.name) WHERE s.type = 'table'",
-    )
-    .pluck(true);
-  const count = database
-    .prepare<unknown[], number>(
-      `SELECT count(*) FROM temp.pragma_foreign_key_check(?) WHERE ${where}`,
-    )
-    .pluck(true)
-    .safeIntegers(false);
-  const countIn = (table: string): number => {
-    try {
-      return count.get(table) ?? 0;
-    } catch {
-      return 1;
-    }
-  };
-  return new Map(tables.all().map((table) => [table, countIn(table)]));
-}
+const NO_ORPHANS = { count: 0, table: "" };
 
-/**
- * Throws if the number of violations has increased. Only totals are compared, because a request may
- * rename tables.
- */
-function checkNoNewViolations(before: Violations, after: Violations): void {
-  const sum = (violations: Violations) =>
-    [...violations.values()].reduce((all, one) => all + one, 0);
-  if (sum(after) <= sum(before)) return;
-  const [table] = [...after].find(([name, count]) => count > (before.get(name) ?? 0)) ?? [""];
-  throw new SqlError(
+function moreOrphans(table: string): SqlError {
+  return new SqlError(
     "SQLITE_CONSTRAINT_FOREIGNKEY",
     `FOREIGN KEY constraint failed: at the end of the request, more rows of ${table} have no parent than before; ` +
       "add the parents in the same request",
   );
+}
+
+function sum(violations: Violations): number {
+  return [...violations.values()].reduce((all, one) => all + one, 0);
 }
 
 export function clusterWide(
@@ -346,7 +409,7 @@ export function dependsOnKeys(classified: ClassifiedStatement): boolean {
 export function isForeignKeyError(error: unknown): boolean {
   return (
     error instanceof Error &&
-    /^(foreign key (constraint failed|mismatch)|no such table: main\.)/i.test(error.message)
+    /^(foreign key (constraint failed$|mismatch)|no such table: main\.)/i.test(error.message)
   );
 }
 

@@ -9,6 +9,7 @@ import type { Database, Statement } from "better-sqlite3";
 import { controlOf, ScriptKeys } from "../../../model/control-statement.ts";
 import { BalsaError, failure, toFailure } from "../../../model/errors.ts";
 import type { Limits } from "../../../model/limits.ts";
+import { CHECK_ORPHANS } from "../../../model/pragma.ts";
 import { ANONYMOUS } from "../../../model/users.ts";
 import { BatchResultWriter } from "../../../wire/result-codec.ts";
 import type { BoundBatch } from "../../../wire/statement-codec.ts";
@@ -85,6 +86,7 @@ import {
   keysNeededOff,
   mayBeCausedByKeys,
   showsKeys,
+  type WithCommitted,
 } from "./foreign-keys.ts";
 import {
   editsSchema,
@@ -100,8 +102,9 @@ const NEEDS_OWN_TRANSACTION: Failed = {
   kind: "failure",
   failure: failure("REFUSED", "the request must run in a transaction of its own"),
   guarded: false,
-  needsOwnTransaction: true,
+  retry: "needsOwnTransaction",
 };
+const NEEDS_COMMIT: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsCommit" };
 
 const NOTHING_DONE: Done = {
   kind: "done",
@@ -126,14 +129,15 @@ export interface ExecutorParts {
   readonly settings: KeySettings;
   readonly space: SpaceGuard;
   readonly undeclared: UndeclaredNames | null;
+  readonly withCommitted: WithCommitted;
 }
 
 export class RequestExecutor {
   readonly keys: ForeignKeys;
-  readonly dropped: DroppedTables;
   readonly written: WrittenTables;
   readonly quota: Quota;
   readonly merges: Fts5Merges;
+  readonly #dropped: DroppedTables;
   readonly #fts5: Fts5Counter;
   readonly #database: Database;
   readonly #functions: DeterministicFunctions;
@@ -153,6 +157,8 @@ export class RequestExecutor {
   readonly #fastPath: SingleWriteFastPath;
   /** Null while a log entry is executed. */
   #validator: WriteValidator | null = null;
+  /** Whether the validated request runs on top of writes that SQLite has not committed. */
+  #followsUncommitted = false;
   #isOpen = false;
   /** Index of the statement that is currently being checked. */
   #current = 0;
@@ -187,8 +193,8 @@ export class RequestExecutor {
       writer: this.#writer,
       touchSavepoint: () => this.touchSavepoint(),
     });
-    this.keys = new ForeignKeys(database, parts.settings);
-    this.dropped = new DroppedTables(database);
+    this.keys = new ForeignKeys(database, parts.settings, parts.withCommitted);
+    this.#dropped = new DroppedTables(database);
     this.merges = new Fts5Merges(database, () => this.#schema.facts);
     this.#fts5 = new Fts5Counter(database);
     this.written = new WrittenTables(database, () => this.keys.epoch);
@@ -200,7 +206,8 @@ export class RequestExecutor {
   }
 
   /** Call this before a new request or transaction, which only the leader executes. */
-  validateFor(user: string): void {
+  validateFor(user: string, followsUncommitted = false): void {
+    this.#followsUncommitted = followsUncommitted;
     if (this.#validator?.user !== user) {
       const parts = { database: this.#database, keys: this.keys, values: this.#values };
       this.#validator = new WriteValidator(parts, user);
@@ -211,6 +218,7 @@ export class RequestExecutor {
   /** Call this before a log entry. Its leader has validated it, possibly by other rules. */
   skipValidation(): void {
     this.#validator = null;
+    this.#followsUncommitted = false;
     this.quota.clear();
     this.#cache.setMode("apply");
   }
@@ -336,6 +344,10 @@ export class RequestExecutor {
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, this.#current), guarded: false };
     }
+    const needsKeys = steps.some(needsKeysOn);
+    const isMixed = needsKeys && steps.some(({ keys }) => keys === "off");
+    // Its orphans are compared with those at the last commit.
+    if (isMixed && this.#followsUncommitted) return NEEDS_COMMIT;
     if (steps.some(({ classified }) => walksSchema(classified))) {
       if (transaction?.isRepeated === true) {
         transaction.changedSchema = true;
@@ -367,8 +379,7 @@ export class RequestExecutor {
     // Virtual tables flush their buffers at a savepoint, and those writes count as changes.
     if (guarded) this.#savepoint.run();
     if (transaction === null) this.keys.begin();
-    const needsKeys = steps.some(needsKeysOn);
-    this.#validator?.beforeStep(connection, needsKeys && steps.some(({ keys }) => keys === "off"));
+    this.#validator?.beforeStep(connection, isMixed);
     let outcome: RequestOutcome;
     this.#functions.fixClock();
     try {
@@ -544,8 +555,10 @@ export class RequestExecutor {
 
   /** Handles a statement that is never passed to SQLite. */
   #skipStep({ classified }: RequestStep, progress: RequestProgress): void {
-    if (this.#validator !== null)
+    if (this.#validator !== null) {
       this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
+      if (classified.shape.pragma?.name === CHECK_ORPHANS) this.keys.checkStage();
+    }
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
       if (progress.transaction !== null) this.quota.requireWritable();
@@ -565,7 +578,7 @@ export class RequestExecutor {
     if (table === null) return this.#runStatement(step, progress);
     progress.changedSchema = true;
     const run = () => this.#runStatement(step, progress);
-    if (this.dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
+    if (this.#dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
   }
 
   #editSchema(step: RequestStep, progress: RequestProgress): void {
@@ -574,13 +587,14 @@ export class RequestExecutor {
     progress.changedSchema = true;
     // Reloading the schema would discard the buffers of virtual tables.
     this.touchSavepoint();
-    this.#editor.edit(step.classified.shape, isNew, (shape) => {
-      this.#runStatement(
-        { ...step, text: shape.text, classified: { shape, policy: "replicated" } },
-        progress,
-      );
-      this.#cache.clear();
-    });
+    const edit = () =>
+      this.#editor.edit(step.classified.shape, isNew, (shape) => {
+        const classified = { shape, policy: "replicated" } as const;
+        this.#runStatement({ ...step, text: shape.text, classified }, progress);
+        this.#cache.clear();
+      });
+    if (isNew) this.keys.changes.edit(edit);
+    else edit();
     this.written.addAll();
     this.#fts5.afterSchemaChange(this.#schema.facts);
   }
@@ -594,7 +608,7 @@ export class RequestExecutor {
     try {
       const texts = rebuildStatements(this.#database, change);
       progress.changedSchema = true;
-      this.dropped.rebuild(change.table, this.keys.areOn, () => {
+      this.#dropped.rebuild(change.table, this.keys.areOn, () => {
         for (const text of texts) {
           this.#runStep({ text, classified: this.#cache.find(text), args: NO_ARGS }, progress);
         }
@@ -634,7 +648,6 @@ export class RequestExecutor {
     if (hasInvalidView || this.#views.isChangedBy(prepared, facts)) this.#views.reload();
     const changes = this.#runner.run(prepared, args, progress, facts);
     if (changesSchema(prepared)) {
-      this.dropped.schemaChanged();
       checkSize?.();
       this.#cache.clear();
       this.#schema.invalidate(prepared.shape.verb === "create");

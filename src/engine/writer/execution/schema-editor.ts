@@ -134,8 +134,9 @@ export class SchemaEditor {
    *
    * @param isNew false for a log entry, which its leader has checked
    * @param run executes the client's statement on the copy
+   * @returns the tables that the edited objects belong to
    */
-  edit(update: StatementShape, isNew: boolean, run: (shape: StatementShape) => void): void {
+  edit(update: StatementShape, isNew: boolean, run: (shape: StatementShape) => void): string[] {
     const database = this.#database;
     const checkSize = this.#parts.quota.beforeSchemaChange(database);
     database.exec(COPY);
@@ -149,8 +150,9 @@ export class SchemaEditor {
     this.#parts.schema.invalidate();
     // The integrity check misses the surplus entries of a partial index.
     const reindex = () => {
-      for (const table of new Set(edits.map((edit) => edit.table)))
-        database.exec(`REINDEX main.${quoteName(table)}`);
+      const tables = [...new Set(edits.map((edit) => edit.table))];
+      for (const table of tables) database.exec(`REINDEX main.${quoteName(table)}`);
+      return tables;
     };
     if (!isNew) return reindex();
     try {
@@ -160,7 +162,7 @@ export class SchemaEditor {
       refuseOverFts5Index(facts);
       refuseCursorIdAsContent(database, facts);
       refuseSubtypeIndexes(database);
-      reindex();
+      return reindex();
     } catch (error) {
       const message = `the edited schema is invalid, so its transaction was rolled back: ${messageOf(error)}`;
       throw new InvalidSchemaEdit("REFUSED", message);

@@ -85,7 +85,7 @@ export class WriteValidator {
     facts: SchemaFacts,
     progress: RequestProgress,
   ): AfterStatement {
-    const { database } = this.#parts;
+    const { database, keys } = this.#parts;
     const { shape } = prepared;
     refuseChangedMeaning(prepared.statement.database, prepared.shape);
     if (!onlyDefines(prepared)) refuseOverShadowTable(facts);
@@ -100,7 +100,10 @@ export class WriteValidator {
     const mayIndex = isSchemaChange && (shape.createsIndex || shape.names.has("unique"));
     const indexes = mayIndex ? candidateIndexes(database) : null;
     const unsafe = sendsFtsCommand(prepared, facts) ? unsafeSecureDeletes(database) : null;
+    if (countsChanges(prepared)) keys.trackWrite(prepared);
+    const trackSchema = isSchemaChange ? keys.changes.beforeSchemaChange(prepared) : null;
     return (changes, after) => {
+      trackSchema?.();
       checkKeyActions?.(changes);
       if (unsafe !== null) refuseUnsafeSecureDelete(database, unsafe);
       if (!isSchemaChange) return;

@@ -44,8 +44,8 @@ export interface Failed {
   readonly kind: "failure";
   readonly failure: Failure;
   readonly guarded: boolean;
-  /** Set if the request must be retried in its own transaction with foreign keys off. */
-  readonly needsOwnTransaction?: true;
+  /** Set if the request must be retried in its own transaction with keys off, or after a commit. */
+  readonly retry?: "needsOwnTransaction" | "needsCommit";
 }
 
 /** The transaction is lost, or the connection's state differs from that of a new connection. */

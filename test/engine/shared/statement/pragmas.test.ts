@@ -116,6 +116,7 @@ test.each([false, true])(
   (script) => {
     const database = open();
     const executor = new RequestExecutor(database, {
+      withCommitted: (use) => use(database),
       space: new SpaceGuard(database, {
         path: ":memory:",
         mainPath: ":memory:",

@@ -79,6 +79,7 @@ test.each([
   const reference = new Sqlite().defaultSafeIntegers().exec(`${schema.join(";")}; BEGIN`);
   const functions = new DeterministicFunctions(database);
   const executor = new RequestExecutor(database, {
+    withCommitted: (use) => use(database),
     space: new SpaceGuard(database, {
       path: ":memory:",
       mainPath: ":memory:",

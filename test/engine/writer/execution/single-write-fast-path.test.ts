@@ -87,6 +87,7 @@ class Executor {
 
   constructor(preparedStatements = 50) {
     this.#requests = new RequestExecutor(this.database, {
+      withCommitted: (use) => use(this.database),
       functions: this.#functions,
       space: new SpaceGuard(this.database, {
         mainPath: ":memory:",

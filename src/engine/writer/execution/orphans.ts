@@ -1,0 +1,111 @@
+/**
+ * Counts the rows that violate a foreign key, one key at a time. `PRAGMA foreign_key_check` can
+ * only check all keys of a table.
+ */
+
+import type { Database } from "better-sqlite3";
+import { foldCase, quoteName } from "../../../model/tokenizer.ts";
+import { isCompileError } from "../../shared/hazards/column-names.ts";
+
+export interface ForeignKey {
+  readonly child: string;
+  /** The lowercase name of the referenced table, which may not exist. */
+  readonly parent: string;
+  readonly from: string[];
+  /** The referenced columns. It is empty if they are the parent's primary key. */
+  readonly to: string[];
+}
+
+type KeyRow = [child: string, isFirst: bigint, parent: string, from: string, to: string | null];
+
+const KEYS = `
+  SELECT s.name, k.seq = 0, lower(k."table"), k."from", k."to"
+  FROM main.sqlite_schema s, temp.pragma_foreign_key_list(s.name, 'main') k
+  WHERE s.type = 'table' ORDER BY s.name, k.id, k.seq`;
+/** The index of a primary key may have other collations than its columns. A rowid has no index. */
+const PRIMARY_KEY = `
+  SELECT c.name, (
+    SELECT x.coll FROM temp.pragma_index_list(:table, 'main') i, temp.pragma_index_xinfo(i.name, 'main') x
+    WHERE i.origin = 'pk' AND x.cid = c.cid)
+  FROM temp.pragma_table_info(:table, 'main') c WHERE c.pk > 0 ORDER BY c.pk`;
+
+/** The foreign keys of a database that does not change while this object is used. */
+export class Orphans {
+  readonly keys: ForeignKey[] = [];
+  readonly #database: Database;
+  readonly #tables: ReadonlySet<string>;
+  readonly #counts = new Map<ForeignKey, number | null>();
+
+  constructor(database: Database) {
+    this.#database = database;
+    this.#tables = new Set(tableNames(database).values());
+    const rows = database.prepare<[], KeyRow>(KEYS).raw().all();
+    for (const [child, isFirst, parent, from, to] of rows) {
+      if (isFirst) this.keys.push({ child, parent, from: [], to: [] });
+      this.keys.at(-1)?.from.push(from);
+      if (to !== null) this.keys.at(-1)?.to.push(to);
+    }
+  }
+
+  hasTable(name: string): boolean {
+    return this.#tables.has(foldCase(name));
+  }
+
+  /** Returns the tables with a key that does not match its parent's columns. It reads no rows. */
+  mismatched(): string[] {
+    const children = new Set(this.keys.map(({ child }) => child));
+    return [...children].filter((child) => orNull(() => this.#compileCheck(child)) === null);
+  }
+
+  /** Returns the number of rows without a parent, or null if the key cannot be checked. */
+  count(key: ForeignKey): number | null {
+    if (!this.#counts.has(key))
+      this.#counts.set(
+        key,
+        orNull(() => this.#scan(key)),
+      );
+    return this.#counts.get(key) ?? null;
+  }
+
+  /** @throws SQLite's error if a key of the table does not match its parent */
+  #compileCheck(child: string): object {
+    return this.#database.prepare(`PRAGMA main.foreign_key_check(${quoteName(child)})`);
+  }
+
+  #scan(key: ForeignKey): number {
+    this.#compileCheck(key.child);
+    const from = key.from.map((column) => `child.${quoteName(column)}`);
+    const conditions = from.map((column) => `${column} NOT NULL`);
+    if (this.hasTable(key.parent)) {
+      // The plus removes the child's affinity, so that the parent's applies, as for a foreign key.
+      const matches = this.#referenced(key).map((column, at) => `parent.${column} = +${from[at]}`);
+      const parent = `main.${quoteName(key.parent)} AS parent`;
+      conditions.push(`NOT EXISTS (SELECT 1 FROM ${parent} WHERE ${matches.join(" AND ")})`);
+    }
+    const rows = `main.${quoteName(key.child)} AS child WHERE ${conditions.join(" AND ")}`;
+    return Number(this.#database.prepare(`SELECT count(*) FROM ${rows}`).pluck().get());
+  }
+
+  #referenced({ parent: table, to }: ForeignKey): string[] {
+    if (to.length > 0) return to.map(quoteName);
+    const columns = this.#database.prepare<object, [string, string | null]>(PRIMARY_KEY).raw();
+    return columns
+      .all({ table })
+      .map(([name, collation]) => `${quoteName(name)} COLLATE ${quoteName(collation ?? "BINARY")}`);
+  }
+}
+
+/** Returns the lowercase name of each table by its rowid in the schema, which a renaming keeps. */
+export function tableNames(database: Database): Map<bigint, string> {
+  const tables = "SELECT rowid, lower(name) FROM main.sqlite_schema WHERE type = 'table'";
+  return new Map(database.prepare<[], [bigint, string]>(tables).raw().all());
+}
+
+function orNull<T>(run: () => T): T | null {
+  try {
+    return run();
+  } catch (error) {
+    if (isCompileError(error)) return null;
+    throw error;
+  }
+}
