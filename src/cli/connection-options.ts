@@ -130,10 +130,10 @@ export function connectionFlags(command: Command): string {
     .join("");
 }
 
-/** Converts command-line options to client options. */
+/** Converts flags to client options. Only `--deadline-ms` limits an administrator's write. */
 export function clientOptions(options: ConnectionOptions): ConnectOptions {
   const { endpoints, database, deadlineMs, fromUrl } = options;
-  return { ...fromUrl, endpoints, database, deadlineMs, ...securityOf(options) };
+  return { ...fromUrl, endpoints, database, deadlineMs, longRunning: true, ...securityOf(options) };
 }
 
 /**

@@ -68,6 +68,9 @@ import { Turns } from "./transaction/turns.ts";
  */
 const CLOSE_POLL_MS = 2;
 
+/** How long `close` waits for a node to receive the cancellation of a write. */
+const CANCEL_MS_MAX = 1_000;
+
 /** The deadline for the requests with which the client follows a move. */
 const PROBE_MS = 5_000;
 
@@ -129,6 +132,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     outOfOrder: (call) => this.#writes.of(call).outOfOrder(call),
     resolve: (call, terms) => this.resolveTransaction(call, terms),
   });
+  /** The connections on which a write was cancelled. Closing one would not stop the write. */
+  #cancelledOn: Connection[] = [];
   #seenIndex = 0;
   /** Number of multi-call operations in progress, such as transactions. */
   #operations = 0;
@@ -602,7 +607,12 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
    * Removes an unanswered call and returns its error, which depends on whether the call was sent.
    */
   #withdraw(call: Call, makeError: () => BalsaError): BalsaError {
-    if (call.connection?.drop(call) === true) {
+    const { connection } = call;
+    if (connection?.drop(call) === true) {
+      if (call.kind === "write" && connection instanceof Connection) {
+        const others = this.#cancelledOn.filter((one) => one !== connection && !one.isLost);
+        this.#cancelledOn = [...others, connection];
+      }
       call.attempts += 1;
       call.uncertain = true;
     }
@@ -700,6 +710,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       call.fail(this.#withdraw(call, () => closedError(call)));
     }
     this.#deadlines.close();
+    if (this.#cancelledOn.length > 0)
+      await Promise.all(this.#cancelledOn.map((connection) => connection.finish(CANCEL_MS_MAX)));
     await Promise.all(this.#links.map((link) => link.close(closedError(null))));
   }
 }

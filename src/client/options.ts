@@ -80,6 +80,16 @@ export interface CallOptions {
    * MiB that it sends restarts this time, and adds a second to its commit's deadline.
    */
   readonly totalMs?: number | undefined;
+  /**
+   * Lets a write run for its whole `deadlineMs`, and a transaction for its whole `totalMs`, even
+   * beyond the nodes' `--write-deadline-ms` and `--transaction-total-ms`. Other writes wait until
+   * it ends. The nodes ignore this option unless the user has the role `admin`, as everyone has
+   * without TLS. Default false.
+   *
+   * @example
+   * await db.exec("CREATE INDEX i ON city (name)", { longRunning: true, deadlineMs: 600_000 });
+   */
+  readonly longRunning?: boolean | undefined;
 }
 
 /** Options for `batch`. */
@@ -314,9 +324,10 @@ const LIMIT_DEFAULTS: ClientLimits = {
 
 export const TLS_NAMES = ["ca", "cert", "key"];
 export const LIMIT_NAMES = Object.keys(LIMIT_DEFAULTS) as (keyof ClientLimits)[];
-export const CALL_NAMES: readonly string[] = Object.keys(CALL_DEFAULTS).filter(
-  (name) => name !== "writeOptions",
-);
+export const CALL_NAMES: readonly string[] = [
+  ...Object.keys(CALL_DEFAULTS).filter((name) => name !== "writeOptions"),
+  "longRunning",
+];
 const TRANSACTION_NAMES = ["readOnly", "foreignKeys", ...CALL_NAMES];
 export const CONNECT_NAMES = [
   "endpoints",
@@ -359,8 +370,14 @@ export function resolveConnectOptions(options: ConnectOptions): {
  * @throws BalsaError INVALID_ARGUMENT if the name is invalid
  */
 export function inDatabase(base: ResolvedCallOptions, name: string): ResolvedCallOptions {
-  const writeOptions = checkDatabaseName(name) === MAIN ? undefined : { database: name };
-  return { ...base, writeOptions };
+  const database = checkDatabaseName(name) === MAIN ? undefined : name;
+  return { ...base, writeOptions: writeOptionsOf(database, base.writeOptions?.longRunning) };
+}
+
+function writeOptionsOf(database?: string, longRunning: unknown = false): WriteOptions | undefined {
+  if (typeof longRunning !== "boolean") throw invalid("longRunning", "must be true or false");
+  if (longRunning) return { database, longRunning };
+  return database === undefined ? undefined : { database };
 }
 
 /**
@@ -457,7 +474,7 @@ export function mergeCallOptions(
   options: CallOptions,
 ): ResolvedCallOptions {
   const { deadlineMs, signal, consistency, maxStalenessMs, atLeast, integers, raw } = options;
-  const { idleMs, totalMs } = options;
+  const { idleMs, totalMs, longRunning } = options;
   if (raw !== undefined && typeof raw !== "boolean") throw invalid("raw", "must be true or false");
   const merged: ResolvedCallOptions = {
     deadlineMs:
@@ -483,7 +500,10 @@ export function mergeCallOptions(
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     idleMs: idleMs === undefined ? base.idleMs : integerIn("idleMs", idleMs, 1, DAY_MS),
     totalMs: totalMs === undefined ? base.totalMs : integerIn("totalMs", totalMs, 1, DAY_MS),
-    writeOptions: base.writeOptions,
+    writeOptions:
+      longRunning === undefined
+        ? base.writeOptions
+        : writeOptionsOf(base.writeOptions?.database, longRunning),
     clientAddress: base.clientAddress,
     observed: base.observed,
     tracker: (options as { [TRACKER]?: ConnectionTracker })[TRACKER] ?? base.tracker,

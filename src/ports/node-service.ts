@@ -82,6 +82,14 @@ export interface ExecuteSink {
   failed(failure: Failure): void;
 }
 
+export interface RunningWrite {
+  /**
+   * Abandons the write. If its client has only `disconnected`, a write that is running in a session
+   * continues until its deadline, because the client will resend it.
+   */
+  cancel(cause?: "disconnected"): void;
+}
+
 export interface BeginSink {
   /**
    * The transaction has acquired the writer or its snapshot. `result` is the encoded
@@ -181,7 +189,7 @@ export interface NodeService {
    * Executes a write. `cancel` withdraws a write that has not started; otherwise the write
    * completes without a response.
    */
-  execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void };
+  execute(call: ExecuteCall, sink: ExecuteSink): RunningWrite;
   /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;

@@ -31,6 +31,7 @@ test("BALSA_URL and --url set the client options", () => {
     tls: { ca: "ca" },
     token: TOKEN,
     deadlineMs: 5,
+    longRunning: true,
     discover: false,
   };
   expect(optionsOf({}, "--url", URL)).toEqual(options);

@@ -175,6 +175,24 @@ test("the client keeps polling the other nodes while the leader is unresponsive"
   await until(() => leader.streams.size === 0);
 });
 
+test("a silence that is shorter than a transaction has taken does not close its connection", async () => {
+  const db = open(cluster.endpoints, 60_000);
+  await insert(db);
+  const node = cluster.node(0);
+  node.script = ({ body }) => body.kind === "begin";
+  db.transaction((tx) => tx.exec("CREATE INDEX i ON t (a)")).catch(() => {});
+  const probed = (count: number) => {
+    const asked = node.statusAsked;
+    return until(() => node.statusAsked >= asked + count);
+  };
+  for (let round = 0; round < 6; round += 1) await probed(10);
+  const streams = [...node.streams];
+  node.isFrozen = true;
+  // The client sends a second probe only once the first has timed out.
+  await probed(2);
+  expect([...node.streams].map((stream) => streams.includes(stream))).toEqual([true]);
+});
+
 test("the client drops an unresponsive leader with no successor and reconnects when it recovers", async () => {
   const db = open();
   await insert(db);

@@ -1,6 +1,6 @@
 /**
- * Tests listing and cancelling writes and transactions, and the errors reported to the writes
- * queued behind them.
+ * Tests listing, cancelling and resending long writes and transactions, and the errors reported to
+ * the writes queued behind them.
  */
 
 import { beforeEach, expect, test } from "vitest";
@@ -12,6 +12,7 @@ import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
+import type { BeginCall, ExecuteCall } from "../../src/ports/node-service.ts";
 import { Clock, FakeEngine, FakeLog, FakeRaft, makeDriver } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
@@ -97,12 +98,12 @@ function write(user: string, timeoutMs = 20_000): unknown[] {
   return answers;
 }
 
-function begin(user: string, timeoutMs = 20_000) {
+function begin(user: string, timeoutMs = 20_000, more: Partial<BeginCall> = {}) {
   const answers: unknown[] = [];
   const reading = { consistency: "linearizable", atLeast: 0, maxStalenessMs: 0 } as const;
   const limits = { timeoutMs, idleMs: 0, totalMs: 0 };
   const running = writes.begin(
-    { ...NUMBERS, ...reading, ...limits, user, readOnly: false, batch: Uint8Array.of(1) },
+    { ...NUMBERS, ...reading, ...limits, user, readOnly: false, batch: Uint8Array.of(1), ...more },
     { opened: () => answers.push("open"), failed: (why) => answers.push(why) },
   );
   const step = (kind: "run" | "commit") =>
@@ -233,4 +234,90 @@ test("a write that times out in the writer and is applied later receives only on
   engine.writer.proposal(1);
   proposals.committed(3, () => 2);
   expect([answers.length, admission.pending.writes]).toEqual([1, 0]);
+});
+
+const LONG = { timeoutMs: 600_000, writeOptions: { longRunning: true } };
+
+/** Sends the first write of a session. */
+function send(more: Partial<ExecuteCall> = {}) {
+  const answers: unknown[] = [];
+  const action = { kind: "batch", batch: Uint8Array.of(1) } as const;
+  const running = writes.execute(
+    { ...NUMBERS, session: 7, sequence: 1, user: "ana", timeoutMs: 20_000, action, ...more },
+    { done: () => answers.push("done"), failed: (why) => answers.push(why.code) },
+  );
+  return { answers, running };
+}
+
+test("a long-running write outlasts the node's limit and a setting, but not its own deadline", () => {
+  const { answers } = send(LONG);
+  writes.set(
+    { name: "user.eva", value: "read", timeoutMs: 0, user: "" },
+    { done() {}, failed() {} },
+  );
+  clock.advance(599_000);
+  expect([answers, engine.writers.length]).toEqual([[], 1]);
+  clock.advance(2_000);
+  expect(answers).toEqual(["DEADLINE_EXCEEDED"]);
+});
+
+test("a long-running transaction outlasts the node's limits, but is rolled back when it is idle", () => {
+  const { answers, step } = begin("ana", 20_000, { ...LONG, totalMs: 600_000 });
+  engine.writer.answer(ANSWER);
+  step("run");
+  clock.advance(500_000);
+  engine.writer.answer(ANSWER, 1);
+  expect(answers).toEqual(["open"]);
+  clock.advance(31_000);
+  expect(answers).toMatchObject(["open", { facts: { limit: "idleMs" } }]);
+});
+
+test("a running write continues without its connection, and its resent copy gets the result", () => {
+  send().running.cancel("disconnected");
+  clock.advance(15_000);
+  const { answers } = send();
+  clock.advance(10_000);
+  engine.writer.proposal(0);
+  proposals.committed(2, () => 2);
+  expect([answers, executed(), admission.pending.writes]).toEqual([["done"], ["ana batch"], 0]);
+});
+
+test("a write without a session is stopped when its connection is lost", () => {
+  send({ session: 0 }).running.cancel("disconnected");
+  clock.advance(1_000);
+  expect(engine.writers).toHaveLength(2);
+});
+
+test("a resent write does not run again after balsa cancel", () => {
+  const copies = [send(), send()];
+  requestOf("ana").cancel?.(CANCELLED);
+  clock.advance(1_000);
+  catchUp();
+  expect([copies.flatMap(({ answers }) => answers), executed()]).toEqual([
+    ["CANCELLED", "CANCELLED"],
+    [],
+  ]);
+});
+
+test("only the latest copy of a resent write can cancel it", () => {
+  const [first, second, third] = [send(), send(), send()];
+  for (const { running } of [first, second]) running.cancel();
+  clock.advance(1_000);
+  expect(third.answers).toEqual([]);
+  third.running.cancel();
+  clock.advance(1_000);
+  expect(third.answers).toEqual(["DEADLINE_EXCEEDED"]);
+});
+
+test.each([
+  { sequence: 2 },
+  { session: 8 },
+  { user: "eva" },
+  { writeOptions: { database: "other" } },
+])("a write that differs from the running one by %j does not get its result", (difference) => {
+  send();
+  const { answers } = send(difference);
+  engine.writer.proposal(0);
+  proposals.committed(2, () => 2);
+  expect(answers).toEqual([]);
 });

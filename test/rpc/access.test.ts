@@ -7,6 +7,7 @@ import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { Users } from "../../src/model/users.ts";
 import { Access, type Caller } from "../../src/rpc/access/access.ts";
 import type { NodeTls } from "../../src/rpc/node-tls.ts";
+import { permittedOptions } from "../../src/rpc/sql/write-gate.ts";
 import { createToken, hashToken } from "../../src/tls/token.ts";
 import { encodeCatalogAnswer } from "../../src/wire/catalog-codec.ts";
 import { sentFailure } from "../../src/wire/status.ts";
@@ -280,4 +281,10 @@ test("only the admin certificate can vouch, because the node's list of users may
     expect(vouch("", "client/boss")).toMatch(/only the admin certificate/);
     expect(vouch("", "node/2")).toMatch(/only the admin certificate/);
   }
+});
+
+test("only an administrator's write can exceed the node's time limit", () => {
+  const asked = { database: "acme", longRunning: true };
+  expect(permittedOptions(asked, WRITER)).toEqual({ database: "acme" });
+  expect(permittedOptions(asked, { ...WRITER, role: "admin" })).toEqual(asked);
 });

@@ -213,7 +213,7 @@ describe("the end of a stream", () => {
     await eventually(() => expect(node.queries[0]?.produced).toBe(1));
     stream.call.cancel();
     await eventually(() => {
-      expect(node.executes[0]?.cancelled).toBe(true);
+      expect(node.executes[0]).toMatchObject({ cancelled: true, cause: "disconnected" });
       expect(node.queries[0]?.cancelled).toBe(true);
     });
     expect(node.queries[0]?.produced).toBe(1);

@@ -95,6 +95,7 @@ export function failure(
 /** A write that reached the node. */
 export interface SeenExecute extends ExecuteCall {
   cancelled: boolean;
+  cause?: string;
 }
 
 export function batchOf(call: ExecuteCall | undefined): Uint8Array {
@@ -152,8 +153,9 @@ export class FakeNode implements NodeService {
     this.executes.push(seen);
     setImmediate(() => this.onExecute(seen, sink));
     return {
-      cancel: () => {
+      cancel: (cause?: string) => {
         seen.cancelled = true;
+        if (cause !== undefined) seen.cause = cause;
       },
     };
   }

@@ -3,6 +3,7 @@
 import { mkdirSync, readdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { type Command, Option } from "commander";
+import type { Database } from "../../client/index.ts";
 import { isMain } from "../../model/databases.ts";
 import {
   type MigrateAllProgress,
@@ -19,6 +20,8 @@ import {
   withDatabase,
   withDatabases,
 } from "../connection-options.ts";
+import { DAY_MS } from "../options.ts";
+import type { ProgressUpdate } from "../progress-bar.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";
@@ -43,6 +46,13 @@ Migrations are SQL files that are applied once, in the order of their names. Dri
 balsa migrate up --from drizzle ./drizzle
 
 To migrate all named databases: balsa migrate --all [--prefix P]`;
+
+/** The time limit for everything but the migrations, so that an unavailable cluster is reported. */
+const OTHER_CALLS_MS_MAX = 60_000;
+/** How often a running migration is reported if there is no terminal for a progress bar. */
+const NOTICE_MS = 10_000;
+const INTERRUPTED =
+  "a running migration is rolled back unless it has just finished; run the command again to resume";
 
 /** The default migration directories of other tools. */
 const TOOLS: { readonly [tool: string]: string } = {
@@ -76,7 +86,7 @@ export function define(migrations: Command, output: Output): void {
     .action((name: string, { dir }: { readonly dir: string }) => {
       output.out(`${createMigration(dir, name)}\n`);
     });
-  databaseOptions(add("up", "apply all pending migrations"), "for each migration", 60_000)
+  databaseOptions(add("up", "apply all pending migrations"), "for each migration", DAY_MS)
     .option(...from)
     .option(
       "--dry-run",
@@ -114,12 +124,42 @@ export function define(migrations: Command, output: Output): void {
     });
 }
 
+/** Runs migrations so that Ctrl-C cancels them, and shows the current step until they end. */
+async function whileMigrating<T>(
+  options: UpOptions,
+  output: Output,
+  open: typeof withDatabases,
+  run: (db: Database, show: (progress: ProgressUpdate) => void) => Promise<T>,
+): Promise<T> {
+  let timer: NodeJS.Timeout | undefined;
+  const show = (progress: ProgressUpdate) => {
+    output.progress(progress);
+    if (process.stderr.isTTY) return;
+    const startMs = performance.now();
+    clearInterval(timer);
+    timer = setInterval(() => {
+      const seconds = Math.round((performance.now() - startMs) / 1_000);
+      output.err(`${progress.step}: running for ${seconds} s\n`);
+    }, NOTICE_MS);
+  };
+  const deadlineMs = Math.min(options.deadlineMs, OTHER_CALLS_MS_MAX);
+  try {
+    return await withInterrupt(INTERRUPTED, (signal) =>
+      open({ ...options, deadlineMs }, (db) => run(db.with({ signal }), show)),
+    );
+  } finally {
+    clearInterval(timer);
+    output.progress(null);
+  }
+}
+
 async function applyPending(options: UpOptions, output: Output): Promise<void> {
   const { deadlineMs, baseline, assumeNew, dryRun, recordOnly } = options;
   const dir = folderOf(options);
   const report = (what: string) => (name: string) => output.out(`${name}: ${what}\n`);
-  const names = await withDatabase(options, async (db) => {
+  const names = await whileMigrating(options, output, withDatabase, async (db, show) => {
     if (dryRun === true) {
+      show({ step: "dry run" });
       const tried = await tryMigrations(db, dir, { deadlineMs, baseline, assumeNew });
       tried.forEach(report("succeeds; nothing was changed"));
       return tried;
@@ -129,7 +169,8 @@ async function applyPending(options: UpOptions, output: Output): Promise<void> {
       recorded.forEach(report("recorded as applied"));
       return recorded;
     }
-    return migrate(db, dir, { deadlineMs, baseline, assumeNew, onApplied: report("applied") });
+    const [onStarted, onApplied] = [(step: string) => show({ step }), report("applied")];
+    return migrate(db, dir, { deadlineMs, baseline, assumeNew, onStarted, onApplied });
   });
   if (names.length > 0) return;
   const isUnchanged = baseline !== undefined && (dryRun === true || recordOnly === true);
@@ -144,17 +185,16 @@ async function applyToAll(options: UpOptions, output: Output): Promise<void> {
   }
   const dir = folderOf(options);
   let count = 0;
-  const onProgress = ({ database, migrations, error, done, total }: MigrateAllProgress) => {
-    count = total;
-    for (const name of migrations) output.out(`${database}: ${name}: applied\n`);
-    if (error !== null) output.err(`${database}: ${errorText(error)}\n`);
-    output.progress({ step: "migrating", done, total, unit: "databases" });
-  };
-  const { applied, failed } = await withInterrupt("run the command again to resume", (signal) =>
-    withDatabases(options, (db) =>
-      migrateAll(db.with({ signal }), dir, { prefix, deadlineMs, baseline, assumeNew, onProgress }),
-    ),
-  );
+  const { applied, failed } = await whileMigrating(options, output, withDatabases, (db, show) => {
+    const onProgress = ({ database, migrations, error, done, total }: MigrateAllProgress) => {
+      count = total;
+      for (const name of migrations) output.out(`${database}: ${name}: applied\n`);
+      if (error !== null) output.err(`${database}: ${errorText(error)}\n`);
+      show({ step: "migrating", done, total, unit: "databases" });
+    };
+    show({ step: "migrating" });
+    return migrateAll(db, dir, { prefix, deadlineMs, baseline, assumeNew, onProgress });
+  });
   const current = count - applied.length - failed.length;
   output.out(
     `databases: ${applied.length} migrated, ${current} up to date, ${failed.length} failed\n`,

@@ -65,6 +65,8 @@ export interface Carried {
   connection: Carrier | null;
   /** Whether the node may have received the request. */
   isSent: boolean;
+  /** When a transaction that writes was sent. It loses its work with the connection. */
+  readonly heldSince?: number | undefined;
   /** HOST:PORT of the client on whose behalf a node sends the request. */
   readonly clientAddress?: string | undefined;
   readonly owner: {

@@ -356,6 +356,24 @@ export class Connection {
     this.#end(reason);
   }
 
+  /**
+   * Ends the stream, and waits up to `waitMs` until the node has processed the remaining messages.
+   * No request may be pending or sent afterward.
+   */
+  finish(waitMs: number): Promise<void> {
+    const stream = this.#stream;
+    if (stream === null || !this.isReady) return Promise.resolve();
+    while (this.#outbox.first() !== undefined) this.#write(this.#nextFrame(performance.now()));
+    return new Promise((resolve) => {
+      const timer = setTimeout(resolve, waitMs);
+      stream.once("status", () => {
+        clearTimeout(timer);
+        resolve();
+      });
+      stream.end();
+    });
+  }
+
   /** Closes the connection once its pending requests have completed. */
   retire(reason: BalsaError): void {
     this.#retiredBecause = reason;

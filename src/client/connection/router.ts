@@ -49,6 +49,9 @@ const RELAY_AFTER_MS = 250;
  */
 const DOUBT_MS = 50;
 
+/** The longest silence that a client tolerates for the sake of an open transaction. */
+const PATIENCE_MS_MAX = 10_000;
+
 /** Backoff before reconnecting to a node. */
 const RECONNECT_MS_MIN = 50;
 const RECONNECT_MS_MAX = 500;
@@ -361,6 +364,7 @@ export class Router implements ConnectionOwner {
       const wasSuspended = performance.now() - now > 2 * timeoutMs;
       if (wasSuspended || connection.lastHeardAt !== heardAt || connection.lastBlockedAt > now)
         return;
+      if (member === this.#leader && performance.now() < patientUntil(connection)) return;
       // The node has sent nothing since the probe, so treat it as failed.
       connection.close(
         error !== null && FATAL_CODES.has(error.code) ? error : silentError(member.address),
@@ -702,6 +706,18 @@ function leastBusyOfTwo(ready: readonly Member[]): Connection | null {
   const other = ready[Math.floor(Math.random() * ready.length)]?.connection ?? null;
   if (one === null || other === null) return one ?? other;
   return other.outstanding < one.outstanding ? other : one;
+}
+
+/**
+ * Closing a connection discards the work of its transactions, so a silent leader gets as much time
+ * as the oldest has taken. The election of another leader still closes the connection at once.
+ */
+function patientUntil(connection: Connection): number {
+  const heardAt = connection.lastHeardAt;
+  const since = connection
+    .requests()
+    .reduce((at, { heldSince = at }) => Math.min(at, heldSince), heardAt);
+  return heardAt + Math.min(heardAt - since, PATIENCE_MS_MAX);
 }
 
 function silentError(address: string): BalsaError {

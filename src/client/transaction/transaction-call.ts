@@ -49,6 +49,8 @@ export class TransactionBeginCall extends NumberedCall {
   readonly #events: BeginEvents;
   /** Set once the transaction is open. */
   served: Served = { node: 0, index: 0, lagMs: null };
+  /** See `Carried`. */
+  heldSince: number | undefined;
   #isOpen = false;
 
   /**
@@ -74,6 +76,7 @@ export class TransactionBeginCall extends NumberedCall {
   }
 
   body(now: number): RequestBody {
+    if (!this.#terms.request.readOnly) this.heldSince = now;
     return {
       ...this.#terms.request,
       kind: "begin",

@@ -16,6 +16,7 @@ import type {
   ExecuteCall,
   ExecuteSink,
   RunningTransaction,
+  RunningWrite,
   SetCall,
 } from "../../ports/node-service.ts";
 import type { AdmissionControl } from "../admission.ts";
@@ -48,6 +49,8 @@ export interface WritesParts {
   refuseRepair(name: string): Failure | null;
 }
 
+const DAY_MS = 86_400_000;
+
 type FailureSink = Pick<ExecuteSink, "failed">;
 
 export class Writes {
@@ -73,6 +76,7 @@ export class Writes {
         );
       },
       cancelled: (request, error) => this.#leader.cancel(request, error),
+      disconnected: (request) => this.#leader.disconnected(request),
     };
     const write = (call: ExecuteCall) => this.#executeOwn(call);
     this.#periodic = new PeriodicWrite({ config, environment, write });
@@ -99,11 +103,13 @@ export class Writes {
     if (this.#parts.refuseWrite() === null) this.execute(call, { done() {}, failed() {} });
   }
 
-  execute(call: ExecuteCall, sink: ExecuteSink): { cancel(): void } {
+  execute(call: ExecuteCall, sink: ExecuteSink): RunningWrite {
+    const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
+    const joined = this.#leader.joinable?.join(call, deadlineAtMs, sink) ?? null;
+    if (joined !== null) return joined;
     const rejected = this.#rejectBlocked(call, sink);
     if (rejected !== null) return rejected;
     const { admission, environment, metrics, refuseWrite } = this.#parts;
-    const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
     request.startedAtMs = metrics.nowMs();
     const overload = admission.enterWrite(request.bytes, call.user);
@@ -175,6 +181,7 @@ export class Writes {
     const rejected = call.isReplay === true ? null : this.#rejectBlocked(call, sink);
     if (rejected !== null) return rejected;
     const { config, environment, admission, gate, metrics, refuseWrite } = this.#parts;
+    const longMs = call.writeOptions?.longRunning === true ? Math.min(call.totalMs, DAY_MS) : 0;
     const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
       id: config.id,
       environment,
@@ -183,9 +190,9 @@ export class Writes {
       gate,
       metrics,
       idleMs: capped(call.idleMs, config.transactionIdleMs),
-      totalMs: capped(call.totalMs, config.transactionTotalMs),
+      totalMs: Math.max(capped(call.totalMs, config.transactionTotalMs), longMs),
       bytesMax: config.limits.transactionBytes,
-      writeDeadlineMs: config.writeDeadlineMs,
+      writeDeadlineMs: Math.max(config.writeDeadlineMs, longMs),
       nextId: () => this.#newId(),
     });
     transaction.start(refuseWrite());

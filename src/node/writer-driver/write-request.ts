@@ -5,7 +5,12 @@ import { type Failure, failure } from "../../model/errors.ts";
 import { isOfDatabase } from "../../model/settings.ts";
 import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
 import type { ExecuteJob } from "../../ports/engine.ts";
-import type { BeginCall, ExecuteCall, ExecuteSink } from "../../ports/node-service.ts";
+import type {
+  BeginCall,
+  ExecuteCall,
+  ExecuteSink,
+  RunningWrite,
+} from "../../ports/node-service.ts";
 import type { Deque } from "../../std/deque.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 
@@ -49,10 +54,19 @@ export interface WriteOwner {
   answered(request: WriteRequest, error: Failure | null): void;
   /** Called to cancel a request. `error` is omitted if the caller cancelled it. */
   cancelled(request: WriteRequest, error?: Failure): void;
+  /** Called instead of `cancelled` if the caller's connection is lost. */
+  disconnected(request: WriteRequest): void;
 }
 
+/** Further copies of a running write are queued, and deduplicated by the writer. */
+const RESENDS_MAX = 100;
+
 /** The owner of requests that are not counted and cannot be cancelled. */
-export const NO_OWNER: WriteOwner = { answered: () => {}, cancelled: () => {} };
+export const NO_OWNER: WriteOwner = {
+  answered: () => {},
+  cancelled: () => {},
+  disconnected: () => {},
+};
 
 /**
  * A write request. It doubles as the caller's handle, which saves memory when thousands are queued
@@ -101,6 +115,8 @@ export class WriteRequest implements Listable {
   /** The interactive transaction that this step belongs to, if any. */
   readonly transaction: HoldingTransaction | null;
   readonly #sink: ExecuteSink;
+  /** The callers that have resent the request while it was running, or null if none has. */
+  #resent: ExecuteSink[] | null = null;
   readonly #owner: WriteOwner;
 
   constructor(
@@ -132,6 +148,17 @@ export class WriteRequest implements Listable {
   get isCall(): boolean {
     const { action } = this.call;
     return action.kind === "batch" && action.isCall === true;
+  }
+
+  /** Whether an administrator has exempted the request from the node's time limit. */
+  get isLongRunning(): boolean {
+    return this.call.writeOptions?.longRunning === true;
+  }
+
+  /** Whether a client that resends the request can join it while it runs. */
+  get isJoinable(): boolean {
+    const { action, session } = this.call;
+    return action.kind === "batch" && session !== 0 && !this.isCall && !this.isOver;
   }
 
   /** Whether the request begins a further attempt of a transaction that was lost. */
@@ -185,17 +212,46 @@ export class WriteRequest implements Listable {
     };
   }
 
-  /** Cancels the request on behalf of the caller. */
-  cancel(): void {
-    this.#owner.cancelled(this);
+  /** Cancels the request on behalf of its first caller, unless another has joined it. */
+  cancel(cause?: "disconnected"): void {
+    if (this.#resent === null) this.#cancel(cause);
+  }
+
+  #cancel(cause?: "disconnected"): void {
+    if (cause === undefined) this.#owner.cancelled(this);
+    else this.#owner.disconnected(this);
+  }
+
+  /**
+   * Lets a resent copy share this request's outcome. The latest copy sets the deadline, and only
+   * its caller can cancel the request.
+   *
+   * @returns the copy's handle, or null if the call is another write
+   */
+  join(call: ExecuteCall, deadlineAtMs: number, sink: ExecuteSink): RunningWrite | null {
+    const isCopy = call.sequence === this.call.sequence && isSameSession(call, this.call);
+    if (!isCopy || call.action.kind !== "batch" || !this.isJoinable) return null;
+    this.#resent ??= [];
+    if (this.#resent.length >= RESENDS_MAX) return null;
+    const count = this.#resent.push(sink);
+    this.deadlineAtMs = deadlineAtMs;
+    return {
+      cancel: (cause) => {
+        if (this.#resent?.length === count) this.#cancel(cause);
+      },
+    };
   }
 
   done(result: Uint8Array, index: number): void {
-    if (this.#answer(null)) this.#sink.done(result, index);
+    if (!this.#answer(null)) return;
+    this.#sink.done(result, index);
+    if (this.#resent !== null) for (const sink of this.#resent) sink.done(result, index);
   }
 
   fail(failure: Failure): void {
-    if (this.#answer(failure)) this.#sink.failed(failure);
+    if (!this.#answer(failure)) return;
+    this.#sink.failed(failure);
+    if (this.#resent !== null) for (const sink of this.#resent) sink.failed(failure);
   }
 
   #answer(error: Failure | null): boolean {

@@ -314,6 +314,17 @@ export class WriterLeader {
     request.fail(error);
   }
 
+  /** Cancels a request whose connection is lost, unless it is running and can be resent. */
+  disconnected(request: WriteRequest): void {
+    if (request !== this.joinable) this.cancel(request);
+  }
+
+  /** The running request, if a resent copy of it would share its outcome. */
+  get joinable(): WriteRequest | null {
+    const head = this.executing.first();
+    return head?.isJoinable === true && this.#stop?.cause !== "deadline" ? head : null;
+  }
+
   /**
    * Holds back new requests before a handover. Calls `done` once the open transactions have ended
    * and all executed requests are committed.
@@ -647,7 +658,8 @@ export class WriterLeader {
     isSlow: boolean,
   ): Pick<Stop, "cause" | "error"> | null {
     if (head.isDiscarded) return { cause: "cancel", error: null };
-    const { writeDeadlineMs, procedureDeadlineMs } = this.#parts;
+    const { procedureDeadlineMs } = this.#parts;
+    const writeDeadlineMs = head.isLongRunning ? Infinity : this.#parts.writeDeadlineMs;
     const ranMs = nowMs - this.#headSinceMs;
     // A call gets one more interval, because its outcome may be waiting in the pipe if this process
     // has been paused.
@@ -672,9 +684,8 @@ export class WriterLeader {
         error: writeTimeout(own.limitMs, this.#parts.engine.untrusted?.has(head.database)),
       };
     if (ranMs >= limitMs || (isSlow && isExpired)) {
-      const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
       const subject = isImporting ? "import of the procedures" : what;
-      const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${limit}`;
+      const message = `the ${subject} was stopped after ${Math.round(ranMs)} ms; ${describeLimit(what, limitMs)}`;
       return { cause: "deadline", error: failure("DEADLINE_EXCEEDED", message) };
     }
     // Waiting for a write with a short limit costs less than running it twice.
@@ -726,7 +737,7 @@ export class WriterLeader {
 
   /**
    * Makes way for an administrative request that has waited too long, so that no user can block
-   * their own removal.
+   * their own removal. An administrator's long-running request is never preempted.
    */
   #preemptFor(request: WriteRequest, nowMs: number): void {
     if (!this.#isLeading) return;
@@ -735,7 +746,9 @@ export class WriterLeader {
     if (nowMs - sinceMs < SETTING_WAIT_MS) return;
     const reason = "an administrative call needed the writer";
     const holder = this.#scheduler.holderOf(request.database);
-    const isBusy = request.isSetting && this.executing.first()?.isSetting === false;
+    const head = this.executing.first();
+    if (head?.isLongRunning === true || holder?.call.writeOptions?.longRunning === true) return;
+    const isBusy = request.isSetting && head?.isSetting === false;
     // Interrupted statements are re-executed after the setting has been changed.
     if (isBusy && nowMs - sinceMs >= 2 * SETTING_WAIT_MS)
       this.#driver.replaceWriter("deadline", reason);
@@ -766,4 +779,11 @@ export class WriterLeader {
     this.#scheduler.charge(head, Number.POSITIVE_INFINITY);
     this.#driver.replaceWriter("memory", TOO_MUCH_MEMORY);
   }
+}
+
+function describeLimit(what: string, limitMs: number): string {
+  if (limitMs === Infinity)
+    return "its caller has cancelled it, or must allow more time (deadlineMs, --deadline-ms)";
+  const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
+  return what === "write" ? `${limit}, unless an administrator sends it with longRunning` : limit;
 }

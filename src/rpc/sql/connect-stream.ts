@@ -17,6 +17,7 @@ import type {
   NodeService,
   QueryCall,
   QueryCallSink,
+  RunningWrite,
   ServedBy,
   WatchSink,
 } from "../../ports/node-service.ts";
@@ -47,12 +48,17 @@ import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { redactFailure } from "../access/redaction.ts";
 import { holdOneMessage, observeTraffic, PREFIX_BYTES } from "../grpc-calls.ts";
-import type { RunningWrite } from "./forwarder.ts";
 import type { RefusalPace } from "./refusal-pace.ts";
 import { detached, RequestInbox, type TurnBudget } from "./request-inbox.ts";
 import type { StreamBounds } from "./stream-bounds.ts";
 import { StreamTransactions } from "./stream-transactions.ts";
-import { type GatedWrite, toOpenSession, toWrite, type WriteGate } from "./write-gate.ts";
+import {
+  type GatedWrite,
+  permittedOptions,
+  toOpenSession,
+  toWrite,
+  type WriteGate,
+} from "./write-gate.ts";
 
 /** Number of refused requests after which a stream is throttled. */
 const FLOOD = 64;
@@ -370,6 +376,7 @@ export class ConnectStream implements QueryOwner {
       ...request,
       isReplay: isReplay(request.batch),
       batch: detached(request.batch),
+      writeOptions: permittedOptions(request.writeOptions, caller),
       user,
       token,
       clientAddress,
@@ -623,7 +630,7 @@ export class ConnectStream implements QueryOwner {
     this.#call.emit("error", toGrpc(failure));
   }
 
-  /** Cancels all pending work after the client has disconnected. */
+  /** Abandons all pending work after the client has disconnected. */
   #abandon(): void {
     if (!this.#over) this.#withdrawAll();
   }
@@ -631,11 +638,12 @@ export class ConnectStream implements QueryOwner {
   #withdrawAll(): void {
     this.#over = true;
     this.#inbox.clear();
-    const running = [...this.#writes.values(), ...this.#queries.values()];
+    const [writes, queries] = [this.#writes.values(), this.#queries.values()];
     this.#writes.clear();
     this.#queries.clear();
     this.#answers.take();
-    for (const one of running) one.running?.cancel();
+    for (const { running } of writes) running?.cancel("disconnected");
+    for (const { running } of queries) running?.cancel();
     for (const watch of this.#watches.values()) watch.cancel();
     this.#watches.clear();
     this.#transactions.cancelAll();

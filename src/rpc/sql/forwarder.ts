@@ -22,6 +22,7 @@ import type {
   ExecuteSink,
   QueryCall,
   QueryCallSink,
+  RunningWrite,
 } from "../../ports/node-service.ts";
 import { UserLimit } from "../../std/user-limit.ts";
 import { OpenSessionResponseCodec } from "../../wire/generated/codecs.ts";
@@ -55,11 +56,6 @@ const IDLE_MS = 10_000;
 export interface ForwardedCall extends ExecuteCall {
   /** See `Caller`. */
   readonly delegation: string | null;
-}
-
-export interface RunningWrite {
-  /** Abandons the write. The sink is not called afterwards. */
-  cancel(): void;
 }
 
 export interface ForwarderParts {

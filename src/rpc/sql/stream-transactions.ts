@@ -10,11 +10,11 @@ import type {
   ExecuteSink,
   NodeService,
   RunningTransaction,
+  RunningWrite,
 } from "../../ports/node-service.ts";
 import type { StepRequest } from "../../wire/generated/messages.ts";
 import type { ResponseBody } from "../../wire/sql-codec.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
-import type { RunningWrite } from "./forwarder.ts";
 
 export interface StreamTransactionsParts {
   readonly node: NodeService;

@@ -6,11 +6,20 @@
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { type Limits, requestTooLarge } from "../../model/limits.ts";
 import { batchBytes } from "../../model/write-action.ts";
-import type { ExecuteSink, ForwardRead, NodeService } from "../../ports/node-service.ts";
-import type { ExecuteRequest, OpenSessionRequest } from "../../wire/generated/messages.ts";
+import type {
+  ExecuteSink,
+  ForwardRead,
+  NodeService,
+  RunningWrite,
+} from "../../ports/node-service.ts";
+import type {
+  ExecuteRequest,
+  OpenSessionRequest,
+  WriteOptions,
+} from "../../wire/generated/messages.ts";
 import { isCall } from "../../wire/procedure-codec.ts";
 import type { Caller } from "../access/access.ts";
-import type { ForwardedCall, Forwarder, RunningWrite } from "./forwarder.ts";
+import type { ForwardedCall, Forwarder } from "./forwarder.ts";
 import { detached } from "./request-inbox.ts";
 
 const ONLY_IN_TRANSACTIONS = failure(
@@ -47,8 +56,17 @@ export function toWrite(
     token: caller.token,
     clientAddress,
     delegation: caller.delegation,
-    writeOptions: request.writeOptions,
+    writeOptions: permittedOptions(request.writeOptions, caller),
   };
+}
+
+/** Removes `longRunning` unless the caller is an administrator. */
+export function permittedOptions(
+  options: WriteOptions | undefined,
+  { role }: Caller,
+): WriteOptions | undefined {
+  if (options?.longRunning !== true || role === "admin") return options;
+  return { ...options, longRunning: undefined };
 }
 
 export function toOpenSession(
@@ -67,7 +85,7 @@ export function toOpenSession(
     token: caller.token,
     clientAddress,
     delegation: caller.delegation,
-    writeOptions: request.writeOptions,
+    writeOptions: permittedOptions(request.writeOptions, caller),
   };
 }
 
@@ -120,9 +138,9 @@ export class WriteGate {
       },
     });
     return {
-      cancel: () => {
+      cancel: (cause) => {
         cancelled = true;
-        running.cancel();
+        running.cancel(cause);
       },
     };
   }

@@ -21,6 +21,7 @@ export async function dryRun(
   db: Database,
   pending: readonly Migration[],
   deadlineMs: number,
+  totalMs: number,
 ): Promise<void> {
   const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   const passed = new Set<Migration>();
@@ -42,11 +43,16 @@ export async function dryRun(
     await triggers.warn();
     throw UNDO;
   };
-  const totalMs = deadlineMs * pending.length;
   for (const foreignKeys of [true, false]) {
     if (passed.size === pending.length) return;
     if (!foreignKeys && pending.length > 1) warnInexact(pending[passed.size] as Migration);
-    const options = { locking: "pessimistic", foreignKeys, deadlineMs, totalMs } as const;
+    const options = {
+      locking: "pessimistic",
+      foreignKeys,
+      deadlineMs,
+      totalMs,
+      longRunning: true,
+    } as const;
     await db
       .transaction((tx) => run(tx, foreignKeys), options)
       .catch((error) => {

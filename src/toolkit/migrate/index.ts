@@ -22,8 +22,8 @@ import { isStatementError, withLocation } from "./statement-errors.ts";
 /** Options for `migrate`. */
 export interface MigrateOptions {
   /**
-   * Time limit for each migration, in milliseconds. Default 60,000. The nodes'
-   * `--write-deadline-ms` also applies.
+   * Time limit for each migration, in milliseconds. Default and maximum 86,400,000. The nodes'
+   * `--write-deadline-ms` also applies, unless the user is an administrator; see `longRunning`.
    */
   readonly deadlineMs?: number | undefined;
   /**
@@ -39,6 +39,8 @@ export interface MigrateOptions {
    * required.
    */
   readonly assumeNew?: string | undefined;
+  /** Called before each migration is sent. Another instance may still apply it first. */
+  readonly onStarted?: ((name: string) => void) | undefined;
   /** Called after each migration that this call applies. */
   readonly onApplied?: ((name: string) => void) | undefined;
 }
@@ -84,7 +86,7 @@ export interface MigrationStatus {
 }
 
 const EXAMPLE = 'migrate("balsa://127.0.0.1:4001", "migrations")';
-const DEADLINE_MS = 60_000;
+const DEADLINE_MS = 86_400_000;
 /** How often the history may change during a run, in addition to once for each migration. */
 const SPARE_ATTEMPTS = 10;
 
@@ -115,7 +117,13 @@ export function migrate(
   options: MigrateOptions = {},
 ): Promise<string[]> {
   return withClient(database, EXAMPLE, async (db) => {
-    checkNames("migrate", options, ["deadlineMs", "baseline", "assumeNew", "onApplied"]);
+    checkNames("migrate", options, [
+      "deadlineMs",
+      "baseline",
+      "assumeNew",
+      "onStarted",
+      "onApplied",
+    ]);
     return applyPending(db, await readMigrations(folder), options);
   });
 }
@@ -185,10 +193,10 @@ async function applyToAll(
 async function applyPending(
   db: Database,
   folder: MigrationFolder,
-  { deadlineMs = DEADLINE_MS, onApplied = () => {}, ...choices }: MigrateOptions,
+  { deadlineMs = DEADLINE_MS, onStarted, onApplied, ...choices }: MigrateOptions,
 ): Promise<string[]> {
   const done: string[] = [];
-  const writer = db.with({ deadlineMs });
+  const writer = db.with({ deadlineMs, longRunning: true });
   const triggers = new LostTriggers(db.with({ consistency: "linearizable" }), folder.migrations);
   const attempt = async (plan: Plan) => {
     const forgotten = plan.pending.find(({ name }) => done.includes(name));
@@ -201,10 +209,11 @@ async function applyPending(
       const updates = at === 0 ? plan.updates() : [];
       const records = [...updates, recordStatement(next), ...toolStatements(next, history)];
       const rowCount = at === 0 ? history.applied.length : plan.rowCount + at;
+      onStarted?.(next.name);
       if (!(await write(writer, rowCount, records, next))) break;
       done.push(next.name);
       warnIfLate(plan, next);
-      onApplied(next.name);
+      onApplied?.(next.name);
     }
     // The next attempt confirms that the history lists them all.
     return false;
@@ -274,7 +283,8 @@ async function tryPending(
   { deadlineMs = DEADLINE_MS, ...choices }: MigrateOptions,
 ): Promise<string[]> {
   const { pending } = new Plan(await readMigrations(folder), await readHistory(db)).toRun(choices);
-  if (pending.length > 0) await dryRun(db, pending, deadlineMs);
+  if (pending.length > 0)
+    await dryRun(db, pending, deadlineMs, Math.min(deadlineMs * pending.length, DEADLINE_MS));
   return pending.map(({ name }) => name);
 }
 

@@ -127,6 +127,8 @@ function StatusResponse$encode(m,w,q){
     NodeUsage$encode(m.usage,w.uint32(210).fork(),q+1).ldelim()
   if(m.extensions!==undefined)
     w.uint32(218).string(m.extensions)
+  if(m.longWrite!==undefined)
+    LongWrite$encode(m.longWrite,w.uint32(322).fork(),q+1).ldelim()
   return w
 }
 function StatusResponse$decode(r,l,e,n){
@@ -143,7 +145,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,longWrite:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -261,6 +263,10 @@ function StatusResponse$decode(r,l,e,n){
         m.extensions=r.string()
         break
       }
+      case 322:{
+        m.longWrite=LongWrite$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -273,6 +279,62 @@ function StatusResponse$decode(r,l,e,n){
   }
   if(m.role===undefined)
     throw missing("StatusResponse.role")
+  return m
+}
+
+export const LongWriteCodec: Codec<messages.LongWrite> = new Codec(LongWrite$encode, LongWrite$decode);
+function LongWrite$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.leaderMs)
+    w.uint32(16).uint64(m.leaderMs)
+  if(m.elapsedMs)
+    w.uint32(24).uint64(m.elapsedMs)
+  return w
+}
+function LongWrite$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,leaderMs:0,elapsedMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.leaderMs=r.uint64()
+        break
+      }
+      case 24:{
+        m.elapsedMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
   return m
 }
 
@@ -4147,6 +4209,8 @@ function WriteOptions$encode(m,w,q){
     w.uint32(8).bool(m.foreignKeys)
   if(m.database!==undefined)
     w.uint32(18).string(m.database)
+  if(m.longRunning!==undefined)
+    w.uint32(32).bool(m.longRunning)
   return w
 }
 function WriteOptions$decode(r,l,e,n){
@@ -4163,7 +4227,7 @@ function WriteOptions$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={foreignKeys:undefined,database:undefined}
+  m={foreignKeys:undefined,database:undefined,longRunning:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4173,6 +4237,10 @@ function WriteOptions$decode(r,l,e,n){
       }
       case 18:{
         m.database=r.string()
+        break
+      }
+      case 32:{
+        m.longRunning=r.bool()
         break
       }
       default:

@@ -98,6 +98,18 @@ export interface StatusResponse {
   readonly usage?: NodeUsage | undefined;
   /** the node's SQLite extensions with their hashes; absent if it has none */
   readonly extensions?: string | undefined;
+  /** absent unless the node is applying one, or catching up after it */
+  readonly longWrite?: LongWrite | undefined;
+}
+
+/** A log entry that took long on the leader, such as a migration. It explains a follower's lag. */
+export interface LongWrite {
+  /** the node has finished it once applied_index has reached this */
+  readonly index: number;
+  /** how long it took on the leader */
+  readonly leaderMs: number;
+  /** how long this node has spent on it */
+  readonly elapsedMs: number;
 }
 
 /** A node's disk space, and the requests that it has completed since it started. */
@@ -674,6 +686,8 @@ export interface WriteOptions {
   readonly foreignKeys?: boolean | undefined;
   /** The database that the write, session or transaction belongs to. The default is main. */
   readonly database?: string | undefined;
+  /** If true, only timeout_ms and total_ms limit an administrator's write or transaction, rather than the node's --write-deadline-ms and --transaction-total-ms. It is ignored for other roles. */
+  readonly longRunning?: boolean | undefined;
 }
 
 /** Begins a further attempt of a transaction that was lost. The client then sends the steps again, and compares the results itself. */

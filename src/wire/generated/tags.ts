@@ -2,7 +2,8 @@
 
 // The tag of each field: its number × 8 + its wire type.
 export const STATUS_REQUEST = { usage: 8, databases: 16 } as const;
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218, longWrite: 322 } as const;
+export const LONG_WRITE = { index: 8, leaderMs: 16, elapsedMs: 24 } as const;
 export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34, databases: 42 } as const;
 export const DATABASE_LOAD = { name: 10, readsPerMinute: 16, writesPerMinute: 24 } as const;
 export const REQUEST_TOTALS = { succeeded: 8, failed: 16, buckets: 24 } as const;
@@ -68,7 +69,7 @@ export const PROCEDURE_VALUE = { undefined: 8, boolean: 16, number: 25, bigint: 
 export const PROCEDURE_LIST = { values: 10 } as const;
 export const PROCEDURE_OBJECT = { properties: 10 } as const;
 export const PROCEDURE_PROPERTY = { name: 10, value: 18 } as const;
-export const WRITE_OPTIONS = { foreignKeys: 8, database: 18 } as const;
+export const WRITE_OPTIONS = { foreignKeys: 8, database: 18, longRunning: 32 } as const;
 export const REPLAY = { seed: 18, stepTimesMs: 48 } as const;
 export const OPTIMISTIC_TRANSACTION = { timeMs: 8, seed: 18, steps: 34, end: 40 } as const;
 export const OPTIMISTIC_STEP = { kind: 8, batch: 18, checksum: 26, rowids: 32 } as const;

@@ -1,4 +1,8 @@
-import { afterAll, beforeAll, describe, expect, it } from "vitest";
+import { spawn } from "node:child_process";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { text } from "node:stream/consumers";
+import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { BalsaError, Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { childrenOf, parentOf } from "../../support/process-tree.ts";
@@ -44,6 +48,23 @@ describe("endless statements", () => {
     await Promise.all(others);
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 20 });
     expect((await cluster.status()).nodes.map(({ status }) => status?.term)).toEqual(before);
+  });
+
+  it("balsa migrate runs beyond the node's limit until Ctrl-C, which stops the migration", async () => {
+    const dir = join(cluster.dir, "migrations");
+    mkdirSync(dir);
+    writeFileSync(join(dir, "1_endless.sql"), `INSERT INTO t(n) ${ENDLESS} SELECT max(n) FROM c`);
+    const flags = ["--dir", dir, "--baseline", "none", "--endpoints", cluster.endpoints.join()];
+    const command = spawn(process.execPath, ["dist/cli/main.js", "migrate", "up", ...flags]);
+    onTestFinished(() => void command.kill("SIGKILL"));
+    const output = text(command.stderr);
+    await cluster.until("the migration does not outlast the limit", 60_000, async () => {
+      const { requests } = await cluster.admin.activity();
+      return requests.find(({ state, ageMs }) => state === "running" && ageMs > 2_500) ?? null;
+    });
+    command.kill("SIGINT");
+    expect(await output).toContain("interrupted; a running migration is rolled back");
+    await db.exec("DELETE FROM t WHERE 0", { deadlineMs: 30_000 });
   });
 
   it("an endless SELECT is stopped on every node, and other reads succeed", async () => {

@@ -50,6 +50,13 @@ const WRITES: readonly Mutant[] = [
   },
   {
     guards: ["P2"],
+    effect: "a write gets the result of another session's running write",
+    function: "WriteRequest.join",
+    change: { call: "isSameSession", becomes: "true" },
+    killedBy: ["node/activity"],
+  },
+  {
+    guards: ["P2"],
     effect: "sessions are not stored with the data that they belong to",
     function: "Sessions.flush",
     change: { begin: "return;" },
