@@ -10,7 +10,7 @@ import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.t
 import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
 import { isVoter, memberIds } from "../raft/quorum.ts";
-import type { KnownLogs, MemberStatus } from "../wire/generated/messages.ts";
+import type { KnownLogs, LongWrite, MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
 import { CONFIRM_MS } from "./read/read-gate.ts";
@@ -21,7 +21,7 @@ export interface NodeState {
   readonly raft: RaftStatus;
   /** The phase is `waiting` until Raft has started. */
   readonly phase: "waiting" | "running" | "halted";
-  readonly appliedIndex: LogIndex;
+  readonly driver: { readonly applied: LogIndex; readonly longWrite: LongWrite | undefined };
   readonly lagMs: number;
   readonly databaseBytes: number;
   readonly peers: PeerDirectory;
@@ -34,7 +34,9 @@ export interface NodeState {
 
 export function describeNode(state: NodeState): LocalStatus {
   const { config, identity, raft, peers } = state;
-  const { appliedIndex, lagMs, databaseBytes, unavailableReason, settings } = state;
+  const { lagMs, databaseBytes, unavailableReason, settings } = state;
+  const { applied: appliedIndex, longWrite } = state.driver;
+  const isPast = (longWrite?.index ?? 0) <= appliedIndex && lagMs <= HEARTBEATS_COUNT_MS;
   return {
     id: config.id,
     role: roleOf(state),
@@ -45,6 +47,7 @@ export function describeNode(state: NodeState): LocalStatus {
     commitIndex: raft.commitIndex,
     appliedIndex,
     lagMs,
+    longWrite: isPast ? undefined : longWrite,
     databaseBytes,
     // The id can still change while the cluster is forming, and clients pin the first id they see.
     clusterId: identity.phase === "forming" ? undefined : (identity.clusterId ?? undefined),

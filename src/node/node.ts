@@ -633,7 +633,7 @@ export class Node implements NodeService {
         : this.#raft.isStarted
           ? "running"
           : "waiting",
-      appliedIndex: this.#driver.applied,
+      driver: this.#driver,
       lagMs: this.#isCatchingUp ? -1 : lagMs,
       databaseBytes: this.#parts.engine.readers.databaseBytes(),
       peers: this.#peers,

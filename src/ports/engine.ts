@@ -234,6 +234,8 @@ export interface WriterEvents {
   changed(what: string): void;
   /** Reports the process's memory use in bytes. Called periodically during a long request. */
   memoryUsed(bytes: number): void;
+  /** Called periodically while the writer applies an entry that took `leaderMs` on its leader. */
+  applying?(index: LogIndex, leaderMs: number): void;
   /** Reports the total size of the database pages that hold data. Called about once a second. */
   spaceUsed(bytes: number): void;
   /**

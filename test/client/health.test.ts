@@ -64,6 +64,10 @@ const [DOWN, CUT] = ["UNAVAILABLE", { connected: false }] as const;
 const STOPPED = { ...having("NOT_SERVING"), unavailableReason: "no" };
 const WITHOUT_2 = { members: [{ id: 2, role: "voter", connected: false } as MemberStatus] };
 const ARCHIVING = { archive: { archivedIndex: 1, lagMs: 0 } };
+const MIGRATING = {
+  lagMs: 9_000,
+  longWrite: { index: 50_001, leaderMs: 20_000, elapsedMs: 9_000 },
+};
 const FULL = { 1: having("DISK_FULL", 1), 2: having("DISK_FULL", 2), 3: having("DISK_FULL") };
 
 // biome-ignore format: one row for each situation
@@ -83,6 +87,7 @@ const SITUATIONS: [what: string, Situation, codes: string, canLose: number, exit
   ["followers disconnected from each other", { nodes: { 3: WITHOUT_2 } }, "NO_SPARE_VOTER NODE_UNREACHABLE", 0, 1],
   ["two nodes with the same id", { size: 2, nodes: { 2: { id: 1, role: "leader" } } }, "TWO_CLUSTERS", 0, 1],
   ["a voter with stale data", { nodes: { 3: { lagMs: 9_000 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
+  ["voters applying a long write", { nodes: { 2: MIGRATING, 3: MIGRATING } }, "", 1, 0],
   ["a voter applying its log", { nodes: { 3: { lagMs: LAG_NEVER, appliedIndex: 9 } } }, "NO_SPARE_VOTER NODE_BEHIND", 0, 1],
   ["a new member", { size: 4, members: { 4: { role: "learner", awaitsVote: true } } }, "NODE_BEHIND", 1, 4],
   ["a node that is not serving", { nodes: { 3: STOPPED } }, "NOT_SERVING NO_SPARE_VOTER", 0, 1],

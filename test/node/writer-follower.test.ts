@@ -61,3 +61,19 @@ it("a stopped follower does not schedule another batch", () => {
 it("a follower always uses the short interval if the application reads its file directly", () => {
   expect(setUp(true).throttleMs()).toBe(5);
 });
+
+it("a follower reports a long write while it applies it, and for as long again to catch up", () => {
+  const { clock, follower } = setUp(false);
+  const apply = (index: number, leaderMs: number) => {
+    follower.applying(index, leaderMs);
+    clock.advance(60_000);
+    follower.applying(index, leaderMs);
+  };
+  apply(1, 0);
+  expect(follower.longWrite).toBeUndefined();
+  apply(2, 40_000);
+  clock.advance(60_000);
+  expect(follower.longWrite).toEqual({ index: 2, leaderMs: 40_000, elapsedMs: 60_000 });
+  clock.advance(6_000);
+  expect(follower.longWrite).toBeUndefined();
+});

@@ -49,7 +49,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
     output.out(
       engineText(status) + proceduresText(status) + settingsText(status) + backupText(status),
     );
-    output.out(healthText(status));
+    output.out(longWritesText(status) + healthText(status));
   }
   if (!isAnswered) reportNoAnswer(status, options, output, command);
   return healthExitCode(status);
@@ -126,6 +126,21 @@ export function engineText(cluster: ClusterStatus): string {
 function proceduresText({ nodes }: ClusterStatus): string {
   const versions = new Set(nodes.flatMap(({ status }) => status?.proceduresVersion ?? []));
   return versions.size === 0 ? "" : `procedures version ${[...versions].join(", ")}\n`;
+}
+
+/** Explains the lag of the followers that are applying a long write, such as a migration. */
+export function longWritesText({ nodes }: ClusterStatus): string {
+  const seconds = (ms: number) => `${Math.ceil(ms / 1_000)} s`;
+  const lines = nodes.map(({ status }) => {
+    if (status?.longWrite === undefined) return "";
+    const { index, leaderMs, elapsedMs } = status.longWrite;
+    const what =
+      index > status.appliedIndex
+        ? `has been applying a long write for ${seconds(elapsedMs)}`
+        : "is catching up after a long write";
+    return `node ${status.id} ${what} (log entry ${index}, ${seconds(leaderMs)} on the leader)\n`;
+  });
+  return lines.join("");
 }
 
 /** Lists the settings that differ from their defaults. */

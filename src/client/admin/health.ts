@@ -190,6 +190,8 @@ function ofMember(member: MemberStatus, own: Answer | undefined, view: Answer): 
     const isBehind = own.appliedIndex < view.commitIndex;
     return isBehind ? behind("has not caught up since it started") : null;
   }
+  // Every node takes its time for a long write.
+  if (own.longWrite !== undefined) return null;
   return own.lagMs > BEHIND_MS ? behind(`is ${Math.round(own.lagMs / 1_000)} s behind`) : null;
 }
 

@@ -302,6 +302,7 @@ export class WriterClient implements Writer {
     }
     // A request may only be waiting behind a repair.
     if (this.#isExecuting && applying[0] === 0) this.#events.memoryUsed(bytes - this.#cacheBytes);
+    if (index !== 0) this.#events.applying?.(index, applying[2]);
     const excess = this.#applyLimit.check(applying, latestMs, bytes);
     if (excess === null) return;
     this.#culprit = applying[1];

@@ -20,6 +20,7 @@ import type {
 } from "../../ports/engine.ts";
 import type { Configuration, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
 import { toError } from "../../std/error-message.ts";
+import type { LongWrite } from "../../wire/generated/messages.ts";
 import type { WriterRestart } from "../node-metrics.ts";
 import { RestartBackoff } from "./restart-backoff.ts";
 import { WriterFollower, type WriterFollowerParts } from "./writer-follower.ts";
@@ -140,6 +141,10 @@ export class WriterDriver {
 
   get isApplyingLongWrite(): boolean {
     return this.#follower.isApplyingLongWrite;
+  }
+
+  get longWrite(): LongWrite | undefined {
+    return this.#follower.longWrite;
   }
 
   problems(id: NodeId): Problem[] {
@@ -386,6 +391,7 @@ export class WriterDriver {
         events.externallyChanged(what);
       }),
       memoryUsed: ifCurrent((bytes) => this.leader.checkMemory(bytes)),
+      applying: ifCurrent((index, leaderMs) => this.#follower.applying(index, leaderMs)),
       spaceUsed: ifCurrent((bytes) => events.spaceUsed(bytes)),
       proceduresLoaded: ifCurrent(() => this.leader.proceduresLoaded()),
       exited: ifCurrent((reason) => this.#exited(reason)),

@@ -8,6 +8,7 @@
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { Entry, LogIndex } from "../../raft/entry.ts";
+import type { LongWrite } from "../../wire/generated/messages.ts";
 import { BUSY_WRITES_MIN, UNREAD_TRANSACTION_MS, type WriterProgress } from "./writer-state.ts";
 
 export interface WriterFollowerParts {
@@ -48,6 +49,8 @@ const RECENT_READ_MS = 1_000;
  * (docs/decisions/execution.md#execute-first).
  */
 export const LONG_WRITE_MS = 500;
+/** A long write explains a lag for as long again as it has taken, plus this time. */
+const CATCH_UP_MS = 5_000;
 
 export class WriterFollower {
   readonly #parts: WriterFollowerParts;
@@ -74,6 +77,9 @@ export class WriterFollower {
    * writer.
    */
   #isolateThrough: LogIndex = 0;
+  /** The entry that the writer has last reported, and when it first did. */
+  #reported = { index: 0, sinceMs: 0 };
+  #long: { readonly write: LongWrite; readonly untilMs: number } | null = null;
 
   constructor(parts: WriterFollowerParts, progress: WriterProgress, pump: () => void) {
     this.#parts = parts;
@@ -84,6 +90,26 @@ export class WriterFollower {
   get isApplyingLongWrite(): boolean {
     const sinceMs = this.#chainSinceMs ?? this.#applyingSinceMs;
     return sinceMs !== null && this.#parts.environment.monotonicMs() - sinceMs >= LONG_WRITE_MS;
+  }
+
+  /**
+   * The long write that the writer is applying, or whose backlog it may still be working off. It
+   * expires if the writer stops reporting, so that it does not hide a stalled process.
+   */
+  get longWrite(): LongWrite | undefined {
+    const long = this.#long;
+    const isCurrent = long !== null && this.#parts.environment.monotonicMs() < long.untilMs;
+    return isCurrent ? long.write : undefined;
+  }
+
+  /** See `WriterEvents.applying`. */
+  applying(index: LogIndex, leaderMs: number): void {
+    const nowMs = this.#parts.environment.monotonicMs();
+    if (index !== this.#reported.index) this.#reported = { index, sinceMs: nowMs };
+    const elapsedMs = Math.round(nowMs - this.#reported.sinceMs);
+    if (Math.min(elapsedMs, leaderMs) < LONG_WRITE_MS) return;
+    const untilMs = Math.max(nowMs + elapsedMs + CATCH_UP_MS, this.#long?.untilMs ?? 0);
+    this.#long = { write: { index, leaderMs, elapsedMs }, untilMs };
   }
 
   /**
