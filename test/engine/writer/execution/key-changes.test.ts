@@ -51,11 +51,14 @@ test.each<[string, string[]]>([
   ["DELETE FROM sale WHERE id = 1; DROP TABLE log", []],
   [rebuild("product", PRODUCT), ["sale.code"]],
   [rebuild("sale", SALE), ["sale.code", "sale.customer"]],
-])("a request with foreign keys off checks only the keys that it affects, once (%#)", (sql, keys) => {
-  const leader = shop();
-  expect(scansDuring(() => leader.exec(`${OFF}; ${sql}`))).toEqual(keys);
-  expectSameOnFollowers(leader);
-});
+])(
+  "a request with foreign keys off checks only the keys that it affects, once (%#)",
+  (sql, keys) => {
+    const leader = shop();
+    expect(scansDuring(() => leader.exec(`${OFF}; ${sql}`))).toEqual(keys);
+    expectSameOnFollowers(leader);
+  },
+);
 
 test.each<[string, string[]]>([
   ["UPDATE sale SET customer = 1", []],
