@@ -113,7 +113,7 @@ export async function loadDatabase(
 
 /**
  * A file in a staging database. A later version of the file must be divided in the same way, and
- * only its changed parts are sent. Call `load` or `drop` at the end.
+ * only its changed parts are sent. Call `drop` unless `load` succeeds.
  */
 export class FileUpload implements FileSink {
   readonly #client: Client;
@@ -198,7 +198,6 @@ export class FileUpload implements FileSink {
 
   /** Makes the nodes use the file for this change, and drop the staging database. */
   async load(change: CatalogChange, deadlineMsMin: number): Promise<void> {
-    clearTimeout(this.#keepalive);
     const file = { staging: this.#staging, sha256: this.#digest, bytes: this.#bytes };
     const batch = encodeCatalogChange({ ...change, ...file });
     const options = {
@@ -208,7 +207,8 @@ export class FileUpload implements FileSink {
     // A leader that has not kept up with the parts assembles some more in each attempt.
     for (let before: string | undefined; ; ) {
       try {
-        return void (await this.#client.write(batch, options));
+        await this.#client.write(batch, options);
+        return clearTimeout(this.#keepalive);
       } catch (error) {
         const waiting = error instanceof BalsaError ? error.facts["waitingParts"] : undefined;
         if (waiting === undefined || waiting === before) throw error;

@@ -230,9 +230,8 @@ async function takeCopy(
     };
     const { index, node, problem } = await untilRelayed(() =>
       exportDatabase(request, async (piece, { bytes }) => {
-        // The copy is then compacted into a second file.
         if (received === 0)
-          await requireLocalSpace(dirname(path), 2 * bytes, "choose a larger disk");
+          await requireLocalSpace(dirname(path), spaceFor(piece, bytes), "choose a larger disk");
         await writeFully(file, piece, received);
         received += piece.length;
         output.progress({ step, done: received, total: bytes });
@@ -242,6 +241,14 @@ async function takeCopy(
   } finally {
     await file.close();
   }
+}
+
+/** Returns the space for a file with this header, and for its compacted copy. */
+function spaceFor(header: Uint8Array, bytes: number): number {
+  const fields = Buffer.concat([header], 40);
+  const [pageBytes, freePages] = [fields.readUInt16BE(16), fields.readUInt32BE(36)];
+  // SQLite stores a page size of 65,536 as 1.
+  return bytes + Math.max(0, bytes - freePages * (pageBytes === 1 ? 65_536 : pageBytes));
 }
 
 async function chooseNode(options: ExportOptions): Promise<{ route: NodeRoute; address: string }> {

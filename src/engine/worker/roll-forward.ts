@@ -12,6 +12,7 @@ import type { ClusterSettings } from "../../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { NO_BYTES } from "../../wire/codec.ts";
+import { decodeCommand } from "../../wire/log-codec.ts";
 import { catalogOf } from "../shared/data-dir/pack.ts";
 import { contentCodec } from "../shared/ipc/node-actions.ts";
 import { unknownEntryError } from "../shared/ipc/roll-forward-errors.ts";
@@ -120,7 +121,8 @@ export class RollForward {
     const { mismatch } = this.#engine.apply(entries);
     this.#taken = mismatch === null ? { index: last.index, term: last.term } : null;
     if (mismatch?.isUnknown === true) throw unknownEntryError(mismatch.index, mismatch.detail);
-    if (this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
+    // Only a checkpoint deletes the staging database, which is as large as the loaded file.
+    if (isLoad(last) || this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
     return mismatch;
   }
 
@@ -173,4 +175,9 @@ export class RollForward {
     this.#endSnapshot();
     this.#engine.close();
   }
+}
+
+function isLoad({ kind, payload }: Entry): boolean {
+  const action = kind === "command" ? decodeCommand(payload).action : null;
+  return action?.kind === "catalog" && action.change?.staging !== undefined;
 }

@@ -12,11 +12,13 @@ const HELD_TICKS = 3;
 
 export class FileRemover {
   #held: { readonly file: number; ticks: number }[] = [];
+  /** A roll-forward never ticks. It has no requests to serve, and needs the space at once. */
+  #hasTicked = false;
 
   /** Removes the name at once. A large file's space is freed a few ticks later. */
   remove(path: string): void {
     try {
-      if (fileSize(path) >= LARGE_BYTES)
+      if (this.#hasTicked && fileSize(path) >= LARGE_BYTES)
         this.#held.push({ file: openSync(path, "r"), ticks: HELD_TICKS });
     } catch {
       // Without a descriptor, the removal only takes longer.
@@ -26,6 +28,7 @@ export class FileRemover {
 
   /** Call it once a second. */
   tick(): void {
+    this.#hasTicked = true;
     for (const held of this.#held) held.ticks -= 1;
     // The thread pool closes the file even though the writer never returns to its event loop.
     for (const { file, ticks } of this.#held) if (ticks === 0) close(file, () => {});
