@@ -171,6 +171,41 @@ test.each([
   },
 );
 
+const handOvers = () => events.filter((event) => event.startsWith("hand over"));
+
+test("a leader hands over as soon as a majority has the database, and not to the source of its repair", () => {
+  quarantine(CHANGED);
+  answer(2, "agrees");
+  answer(3, "agrees");
+  expect(events).toEqual(["fetch from 2", "hand over to 3"]);
+});
+
+test.each([
+  ["one follower has no other damage", [0, 1], ["hand over to 2"]],
+  ["each follower has as much damage", [1, 1], []],
+])("a leader with a damaged database hands over only to a better node if %s", (_, counts, to) => {
+  quarantine(CHANGED);
+  for (const [at, count] of counts.entries()) answer(at + 2, "agrees", 0, count);
+  expect(handOvers()).toEqual(to);
+});
+
+test("a leader whose handover has failed pauses, and then tries another node", () => {
+  quarantine(CHANGED);
+  for (const node of [2, 3, 2, 3]) answer(node, "agrees");
+  expect(handOvers()).toEqual(["hand over to 3"]);
+  pass(2_000);
+  answer(3, "agrees");
+  expect(handOvers()).toEqual(["hand over to 3", "hand over to 2"]);
+});
+
+test("a database that fails again after its repair does not move leadership at once", () => {
+  quarantine(CHANGED);
+  repair.changed({ quarantined: [], setAside: [], rebuiltIndex: 0 });
+  quarantine(CHANGED);
+  for (const node of [2, 3]) answer(node, "agrees");
+  expect(handOvers()).toEqual([]);
+});
+
 test("a database is broken once every voter has quarantined it, and a changed file is never accepted automatically", () => {
   quarantine(CHANGED);
   answer(2, "unknown");

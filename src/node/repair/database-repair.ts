@@ -58,6 +58,8 @@ interface Outage {
   /** The entry that the voters are asked about. Their copies must have reached it. */
   readonly index: LogIndex;
   readonly sinceMs: number;
+  /** Whether the database has been repaired recently, so that a statement may be the cause. */
+  readonly isRecurring: boolean;
   askedAtMs: number;
   /** When the next repair may start. */
   dueAtMs: number;
@@ -104,7 +106,8 @@ const RECURRENCE_MS = 600_000;
  */
 const RETRIES_MAX = 3;
 /**
- * A leader hands over if it has not installed an intact copy this long after a node has offered it.
+ * A leader that has not handed over at once does so if it has not installed an intact copy this
+ * long after a node has offered it. The pause between two attempts also begins at this value.
  */
 const HAND_OVER_MS = 2_000;
 /** A status names at most this many databases for each problem. */
@@ -125,6 +128,8 @@ export class DatabaseRepair {
   readonly #proposed = new Map<number, string>();
   #attempt: Attempt | null = null;
   #attempts = 0;
+  /** The attempts to hand over since all databases were in service. Each one pauses all writes. */
+  #handOvers = { count: 0, dueAtMs: 0 };
   /** The index of the last copy that this node has fetched since it started, or 0. */
   fetchedIndex: LogIndex = 0;
 
@@ -161,6 +166,7 @@ export class DatabaseRepair {
       this.#repaired.set(id, { atMs: this.#nowMs, failures: failures + 1, retries });
       if (this.#attempt?.outage === outage) this.stop();
     }
+    if (this.#outages.size === 0) this.#handOvers = { count: 0, dueAtMs: 0 };
     for (const quarantine of health.quarantined) {
       const outage = this.#outages.get(quarantine.id) ?? this.#admit(quarantine);
       const { failedRepair } = quarantine;
@@ -181,6 +187,7 @@ export class DatabaseRepair {
       quarantine,
       index,
       sinceMs,
+      isRecurring: this.#repaired.has(id),
       askedAtMs,
       dueAtMs,
       failures,
@@ -254,8 +261,10 @@ export class DatabaseRepair {
   // --- findings ----------------------------------------------------------------------------------
 
   received(from: NodeId, finding: Finding): void {
-    this.#poll.received(from, finding, this.#outages.get(finding.database)?.index);
+    const outage = this.#outages.get(finding.database);
+    this.#poll.received(from, finding, outage?.index);
     if (finding.kind === "differs") this.#logVerdict(finding);
+    if (finding.kind === "agrees" && outage?.isRecurring === false) this.#yieldToMajority(outage);
   }
 
   #ownFinding(database: number, index: LogIndex): OwnFinding {
@@ -357,7 +366,7 @@ export class DatabaseRepair {
     if (attempt?.stage === "waiting" && attempt.index <= this.#parts.driver.applied)
       this.#write(attempt, attempt.job);
     if (attempt?.stage === "fetching" && nowMs - (attempt.offeredAtMs ?? nowMs) > HAND_OVER_MS)
-      this.#handOver(attempt.outage, attempt.source);
+      this.#handOver(attempt.outage, [attempt.source]);
   }
 
   #ask(outage: Outage): void {
@@ -412,7 +421,7 @@ export class DatabaseRepair {
         driver.expedite();
       },
       failed: (reason) => {
-        if (attempt.offeredAtMs !== null) this.#handOver(outage, source);
+        if (attempt.offeredAtMs !== null) this.#handOver(outage, [source]);
         this.#failed(number, `node ${source}: ${reason}`);
       },
     });
@@ -439,14 +448,42 @@ export class DatabaseRepair {
   }
 
   /**
-   * Moves leadership to a node with an intact copy. It must have fewer quarantined databases, so
-   * that leadership settles.
+   * Hands over without waiting for a checked copy if a majority has the database in service. A
+   * statement that fails on every leader therefore cannot take the last copy out of service.
    */
-  #handOver({ quarantine }: Outage, to: NodeId): void {
-    const finding = this.#poll.recent(quarantine.id, to);
-    const isBetter = (finding?.quarantinedCount ?? Infinity) < this.#outages.size;
+  #yieldToMajority(outage: Outage): void {
     const { role, configuration } = this.#parts.raft.status();
-    if (isBetter && role === "leader" && isVoter(configuration, to)) this.#parts.handOver(to);
+    if (role !== "leader") return;
+    const vote = countVotes(configuration, this.#poll.findings(outage.quarantine.id, outage.index));
+    const plan = this.#plan(outage);
+    if (vote.kind !== "majority" || vote.key !== AS_LOGGED || plan.kind !== "fetch") return;
+    // The source of the repair is busy with its copy.
+    const busy = this.#attempt?.stage === "fetching" ? this.#attempt.source : plan.sources[0];
+    const rank = (node: NodeId) => Number(node === busy);
+    this.#handOver(
+      outage,
+      plan.sources.toSorted((one, other) => rank(one) - rank(other)),
+    );
+  }
+
+  /**
+   * Moves leadership to one of these nodes, which have the database in service. It must have fewer
+   * quarantined databases, so that leadership settles. Each attempt tries the next node.
+   */
+  #handOver({ quarantine }: Outage, nodes: readonly NodeId[]): void {
+    const { role, configuration } = this.#parts.raft.status();
+    const { count, dueAtMs } = this.#handOvers;
+    if (role !== "leader" || this.#nowMs < dueAtMs) return;
+    const countOf = (node: NodeId) =>
+      this.#poll.recent(quarantine.id, node)?.quarantinedCount ?? Infinity;
+    const better = nodes
+      .filter((node) => isVoter(configuration, node) && countOf(node) < this.#outages.size)
+      .sort((one, other) => countOf(one) - countOf(other));
+    const to = better[count % better.length];
+    if (to === undefined) return;
+    const pauseMs = backoffMs(HAND_OVER_MS, count, DELAY_MS_MAX);
+    this.#handOvers = { count: count + 1, dueAtMs: this.#nowMs + pauseMs };
+    this.#parts.handOver(to);
   }
 
   // --- status ------------------------------------------------------------------------------------
