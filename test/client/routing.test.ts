@@ -39,6 +39,14 @@ function insert(db: Database): Promise<unknown> {
   return db.prepare("INSERT INTO t VALUES (1)").run();
 }
 
+/** Returns all nodes as members, of which only `node` is connected. */
+function membersSeenBy(node: FakeNode) {
+  return cluster.nodes.map(({ id, address }) => ({
+    ...{ id, address, role: "voter" as const, awaitsVote: false, connected: id === node.id },
+    ...{ matchIndex: 0, caughtUp: false, stuck: false, engineVersion: "" },
+  }));
+}
+
 function writesAt(node: FakeNode): number {
   return node.of("execute").length;
 }
@@ -76,11 +84,7 @@ test("a leader that is not among the endpoints is found through a follower", asy
 
 test("a client whose only endpoint is cut off from the leader finds it through the other members", async () => {
   const [leader, cutOff] = [cluster.node(0), cluster.node(1)];
-  const members = cluster.nodes.map(({ id, address }) => ({
-    ...{ id, address, role: "voter" as const, awaitsVote: false, connected: id === cutOff.id },
-    ...{ matchIndex: 0, caughtUp: false, stuck: false, engineVersion: "" },
-  }));
-  cutOff.statusOverrides = { leader: 0, leaderAddress: undefined, members };
+  cutOff.statusOverrides = { leader: 0, leaderAddress: undefined, members: membersSeenBy(cutOff) };
   // A partitioned node holds a read for a while before refusing it.
   cutOff.script = ({ id }, stream) => {
     void until(() => leader.streams.size === 1).then(() => stream.fail(id, "NO_LEADER"));
@@ -245,6 +249,17 @@ test("stale reads are spread across the nodes, while other reads go to an idle l
   for (let n = 0; n < 20; n += 1) await db.prepare("SELECT 1").all();
   const after = cluster.nodes.map((node) => node.of("query").length);
   expect(after.map((count, at) => count - (before[at] ?? 0))).toEqual([20, 0, 0]);
+});
+
+test("a client that only reads finds the nodes that were added after it connected", async () => {
+  const first = cluster.node(0);
+  const read = open([first.address], 10_000, 5_000)
+    .with({ consistency: "stale" })
+    .prepare("SELECT 1");
+  await read.all();
+  await until(() => first.statusAsked > 0);
+  first.statusOverrides = { members: membersSeenBy(first) };
+  await expect.poll(() => read.all().then(() => cluster.node(1).of("query"))).not.toEqual([]);
 });
 
 test("a read that a busy leader returns moves to a follower", async () => {

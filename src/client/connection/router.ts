@@ -67,6 +67,9 @@ const RECONNECT_MS_HIDDEN = 30_000;
  */
 const GREETINGS_MS_MAX = 100;
 
+/** How often a client that is making calls asks for the members, to find those added since. */
+const MEMBERS_REFRESH_MS = 5_000;
+
 /** Maximum number of known nodes. A cluster has far fewer, so a longer list indicates a bug. */
 const MEMBERS_MAX = 100;
 
@@ -132,6 +135,9 @@ export class Router implements ConnectionOwner {
   /** Endpoints that have neither responded nor failed. */
   readonly #silent: Set<string>;
   #greetingsTimer: NodeJS.Timeout | null = null;
+  /** Runs while the list of members is recent. It is null before the first list has arrived. */
+  #membersTimer: NodeJS.Timeout | null = null;
+  #areMembersOld = false;
   #closed = false;
 
   constructor(owner: RouterOwner, options: ClientOptions) {
@@ -210,6 +216,7 @@ export class Router implements ConnectionOwner {
 
   /** The leader's connection, or null while it is unknown. */
   forWrite(): Connection | null {
+    if (this.#areMembersOld) this.#refreshMembers();
     if (this.#leader === null) {
       this.search();
       return null;
@@ -222,6 +229,7 @@ export class Router implements ConnectionOwner {
    * node as a fallback.
    */
   forRead(avoided: ReadonlySet<string> | null): Connection | null {
+    if (this.#areMembersOld) this.#refreshMembers();
     const leader = this.#leader;
     if (leader?.connection?.isReady === true && avoided?.has(leader.address) !== true) {
       // Without discovery, only the endpoints serve reads.
@@ -236,6 +244,7 @@ export class Router implements ConnectionOwner {
    * costs more than a read.
    */
   forStaleRead(avoided: ReadonlySet<string> | null): Connection | null {
+    if (this.#areMembersOld) this.#refreshMembers();
     if (this.#ready.length < this.#members.size) this.#reopen();
     let ready = this.#ready;
     if (avoided !== null) ready = ready.filter((member) => !avoided.has(member.address));
@@ -434,6 +443,18 @@ export class Router implements ConnectionOwner {
     if (id !== undefined && this.#isForeign({ id, address: status.address })) return;
     this.#leaderChanges.note(status.leaderAddress, status.term);
     for (const { address } of status.members) if (this.#mayUse(address)) this.#memberAt(address);
+    if (!this.#options.discover || this.#closed) return;
+    this.#membersTimer ??= setTimeout(() => {
+      this.#areMembersOld = true;
+    }, MEMBERS_REFRESH_MS).unref();
+  }
+
+  #refreshMembers(): void {
+    this.#areMembersOld = false;
+    this.#membersTimer?.refresh();
+    leastBusyOfTwo(this.#ready)?.status(MEMBERS_REFRESH_MS, (_error, status) => {
+      if (status !== null) this.learn(status);
+    });
   }
 
   #adopt(found: Member, term: number): void {
@@ -679,6 +700,7 @@ export class Router implements ConnectionOwner {
     this.#closed = true;
     if (this.#searchTimer !== null) clearTimeout(this.#searchTimer);
     if (this.#greetingsTimer !== null) clearTimeout(this.#greetingsTimer);
+    if (this.#membersTimer !== null) clearTimeout(this.#membersTimer);
     for (const member of this.#members.values()) member.connection?.close(reason);
     this.#relay?.connection?.close(reason);
     for (const connection of this.#retired.keys()) connection.close(reason);
