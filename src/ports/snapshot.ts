@@ -136,6 +136,8 @@ export interface RunningDigest {
 }
 
 export interface SnapshotFiles {
+  /** What is being done with whole files, such as "checking a copy", or null if nothing is. */
+  readonly copying: string | null;
   /**
    * Provides the copy with this id if it still exists. Otherwise creates a new copy at `atLeast` or
    * later, which may be slow.

@@ -97,8 +97,6 @@ export interface EngineSupervisorOptions {
 }
 
 const MIB = 1024 * 1024;
-/** Timeout for copying or checking a database. A healthy disk needs far less time. */
-const SNAPSHOT_TASK_MS_MAX = 3_600_000;
 
 /**
  * Starts and supervises the child processes that run SQLite: first the writer, then the readers.
@@ -139,7 +137,7 @@ export class EngineSupervisor implements Engine, Compactor {
       supply: this.#supply,
       logger: options.logger,
       keepMs: options.copyKeepMs ?? 120_000,
-      taskMsMax: SNAPSHOT_TASK_MS_MAX,
+      databaseBytes: () => this.#databaseBytes,
     });
     const path = join(options.dir, "main.db");
     this.#seal = new FileSeal(path);

@@ -12,7 +12,7 @@ import {
   makeCopy,
 } from "../shared/copies/copy-databases.ts";
 import { makePlain, stripForSeed } from "../shared/copies/export-database.ts";
-import { extractPart, readCatalog, readContents } from "../shared/data-dir/pack.ts";
+import { exposePart, readCatalog, readContents } from "../shared/data-dir/pack.ts";
 import { learnNames } from "../shared/sqlite/extension-names.ts";
 import { tryProcedures } from "../writer/procedure/procedure-module.ts";
 import { readCatalogState } from "./catalog-file.ts";
@@ -35,7 +35,7 @@ const JOBS = {
   readCatalog,
   readCatalogState,
   readContents,
-  extractPart,
+  exposePart,
   verifyAndUnpack,
   finishReceiving,
   useOwnFile,

@@ -6,8 +6,14 @@ import { dirname } from "node:path";
 import type { DamagedDatabase, SnapshotManifest } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { syncPathNow } from "../../std/files.ts";
-import { chunksOf, copyOne } from "../shared/copies/copy-databases.ts";
-import { markOrigin, readCatalog, removeDatabaseFiles, unpack } from "../shared/data-dir/pack.ts";
+import { copyOne } from "../shared/copies/copy-databases.ts";
+import {
+  chunksOf,
+  markOrigin,
+  readCatalog,
+  removeDatabaseFiles,
+  unpack,
+} from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 import { Catalog } from "../shared/tables/catalog.ts";
 import { quarantineIn, readCatalogState } from "./catalog-file.ts";

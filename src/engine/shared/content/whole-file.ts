@@ -16,7 +16,7 @@ export interface Inspection {
   readonly check: "quick_check" | "integrity_check";
   /** Whether to read all stored values and compute their digest. */
   readonly digest?: boolean;
-  /** Whether the file belongs to a running node, and must therefore only be read. */
+  /** Whether the file is in use, and must therefore only be read. */
   readonly isLive?: boolean;
   /** How many problems to report, each on its own line. Defaults to 1. */
   readonly linesMax?: number;

@@ -1,7 +1,7 @@
 /** The jobs with which a file worker copies or inspects a node's databases. */
 
 import { createHash } from "node:crypto";
-import { closeSync, openSync, readSync, writeSync } from "node:fs";
+import { closeSync, fdatasyncSync, openSync, writeSync } from "node:fs";
 import { copyFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -22,6 +22,7 @@ import {
 import { findDamage } from "../content/find-damage.ts";
 import { copyBytes, requireSpace } from "../data-dir/copy-space.ts";
 import {
+  chunksOf,
   finishPack,
   markOrigin,
   moveIntoPack,
@@ -196,7 +197,13 @@ async function copyPages(path: string, to: string): Promise<void> {
  */
 async function backUp(database: Database.Database, to: string): Promise<void> {
   createPrivateFile(to);
-  await database.backup(to, { progress: () => COPY_PAGES });
+  const file = openSync(to, "r+");
+  const progress = ({ totalPages }: Database.BackupMetadata) => {
+    // One large sync at the end would delay those of the log.
+    if (totalPages > COPY_PAGES) fdatasyncSync(file);
+    return COPY_PAGES;
+  };
+  await database.backup(to, { progress }).finally(() => closeSync(file));
 }
 
 function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
@@ -280,7 +287,7 @@ export function describe(at: CopiedState, path: string, hashesPath: string): Sna
   const hashes = openSync(hashesPath, "w");
   let bytes = 0;
   try {
-    for (const chunk of chunksOf(path)) {
+    for (const chunk of chunksOf(path, SNAPSHOT_CHUNK_BYTES)) {
       chunks.push(crc32(chunk));
       digest.update(chunk);
       writeSync(hashes, hashPages(chunk));
@@ -341,24 +348,4 @@ function readState(database: Database.Database): CopiedState {
     configuration: configuration === null ? null : decodeConfiguration(configuration),
     timeMs,
   };
-}
-
-export function* chunksOf(path: string): Generator<Buffer> {
-  const file = openSync(path, "r");
-  try {
-    for (;;) {
-      const chunk = Buffer.allocUnsafe(SNAPSHOT_CHUNK_BYTES);
-      let filled = 0;
-      while (filled < chunk.length) {
-        const count = readSync(file, chunk, filled, chunk.length - filled, null);
-        if (count === 0) break;
-        filled += count;
-      }
-      if (filled === 0) return;
-      yield chunk.subarray(0, filled);
-      if (filled < chunk.length) return;
-    }
-  } finally {
-    closeSync(file);
-  }
 }

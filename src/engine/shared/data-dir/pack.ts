@@ -9,19 +9,26 @@
  * A damaged database may have any bytes, or none.
  * The catalog's snapshot is taken first, so no intact file lacks an entry up to its index. The
  * files may have later entries.
+ *
+ * No step needs space for a large file twice. On the node that makes the pack, such a file stays
+ * *apart*, where SQLite can check it, and the pack has a hole in its place.
  */
 
 import {
   appendFileSync,
   closeSync,
+  existsSync,
+  fdatasyncSync,
   fstatSync,
   ftruncateSync,
   mkdirSync,
   openSync,
+  readdirSync,
   readSync,
   renameSync,
   rmSync,
-  writeFileSync,
+  truncateSync,
+  writeSync,
 } from "node:fs";
 import { dirname, join } from "node:path";
 import type { Database } from "better-sqlite3";
@@ -39,6 +46,8 @@ import {
 
 const LENGTH_BYTES = 4;
 const BUFFER_BYTES = 1024 * 1024;
+/** The most bytes that are on the disk twice while a file moves into or out of a pack. */
+const STEP_BYTES = 16 * 1024 * 1024;
 
 export interface PackedDatabase extends PackPart {
   readonly id: number;
@@ -50,6 +59,11 @@ export interface PackedDatabase extends PackPart {
    * checked.
    */
   readonly problem: string | null;
+}
+
+/** A file that belongs at this place in a pack. */
+export interface ApartFile extends PackPart {
+  readonly path: string;
 }
 
 export interface PackContents {
@@ -77,14 +91,54 @@ export function readCatalog({
   return withDatabaseFile(path, { readonly: isLive }, (file) => new Catalog(file).all());
 }
 
-/** Appends a file, which must not have a WAL, and removes it. */
+/** Moves a file, which must not have a WAL, to the end of a pack. */
 export function moveIntoPack(pack: string, path: string): PackPart {
   const [offset, bytes] = [fileSize(pack), fileSize(path)];
-  withFile(path, "r", (from) =>
-    withFile(pack, "a", (to) => copyPart(from, { offset: 0, bytes }, to)),
-  );
+  if (bytes > STEP_BYTES) {
+    mkdirSync(apartDirectory(pack), { recursive: true, mode: PRIVATE_DIRECTORY });
+    renameSync(path, join(apartDirectory(pack), `${offset}`));
+    truncateSync(pack, offset + bytes);
+  } else {
+    withFile(path, "r", (from) =>
+      withFile(pack, "r+", (to) => copyPart(from, { offset: 0, bytes }, to, offset)),
+    );
+  }
   removeDatabaseFiles(path);
   return { offset, bytes };
+}
+
+export function apartDirectory(pack: string): string {
+  return `${pack}.apart`;
+}
+
+export function listApart(pack: string): ApartFile[] {
+  const dir = apartDirectory(pack);
+  const names = existsSync(dir) ? readdirSync(dir).filter((name) => /^\d+$/.test(name)) : [];
+  return names.map((name) => {
+    const path = join(dir, name);
+    return { path, offset: Number(name), bytes: fileSize(path) };
+  });
+}
+
+/** Returns the reads that fill the holes in `chunk`, which was read at `offset` of a pack. */
+export function holesIn(chunk: Uint8Array, offset: number, apart: readonly ApartFile[]) {
+  return apart.flatMap(({ path, offset: start, bytes }) => {
+    const [from, to] = [Math.max(start, offset), Math.min(start + bytes, offset + chunk.length)];
+    const target = chunk.subarray(from - offset, to - offset);
+    return from < to ? [{ path, position: from - start, target }] : [];
+  });
+}
+
+/** Reads a pack, or any other file, in chunks of this size. */
+export function* chunksOf(pack: string, chunkBytes = BUFFER_BYTES): Generator<Buffer> {
+  const [size, apart] = [fileSize(pack), listApart(pack)];
+  for (let offset = 0; offset < size; offset += chunkBytes) {
+    const chunk = Buffer.allocUnsafe(Math.min(chunkBytes, size - offset));
+    const whole = { path: pack, position: offset, target: chunk };
+    for (const { path, position, target } of [whole, ...holesIn(chunk, offset, apart)])
+      withFile(path, "r", (file) => readFully(file, target, position));
+    yield chunk;
+  }
 }
 
 export function finishPack(pack: string, contents: PackContents): void {
@@ -110,7 +164,7 @@ export function readContents(pack: string): PackContents {
 
 /**
  * Moves the files of a pack into a new directory, and syncs them. The pack shrinks as it is read,
- * and what is left of it becomes its first file, so this needs extra space only for one database.
+ * and what is left of it becomes its first file.
  *
  * @returns all databases with their paths
  */
@@ -123,10 +177,8 @@ export function unpack(pack: string, dir: string): (PackedDatabase & { readonly 
   if (first === undefined) throw new Error("the copy has no databases");
   mkdirSync(dir, PRIVATE_DIRECTORY);
   withFile(pack, "r+", (file) => {
-    for (const part of [catalogFile, ...files.slice(1)].toReversed()) {
-      withFile(part.path, "w", (to) => copyPart(file, part, to));
-      ftruncateSync(file, part.offset);
-    }
+    for (const part of [catalogFile, ...files.slice(1)].toReversed())
+      withFile(part.path, "w", (to) => moveLastPart(file, part, to));
   });
   renameSync(pack, first.path);
   // If a power cut brought the pack's name back, the next transfer would overwrite that file.
@@ -135,18 +187,30 @@ export function unpack(pack: string, dir: string): (PackedDatabase & { readonly 
   return files;
 }
 
-/** Copies one part of a pack to a file, which is overwritten. */
-export function extractPart({
-  pack,
-  part,
-  to,
-}: {
-  pack: string;
-  part: PackPart;
-  to: string;
-}): void {
-  removeDatabaseFiles(to);
-  withFile(pack, "r", (from) => withFile(to, "w", (file) => copyPart(from, part, file)));
+function moveLastPart(pack: number, { offset, bytes }: PackPart, to: number): void {
+  for (let end = bytes; ; end -= STEP_BYTES) {
+    const start = Math.max(0, end - STEP_BYTES);
+    copyPart(pack, { offset: offset + start, bytes: end - start }, to, start);
+    ftruncateSync(pack, offset + start);
+    if (start === 0) return;
+    // One large sync at the end would delay those of the log.
+    fdatasyncSync(to);
+  }
+}
+
+/**
+ * Returns the path at which SQLite can read a part of a pack, which must not be written to. A small
+ * part is copied to `scratch`.
+ */
+export function exposePart(request: { pack: string; part: PackPart; scratch: string }): string {
+  const { pack, part, scratch } = request;
+  // SQLite takes the size of a database from its header, and ignores what follows.
+  if (part.offset === 0) return pack;
+  const apart = join(apartDirectory(pack), `${part.offset}`);
+  if (existsSync(apart)) return apart;
+  removeDatabaseFiles(scratch);
+  withFile(pack, "r", (from) => withFile(scratch, "w", (to) => copyPart(from, part, to, 0)));
+  return scratch;
 }
 
 /**
@@ -161,12 +225,19 @@ export function removeDatabaseFiles(path: string): void {
   for (const suffix of ["", "-wal", "-shm", "-journal"]) rmSync(path + suffix, { force: true });
 }
 
-function copyPart(from: number, { offset, bytes }: PackPart, to: number): void {
+function copyPart(from: number, { offset, bytes }: PackPart, to: number, position: number): void {
   const buffer = Buffer.allocUnsafe(Math.min(bytes, BUFFER_BYTES));
   for (let done = 0; done < bytes; ) {
-    const count = readSync(from, buffer, 0, Math.min(buffer.length, bytes - done), offset + done);
+    const some = buffer.subarray(0, bytes - done);
+    readFully(from, some, offset + done);
+    done += writeSync(to, some, 0, some.length, position + done);
+  }
+}
+
+function readFully(file: number, target: Uint8Array, position: number): void {
+  for (let done = 0; done < target.length; ) {
+    const count = readSync(file, target, done, target.length - done, position + done);
     if (count === 0) throw new Error("the copy of the database is truncated");
-    writeFileSync(to, buffer.subarray(0, count));
     done += count;
   }
 }

@@ -2,7 +2,7 @@
  * Manages a node's snapshot directory, and replaces its databases
  * (docs/decisions/consensus.md#snapshots).
  *
- *   outgoing-<n>.db, .hashes   copies for other nodes; deleted at a restart
+ *   outgoing-<n>.db*           copies for other nodes and the archive; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
  *   databases-incoming/        its catalog and databases, while they are checked
  *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at

@@ -9,9 +9,11 @@ import type { Inspection } from "../../shared/content/whole-file.ts";
 import { Abandoned, type FileWorker } from "./file-worker-client.ts";
 
 /** @throws Error if the worker cannot be started or has been closed */
-export async function checkFile(worker: FileWorker, inspection: Inspection): Promise<CheckResult> {
-  const { path } = inspection;
-  const bytes = fileSize(path) + fileSize(`${path}-wal`);
+export async function checkFile(
+  worker: FileWorker,
+  inspection: Inspection,
+  bytes = fileSize(inspection.path) + fileSize(`${inspection.path}-wal`),
+): Promise<CheckResult> {
   const check = await worker.attempt("inspectFile", inspection, bytes);
   return check instanceof Abandoned ? { kind: "unchecked", reason: check.reason } : check;
 }

@@ -74,16 +74,18 @@ export async function checkCopy(
   const contents = await worker.run("readContents", pack);
   const { catalog } = contents;
   const scratch = `${pack}.part`;
-  const extract = (part: PackPart) => worker.run("extractPart", { pack, part, to: scratch });
+  const expose = (part: PackPart) => worker.run("exposePart", { pack, part, scratch });
+  const checkPart = async (part: PackPart) => {
+    const how = { check: "integrity_check", digest: true, isLive: true } as const;
+    return checkFile(worker, { ...how, path: await expose(part) }, part.bytes);
+  };
   try {
-    await extract(catalog);
-    const { engineVersion } = await checkCatalog(worker, scratch);
-    const listed = await worker.run("readCatalog", { path: scratch });
+    const path = await expose(catalog);
+    const { engineVersion } = await checkCatalog(worker, path);
+    const listed = await worker.run("readCatalog", { path });
     const rows = new Map(listed.map((row) => [row.id, row]));
     const inspect = async ({ id, name, offset, bytes, problem }: PackedDatabase) => {
-      if (problem === null) await extract({ offset, bytes });
-      const how = { path: scratch, check: "integrity_check", digest: true } as const;
-      const check = incomplete(problem) ?? (await checkFile(worker, how));
+      const check = incomplete(problem) ?? (await checkPart({ offset, bytes }));
       const row = rows.get(id);
       if (check.kind === "damaged" && row?.fault === null)
         onDamage({ id, name, reason: check.reason, generation: row.generation });
@@ -93,7 +95,7 @@ export async function checkCopy(
     for (const part of contents.databases) databases.push(await inspect(part));
     return { catalog, databases, engineVersion };
   } finally {
-    for (const path of [scratch, `${scratch}-wal`, `${scratch}-shm`])
+    for (const path of [scratch, `${scratch}-wal`, `${scratch}-shm`, `${pack}-wal`, `${pack}-shm`])
       await rm(path, { force: true });
   }
 }

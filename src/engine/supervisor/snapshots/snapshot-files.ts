@@ -31,7 +31,7 @@ import type { EntryId, LogIndex } from "../../../raft/entry.ts";
 import { PRIVATE_FILE, syncPath, writeFully } from "../../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../../wire/snapshot-sizes.ts";
 import { requireSpace } from "../../shared/data-dir/copy-space.ts";
-import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
+import { type ApartFile, apartDirectory, holesIn, listApart } from "../../shared/data-dir/pack.ts";
 import type { SnapshotDirectory } from "../../shared/data-dir/snapshot-directory.ts";
 import { databasePath } from "../../shared/tables/catalog.ts";
 import type { JobInput, JobName, JobResult } from "../../worker/file-jobs.ts";
@@ -49,12 +49,17 @@ export interface SnapshotFilesOptions {
   readonly logger: Logger;
   /** How long an unused copy is kept, so that an interrupted transfer can resume. */
   readonly keepMs: number;
-  /** The time limit for a child process. */
-  readonly taskMsMax: number;
+  /** Returns the size of this node's databases. */
+  databaseBytes(): number;
 }
 
-/** Maximum number of copies. Each one is as large as the database. */
+/** Maximum number of copies in use. Each one is as large as the database. */
 const COPIES_MAX = 2;
+/** The time limit for a job is an hour, plus a second for each megabyte. */
+const JOB_MS = 3_600_000;
+const JOB_BYTES_PER_MS = 1_000;
+/** A fetched file is synced in steps, because one large sync would delay those of the log. */
+const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 /**
  * Below this size, it is not worth copying the local database to avoid transferring identical
  * pages.
@@ -69,6 +74,7 @@ interface Copy {
   readonly path: string;
   readonly hashesPath: string;
   readonly file: FileHandle;
+  readonly apart: readonly ApartFile[];
   readonly hashes: FileHandle;
   users: number;
   /**
@@ -95,6 +101,7 @@ export class ProcessSnapshotFiles
   #repairPath: string | null = null;
   /** Serializes calls to `receive`, because they use the same file. */
   #receiving: Promise<unknown> = Promise.resolve();
+  #isCompacting = false;
   #suspended = false;
   #closed = false;
   #onDamage: (database: DamagedDatabase) => void = () => {};
@@ -105,6 +112,12 @@ export class ProcessSnapshotFiles
 
   onDamage(listener: (database: DamagedDatabase) => void): void {
     this.#onDamage = listener;
+  }
+
+  get copying(): string | null {
+    if (this.#making !== null) return "making a copy";
+    if (this.#tasks.size > 0) return this.#isCompacting ? "compacting" : "checking a copy";
+    return [...this.#copies].some(({ users }) => users > 0) ? "sending a copy" : null;
   }
 
   // --- copies for other nodes --------------------------------------------------------------------
@@ -191,7 +204,7 @@ export class ProcessSnapshotFiles
     let released = false;
     return {
       manifest: copy.manifest,
-      read: (offset, bytes, done) => notify(readAt(copy.file, offset, bytes), done),
+      read: (offset, bytes, done) => notify(readCopy(copy, offset, bytes), done),
       pageHashes: (chunk, done) => {
         notify(readAt(copy.hashes, chunk * HASHES_IN_CHUNK_BYTES, HASHES_IN_CHUNK_BYTES), done);
       },
@@ -208,9 +221,7 @@ export class ProcessSnapshotFiles
 
   async #make(database: Copy["database"]): Promise<Copy> {
     const { directory, logger } = this.#options;
-    for (const copy of [...this.#copies]) {
-      if (this.#copies.size >= COPIES_MAX && copy.users === 0) await this.#drop(copy);
-    }
+    await this.#dropUnused();
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
     this.#copyNumber += 1;
@@ -228,6 +239,7 @@ export class ProcessSnapshotFiles
         path,
         hashesPath,
         file,
+        apart: listApart(path),
         hashes,
         users: 0,
         isStale: false,
@@ -239,16 +251,21 @@ export class ProcessSnapshotFiles
       logger.info({ index, bytes, tookMs }, "made a copy of the database for another node");
       return copy;
     } catch (error) {
-      await removeFiles(path, `${path}-journal`, `${path}.part`, hashesPath);
+      await removeFiles(path, `${path}.part`, apartDirectory(path), hashesPath);
       throw error;
     }
+  }
+
+  /** Makes room for another copy, so that the disk needs space for only one. */
+  async #dropUnused(): Promise<void> {
+    for (const copy of [...this.#copies]) await this.#drop(copy);
   }
 
   async #drop(copy: Copy): Promise<void> {
     if (copy.users > 0 || !this.#copies.delete(copy)) return;
     if (copy.expiry !== null) clearTimeout(copy.expiry);
     await Promise.all([copy.file.close(), copy.hashes.close()]);
-    await removeFiles(copy.path, `${copy.path}-wal`, `${copy.path}-shm`, copy.hashesPath);
+    await removeFiles(copy.path, apartDirectory(copy.path), copy.hashesPath);
   }
 
   // --- fetching a snapshot -----------------------------------------------------------------------
@@ -280,6 +297,7 @@ export class ProcessSnapshotFiles
     this.#incoming?.abandon();
     await directory.create();
     await directory.removeReady();
+    await this.#dropUnused();
     const began = await sizeOf(directory.incoming);
     if (began === 0) {
       await requireSpace(this.#options.directory.path, manifest.bytes);
@@ -303,13 +321,15 @@ export class ProcessSnapshotFiles
    * place.
    */
   receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string {
-    if (this.#repairPath !== null) removeDatabaseFiles(this.#repairPath);
+    const earlier = this.#repairPath === null ? [] : [this.#repairPath];
     this.#repairPath = this.#options.directory.repair(++this.#copyNumber);
-    notify(this.#receiveDatabase(manifest, this.#repairPath), done);
+    notify(this.#receiveDatabase(manifest, this.#repairPath, earlier), done);
     return this.#repairPath;
   }
 
-  async #receiveDatabase(manifest: SnapshotManifest, path: string): Promise<IncomingSnapshot> {
+  async #receiveDatabase(manifest: SnapshotManifest, path: string, earlier: readonly string[]) {
+    await removeFiles(...earlier);
+    await this.#dropUnused();
     await this.#options.directory.create();
     await requireSpace(this.#options.directory.path, manifest.bytes);
     const check = async () => {
@@ -341,14 +361,10 @@ export class ProcessSnapshotFiles
     const { directory, logger } = this.#options;
     this.#begun = null;
     try {
-      const findings = await this.#withWorker((worker) =>
-        checkSnapshot(
-          worker,
-          directory.incoming,
-          manifest,
-          directory.incomingNamed,
-          directory.database,
-        ),
+      const { incoming, incomingNamed, database } = directory;
+      const findings = await this.#withWorker(
+        (worker) => checkSnapshot(worker, incoming, manifest, incomingNamed, database),
+        { runMsMax: jobMsMax(manifest.bytes) },
       );
       for (const finding of findings) logger.warn({}, `in the received snapshot, ${finding}`);
       await directory.keep(manifest);
@@ -379,12 +395,15 @@ export class ProcessSnapshotFiles
   async #compact(): Promise<Compacted> {
     const { directory } = this.#options;
     await directory.create();
+    await this.#dropUnused();
+    this.#isCompacting = true;
     try {
       return await this.#withWorker((worker) =>
         compactAll(worker, directory.database, directory.compact, this.#onDamage),
       );
     } finally {
-      removeDatabaseFiles(directory.compact);
+      this.#isCompacting = false;
+      await removeFiles(directory.compact);
     }
   }
 
@@ -423,10 +442,10 @@ export class ProcessSnapshotFiles
   ): Promise<T> {
     if (this.#closed) throw new Error("the node is closing");
     if (this.#suspended) throw new Error("the database is being replaced");
-    const { supply, taskMsMax } = this.#options;
+    const { supply, databaseBytes } = this.#options;
     const start = (events: ChildEvents) =>
       usesSpare ? supply.take("file-worker", events) : supply.run(events);
-    const worker = new ProcessFileWorker(start, { ...budget, runMsMax: taskMsMax });
+    const worker = new ProcessFileWorker(start, { runMsMax: jobMsMax(databaseBytes()), ...budget });
     this.#tasks.add(worker);
     try {
       return await use(worker);
@@ -478,6 +497,7 @@ class IncomingFile implements IncomingSnapshot {
   readonly #manifest: SnapshotManifest;
   readonly #parts: { check(): Promise<void>; ended(): void };
   #open = true;
+  #unsyncedBytes = 0;
 
   constructor(
     file: FileHandle,
@@ -494,7 +514,15 @@ class IncomingFile implements IncomingSnapshot {
   }
 
   write(offset: number, bytes: Uint8Array, done: (error: Error | null) => void): void {
-    notify(writeFully(this.#file, bytes, offset), done);
+    notify(this.#write(offset, bytes), done);
+  }
+
+  async #write(offset: number, bytes: Uint8Array): Promise<void> {
+    await writeFully(this.#file, bytes, offset);
+    this.#unsyncedBytes += bytes.length;
+    if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;
+    this.#unsyncedBytes = 0;
+    await this.#file.datasync();
   }
 
   finish(done: (error: Error | null) => void): void {
@@ -518,6 +546,21 @@ class IncomingFile implements IncomingSnapshot {
     this.#parts.ended();
     await this.#file.close();
   }
+}
+
+function jobMsMax(bytes: number): number {
+  return Math.round(JOB_MS + bytes / JOB_BYTES_PER_MS);
+}
+
+async function readCopy({ file, apart }: Copy, offset: number, bytes: number): Promise<Uint8Array> {
+  const chunk = await readAt(file, offset, bytes);
+  for (const { path, position, target } of holesIn(chunk, offset, apart)) {
+    const other = await open(path, "r");
+    const found = await readAt(other, position, target.length).finally(() => other.close());
+    if (found.length < target.length) throw new Error("the copy of the database is truncated");
+    target.set(found);
+  }
+  return chunk;
 }
 
 async function readAt(file: FileHandle, offset: number, bytes: number): Promise<Uint8Array> {
@@ -552,6 +595,9 @@ async function sizeOf(path: string): Promise<number> {
   );
 }
 
+/** Removes databases or directories. Deleting a large file would block the event loop. */
 async function removeFiles(...paths: readonly string[]): Promise<void> {
-  for (const path of paths) await rm(path, { force: true });
+  for (const path of paths)
+    for (const suffix of ["", "-wal", "-shm", "-journal"])
+      await rm(path + suffix, { force: true, recursive: true });
 }

@@ -48,7 +48,7 @@ function files(verdict: string) {
       kill: events.exited,
     }),
   } as unknown as ChildSupply;
-  const options = { directory, supply, logger: silent, keepMs: 1_000, taskMsMax: 10_000 };
+  const options = { directory, supply, logger: silent, keepMs: 1_000, databaseBytes: () => 0 };
   return { directory, jobs, snapshots: new ProcessSnapshotFiles(options) };
 }
 

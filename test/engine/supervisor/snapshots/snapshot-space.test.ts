@@ -1,0 +1,72 @@
+/** Tests that a node needs space for only one copy of its databases, however large they are. */
+
+import { readdirSync, statSync, writeFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { deserialize, serialize } from "node:v8";
+import { expect, onTestFinished, test } from "vitest";
+import { SnapshotDirectory } from "../../../../src/engine/shared/data-dir/snapshot-directory.ts";
+import { FROM_FILE_WORKER } from "../../../../src/engine/shared/ipc/pipe-messages.ts";
+import type { ChildEvents } from "../../../../src/engine/supervisor/children/child-process.ts";
+import type { ChildSupply } from "../../../../src/engine/supervisor/children/child-supply.ts";
+import { ProcessSnapshotFiles } from "../../../../src/engine/supervisor/snapshots/snapshot-files.ts";
+import { runJob } from "../../../../src/engine/worker/file-jobs.ts";
+import type { CopyCheck, OutgoingSnapshot } from "../../../../src/ports/snapshot.ts";
+import { completed } from "../../../../src/std/completed.ts";
+import { silent } from "../../../node/fakes.ts";
+import { freshPath } from "../../support/engine-harness.ts";
+import { contentsOf, install, leaderWith, on } from "../../support/named-harness.ts";
+
+/** More than a pack copies at a time. */
+const LARGE_BYTES = 18e6;
+
+/** Returns a node's snapshot files, whose jobs run in this process. */
+function filesOf(mainPath: string) {
+  const directory = new SnapshotDirectory(dirname(mainPath));
+  Object.defineProperty(directory, "database", { value: mainPath });
+  const used = { peakBytes: 0 };
+  const measure = () => {
+    const names = readdirSync(directory.path, { recursive: true, encoding: "utf8" });
+    const blocks = names.reduce(
+      (sum, name) => sum + statSync(join(directory.path, name)).blocks,
+      0,
+    );
+    used.peakBytes = Math.max(used.peakBytes, 512 * blocks);
+  };
+  const run = (events: ChildEvents) => ({
+    send: async (_type: number, _id: number, payload: Uint8Array) => {
+      const { name, input } = deserialize(payload);
+      const result = await runJob(name, input, []);
+      measure();
+      events.frame(FROM_FILE_WORKER.done, 0, serialize(result));
+    },
+    kill: events.exited,
+  });
+  const supply = { run } as unknown as ChildSupply;
+  const options = { directory, supply, logger: silent, keepMs: 60_000, databaseBytes: () => 0 };
+  const files = new ProcessSnapshotFiles(options);
+  onTestFinished(() => new Promise<void>((done) => files.close(done)));
+  return { files, used };
+}
+
+test("large databases are copied, checked and sent without a second copy on the disk", async () => {
+  const leader = leaderWith("main", "large", "small");
+  const fill = `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s WHERE i < 18)
+    INSERT INTO u SELECT printf('%.*c', ${LARGE_BYTES / 18}, char(64 + i)) FROM s`;
+  for (const name of ["main", "large"]) leader.script(`CREATE TABLE u (x); ${fill}`, on(name));
+  leader.commit();
+  const { files, used } = filesOf(leader.path);
+  // This copy is kept for a while, unless another one needs its space.
+  (await completed<OutgoingSnapshot>((done) => files.offerOne(0, "large", done))).release();
+  const { manifest, read } = await completed<OutgoingSnapshot>((done) =>
+    files.offer(0, null, done),
+  );
+  expect(files.copying).toBe("sending a copy");
+  const { databases } = await completed<CopyCheck>((done) => files.checkCopy(manifest.id, done));
+  expect(databases.map(({ check }) => check.kind)).toEqual(["intact", "intact", "intact"]);
+  expect(used.peakBytes).toBeLessThan(2.5 * LARGE_BYTES);
+
+  const received = freshPath();
+  writeFileSync(received, await completed<Uint8Array>((done) => read(0, manifest.bytes, done)));
+  expect(await install(received, manifest)).toEqual([]);
+  expect(contentsOf(received)).toEqual(contentsOf(leader.path));
+});
