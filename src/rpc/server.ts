@@ -11,7 +11,6 @@ import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
 import type { NodeService } from "../ports/node-service.ts";
-import type { SnapshotFiles } from "../ports/snapshot.ts";
 import { identityOf } from "../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
 import { protocolConflict, same, toGrpc } from "../wire/status.ts";
@@ -30,6 +29,7 @@ import type { NodeTls } from "./node-tls.ts";
 import { reportFailures } from "./overload-count.ts";
 import { refuseConnection } from "./refuse-connection.ts";
 import { Relay } from "./relay.ts";
+import type { SnapshotTransfer } from "./snapshot/snapshot-transfer.ts";
 import { Forwarder } from "./sql/forwarder.ts";
 import { SqlService } from "./sql/sql-service.ts";
 import { DEFAULT_STREAM_BOUNDS, type StreamBounds } from "./sql/stream-bounds.ts";
@@ -86,7 +86,7 @@ export interface ServerOptions {
   /**
    * Takes over connections from nodes that are fetching a snapshot. If absent, they are refused.
    */
-  readonly snapshots?: { accept(socket: Socket): void; readonly files: SnapshotFiles | null };
+  readonly snapshots?: Pick<SnapshotTransfer, "accept" | "files" | "copying">;
   readonly logger: Logger;
   /** An optional handler for an additional protocol over HTTP/1. */
   readonly http?: HttpHandler;
@@ -140,8 +140,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const grpc = new Server({ ...GRPC_OPTIONS, interceptors });
   const relay = new Relay({ node, access, tls });
   grpc.addService(serviceOf(SQL_METHODS), relay.around(SQL_METHODS, sql.implementation()));
-  const files = () => options.snapshots?.files ?? null;
-  const cluster = clusterService({ node, monitor, access, files, archiver });
+  const snapshots = options.snapshots ?? { files: null, copying: null };
+  const cluster = clusterService({ node, monitor, access, snapshots, archiver });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
   refuseOldVerify(grpc);
   const forgetHealth = addHealth(grpc, node);

@@ -6,6 +6,7 @@ import {
   differenceText,
   readContents,
 } from "../../src/client/admin/compare-nodes.ts";
+import type { NodeStatus } from "../../src/client/index.ts";
 import { NO_RESULT } from "../../src/node/repair/check-round.ts";
 import type { CheckResultResponse } from "../../src/wire/generated/messages.ts";
 
@@ -30,6 +31,7 @@ test("a table that is missing on a node has a null hash there", () => {
 function read(
   answer: (node: number, index: number, from: number) => Partial<CheckResultResponse>,
   second: string | { endpoint: string } = { endpoint: "2" },
+  statusOfSecond: () => Partial<NodeStatus> = () => ({}),
 ) {
   const starts: number[] = [];
   return readContents(
@@ -39,6 +41,7 @@ function read(
           [1, { endpoint: "1" }],
           [2, second],
         ]),
+      status: async () => ({ nodes: [{ status: { id: 2, ...statusOfSecond() } }] }) as never,
       beginCheck: async ({ from }) => ({ index: starts.push(from), term: 1 }),
       checkResult: async ({ endpoint }, { index }) => ({
         ...NO_RESULT,
@@ -92,4 +95,14 @@ test("a comparison fails if a node is unreachable, or never reaches the round", 
   );
   const lagging = read((node) => ({ state: node === 1 ? "done" : "waiting", reason: "behind" }));
   await expect(lagging).rejects.toThrow("node 2 cannot be compared: behind");
+});
+
+test("a comparison waits beyond its deadline for a node that is fetching a copy", async () => {
+  let polls = 0;
+  const contents = await read(
+    (node) => ({ state: node === 1 || polls >= 3 ? "done" : "waiting" }),
+    undefined,
+    () => ({ appliedIndex: 0, copying: `fetching a copy: ${++polls} MiB` }),
+  );
+  expect(contents).toHaveLength(2);
 });

@@ -45,6 +45,7 @@ function manifestOf(bytes: Buffer): SnapshotManifest {
  * received.
  */
 class MemoryFiles implements SnapshotFiles {
+  readonly copying = null;
   gives: Buffer | null = null;
   holds: Buffer = Buffer.alloc(0);
   finished = 0;
@@ -204,10 +205,24 @@ function receiver(address: string | null) {
         failed: (reason) => resolve(reason),
       });
     });
-  return { files, fetch };
+  return { files, fetch, transfer };
 }
 
 describe("a transfer", () => {
+  it("a node reports that it is waiting while its source makes the copy", async () => {
+    const source = await listening();
+    const offer = source.files.offer.bind(source.files);
+    const requested = new Promise<Parameters<typeof offer>>((resolve) => {
+      source.files.offer = (...args) => resolve(args);
+    });
+    const { fetch, transfer } = receiver(source.address);
+    const fetched = fetch();
+    await expect.poll(() => transfer.copying).toBe("waiting for node 2 to make a copy");
+    offer(...(await requested));
+    await fetched;
+    expect(transfer.copying).toBeNull();
+  });
+
   it("a transfer continues while a chunk takes longer to arrive than the source's timeout", async () => {
     const source = await listening({}, 2, 1_000);
     source.files.gives = content().subarray(0, 600_000);

@@ -38,7 +38,11 @@ beforeEach(async () => {
     snapshots += 1;
     socket.destroy();
   };
-  const options = { tls, callMemoryBytes: LIMIT_BYTES, snapshots: { accept, files: null } };
+  const options = {
+    tls,
+    callMemoryBytes: LIMIT_BYTES,
+    snapshots: { accept, files: null, copying: null },
+  };
   ({ address } = await serve(node, options));
 });
 

@@ -9,6 +9,7 @@ import { join } from "node:path";
 import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import { planRestore } from "../../archive/coverage.ts";
+import { ProgressDeadline } from "../../client/admin/progress-deadline.ts";
 import { readFileContent } from "../../engine/shared/content/content-digest.ts";
 import { countNamed, extractDatabase } from "../../engine/shared/copies/export-database.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
@@ -44,7 +45,7 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
     .option("--scratch <dir>", "directory with space for three copies of the database", tmpdir())
     .option(
       "--wait-ms <ms>",
-      "how long to wait for the archive to catch up with the cluster",
+      "how long to wait for an archive that is behind and makes no progress",
       parseInteger(0, 86_400_000),
       WAIT_MS,
     )
@@ -72,7 +73,7 @@ async function drill(
     const [live, node] = [join(dir, "cluster.db"), join(dir, "node")];
     await checkInterrupt(signal);
     const index = await exportFile(live, options, { ...output, out: () => {} });
-    await waitUntilArchived(archive, index, options.waitMs, output, signal);
+    await waitUntilArchived(archive, index, options, output, signal);
     const began = performance.now();
     const { allowOtherEngine = false } = options;
     const target = { kind: "index", index } as const;
@@ -114,17 +115,27 @@ async function drill(
 async function waitUntilArchived(
   archive: Archive,
   index: number,
-  waitMs: number,
+  options: DrillOptions,
   output: Output,
   signal: AbortSignal,
 ): Promise<void> {
-  const endMs = performance.now() + waitMs;
+  const deadline = new ProgressDeadline(options.waitMs);
+  let wasCopying = false;
   for (;;) {
-    const plan = await planRestore(archive, { kind: "latest" }).catch(failLocally);
+    const { nodes } = await withAdmin(options, (admin) => admin.status());
+    // The archive may be waiting for a base copy, which can also be its first. A node that has
+    // uploaded one needs a moment to publish it.
+    const working = nodes.filter(({ status }) => status?.archiveProblem === undefined);
+    const copying = working.map(({ status }) => status?.copying).find(Boolean);
+    wasCopying ||= copying !== undefined;
+    const { lastIndex } = await planRestore(archive, { kind: "latest" }).catch((error) =>
+      wasCopying && !deadline.hasPassed ? { lastIndex: 0 } : failLocally(error),
+    );
     await checkInterrupt(signal);
-    if (plan.lastIndex >= index) return;
-    if (performance.now() >= endMs) {
-      const message = `the archive ends at entry ${plan.lastIndex}, but the cluster is at ${index}: see the nodes' logs`;
+    if (lastIndex >= index) return;
+    deadline.observe(lastIndex, copying);
+    if (deadline.hasPassed) {
+      const message = `the archive ends at entry ${lastIndex}, but the cluster is at ${index}: see the nodes' logs`;
       throw new CliError(EXIT.failed, message);
     }
     output.progress({ step: `waiting until entry ${index} is archived` });

@@ -2,6 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { healthOf } from "../../client/admin/health.ts";
+import { ProgressDeadline, statusOfNode } from "../../client/admin/progress-deadline.ts";
 import { Databases } from "../../client/databases.ts";
 import type { ClusterAdmin, MemberStatus, NodeStatus } from "../../client/index.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -131,9 +132,9 @@ async function untilVoter(
   { id, deadlineMs }: MemberOptions,
   output: Output,
 ): Promise<void> {
-  let deadline = Date.now() + deadlineMs;
-  let shown: string | null = null;
-  let furthest = -1;
+  const deadline = new ProgressDeadline(deadlineMs);
+  let shown: string | undefined;
+  let hasBegun = false;
   for (;;) {
     const { members, lastIndex } = await admin.leader();
     const member = members.find((one) => one.id === id);
@@ -141,18 +142,23 @@ async function untilVoter(
       throw new CliError(EXIT.failed, `node ${id} was removed before it caught up`);
     }
     if (member.role === "voter") return;
-    if (member.matchIndex > furthest) deadline = Date.now() + deadlineMs;
-    furthest = Math.max(furthest, member.matchIndex);
-    const progress = member.connected
-      ? `node ${id} has ${member.matchIndex} of ${lastIndex} log entries`
-      : `node ${id} is not connected`;
-    if (progress !== shown) output.err(`${progress}\n`);
-    shown = progress;
-    if (Date.now() >= deadline) {
+    const copying = statusOfNode(await admin.status(), id)?.copying;
+    deadline.observe(member.matchIndex, copying);
+    hasBegun ||= member.matchIndex > 0 || copying !== undefined;
+    const state = member.connected
+      ? `has ${member.matchIndex} of ${lastIndex} log entries`
+      : "is not connected";
+    const step = `node ${id} ${copying === undefined ? state : `is ${copying}`}`;
+    // Each step gets one line, and only a terminal shows its changing numbers.
+    const kind = step.replace(/\d+/g, "");
+    if (kind === shown) output.progress({ step });
+    else output.err(`${step}\n`);
+    shown = kind;
+    if (deadline.hasPassed) {
       const message =
         `node ${id} has not caught up: no progress for ${deadlineMs} ms. It will still become a voter once it catches up; ` +
         "see balsa member list, or remove it with balsa member remove";
-      throw new CliError(EXIT.failed, furthest > 0 ? message : `${message}. ${JOIN_WITH_TLS}`);
+      throw new CliError(EXIT.failed, hasBegun ? message : `${message}. ${JOIN_WITH_TLS}`);
     }
     await new Promise((resolve) => setTimeout(resolve, POLL_MS));
   }

@@ -49,7 +49,7 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
     output.out(
       engineText(status) + proceduresText(status) + settingsText(status) + backupText(status),
     );
-    output.out(longWritesText(status) + healthText(status));
+    output.out(longWritesText(status) + copyingText(status) + healthText(status));
   }
   if (!isAnswered) reportNoAnswer(status, options, output, command);
   return healthExitCode(status);
@@ -117,6 +117,13 @@ export function engineText(cluster: ClusterStatus): string {
     return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and cannot become leader"}\n`;
   });
   return `engine version ${engineVersion}\n${lines.join("")}`;
+}
+
+function copyingText({ nodes }: ClusterStatus): string {
+  const lines = nodes.map(({ status }) =>
+    status?.copying === undefined ? "" : `node ${status.id} is ${status.copying}\n`,
+  );
+  return lines.join("");
 }
 
 /**

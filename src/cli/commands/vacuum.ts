@@ -6,6 +6,7 @@
 
 import { setTimeout as sleep } from "node:timers/promises";
 import type { Command } from "commander";
+import { ProgressDeadline, statusOfNode } from "../../client/admin/progress-deadline.ts";
 import type { ClusterAdmin } from "../../client/index.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
@@ -19,6 +20,8 @@ interface VacuumOptions extends ConnectionOptions {
 }
 
 const POLL_MS = 200;
+/** The call that compacts a node is limited by its progress instead. */
+const CALL_MS_MAX = 86_400_000;
 
 /** Timeout for finding the leader and for transferring leadership. */
 const LEADER_MS_MAX = 10_000;
@@ -33,7 +36,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
     "reclaim unused disk space, one node at a time, while the cluster stays online",
   );
-  connectionOptions(command, "for each node", 3_600_000);
+  connectionOptions(command, "for a node to make progress", 3_600_000);
   command
     .option("--node <id>", "only this node (default: all)", parseId)
     .action(async (options) => finish(await vacuumNodes(options, output)));
@@ -81,8 +84,9 @@ async function compactAll(
     try {
       if (members.length > 1) await stepDown(admin, id);
       state.current = id;
-      const { before, after, skipped } = await withAdmin(options, (longRunning) =>
-        longRunning.vacuum(id),
+      const { before, after, skipped } = await withAdmin(
+        { ...options, deadlineMs: CALL_MS_MAX },
+        (longRunning) => whileCompacting(admin, id, deadlineMs, longRunning.vacuum(id)),
       );
       state.compacted.push(id);
       output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
@@ -102,6 +106,29 @@ async function compactAll(
     await untilCaughtUp(admin, id, deadlineMs, "always");
   }
   return status;
+}
+
+/** Waits for the node's response for as long as its status shows that it is working. */
+async function whileCompacting<T>(
+  admin: ClusterAdmin,
+  id: number,
+  limitMs: number,
+  response: Promise<T>,
+): Promise<T> {
+  const deadline = new ProgressDeadline(limitMs);
+  let hasEnded = false;
+  const stalled = async () => {
+    do {
+      await sleep(POLL_MS);
+      if (hasEnded) return response;
+      deadline.observe(0, statusOfNode(await admin.status(), id)?.copying);
+    } while (!deadline.hasPassed);
+    const message = `node ${id} has shown no progress for ${limitMs} ms, and may still be compacting`;
+    throw new BalsaError("DEADLINE_EXCEEDED", message);
+  };
+  return Promise.race([response, stalled()]).finally(() => {
+    hasEnded = true;
+  });
 }
 
 /** Transfers leadership away from the node if it is the leader. */
@@ -128,14 +155,15 @@ async function untilCaughtUp(
   limitMs: number,
   wait: "always" | "if available",
 ): Promise<void> {
-  const deadline = Date.now() + limitMs;
+  const deadline = new ProgressDeadline(limitMs);
   const { commitIndex } = await admin.leader();
   for (;;) {
-    const status = (await admin.status()).nodes.find((node) => node.status?.id === id)?.status;
+    const status = statusOfNode(await admin.status(), id);
     if (status != null && status.appliedIndex >= commitIndex) return;
     if (wait === "if available" && (status == null || status.unavailableReason !== undefined))
       return;
-    if (Date.now() >= deadline) {
+    deadline.observe(status?.appliedIndex ?? 0, status?.copying);
+    if (deadline.hasPassed) {
       throw new CliError(
         EXIT.failed,
         `node ${id} has not caught up in time; other nodes were not compacted`,

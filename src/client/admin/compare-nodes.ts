@@ -6,13 +6,18 @@
 import { CATALOG_ID } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { backoffMs } from "../../std/backoff.ts";
-import { performance, sleep } from "../../std/timers.ts";
-import type { CheckResultResponse, TableDigest } from "../../wire/generated/messages.ts";
+import { sleep } from "../../std/timers.ts";
+import type {
+  BeginCheckResponse,
+  CheckResultResponse,
+  TableDigest,
+} from "../../wire/generated/messages.ts";
 import type { ClusterAdmin } from "./cluster-admin.ts";
+import { ProgressDeadline, statusOfNode } from "./progress-deadline.ts";
 import type { NodeRoute } from "./survey.ts";
 
 export interface ReadContentsOptions {
-  /** Time limit for waiting while no node is reading, in milliseconds. */
+  /** Time limit for waiting while no node is reading or catching up, in milliseconds. */
   readonly deadlineMs: number;
   /** Whether to also check each database file for corruption. Default false. */
   readonly deep?: boolean;
@@ -32,7 +37,7 @@ export interface NodeContent {
   readonly unchecked: string[];
 }
 
-type Admin = Pick<ClusterAdmin, "routes" | "beginCheck" | "checkResult">;
+type Admin = Pick<ClusterAdmin, "routes" | "beginCheck" | "checkResult" | "status">;
 
 /** Maximum attempts for a round. A node skips one after an election, or if it is very busy. */
 const ATTEMPTS_MAX = 3;
@@ -52,7 +57,7 @@ export async function readContents(
   const contents = new Map<number, NodeContent>();
   for (let from = CATALOG_ID, attempt = 1; Number.isFinite(from); ) {
     const round = await admin.beginCheck({ from, deep: options.deep ?? false });
-    const results = await awaitResults(routes, (route) => admin.checkResult(route, round), options);
+    const results = await awaitResults(admin, routes, round, options);
     const skipped = [...results].find(([, { state }]) => state === "skipped");
     if (skipped !== undefined) {
       if (attempt++ < ATTEMPTS_MAX) continue;
@@ -78,20 +83,21 @@ export async function readContents(
  * A node reads only two rounds at a time, so an earlier retry could be refused.
  */
 async function awaitResults(
+  admin: Admin,
   routes: ReadonlyMap<number, NodeRoute>,
-  ask: (route: NodeRoute) => Promise<CheckResultResponse>,
+  round: BeginCheckResponse,
   { deadlineMs, signal, onProgress }: ReadContentsOptions,
 ): Promise<Map<number, CheckResultResponse>> {
   const results = new Map<number, CheckResultResponse>();
-  let readingAtMs = performance.now();
+  const deadline = new ProgressDeadline(deadlineMs);
   const poll = async ([node, route]: [number, NodeRoute]) => {
     if (results.get(node)?.state === "done") return;
-    const result = await ask(route).catch((error: unknown) => {
+    const result = await admin.checkResult(route, round).catch((error: unknown) => {
       throw error instanceof BalsaError ? notCompared(node, error) : error;
     });
     results.set(node, result);
     if (result.state !== "reading") return;
-    readingAtMs = performance.now();
+    deadline.renew();
     onProgress?.(node, result);
   };
   for (let polls = 0; ; polls += 1) {
@@ -100,7 +106,19 @@ async function awaitResults(
     const pending = [...results].filter(([, { state }]) => state !== "done");
     const states = new Set(pending.map(([, { state }]) => state));
     if (states.size === 0 || (states.has("skipped") && !states.has("reading"))) return results;
-    if (performance.now() - readingAtMs > deadlineMs) {
+    if (deadline.hasPassed) {
+      // A node that has not reached the round may be catching up.
+      const cluster = await admin.status();
+      const behind = pending
+        .flatMap(([node]) => statusOfNode(cluster, node) ?? [])
+        .filter(({ appliedIndex }) => appliedIndex < round.index);
+      if (behind.some(({ longWrite }) => longWrite !== undefined)) deadline.renew();
+      else if (behind.length > 0) {
+        const applied = behind.reduce((sum, { appliedIndex }) => sum + appliedIndex, 0);
+        deadline.observe(applied, behind.map(({ copying }) => copying).find(Boolean));
+      }
+    }
+    if (deadline.hasPassed) {
       const lines = pending.map(
         ([node, { reason }]) => `node ${node} cannot be compared: ${reason}`,
       );

@@ -7,7 +7,6 @@ import { BalsaError } from "../../model/errors.ts";
 import { ANONYMOUS, NO_USERS, type Users } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import type { SnapshotFiles } from "../../ports/snapshot.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import type { Method } from "../../wire/codec.ts";
 import {
@@ -30,6 +29,7 @@ import { readTokens } from "../access/token-cache.ts";
 import { formatAddress, parseAddress } from "../addresses.ts";
 import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
 import { asFailure, refuse, remainingMs } from "../grpc-calls.ts";
+import type { SnapshotTransfer } from "../snapshot/snapshot-transfer.ts";
 import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
 
@@ -54,14 +54,13 @@ export interface ClusterServiceParts {
   readonly node: NodeService;
   readonly monitor: Pick<Monitor, "slowStatements" | "usage">;
   readonly access: Pick<Access, "callerOf" | "denialSince" | "audit">;
-  /** Returns the node's snapshot files, or null if they are not available yet. */
-  readonly files: () => SnapshotFiles | null;
+  readonly snapshots: Pick<SnapshotTransfer, "files" | "copying">;
   /** Null if the node has no archive. */
   readonly archiver: ServedArchiver | null;
 }
 
 export function clusterService(parts: ClusterServiceParts): UntypedServiceImplementation {
-  const { node, monitor, access, files, archiver } = parts;
+  const { node, monitor, access, snapshots, archiver } = parts;
   const version = packageVersion("balsa");
   return {
     status: unary(CLUSTER_METHODS.status, (request, call, { done }) => {
@@ -75,6 +74,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       done({
         ...shown,
         caller,
+        copying: snapshots.copying ?? undefined,
         usage: request.usage === true ? monitor.usage(request.databases) : undefined,
       });
     }),
@@ -89,7 +89,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       }, failed);
     }),
     ...checkCalls(node),
-    export: (call: ExportCall) => serveExport(call, node, files()),
+    export: (call: ExportCall) => serveExport(call, node, snapshots.files),
     changeMembers: unary(CLUSTER_METHODS.changeMembers, (request, call, { done, failed }) => {
       const change = withTimeout(checkChange(request), call);
       node.changeMembers(change, {

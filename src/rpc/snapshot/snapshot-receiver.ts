@@ -91,6 +91,17 @@ export class SnapshotReceiver {
     this.#send({ kind: "request", request: this.#request });
   }
 
+  /** Describes how far the transfer is. */
+  get step(): string {
+    const source = `node ${this.#request.to}`;
+    if (this.#manifest === null) return `waiting for ${source} to make a copy`;
+    const { chunks } = this.#counts;
+    const done = this.#next - this.#work.size;
+    if (done === chunks) return `checking the copy from ${source}`;
+    const mib = (count: number) => (count * SNAPSHOT_CHUNK_BYTES) / 2 ** 20;
+    return `fetching a copy from ${source}: ${mib(done)} of ${mib(chunks)} MiB`;
+  }
+
   /** Cancels the transfer without emitting any further events. */
   cancel(): void {
     this.#over = true;

@@ -41,6 +41,9 @@ interface Started {
 
 type Receive = (files: SnapshotFiles, ...args: Parameters<SnapshotFiles["receive"]>) => void;
 
+/** A younger fetch is not reported, so that a series of refused attempts is not taken for work. */
+const BRIEF_MS = 1_000;
+
 export class SnapshotTransfer implements SnapshotTransport {
   readonly #options: SnapshotTransferOptions;
   readonly #sendsMax: number;
@@ -63,6 +66,12 @@ export class SnapshotTransfer implements SnapshotTransport {
   /** The node's snapshot files, or null while the node is not running. */
   get files(): SnapshotFiles | null {
     return this.#started?.files ?? null;
+  }
+
+  /** Describes this node's work on whole databases, or returns null if there is none. */
+  get copying(): string | null {
+    const fetching = [...this.#fetching.values()].map(({ step }) => step);
+    return fetching.find((step) => step !== null) ?? this.files?.copying ?? null;
   }
 
   stop(done: () => void): void {
@@ -183,6 +192,11 @@ class Fetch {
     this.atLeast = atLeast;
     this.#events = events;
     this.#logger = logger;
+  }
+
+  get step(): string | null {
+    if (this.#over || performance.now() - this.#startedAtMs < BRIEF_MS) return null;
+    return this.receiver?.step ?? null;
   }
 
   cancel(): void {

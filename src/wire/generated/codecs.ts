@@ -127,6 +127,8 @@ function StatusResponse$encode(m,w,q){
     NodeUsage$encode(m.usage,w.uint32(210).fork(),q+1).ldelim()
   if(m.extensions!==undefined)
     w.uint32(218).string(m.extensions)
+  if(m.copying!==undefined)
+    w.uint32(242).string(m.copying)
   if(m.longWrite!==undefined)
     LongWrite$encode(m.longWrite,w.uint32(322).fork(),q+1).ldelim()
   return w
@@ -145,7 +147,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,longWrite:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,copying:undefined,longWrite:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -261,6 +263,10 @@ function StatusResponse$decode(r,l,e,n){
       }
       case 218:{
         m.extensions=r.string()
+        break
+      }
+      case 242:{
+        m.copying=r.string()
         break
       }
       case 322:{

@@ -98,6 +98,8 @@ export interface StatusResponse {
   readonly usage?: NodeUsage | undefined;
   /** the node's SQLite extensions with their hashes; absent if it has none */
   readonly extensions?: string | undefined;
+  /** the node's work on whole databases, such as fetching a snapshot; absent if there is none */
+  readonly copying?: string | undefined;
   /** absent unless the node is applying one, or catching up after it */
   readonly longWrite?: LongWrite | undefined;
 }
