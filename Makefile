@@ -7,7 +7,7 @@ ifndef MAKE_TERMOUT
 export NO_COLOR := 1
 endif
 
-.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench demo demo-restore demo-shards demo-tiles compat cluster clean
+.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown demo demo-restore demo-shards demo-tiles compat cluster clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.
 IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8")).packages; \
@@ -58,6 +58,9 @@ differential: build ## random requests on Balsa and plain SQLite: RUNS=400 SEED=
 
 bench: build ## measure a cluster on this machine: METRIC=write for one figure
 	@npm run --silent bench -- $(if $(METRIC),--metric $(METRIC)) $(ARGS)
+
+grown: build ## migrate, import, replace nodes, back up and restore 3 GB under load: SIZE=300MB, ONLY=index,damage for some steps
+	@npm run --silent grown -- $(if $(SIZE),--size $(SIZE)) $(if $(ONLY),--only $(ONLY))
 
 compat: build ## run applications and other languages' clients: ONLY=Prisma for one, SUITES=DIR adds other projects' test suites
 	@npm run --silent compat -- "$(SUITES)" $(if $(ONLY),"$(ONLY)")

@@ -1,0 +1,99 @@
+/** The steady load of `make grown`: about 100 writes and 100 reads per second. */
+
+import { AssertionError, deepStrictEqual } from "node:assert";
+import { setTimeout as sleep } from "node:timers/promises";
+import { BalsaError, type Database } from "../../src/client/index.ts";
+import type { Query, Shop } from "./shop.ts";
+
+const PAUSE_MS = 15;
+
+export interface LoadFigures {
+  /** The longest times without a success, so that a wait includes the attempts that failed. */
+  readMs: number;
+  writeMs: number;
+  /** The error code of each failed request. */
+  readonly failures: string[];
+}
+
+export function queryOf(db: Database): Query {
+  return (sql) => db.prepare(sql).raw().all();
+}
+
+export class Load {
+  /** The ids of the visits that the cluster has acknowledged. */
+  readonly acknowledged: number[] = [];
+  #figures: LoadFigures = { readMs: 0, writeMs: 0, failures: [] };
+  /** For each client, when its latest successful request began. */
+  readonly #servedAtMs: number[] = [];
+  readonly #clients: Promise<void>[];
+  #wrong: unknown = null;
+  #isStopped = false;
+
+  constructor(db: Database, shop: Shop) {
+    let visits = 0;
+    const insert = db.prepare("INSERT INTO visit VALUES (?, ?)");
+    const write = async () => {
+      const id = ++visits;
+      await insert.run(id, shop.randomOrder());
+      this.acknowledged.push(id);
+    };
+    const readLatest = async () => {
+      const id = this.acknowledged.at(-1);
+      if (id === undefined) return;
+      const rows = await queryOf(db)(`SELECT id FROM visit WHERE id = ${id}`);
+      deepStrictEqual(rows, [[id]], `a read has missed the acknowledged visit ${id}`);
+    };
+    const stale = queryOf(db.with({ consistency: "stale" }));
+    this.#clients = [
+      this.#repeat("writeMs", write),
+      this.#repeat("writeMs", write),
+      this.#repeat("readMs", readLatest),
+      this.#repeat("readMs", () => shop.read(stale)),
+    ];
+  }
+
+  async #repeat(figure: "readMs" | "writeMs", request: () => Promise<void>): Promise<void> {
+    const client = this.#servedAtMs.push(0) - 1;
+    for (let sinceMs: number | null = null; !this.#isStopped; await sleep(PAUSE_MS)) {
+      const startMs = performance.now();
+      sinceMs ??= startMs;
+      try {
+        await request();
+        this.#figures[figure] = Math.max(this.#figures[figure], performance.now() - sinceMs);
+        this.#servedAtMs[client] = startMs;
+        sinceMs = null;
+      } catch (error) {
+        // An SQL error, such as a missing table, is a wrong result too.
+        if (error instanceof BalsaError) this.#figures.failures.push(error.code);
+        else this.#wrong ??= error;
+      }
+    }
+  }
+
+  /** Whether each client has been served since this time, or has seen a wrong result. */
+  isServedSince(timeMs: number): boolean {
+    return this.#wrong !== null || this.#servedAtMs.every((atMs) => atMs >= timeMs);
+  }
+
+  /** Returns the figures since the last call. @throws the first wrong result */
+  takeFigures(): LoadFigures {
+    if (this.#wrong !== null) throw this.#wrong;
+    const figures = this.#figures;
+    this.#figures = { readMs: 0, writeMs: 0, failures: [] };
+    return figures;
+  }
+
+  /** Checks that a database has the first `count` acknowledged writes. @throws AssertionError */
+  async requireWrites(query: Query, count = this.acknowledged.length): Promise<void> {
+    const found = new Set((await query("SELECT id FROM visit")).flat());
+    const missing = this.acknowledged.slice(0, count).filter((id) => !found.has(id));
+    if (missing.length === 0) return;
+    const message = `${missing.length} acknowledged writes are missing, such as visit ${missing[0]}`;
+    throw new AssertionError({ message });
+  }
+
+  async stop(): Promise<void> {
+    this.#isStopped = true;
+    await Promise.all(this.#clients);
+  }
+}
