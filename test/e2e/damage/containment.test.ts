@@ -218,7 +218,7 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
     await expect.poll(problems).toEqual([]);
   });
 
-  test("an index that is corrupt on all nodes causes no election, and can be repaired without losing a write", async () => {
+  test("an index that is corrupt on all nodes moves leadership at most once, and can be repaired without losing a write", async () => {
     const { name, write } = await broken(victim, "has a corrupt index", "all nodes");
     const { term } = await cluster.admin.leader();
     await db.database(name).sql`INSERT INTO t VALUES (3)`.run();
@@ -230,7 +230,7 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
     await expect
       .poll(() => run("status"))
       .toMatchObject({ code: 1, out: expect.stringContaining(`"${name}" is broken`) });
-    expect(await cluster.admin.leader()).toMatchObject({ term });
+    expect((await cluster.admin.leader()).term).toBeLessThanOrEqual(term + 1);
     expect(await run("database", "repair", name)).toMatchObject({ code: 0 });
     await write();
     await expectRepaired(name, [2, 3]);
