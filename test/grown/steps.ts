@@ -25,7 +25,7 @@ export interface Step {
   run(scene: Scene): Promise<void>;
 }
 
-const POST_BYTES = 10 * 1024;
+const POST_BYTES = 100 * 1024;
 /** A million customers import 200 MiB. */
 const CUSTOMERS_PER_POST = 1e6 / ((200 * 2 ** 20) / POST_BYTES);
 const SAMPLES = 100;
