@@ -1,4 +1,4 @@
-/** The database of `make grown`: a shop whose rows follow from their ids, so reads can be checked. */
+/** The database of `make grown`: a shop whose rows can be checked against their ids. */
 
 import { deepStrictEqual } from "node:assert";
 import Sqlite from "better-sqlite3";

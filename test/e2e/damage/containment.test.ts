@@ -218,7 +218,7 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
     await expect.poll(problems).toEqual([]);
   });
 
-  test("an index that is corrupt on all nodes moves leadership at most once, and can be repaired without losing a write", async () => {
+  test("an index that is corrupt on all nodes moves leadership at most once, and its repair loses no write", async () => {
     const { name, write } = await broken(victim, "has a corrupt index", "all nodes");
     const { term } = await cluster.admin.leader();
     await db.database(name).sql`INSERT INTO t VALUES (3)`.run();
