@@ -390,7 +390,10 @@ export class BatchWriter {
     if (this.#preparing || this.#state === "failed") return;
     this.#preparing = true;
     const { directory } = this.#options;
-    prepareSegment(this.#disk, directory, this.segmentNumber + 1, bytes, (error, segment) => {
+    // It should be ready when the active segment is half full. If large writes had to wait for it,
+    // the node would take its disk for stalled, and a leader would step down.
+    const size = { bytes, dueBytes: () => 2 * this.#position };
+    prepareSegment(this.#disk, directory, this.segmentNumber + 1, size, (error, segment) => {
       this.#preparing = false;
       if (segment !== null) this.#spare = segment;
       if (isOutOfSpace(error)) this.#waitForSpace(bytes);

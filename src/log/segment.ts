@@ -5,7 +5,9 @@ import type { Disk, DiskCallback, DiskFile } from "./disk.ts";
 
 /** Zeros are written and synced in small chunks, so that they do not delay the log's own writes. */
 const PIECE_BYTES = 256 * 1024;
-const ZEROS = Buffer.alloc(PIECE_BYTES);
+/** The chunks grow up to this size while the log is catching up with the preparation. */
+const PIECE_BYTES_MAX = 4 * 1024 * 1024;
+const ZEROS = Buffer.alloc(PIECE_BYTES_MAX);
 const SEGMENT_NAME = /^([0-9a-f]{8})\.wal$/;
 
 export interface Segment {
@@ -68,12 +70,13 @@ export function prepareSegmentNow(
 /**
  * Prepares a segment asynchronously. On failure the file is removed, so that the caller can retry
  * if the disk was full.
+ * @param dueBytes returns how much of the segment should be ready by now
  */
 export function prepareSegment(
   disk: Disk,
   directory: string,
   number: number,
-  bytes: number,
+  { bytes, dueBytes }: { readonly bytes: number; dueBytes(): number },
   done: (error: Error | null, segment: Segment | null) => void,
 ): void {
   const unfinished = unfinishedPath(directory, number);
@@ -112,7 +115,8 @@ export function prepareSegment(
         file.close(then(name, removeIt));
         return;
       }
-      const piece = ZEROS.subarray(0, Math.min(PIECE_BYTES, bytes - at));
+      const wanted = Math.ceil(Math.max(1, dueBytes() - at) / PIECE_BYTES) * PIECE_BYTES;
+      const piece = ZEROS.subarray(0, Math.min(wanted, PIECE_BYTES_MAX, bytes - at));
       file.write(
         piece,
         at,

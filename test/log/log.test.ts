@@ -22,6 +22,22 @@ describe("appending", () => {
     expect(acknowledged).toEqual([1, 2, 3]);
   });
 
+  test("the next segment is prepared in fewer syncs while the log grows quickly", () => {
+    const syncsAfter = (bytes: number) => {
+      const bench = new Bench();
+      const log = bench.open({ segmentBytes: 4 * 1024 * 1024 });
+      let syncs = 0;
+      bench.disk.onOperation = (operation) => {
+        if (operation === "sync") syncs += 1;
+        return null;
+      };
+      log.append(null, [{ ...entry(1, 1), payload: Buffer.alloc(bytes, 1) }], () => {});
+      bench.run();
+      return syncs;
+    };
+    expect([syncsAfter(100), syncsAfter(2 * 1024 * 1024)]).toEqual([16, 1]);
+  });
+
   test("an empty append is acknowledged asynchronously and in order", () => {
     const bench = new Bench();
     const log = bench.open();
