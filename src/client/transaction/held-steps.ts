@@ -251,7 +251,7 @@ export class HeldSteps implements TransactionSteps {
       if (step.kind === "commit") this.isCommitUncertain = true;
       this.#count(at, batch);
       attempt.pendingBytes += batch.length;
-      client.step(attempt.open, step, kind === "commit" ? this.#commitOptions : options.call, {
+      client.step(attempt.open, step, kind === "commit" ? this.commitOptions : options.call, {
         done: (result) => {
           attempt.pendingBytes -= batch.length;
           if (this.#attempt === attempt) this.#answered(attempt, at, result);
@@ -267,7 +267,8 @@ export class HeldSteps implements TransactionSteps {
     }
   }
 
-  get #commitOptions(): ResolvedCallOptions {
+  /** The options for the commit and for looking up its outcome, with more time if it is large. */
+  get commitOptions(): ResolvedCallOptions {
     const { call } = this.#parts.options;
     const { commitMs } = this.#size;
     return commitMs === 0 ? call : { ...call, deadlineMs: call.deadlineMs + commitMs };
