@@ -307,11 +307,12 @@ test("a transaction whose steps exceed the size of a request is not replayed", a
 });
 
 test("statements that are not awaited one by one stay within the limits on pending requests", async () => {
-  const limits = { pendingRequests: 1_100, pendingBytes: 6_000_000 };
-  const small = connect({ endpoints: cluster.endpoints, limits });
+  const limits = { pendingRequests: 1_010, pendingBytes: 4_900_000 };
+  const patient = { silenceMs: 60_000, deadlineMs: 60_000 };
+  const small = connect({ endpoints: cluster.endpoints, limits, ...patient });
   const texts = [
-    ...Array(1_200).fill("INSERT"),
-    ...Array(14).fill(`INSERT ${"x".repeat(500_000)}`),
+    ...Array(1_020).fill("INSERT"),
+    ...Array(11).fill(`INSERT ${"x".repeat(500_000)}`),
   ];
   let commitMs = 0;
   const record: Script = (request, stream) => {
@@ -321,8 +322,8 @@ test("statements that are not awaited one by one stay within the limits on pendi
   for (const node of cluster.nodes) node.script = record;
   await small.transaction((tx) => Promise.all(texts.map((sql) => run(tx, sql))));
   expect(received).toHaveLength(texts.length + 2);
-  // The commit has more time than the default deadline, to replicate the steps.
-  expect(commitMs).toBeGreaterThan(10_000);
+  // The commit has more time than its deadline, to replicate the steps.
+  expect(commitMs).toBeGreaterThan(60_000);
   await small.close({ deadlineMs: 0 });
 });
 

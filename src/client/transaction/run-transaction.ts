@@ -150,7 +150,13 @@ async function runHeld<T>(
     try {
       await steps.step("commit");
     } catch (error) {
-      await afterFailedCommit(client, numbered, steps.commitOptions, error, steps.isCommitUncertain);
+      await afterFailedCommit(
+        client,
+        numbered,
+        steps.commitOptions,
+        error,
+        steps.isCommitUncertain,
+      );
     }
     return result;
   } finally {
