@@ -11,6 +11,7 @@ import {
   withDatabase,
   withDatabases,
 } from "../connection-options.ts";
+import { DAY_MS } from "../options.ts";
 import type { Output } from "../result.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
@@ -58,7 +59,7 @@ export function define(databases: Command, output: Output): void {
     .option("--yes", "do not ask")
     .option("--this-cluster", "on a shard, delete only this cluster's copy")
     .action((name, options) => drop(name, options, output));
-  connectionOptions(databases.command("repair"), "for the repair", 600_000)
+  connectionOptions(databases.command("repair"), "for the repair", DAY_MS)
     .description(
       "rebuild the indexes of a database that is broken on all nodes, and apply its saved writes",
     )
