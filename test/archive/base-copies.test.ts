@@ -115,3 +115,14 @@ test("a copy whose only database is damaged is not published, and is reported un
   await cluster.pass(5_000);
   expect(node.problems).toBe("");
 });
+
+test("a node leaves another node more time for the first copy of a large database", async () => {
+  cluster = await ArchivingCluster.open(3, () => new MemoryStore());
+  cluster.write("CREATE TABLE t (a)");
+  const second = cluster.node(3);
+  second.databaseBytes = 500e6;
+  await cluster.pass(80_000, [second]);
+  expect(await cluster.bases()).toEqual([]);
+  await cluster.pass(40_000, [second]);
+  expect(await cluster.bases()).toHaveLength(1);
+});

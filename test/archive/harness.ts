@@ -110,6 +110,7 @@ export class ArchivingNode {
   store: FaultyStore;
   firstIndex = 1;
   applied = 0;
+  databaseBytes = 0;
   /** The log index at which the node last fetched another node's database. */
   originIndex = 0;
   /** The ids of the databases that are out of service on the node. */
@@ -225,6 +226,7 @@ export class ArchivingNode {
       term: this.#cluster.term,
       members,
       clusterId: CLUSTER,
+      databaseBytes: this.databaseBytes,
       unavailableReason: undefined,
       appliedIndex: this.applied,
       lastIndex: this.id === leader ? writer.log.length : this.applied,

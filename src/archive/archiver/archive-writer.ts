@@ -30,9 +30,10 @@ type Duty = { readonly kind: "ranked" } | { readonly kind: "takeover"; readonly 
 
 /**
  * How much longer each node waits than the node ranked before it, before making an urgently needed
- * base copy.
+ * base copy. With large databases, it waits as long as a copy takes at the given rate instead.
  */
 const URGENT_COPY_TAKEOVER_MS = 60_000;
+const COPY_BYTES_PER_MS = 5_000;
 /** The per-rank delay before a node makes the daily base copy. */
 const COPY_TAKEOVER_MS = 3_600_000;
 /** How long a takeover lasts before the node defers to the first-ranked node again. */
@@ -174,8 +175,9 @@ export class ArchiveWriter {
   #isOwnTurn(status: LocalStatus, nowMs: number): boolean {
     const { view, situation } = this.monitor;
     const rank = rankOf(status);
+    const urgentMs = Math.max(URGENT_COPY_TAKEOVER_MS, status.databaseBytes / COPY_BYTES_PER_MS);
     if (situation.kind === "needsCopy") {
-      return nowMs - situation.sinceMs >= situation.waitMs + rank * URGENT_COPY_TAKEOVER_MS;
+      return nowMs - situation.sinceMs >= situation.waitMs + rank * urgentMs;
     }
     if (situation.kind !== "continuing" || view.agreed === 0 || this.copyDueSinceMs === null)
       return false;
@@ -190,7 +192,7 @@ export class ArchiveWriter {
     // Another node may have an intact file where this node's last copy had a damaged one.
     const wasDamaged = base?.node === status.id && damagedIds(base).length > 0;
     const place = wasDamaged && status.members.length > 1 ? rank + 2 : rank;
-    const takeoverMs = this.monitor.hasNewEngine ? URGENT_COPY_TAKEOVER_MS : COPY_TAKEOVER_MS;
+    const takeoverMs = Math.max(urgentMs, this.monitor.hasNewEngine ? 0 : COPY_TAKEOVER_MS);
     return nowMs - this.copyDueSinceMs >= place * takeoverMs;
   }
 
