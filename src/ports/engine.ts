@@ -236,6 +236,8 @@ export interface WriterEvents {
   memoryUsed(bytes: number): void;
   /** Called periodically while the writer applies an entry that took `leaderMs` on its leader. */
   applying?(index: LogIndex, leaderMs: number): void;
+  /** Called periodically during a long commit or checkpoint, which the next request waits for. */
+  committing?(): void;
   /** Reports the total size of the database pages that hold data. Called about once a second. */
   spaceUsed(bytes: number): void;
   /**

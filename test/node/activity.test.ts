@@ -321,3 +321,12 @@ test.each([
   proposals.committed(2, () => 2);
   expect(answers).toEqual([]);
 });
+
+test("a write that waits for a long commit is not stopped, and the writer is not replaced", () => {
+  const { answers } = send({ timeoutMs: 600_000 });
+  for (let second = 0; second < 40; second += 1) {
+    clock.advance(1_000);
+    engine.writer.events.committing?.();
+  }
+  expect([answers, engine.writers.length]).toEqual([[], 1]);
+});

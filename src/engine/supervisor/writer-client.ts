@@ -20,7 +20,7 @@ import type { Configuration, Entry, EntryId, LogIndex } from "../../raft/entry.t
 import { alignedInterval } from "../../std/aligned-interval.ts";
 import { invariant } from "../../std/invariant.ts";
 import { encodeConfiguration } from "../../wire/configuration-codec.ts";
-import { ApplyLimit } from "../shared/ipc/apply-limit.ts";
+import { ApplyLimit, COMMITTING } from "../shared/ipc/apply-limit.ts";
 import type { NamedUsage } from "../shared/ipc/child-engines.ts";
 import { POKED } from "../shared/ipc/frames.ts";
 import {
@@ -294,6 +294,10 @@ export class WriterClient implements Writer {
     // During a job, the writer reports its time limit and since when that counts, instead of an
     // entry.
     const [index, limitMs, sinceMs] = applying;
+    if (limitMs === COMMITTING[1]) {
+      this.#cpu = null;
+      return this.#events.committing?.();
+    }
     const usedMs = hostMonotonicMs() - sinceMs;
     this.#timeLimit = index === 0 && limitMs > 0 ? { limitMs, usedMs } : undefined;
     if (this.#timeLimit !== undefined && this.busyMs > SLOW_CPU_MS && !this.#canInterrupt) {

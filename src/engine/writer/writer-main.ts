@@ -20,7 +20,7 @@ import { invariant } from "../../std/invariant.ts";
 import { decodeConfiguration } from "../../wire/configuration-codec.ts";
 import { isCall } from "../../wire/procedure-codec.ts";
 import type { FileSeal } from "../shared/data-dir/clean-shutdown-seal.ts";
-import type { Applying } from "../shared/ipc/apply-limit.ts";
+import { type Applying, COMMITTING } from "../shared/ipc/apply-limit.ts";
 import { ChildChannel } from "../shared/ipc/child-channel.ts";
 import type { JobWatch, WriterEngine } from "../shared/ipc/child-engines.ts";
 import {
@@ -56,6 +56,9 @@ const TRACE_MS = 10_000;
  * s.
  */
 const STOP_MS_MAX = 4_000;
+
+/** The calls that take as long as the earlier writes were large. */
+const COMMITS = new Set<number>([TO_WRITER.commit, TO_WRITER.checkpoint, TO_WRITER.checkFile]);
 
 interface Call {
   readonly type: number;
@@ -225,7 +228,10 @@ class WriterLoop {
   }
 
   run(call: Call): void {
+    const isCommit = COMMITS.has(call.type);
+    if (isCommit) this.#channel.setActivity(...COMMITTING);
     this.#run(call);
+    if (isCommit || call.type === TO_WRITER.apply) this.#channel.setActivity(0, 0, 0);
     // A repair can change main's settings.
     if (call.type !== TO_WRITER.execute) this.#sendSettings();
     this.#sendHealth();
@@ -251,6 +257,7 @@ class WriterLoop {
         this.#sendSettings();
         this.#sendTables();
         channel.send(FROM_WRITER.applied, 0, ...encodeApplied(last, mismatch));
+        channel.setActivity(...COMMITTING);
         return this.#checkpoints.ifDue();
       }
       case TO_WRITER.commit: {

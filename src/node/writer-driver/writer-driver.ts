@@ -392,6 +392,7 @@ export class WriterDriver {
       }),
       memoryUsed: ifCurrent((bytes) => this.leader.checkMemory(bytes)),
       applying: ifCurrent((index, leaderMs) => this.#follower.applying(index, leaderMs)),
+      committing: ifCurrent(() => this.leader.committing()),
       spaceUsed: ifCurrent((bytes) => events.spaceUsed(bytes)),
       proceduresLoaded: ifCurrent(() => this.leader.proceduresLoaded()),
       exited: ifCurrent((reason) => this.#exited(reason)),

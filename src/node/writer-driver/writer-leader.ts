@@ -395,6 +395,12 @@ export class WriterLeader {
     this.#headSinceMs = this.#clock.nowMs();
   }
 
+  /** Keeps the commit of a large write from counting against the request that waits for it. */
+  committing(): void {
+    this.#stop = null;
+    this.#headSinceMs = this.#clock.nowMs();
+  }
+
   advanceTime(timeMs: number): void {
     this.#timeMs = Math.max(this.#timeMs, timeMs);
   }

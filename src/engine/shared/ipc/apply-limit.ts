@@ -8,6 +8,9 @@
 /** The entry that the writer is applying. The index is 0 if there is none. */
 export type Applying = readonly [index: number, database: number, leaderMs: number];
 
+/** What the writer reports instead of an entry while it commits or checkpoints. */
+export const COMMITTING: Applying = [0, -1, 0];
+
 /** The CPU time that any entry may take. */
 const CPU_MS_MIN = 5_000;
 /** How much slower than the leader another machine may be. */
