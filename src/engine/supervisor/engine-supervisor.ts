@@ -289,6 +289,8 @@ export class EngineSupervisor implements Engine, Compactor {
       },
       changed: (what) => events.changed(what),
       memoryUsed: (bytes) => events.memoryUsed(bytes),
+      applying: (index, leaderMs) => events.applying?.(index, leaderMs),
+      committing: () => events.committing?.(),
       spaceUsed: (bytes) => events.spaceUsed(bytes),
       namedUsage: ({ diskBytes, largest = [], pinned, abandoned = [] }) => {
         this.#abandoned = [...abandoned];
