@@ -136,7 +136,7 @@ function proceduresText({ nodes }: ClusterStatus): string {
 }
 
 /** Explains the lag of the followers that are applying a long write, such as a migration. */
-export function longWritesText({ nodes }: ClusterStatus): string {
+function longWritesText({ nodes }: ClusterStatus): string {
   const seconds = (ms: number) => `${Math.ceil(ms / 1_000)} s`;
   const lines = nodes.map(({ status }) => {
     if (status?.longWrite === undefined) return "";
