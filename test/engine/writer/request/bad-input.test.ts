@@ -227,6 +227,7 @@ describe("limits", () => {
         ),
         "parameters",
       ],
+      [encodeBatch([{ sql: `SELECT ?${",?".repeat(32_766)}` }], UNBOUNDED), "parameters"],
     ];
     for (const [batch, limit] of cases) {
       const failure = failureOf(leader.execute(batch));
