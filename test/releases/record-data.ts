@@ -64,6 +64,11 @@ async function writeRows(cluster: TestCluster, db: Database): Promise<void> {
       { locking },
     );
   }
+  // This transaction is logged as a chain of parts.
+  await db.transaction(async (tx) => {
+    const insert = tx.prepare("INSERT INTO value VALUES (length(?))");
+    for (let at = 0; at < 4; at += 1) await insert.run("x".repeat(600_000 + at));
+  });
   await db.exec(`
     PRAGMA foreign_keys = OFF;
     DELETE FROM country;
