@@ -580,6 +580,8 @@ test("a status response survives a round trip", () => {
     problems: [{ code: "A", severity: "warning", message: "b", fix: "c", runbook: "d" }],
     usage: undefined,
     extensions: "vec 00",
+    copying: "sending a snapshot",
+    longWrite: { index: 3, leaderMs: 9_000, elapsedMs: 2_000 },
   };
   expect(StatusResponseCodec.decode(StatusResponseCodec.encode(status))).toStrictEqual(status);
   expect(() => StatusResponseCodec.decode(Buffer.from([0xff]))).toThrow(BalsaError);

@@ -16,7 +16,6 @@ import { basename } from "node:path";
 import Database from "better-sqlite3";
 import { describe, expect, test, vi } from "vitest";
 import { inspectFile } from "../../../../src/engine/shared/content/whole-file.ts";
-import { copyOne } from "../../../../src/engine/shared/copies/copy-databases.ts";
 import { FileSeal } from "../../../../src/engine/shared/data-dir/clean-shutdown-seal.ts";
 import { catalogOf } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
@@ -36,7 +35,6 @@ import {
   faultsOf,
   filesOf,
   leaderWith,
-  load,
   on,
   readersOf,
   recover,
@@ -386,15 +384,14 @@ describe("faults", () => {
     expect(faultsOf(leader.core)).toMatch(/^a: another program wrote/);
   });
 
-  test("a load is refused unless the other nodes have space for its file", async () => {
-    const leader = leaderWith("a");
-    leader.script("INSERT INTO t VALUES (zeroblob(3e6))", on("a"));
+  test("a part of an upload is refused unless the other nodes have space for it", () => {
+    const leader = leaderWith();
+    change(leader, "create", "_s");
+    leader.script("CREATE TABLE part (position, data)", on("_s"));
     leader.commit();
-    const copy = freshPath();
-    await copyOne(leader.path, "a", copy);
-    leader.core.space.setLimit({ bytes: 66 * 1024 * 1024, reason: "node 2 is full" });
-    expect(change(leader, "create", "empty").kind).toBe("proposal");
-    expect(failureOf(load(leader, "create", "b", readFileSync(copy))).code).toBe("NO_SPACE");
+    leader.core.space.setLimit({ bytes: 1024 * 1024, reason: "node 2 is full" });
+    const part = [0, Buffer.alloc(3e6)];
+    expect(leader.fail("INSERT INTO part VALUES (?, ?)", part, on("_s")).code).toBe("NO_SPACE");
   });
 
   test("a clean shutdown syncs and seals all files", () => {
