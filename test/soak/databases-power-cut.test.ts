@@ -1,6 +1,6 @@
 /**
  * Tests power cuts with named databases. Each file loses a different part of its commits, and the
- * log is cut meanwhile.
+ * log is compacted between the cuts.
  */
 
 import { afterEach, expect, test } from "vitest";

@@ -1,6 +1,6 @@
 /**
  * Reclaims the free space in this node's databases. Log replication continues, but no entries are
- * applied meanwhile.
+ * applied during the vacuum.
  */
 
 import type { Failure } from "../../model/errors.ts";

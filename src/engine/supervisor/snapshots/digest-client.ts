@@ -157,7 +157,7 @@ export class RoundReader implements RunningDigest {
       for (const file of files) {
         const max = file.isTenant ? TENANT_WAL_BYTES_MAX : WAL_BYTES_MAX;
         if (!this.#covers(file) || walBytes(file) <= Math.max(max, file.walBytesAtStart)) continue;
-        worker.abandon(`the WAL of database "${file.name}" grew beyond ${max / MIB} MiB meanwhile`);
+        worker.abandon(`the WAL of database "${file.name}" grew beyond ${max / MIB} MiB`);
       }
     }, WAL_CHECK_MS);
     return job.finally(() => clearInterval(timer));

@@ -71,7 +71,7 @@ function readRound(leader: TestLeader, { deep = false, opened = () => {}, replac
   });
 }
 
-test("a database's WAL can be reset as soon as it has been read, while the round goes on", () => {
+test("a database's WAL can be reset as soon as it has been read, before the round ends", () => {
   const leader = leaderWith("a", "b");
   const snapshot = new ContentSnapshot(leader.path, []);
   onTestFinished(() => snapshot.close());
@@ -114,7 +114,7 @@ test("a read is abandoned before a tenant's WAL reaches its limit, and the next 
   expect(await readRound(leader, { replace })).toMatchObject({
     tables: ["(catalog)", "(schema)", "slow/(schema)"],
     unchecked: [
-      'database "slow" was not checked: the WAL of database "tenant" grew beyond 128 MiB meanwhile',
+      'database "slow" was not checked: the WAL of database "tenant" grew beyond 128 MiB',
     ],
     next: idOf(leader, "other"),
   });
