@@ -178,6 +178,26 @@ describe("leadership handover", () => {
     expect(calls).toContain("alone");
   });
 
+  test.for([
+    ["until they end", 300, true],
+    ["for a second at most", 999, false],
+  ] as const)("the removal of a node waits for open transactions %s", ([, ms, ends]) => {
+    clock.advance(5_000);
+    [calls.length, abortedAtMs] = [0, null];
+    const membership = { change: () => calls.push("change") };
+    const parts = { environment: clock.environment, handover, membership, refusal: () => null };
+    const steps = [{ kind: "remove", id: 2, address: "", learner: false }] as const;
+    new AdminRequests(parts as unknown as AdminRequestsParts).changeMembers(
+      { steps: [...steps], timeoutMs: 10_000 },
+      { done: () => {}, failed: () => {} },
+    );
+    clock.advance(ms);
+    expect(calls).toEqual([]);
+    if (ends) drained.at(-1)?.();
+    clock.advance(5);
+    expect([calls, abortedAtMs]).toEqual([["resume", "change"], null]);
+  });
+
   test("a shutdown that interrupts a transfer does not resume the writes", () => {
     clock.advance(5_000);
     handover.to(2, 10_000, (end) => calls.push(end));

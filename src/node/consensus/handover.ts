@@ -110,6 +110,24 @@ export class Handover {
     });
   }
 
+  /**
+   * Lets the open transactions finish as before a handover, but remains the leader, and does not
+   * abort those that take longer.
+   */
+  finishTransactions(done: () => void): void {
+    const { environment, writer } = this.#parts;
+    if (this.isInProgress) return environment.defer(done);
+    const resume = () => {
+      if (!this.isInProgress) writer.resumeExecuting();
+      done();
+    };
+    this.#done = resume;
+    this.#timers = [environment.after(DRAIN_MS_MAX, () => this.#end("late"))];
+    writer.drain(() => {
+      if (this.#done === resume) this.#end("none");
+    });
+  }
+
   /** @param ms the limit for the whole handover, of which the election may take `electionMs` */
   #begin(target: NodeId, ms: number, done: (end: HandoverEnd) => void, electionMs = ms): void {
     const { environment, writer, raft } = this.#parts;

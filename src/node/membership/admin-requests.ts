@@ -59,6 +59,14 @@ export class AdminRequests {
   }
 
   changeMembers(call: ChangeMembersRequest, sink: ChangeSink): void {
+    const { handover, refusal } = this.#parts;
+    // A removal revokes the node's access, so transactions that pass through it must finish first.
+    if (refusal() === null && call.steps.some(({ kind }) => kind === "remove"))
+      handover.finishTransactions(() => this.#change(call, sink));
+    else this.#change(call, sink);
+  }
+
+  #change(call: ChangeMembersRequest, sink: ChangeSink): void {
     const { environment, membership, refusal } = this.#parts;
     const error = refusal();
     if (error === null) membership.change(call, sink);
