@@ -58,6 +58,8 @@ const NOTE_OR_BACKUP = /(?<!\.sql)\.(?:md|txt|json)$|\.(?:bak|orig)$|~$/i;
 /** The ordered list of migrations that Drizzle wrote before 1.0. */
 const JOURNAL = "meta/_journal.json";
 const BREAKPOINT = /^--> statement-breakpoint/gm;
+/** Bounds the search for merged files, whose cost is quadratic in the number of statements. */
+const HASHED_BYTES_MAX = 4_000_000;
 const UNLISTED = `is not in ${JOURNAL}, so Drizzle never runs it: remove it, or use drizzle-kit generate --custom`;
 
 /** @throws BalsaError INVALID_ARGUMENT if the folder or one of its migrations cannot be read */
@@ -236,10 +238,29 @@ async function readJournal(path: string): Promise<Map<string, number>> {
 }
 
 function checksumOf(sql: string): string {
-  const hash = createHash("sha256");
-  for (const { text, tokens } of splitStatements(sql)) {
-    for (const { start, end } of tokens) hash.update(text.slice(start, end)).update("\0");
-    hash.update("\0");
+  return createHash("sha256").update(normalizedStatements(sql).join("")).digest("hex");
+}
+
+/**
+ * Returns the checksums of the files that could have been merged into this one: those of its runs
+ * of consecutive statements. In a very long file, only the runs that begin near its start count.
+ */
+export function checksumsOfParts({ sql }: Migration): Set<string> {
+  const statements = normalizedStatements(sql);
+  const checksums = new Set<string>();
+  for (let first = 0, bytes = 0; first < statements.length && bytes < HASHED_BYTES_MAX; first++) {
+    const hash = createHash("sha256");
+    for (const statement of statements.slice(first)) {
+      checksums.add(hash.update(statement).copy().digest("hex"));
+      bytes += statement.length;
+    }
   }
-  return hash.digest("hex");
+  return checksums;
+}
+
+function normalizedStatements(sql: string): string[] {
+  return splitStatements(sql).map(
+    ({ text, tokens }) =>
+      `${tokens.map(({ start, end }) => `${text.slice(start, end)}\0`).join("")}\0`,
+  );
 }

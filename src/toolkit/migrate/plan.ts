@@ -14,7 +14,7 @@ import {
   type ToolRow,
   toolStatements,
 } from "./history.ts";
-import type { Migration, MigrationFolder } from "./migration-files.ts";
+import { checksumsOfParts, type Migration, type MigrationFolder } from "./migration-files.ts";
 import { Schema } from "./statements.ts";
 
 /** The baseline of a database that has none of the migrations. */
@@ -272,13 +272,14 @@ export class Plan {
     if (tool?.kind === "drizzle-journal" && tool.time <= newest)
       return `Drizzle skips ${path}, because it has applied a newer migration`;
     const gone = this.#missingAt(migration);
+    const parts = this.#missing.length > 0 ? checksumsOfParts(migration) : null;
     const hasLabel = (record: MigrationRecord) => record.name.includes(labelOf(name) || name);
     // Deleting the newest migration and adding another is common. A record without a checksum is of
     // a refused file, which may have been converted.
     const former =
       gone.findLast((each) => gone.length > 1 || !isLater(name, each.name) || !each.checksum) ??
       gone.find((each) => labelOf(name) !== "" && labelOf(each.name) === labelOf(name)) ??
-      this.#missing.find((each) => !each.checksum && hasLabel(each));
+      this.#missing.find((each) => (each.checksum ? parts?.has(each.checksum) : hasLabel(each)));
     if (former === undefined) return null;
     return `${path} may replace ${former.name}, which is applied and no longer in the folder`;
   }

@@ -325,6 +325,16 @@ describe("history", () => {
     await expect(pending(history)).rejects.toThrow("may replace 1_a");
   });
 
+  test.for([
+    ["a second squash", "4_again", (a: string, b: string) => `${a};\n${b}`],
+    ["a merge into a new file", "9_other", (_: string, b: string) => `SELECT 1; ${b}; SELECT 2;`],
+  ] as const)("%s does not run deleted migrations again", async ([, name, merge]) => {
+    const [a, b] = ["UPDATE t SET n = n + 1", "UPDATE t SET n = 2 * n; DELETE FROM u"];
+    const history = await historyOf({ "2_a.sql": a, "3_b.sql": b, ...named("1_squashed.sql") });
+    write({ ...named("1_squashed.sql"), [`${name}.sql`]: merge(a, b) });
+    await expect(pending(history)).rejects.toThrow(`${name}.sql may replace`);
+  });
+
   test("new files run after a squash, and after the oldest files or the newest one were deleted", async () => {
     const history = await historyOf(named("7_a.sql", "8_b.sql", "1_squashed.sql", "2_c.sql"));
     for (const kept of ["1_squashed.sql", "2_c.sql"]) {
