@@ -10,6 +10,12 @@ import { openDatabaseFile } from "../shared/sqlite/database-file.ts";
 /** The header of the WAL index may be locked briefly. */
 const BUSY_TIMEOUT_MS = 1000;
 
+/** A pass waits up to 200 ms for readers that pin 64 MiB. */
+const MANY_PAGES = 16_384;
+const ATTEMPTS = 20;
+const PAUSE_MS = 10;
+const PAUSE = new Int32Array(new SharedArrayBuffer(4));
+
 const PRAGMAS = [
   // Sync the WAL before its pages are copied, so that it can repair the file after a power cut.
   "synchronous = NORMAL",
@@ -40,6 +46,12 @@ export function identifyFiles(path: string): string {
   return inodes.join(" ");
 }
 
+/** Runs the checkpoint, and returns the number of pages that readers have kept it from copying. */
+function heldPages(copy: CopyStatement): number {
+  const [busy, log, copied] = copy.get() ?? [1, 0, 0];
+  return busy === 0 ? log - copied : 0;
+}
+
 export class WalCopy {
   readonly #path: string;
   readonly #files: string;
@@ -66,10 +78,15 @@ export class WalCopy {
   pass(): number {
     try {
       this.#copy ??= this.#open();
-      const [busy, log, copied] = this.#copy.get() ?? [1, 0, 0];
+      let held = heldPages(this.#copy);
+      // A short read must not leave a large commit for the writer to copy.
+      for (let attempt = 1; held >= MANY_PAGES && attempt < ATTEMPTS; attempt += 1) {
+        Atomics.wait(PAUSE, 0, 0, PAUSE_MS);
+        held = heldPages(this.#copy);
+      }
       // SQLite syncs only if nothing was written during the copy.
       fdatasyncSync(this.#file as number);
-      return busy === 0 ? log - copied : 0;
+      return held;
     } catch (error) {
       this.close();
       throw error;

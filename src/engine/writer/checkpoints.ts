@@ -39,8 +39,9 @@ const SHORT_PART = 1 / 64;
 const PASSES_MAX = 2;
 /** After a failure, the writer copies the WAL itself for this long. */
 const ALONE_MS = 60_000;
-/** The time limit for a pass, which is far more than a healthy disk needs for the whole WAL. */
+/** The time limit for a pass, in addition to the time that the WAL takes on a very slow disk. */
 const PASS_MS_MAX = 300_000;
+const SLOW_DISK_BYTES_PER_MS = 1_000;
 
 export interface CheckpointsParts {
   readonly engine: Pick<WriterEngine, "walSize" | "checkpoint" | "state" | "space" | "hasUnsynced">;
@@ -86,6 +87,11 @@ export class Checkpoints {
     this.ifDiskIsTight();
     const size = this.#readSize();
     const copier = this.#copierNow();
+    const { walBytesMax } = this.#parts;
+    // One large commit, such as a migration's, does not mean that the writer outruns the copying.
+    const isLarge = size.uncopied >= this.#boundBytes + walBytesMax;
+    if (isLarge && copier !== null && !this.#isCopying && this.#passes === 0)
+      this.#boundBytes = size.uncopied + walBytesMax;
     const isOver = size.uncopied >= this.#boundBytes;
     if (copier === null) {
       if (isOver || this.#isEarly(size.uncopied)) this.#attempt(0);
@@ -95,7 +101,7 @@ export class Checkpoints {
     if (this.#isCopying) this.#awaitPass(copier);
     if (isOver) return this.#attempt(0);
     const since = size.all - this.#attemptedAtBytes;
-    const isDue = since >= this.#parts.walBytesMax || this.#isEarly(since);
+    const isDue = since >= walBytesMax || this.#isEarly(since);
     if (isDue && (this.#isShort(size) || this.#passes >= PASSES_MAX)) return this.#attempt(0);
     if (isDue) this.#passes += 1;
     if (isDue || size.uncopied >= this.#heldBytes + this.#part(COPY_PART)) this.#begin(copier);
@@ -176,9 +182,9 @@ export class Checkpoints {
    */
   #awaitPass(copier: Copier): void {
     this.#parts.channel.flush();
-    if (!copier.wait(PASS_MS_MAX)) {
-      throw new EngineFault(`copying the WAL has taken longer than ${PASS_MS_MAX} ms`);
-    }
+    const msMax = PASS_MS_MAX + Math.round(this.#seenBytes / SLOW_DISK_BYTES_PER_MS);
+    if (!copier.wait(msMax))
+      throw new EngineFault(`copying the WAL has taken longer than ${msMax} ms`);
     this.#passed(copier);
   }
 

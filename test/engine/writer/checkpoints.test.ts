@@ -277,6 +277,22 @@ describe("a writer with a background checkpointer", () => {
     expect([copier.waited, bench.events]).toEqual([1, ["checkpointed own"]]);
   });
 
+  test("the writer keeps writing while a large commit is copied, until it has added the usual limit", () => {
+    const { bench, copier } = make();
+    bench.write(1_000);
+    bench.write(63);
+    expect([copier.begun, copier.waited, bench.attempts]).toEqual([1, 0, 0]);
+    expect(() => bench.write(1)).toThrow(EngineFault);
+  });
+
+  test("a second large commit makes the writer checkpoint, so that the WAL is reset", () => {
+    const { bench } = make();
+    bench.write(1_000);
+    bench.passEnds(0);
+    bench.write(1_100);
+    expect(bench.events).toEqual(["checkpointed own"]);
+  });
+
   test("the writer fails if the background copy never finishes", () => {
     const { bench } = make();
     bench.write(32);
