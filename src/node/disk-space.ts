@@ -143,7 +143,7 @@ export class DiskSpace {
     const problems = this.#spaceProblems();
     // Writes also wait while the log has no space for its next segment.
     if (raft.status().isStalled && !log.isFull) {
-      const message = `writes to ${dir} on node ${id} are not completing, so the node cannot vote, lead or acknowledge entries`;
+      const message = `writes to ${dir} on node ${id} are not completing, so the node cannot vote or acknowledge entries`;
       const fix =
         "check the disk or volume and any other processes that use it; the node resumes when its writes complete";
       problems.push(problem("DISK_STALLED", message, fix));

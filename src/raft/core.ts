@@ -64,6 +64,8 @@ export class Core {
    * True while a disk write has been pending for so long that this node should not lead (trap D1).
    */
   isStalled = false;
+  /** True once that write has been pending for so long that the disk is not merely overloaded. */
+  isHung = false;
   /** Whether this node may campaign, according to its last `eligible` input. */
   isEligible = true;
   /** True while the state machine's condition prevents this node from leading. */

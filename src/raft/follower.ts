@@ -54,7 +54,7 @@ export function onHeartbeat(core: Core, message: Heartbeat): void {
   if (!isForPredecessor) core.commitTo(message.leaderCommit);
   // This node cannot store entries right now. Responding could prop up a leader that is unable to
   // commit (trap D1).
-  if (core.isStalled) return;
+  if (core.isHung) return;
   core.send.push({
     kind: "HeartbeatResult",
     from: core.id,
@@ -73,7 +73,7 @@ export function onReceiving(core: Core, from: NodeId): void {
   // A lost packet may have stalled the message for longer than the election timeout.
   if (core.leader !== from) becomeFollower(core, core.currentTerm, from);
   core.electionElapsed = 0;
-  if (core.isStalled) return;
+  if (core.isHung) return;
   core.send.push({
     kind: "HeartbeatResult",
     from: core.id,

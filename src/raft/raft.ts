@@ -62,6 +62,8 @@ export class Raft {
   #persistedSeq = 0;
   /** The tick at which each pending write was requested; the oldest has seq #persistedSeq + 1. */
   readonly #requestedAtTicks: number[] = [];
+  /** For how long committed entries have been missing from this node's disk. */
+  #behindTicks = 0;
   /** The last hard state that was submitted for storage. */
   #requestedHardState: HardState;
   /** The status that was last reported in `changed`. */
@@ -307,15 +309,20 @@ export class Raft {
   }
 
   /**
-   * Steps down if a write has been pending for two election timeouts. Heartbeats do not touch the
-   * disk, so they would otherwise keep the other nodes from electing a leader that can commit (trap
-   * D1).
+   * Steps down if a write has been pending for two election timeouts while a majority has faster
+   * disks, or for ten. Heartbeats do not touch the disk, so they would otherwise keep the other
+   * nodes from electing a leader that can commit (trap D1). A large write can overload every disk
+   * at once, and an election would then only add to the wait (trap D2).
    */
   #watchDisk(): void {
     const core = this.#core;
-    const oldest = this.#requestedAtTicks[0] ?? core.ticks;
-    core.isStalled = core.ticks - oldest >= 2 * core.options.electionTicks;
-    if (core.isStalled && core.leadership !== null) stepDown(core, core.leadership);
+    const { electionTicks } = core.options;
+    const pendingTicks = core.ticks - (this.#requestedAtTicks[0] ?? core.ticks);
+    core.isStalled = pendingTicks >= 2 * electionTicks;
+    core.isHung = pendingTicks >= 10 * electionTicks;
+    this.#behindTicks = core.commitIndex > core.log.stableIndex ? this.#behindTicks + 1 : 0;
+    const isSlowest = core.isStalled && this.#behindTicks >= electionTicks;
+    if ((core.isHung || isSlowest) && core.leadership !== null) stepDown(core, core.leadership);
   }
 
   #onPersisted(seq: number, last: EntryId, term: number): void {

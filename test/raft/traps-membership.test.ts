@@ -256,6 +256,7 @@ test("D1: a leader with a stalled disk steps down, and campaigns again once a wr
   };
   subject.raft.propose([new Uint8Array(1)]);
   subject.take();
+  for (const from of [2, 3]) subject.receive(appended({ term, from, index: subject.status.lastIndex }));
   live(19);
   expect(subject.status).toMatchObject({ role: "leader", isStalled: false });
   subject.sent.length = 0;
@@ -270,6 +271,22 @@ test("D1: a leader with a stalled disk steps down, and campaigns again once a wr
   expect(subject.status.isStalled).toBe(false);
   subject.raft.step({ kind: "campaign" });
   expect(subject.status.role).toBe("candidate");
+});
+
+test("D1, D2: a leader steps down only after ten election timeouts if all disks are stalled", () => {
+  const subject = aSettledLeader();
+  const { currentTerm: term } = subject.status;
+  subject.raft.propose([new Uint8Array(1)]);
+  subject.take();
+  for (let tick = 0; tick < 100; tick += 1) {
+    expect(subject.status.role).toBe("leader");
+    for (const from of [2, 3]) subject.receive(heartbeatResult({ term, from }));
+    // The other disks recover only a moment earlier.
+    if (tick === 95)
+      for (const from of [2, 3]) subject.receive(appended({ term, from, index: subject.status.lastIndex }));
+    subject.tick().take();
+  }
+  expect(subject.status.role).toBe("follower");
 });
 
 test("D1: a leader does not step down if its writes are merely slow", () => {
@@ -297,7 +314,7 @@ test("D1: a candidate with a stalled disk does not become the leader on other no
   expect(subject.status.isStalled).toBe(true);
 });
 
-test("D1: a follower with a stalled disk does not respond to heartbeats until a write completes", () => {
+test("D1: a follower with a hung disk does not respond to heartbeats until a write completes", () => {
   const subject = new Subject({ term: 5 });
   const answers = () => {
     subject.sent.length = 0;
@@ -305,7 +322,7 @@ test("D1: a follower with a stalled disk does not respond to heartbeats until a 
     return ofKind(subject.sent, "HeartbeatResult").length;
   };
   subject.receive(append({ term: 6, entries: entriesOf(6) })).take();
-  for (let tick = 0; tick < 20; tick += 1) {
+  for (let tick = 0; tick < 100; tick += 1) {
     expect(answers()).toBe(1);
     subject.tick();
   }

@@ -101,13 +101,25 @@ static _Thread_local struct {
   int was_disk_full;
 } files;
 
+/*
+ * A database file, and a WAL beyond its usual size, is synced after this many bytes. One large sync
+ * at the end would delay the writes of the Raft log.
+ */
+#define SYNC_BYTES (32 << 20)
+#define USUAL_WAL_BYTES (128 << 20)
+
 /* Stored behind the file of the wrapped VFS, whose pMethods points here. */
 typedef struct {
   sqlite3_io_methods methods;
   const sqlite3_io_methods *wrapped;
+  /* Zero for a database file, which has no limit. */
   int kind;
   /* This file's part of temporary_bytes. */
   sqlite3_int64 bytes;
+  /* The flags that the file was opened with. */
+  int flags;
+  /* The bytes that count towards the next sync. */
+  int unsynced_bytes;
 } LimitedFile;
 
 static sqlite3_vfs *wrapped_vfs;
@@ -122,8 +134,11 @@ static int write_limited(sqlite3_file *file, const void *data, int length, sqlit
   }
   if (bytes_max == 0 || (limited->kind == TEMPORARY ? files.temporary_bytes : end) <= bytes_max) {
     const int status = limited->wrapped->xWrite(file, data, length, offset);
-    if (status == SQLITE_FULL) files.was_disk_full = 1;
-    return status;
+    if (status == SQLITE_FULL && limited->kind != 0) files.was_disk_full = 1;
+    if (limited->kind == 0 || ((limited->flags & SQLITE_OPEN_WAL) && end > USUAL_WAL_BYTES)) limited->unsynced_bytes += length;
+    if (status != SQLITE_OK || limited->unsynced_bytes < SYNC_BYTES) return status;
+    limited->unsynced_bytes = 0;
+    return limited->wrapped->xSync(file, SQLITE_SYNC_NORMAL | SQLITE_SYNC_DATAONLY);
   }
   files.exceeded = limited->kind;
   return SQLITE_FULL;
@@ -138,12 +153,13 @@ static int close_limited(sqlite3_file *file) {
 
 static int open_limited(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *flags_out) {
   const int status = wrapped_vfs->xOpen(wrapped_vfs, name, file, flags, flags_out);
-  if (status != SQLITE_OK || !(flags & (SQLITE_OPEN_WAL | SQLITE_OPEN_DELETEONCLOSE))) return status;
+  if (status != SQLITE_OK || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL | SQLITE_OPEN_DELETEONCLOSE))) return status;
   LimitedFile *limited = (LimitedFile *)((char *)file + limited_vfs.szOsFile) - 1;
-  const int kind = flags & (SQLITE_OPEN_WAL | SQLITE_OPEN_SUBJOURNAL) ? JOURNAL : TEMPORARY;
-  *limited = (LimitedFile){*file->pMethods, file->pMethods, kind, 0};
+  int kind = flags & SQLITE_OPEN_DELETEONCLOSE ? TEMPORARY : 0;
+  if (flags & (SQLITE_OPEN_WAL | SQLITE_OPEN_SUBJOURNAL)) kind = JOURNAL;
+  *limited = (LimitedFile){*file->pMethods, file->pMethods, kind, 0, flags, 0};
   /* With a later version, the sorter would allocate disk space without writing. */
-  limited->methods.iVersion = 1;
+  if (kind != 0) limited->methods.iVersion = 1;
   limited->methods.xWrite = write_limited;
   limited->methods.xClose = close_limited;
   file->pMethods = &limited->methods;
