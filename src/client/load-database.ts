@@ -84,6 +84,9 @@ const MIB = 1024 * 1024;
 const CHECKED_BYTES_MIN = 16 * MIB;
 /** About how much of an upload the log retains. */
 const LOG_BYTES = 256 * MIB;
+/** An upload runs at most a quarter of the default `--archive-hold-bytes` ahead of the archive. */
+const UNARCHIVED_BYTES_MAX = 1024 * MIB;
+const MARK_BYTES = 16 * MIB;
 /** How long a node may take to measure its disk. */
 const MEASURE_MS = 200;
 /** A node's work on a copy extends the deadline of only this many attempts, since all may fail. */
@@ -124,6 +127,9 @@ export class FileUpload implements FileSink {
   readonly #stored = new Map<number, string>();
   #digest = "";
   #bytes = 0;
+  #sentBytes = 0;
+  /** A log index for every MARK_BYTES that may not be archived yet, or null without an archive. */
+  #marks: number[] | null = [];
   hasFailed = false;
   readonly #beganMs = performance.now();
   #writtenMs = 0;
@@ -177,13 +183,33 @@ export class FileUpload implements FileSink {
     if (this.#stored.get(offset) === hash) return;
     try {
       if (this.#stored.size === 0) await this.#prepare(bytes);
-      await this.#run(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
+      const index = await this.#run(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
+      await this.#awaitArchive(index, part.length);
     } catch (error) {
       this.hasFailed = true;
       throw error;
     }
     this.#stored.set(offset, hash);
     this.#digest = nextUploadDigest(this.#digest, offset, hash);
+  }
+
+  /** Slows the upload to the archive's rate, because the log retains only so much for it. */
+  async #awaitArchive(index: number, bytes: number): Promise<void> {
+    this.#sentBytes += bytes;
+    if (this.#marks === null || this.#sentBytes < MARK_BYTES) return;
+    this.#sentBytes = 0;
+    if (this.#marks.push(index) * MARK_BYTES <= UNARCHIVED_BYTES_MAX) return;
+    const options = { ...this.#options, deadlineMs: PATIENCE_MS_MAX };
+    for (const oldest = this.#marks.shift() ?? 0; this.#marks !== null; ) {
+      try {
+        return await this.#client.archived(oldest, options);
+      } catch (error) {
+        if (!(error instanceof BalsaError)) throw error;
+        if (error.code === "REFUSED" || error.code === "PERMISSION_DENIED") this.#marks = null;
+        // Otherwise a node has answered that its archive works, but is still behind.
+        else if (error.facts["last"] !== "DEADLINE_EXCEEDED") throw error;
+      }
+    }
   }
 
   async #prepare(bytes: number): Promise<void> {
@@ -224,14 +250,16 @@ export class FileUpload implements FileSink {
     await this.#client.write(drop, { ...this.#options, signal: undefined }).catch(() => {});
   }
 
-  async #run(sql: string, ...args: (number | Uint8Array)[]): Promise<void> {
+  /** @returns the log index of the write */
+  async #run(sql: string, ...args: (number | Uint8Array)[]): Promise<number> {
     const patienceMs = Math.min(Math.round(performance.now() - this.#beganMs), PATIENCE_MS_MAX);
-    await new Statement(this.#client, sql, {
+    const { index } = await new Statement(this.#client, sql, {
       ...this.#options,
       deadlineMs: Math.max(this.#options.deadlineMs, patienceMs),
       writeOptions: { database: this.#staging },
     }).run(...args);
     this.#writtenMs = performance.now();
+    return index;
   }
 }
 

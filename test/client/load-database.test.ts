@@ -1,7 +1,8 @@
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import type { Client } from "../../src/client/client.ts";
 import { FileUpload } from "../../src/client/load-database.ts";
 import type { ResolvedCallOptions } from "../../src/client/options.ts";
+import { Statement } from "../../src/client/statement.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 
 const GIB = 2 ** 30;
@@ -35,4 +36,30 @@ test.each([
   };
   const loaded = uploadTo({ write }).load({ verb: "create", name: "a" }, 0);
   expect(await loaded.then(() => "loaded").catch(({ message }) => message)).toBe(outcome);
+});
+
+const behind = (last: string) => new BalsaError("DEADLINE_EXCEEDED", last, { facts: { last } });
+
+test.each([
+  ["waits for a slow archive", behind("DEADLINE_EXCEEDED"), [1, 1, 2]],
+  ["fails if the archive cannot be written", behind("UNAVAILABLE"), [1, "UNAVAILABLE"]],
+  ["continues without an archive", new BalsaError("REFUSED", "no archive"), [1]],
+])("an upload that is 1 GiB ahead %s", async (_, error, expected) => {
+  let index = 0;
+  const run = vi.spyOn(Statement.prototype, "run");
+  run.mockImplementation(async () => ({ index: ++index }) as never);
+  onTestFinished(() => run.mockRestore());
+  const events: (number | string)[] = [];
+  const archived = async (oldest: number) => {
+    if (events.push(oldest) === 1) throw error;
+  };
+  const upload = uploadTo({ archived });
+  const part = Object.defineProperty(new Uint8Array(1), "length", { value: GIB / 64 });
+  const write = async () => {
+    for (let at = 0; at < 66; at += 1) await upload.write(part, at, 0);
+  };
+  vi.spyOn(upload, "begin").mockResolvedValue();
+  vi.spyOn(upload, "drop").mockResolvedValue();
+  await write().catch(({ message }) => events.push(message));
+  expect(events).toEqual(expected);
 });
