@@ -46,12 +46,14 @@ export interface CopyRequest {
   readonly to: string;
   /** The path for the hashes of the copy's pages. */
   readonly hashes: string;
+  /** The free space that another copy in progress still needs. */
+  readonly reservedBytes?: number;
 }
 
 /** Makes a copy for another node, an export or the archive. */
 export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
-  const { path, database, to, hashes } = request;
-  await requireSpace(dirname(to), copyBytes(path, database));
+  const { path, database, to, hashes, reservedBytes = 0 } = request;
+  await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
   const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
   return describe(at, to, hashes);
 }

@@ -28,8 +28,9 @@ import type {
   SnapshotManifest,
 } from "../../../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../../raft/entry.ts";
-import { PRIVATE_FILE, syncPath, writeFully } from "../../../std/files.ts";
+import { fileSize, PRIVATE_FILE, syncPath, writeFully } from "../../../std/files.ts";
 import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../../wire/snapshot-sizes.ts";
+import type { CopyRequest } from "../../shared/copies/copy-databases.ts";
 import { requireSpace } from "../../shared/data-dir/copy-space.ts";
 import { type ApartFile, apartDirectory, holesIn, listApart } from "../../shared/data-dir/pack.ts";
 import type { SnapshotDirectory } from "../../shared/data-dir/snapshot-directory.ts";
@@ -90,8 +91,8 @@ export class ProcessSnapshotFiles
 {
   readonly #options: SnapshotFilesOptions;
   readonly #copies = new Set<Copy>();
-  /** The copy that is being written. Concurrent requests wait for it. */
-  #making: Promise<Copy> | null = null;
+  /** The copies that are being written, with their paths. */
+  readonly #making = new Map<Copy["database"], { path: string; copy: Promise<Copy> }>();
   readonly #tasks = new Set<ProcessFileWorker>();
   #digests = 0;
   #idle: (() => void)[] = [];
@@ -115,7 +116,7 @@ export class ProcessSnapshotFiles
   }
 
   get copying(): string | null {
-    if (this.#making !== null) return "making a copy";
+    if (this.#making.size > 0) return "making a copy";
     if (this.#tasks.size > 0) return this.#isCompacting ? "compacting" : "checking a copy";
     return [...this.#copies].some(({ users }) => users > 0) ? "sending a copy" : null;
   }
@@ -141,15 +142,25 @@ export class ProcessSnapshotFiles
       if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
     }
     for (const copy of current) if (copy.manifest.index >= atLeast) return this.#use(copy);
-    if (this.#making !== null) {
-      // Each earlier request makes at most one copy, so this recursion ends.
-      await this.#making.catch(() => undefined);
-      return this.#offer(atLeast, id, database);
+    const [other] = this.#making.values();
+    const inUse = [...this.#copies].filter(({ users }) => users > 0).length + this.#making.size;
+    if (other === undefined || (inUse < COPIES_MAX && !this.#making.has(database))) {
+      // A small copy need not wait for a large one, if the disk has room for the rest of that too.
+      const reservedBytes = other ? this.#options.databaseBytes() - fileSize(other.path) : 0;
+      const path = this.#options.directory.outgoing(++this.#copyNumber);
+      const copy = this.#make({ database, to: path, reservedBytes: Math.max(0, reservedBytes) });
+      this.#making.set(database, { path, copy });
+      try {
+        return this.#use(await copy);
+      } catch (error) {
+        if (other === undefined) throw error;
+      } finally {
+        this.#making.delete(database);
+      }
     }
-    this.#making = this.#make(database).finally(() => {
-      this.#making = null;
-    });
-    return this.#use(await this.#making);
+    // Each earlier request makes at most one copy, so this recursion ends.
+    await other.copy.catch(() => undefined);
+    return this.#offer(atLeast, id, database);
   }
 
   offerChecked(id: number, done: Completion<OutgoingSnapshot>): void {
@@ -219,17 +230,16 @@ export class ProcessSnapshotFiles
     };
   }
 
-  async #make(database: Copy["database"]): Promise<Copy> {
+  async #make(wanted: Omit<CopyRequest, "path" | "hashes">): Promise<Copy> {
+    const { database, to: path } = wanted;
     const { directory, logger } = this.#options;
     await this.#dropUnused();
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
-    this.#copyNumber += 1;
-    const path = directory.outgoing(this.#copyNumber);
     const hashesPath = `${path}.hashes`;
     const startedAtMs = performance.now();
     try {
-      const request = { path: directory.database, database, to: path, hashes: hashesPath };
+      const request = { ...wanted, path: directory.database, hashes: hashesPath };
       const manifest = await this.#run("makeCopy", request);
       const file = await open(path, "r");
       const hashes = await open(hashesPath, "r");

@@ -12,6 +12,7 @@ import { ProcessSnapshotFiles } from "../../../../src/engine/supervisor/snapshot
 import { runJob } from "../../../../src/engine/worker/file-jobs.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../../../src/ports/snapshot.ts";
 import { completed } from "../../../../src/std/completed.ts";
+import { withResolvers } from "../../../../src/std/with-resolvers.ts";
 import { silent } from "../../../node/fakes.ts";
 import { freshPath } from "../../support/engine-harness.ts";
 import { contentsOf, install, leaderWith, on } from "../../support/named-harness.ts";
@@ -20,10 +21,10 @@ import { contentsOf, install, leaderWith, on } from "../../support/named-harness
 const LARGE_BYTES = 18e6;
 
 /** Returns a node's snapshot files, whose jobs run in this process. */
-function filesOf(mainPath: string) {
+function filesOf(mainPath: string, databaseBytes = 0, beforePack = async () => {}) {
   const directory = new SnapshotDirectory(dirname(mainPath));
   Object.defineProperty(directory, "database", { value: mainPath });
-  const used = { peakBytes: 0 };
+  const used = { peakBytes: 0, failures: 0 };
   const measure = () => {
     const names = readdirSync(directory.path, { recursive: true, encoding: "utf8" });
     const blocks = names.reduce(
@@ -35,15 +36,21 @@ function filesOf(mainPath: string) {
   const run = (events: ChildEvents) => ({
     send: async (_type: number, _id: number, payload: Uint8Array) => {
       const { name, input } = deserialize(payload);
-      const result = await runJob(name, input, []);
-      measure();
-      events.frame(FROM_FILE_WORKER.done, 0, serialize(result));
+      if (input.database === null) await beforePack();
+      try {
+        const result = await runJob(name, input, []);
+        measure();
+        events.frame(FROM_FILE_WORKER.done, 0, serialize(result));
+      } catch (error) {
+        events.frame(FROM_FILE_WORKER.failed, 0, serialize({ message: `${error}` }));
+        used.failures += 1;
+      }
     },
     kill: events.exited,
   });
   const supply = { run } as unknown as ChildSupply;
-  const options = { directory, supply, logger: silent, keepMs: 60_000, databaseBytes: () => 0 };
-  const files = new ProcessSnapshotFiles(options);
+  const options = { directory, supply, logger: silent, keepMs: 60_000 };
+  const files = new ProcessSnapshotFiles({ ...options, databaseBytes: () => databaseBytes });
   onTestFinished(() => new Promise<void>((done) => files.close(done)));
   return { files, used };
 }
@@ -69,4 +76,20 @@ test("large databases are copied, checked and sent without a second copy on the 
   writeFileSync(received, await completed<Uint8Array>((done) => read(0, manifest.bytes, done)));
   expect(await install(received, manifest)).toEqual([]);
   expect(contentsOf(received)).toEqual(contentsOf(leader.path));
+});
+
+test.for([
+  ["does not wait for a copy of all databases", 0, ["small", "all"]],
+  ["waits if the disk may have no room for both", 2 ** 50, ["all", "small"]],
+] as const)("the copy of a small database %s", async ([, databaseBytes, expected]) => {
+  const leader = leaderWith("main", "small");
+  leader.commit();
+  const pack = withResolvers<void>();
+  const { files, used } = filesOf(leader.path, databaseBytes, () => pack.promise);
+  const made: string[] = [];
+  files.offer(0, null, (error) => made.push(error?.message ?? "all"));
+  files.offerOne(0, "small", (error) => made.push(error?.message ?? "small"));
+  await expect.poll(() => made.length + used.failures).toBe(1);
+  pack.resolve();
+  await expect.poll(() => made).toEqual(expected);
 });
