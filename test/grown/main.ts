@@ -19,7 +19,7 @@ import { requireData, type Scene, STEPS, type Step } from "./steps.ts";
 const DISK_FACTOR = 16;
 /** It is the same for every size, because a node's memory must not grow with its databases. */
 const MEMORY_BYTES_MAX = 1e9;
-const SAMPLE_MS = 250;
+const SAMPLE_MS = 1_000;
 const COLUMNS = ["step", "took", "read wait", "write wait", "failed", "memory", "disk", "SQLite"];
 
 const print = (line: string) => process.stdout.write(`${line}\n`);
@@ -70,6 +70,7 @@ async function measure(scene: Scene, step: Step, plain: PlainTime | undefined): 
   const endMs = performance.now();
   await site.until("the load is served", () => load.isServedSince(endMs));
   clearInterval(sampling);
+  samples.push(site.usage());
   const { readMs, writeMs, failures } = load.takeFigures();
   const peak = (of: "memoryBytes" | "diskBytes") => Math.max(...samples.map((one) => one[of]));
   const { waitMsMax = Number.POSITIVE_INFINITY } = step;
@@ -81,7 +82,7 @@ async function measure(scene: Scene, step: Step, plain: PlainTime | undefined): 
     marked(`${failures.length}`, failures.length > 0 && step.waitMsMax !== undefined),
     marked(megabytes(peak("memoryBytes")), peak("memoryBytes") > MEMORY_BYTES_MAX),
     megabytes(peak("diskBytes")),
-    ...(plain ? [seconds(plain.changeMs), (writeMs / plain.changeMs).toFixed(1)] : ["", ""]),
+    ...(plain ? [seconds(plain.changeMs), seconds(writeMsMax)] : ["", ""]),
     failures.length > 0 ? `  ${[...new Set(failures)].join(", ")}` : "",
   ];
 }
@@ -98,7 +99,7 @@ async function operate(site: Site, shop: Shop, steps: [string, Step][]): Promise
   await using client = connect({ endpoints: site.endpoints });
   const scene = { site, shop, db, load: new Load(client, shop) };
   try {
-    row([...COLUMNS, "ratio"]);
+    row([...COLUMNS, "target"]);
     for (const [name, step] of steps) row([name, ...(await measure(scene, step, plain.get(step)))]);
   } finally {
     await scene.load.stop();

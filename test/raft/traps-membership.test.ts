@@ -256,7 +256,8 @@ test("D1: a leader with a stalled disk steps down, and campaigns again once a wr
   };
   subject.raft.propose([new Uint8Array(1)]);
   subject.take();
-  for (const from of [2, 3]) subject.receive(appended({ term, from, index: subject.status.lastIndex }));
+  for (const from of [2, 3])
+    subject.receive(appended({ term, from, index: subject.status.lastIndex }));
   live(19);
   expect(subject.status).toMatchObject({ role: "leader", isStalled: false });
   subject.sent.length = 0;
@@ -283,7 +284,8 @@ test("D1, D2: a leader steps down only after ten election timeouts if all disks 
     for (const from of [2, 3]) subject.receive(heartbeatResult({ term, from }));
     // The other disks recover only a moment earlier.
     if (tick === 95)
-      for (const from of [2, 3]) subject.receive(appended({ term, from, index: subject.status.lastIndex }));
+      for (const from of [2, 3])
+        subject.receive(appended({ term, from, index: subject.status.lastIndex }));
     subject.tick().take();
   }
   expect(subject.status.role).toBe("follower");
