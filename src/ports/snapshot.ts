@@ -38,8 +38,6 @@ export type Completion<T> = (error: Error | null, value: T | null) => void;
 export interface OutgoingSnapshot {
   readonly manifest: SnapshotManifest;
   read(offset: number, bytes: number, done: Completion<Uint8Array>): void;
-  /** Concatenated hashes of the pages of a chunk. */
-  pageHashes(chunk: number, done: Completion<Uint8Array>): void;
   /**
    * Must be called exactly once. The copy is kept for a while, so that an interrupted transfer can
    * resume.

@@ -2,13 +2,19 @@
  * Codec for snapshot transfers. Each message is a balsa.v1.SnapshotFrame preceded by its length.
  */
 
+import { createHash } from "node:crypto";
 import type { SnapshotManifest } from "../ports/snapshot.ts";
 import { decodeConfiguration, encodeConfiguration } from "./configuration-codec.ts";
 import { encodeFrame } from "./framing.ts";
 import { SnapshotFrameCodec } from "./generated/codecs.ts";
 import type { SnapshotFrame } from "./generated/messages.ts";
 import { malformed } from "./message-reader.ts";
-import { PAGES_IN_CHUNK, SNAPSHOT_CHUNK_BYTES } from "./snapshot-sizes.ts";
+import {
+  PAGE_HASH_BYTES,
+  PAGES_IN_CHUNK,
+  SNAPSHOT_CHUNK_BYTES,
+  SNAPSHOT_PAGE_BYTES,
+} from "./snapshot-sizes.ts";
 
 /** The first bytes of a snapshot connection, analogous to PEER_MAGIC. */
 export const SNAPSHOT_MAGIC: Buffer = Buffer.from("\0bsnap\r\n", "latin1");
@@ -57,4 +63,17 @@ function checkPages(pages: readonly number[]): void {
       throw malformed(`page ${page} is out of order or outside the chunk`);
     last = page;
   }
+}
+
+/** Hashes each page with a truncated SHA-1. The digest of the whole file detects collisions. */
+export function hashPages(chunk: Uint8Array): Buffer {
+  const count = Math.ceil(chunk.length / SNAPSHOT_PAGE_BYTES);
+  const hashes = Buffer.alloc(count * PAGE_HASH_BYTES);
+  for (let page = 0; page < count; page += 1) {
+    const from = page * SNAPSHOT_PAGE_BYTES;
+    const bytes = chunk.subarray(from, from + SNAPSHOT_PAGE_BYTES);
+    const hash = createHash("sha1").update(bytes).digest();
+    hash.copy(hashes, page * PAGE_HASH_BYTES, 0, PAGE_HASH_BYTES);
+  }
+  return hashes;
 }

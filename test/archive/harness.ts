@@ -316,13 +316,12 @@ export class ArchivingCluster {
     const path = `${this.writer.path}-copy${this.#copies}`;
     const copied = await this.makeCopy(this.writer.path, path);
     this.alterCopy(path);
-    const manifest = describe(copied, path, `${path}.hashes`);
+    const manifest = describe(copied, path);
     this.copyPaths.set(manifest.id, path);
     const bytes = readFileSync(path);
     return {
       manifest,
       read: (offset, count, done) => done(null, bytes.subarray(offset, offset + count)),
-      pageHashes: (_chunk, done) => done(null, new Uint8Array(0)),
       release() {},
     };
   }

@@ -90,12 +90,11 @@ class ArchiveWriter {
     this.#commit();
     this.#object = new LogObjectWriter(CLUSTER, 1);
     const path = join(this.#dir, "copy.db");
-    const manifest = describe(await packDatabases(this.#path, path), path, `${path}.hashes`);
+    const manifest = describe(await packDatabases(this.#path, path), path);
     const bytes = readFileSync(path);
     const copy: OutgoingSnapshot = {
       manifest,
       read: (offset, count, done) => done(null, bytes.subarray(offset, offset + count)),
-      pageHashes: (_chunk, done) => done(null, new Uint8Array(0)),
       release() {},
     };
     const own = {

@@ -83,15 +83,6 @@ class MemoryFiles implements SnapshotFiles {
         this.served += part.length;
         setImmediate(() => give(null, part));
       },
-      pageHashes: (chunk, give) => {
-        const hashes: Buffer[] = [];
-        const end = Math.min(bytes.length, (chunk + 1) * SNAPSHOT_CHUNK_BYTES);
-        for (let at = chunk * SNAPSHOT_CHUNK_BYTES; at < end; at += PAGE) {
-          const page = bytes.subarray(at, Math.min(end, at + PAGE));
-          hashes.push(createHash("sha1").update(page).digest().subarray(0, 8));
-        }
-        setImmediate(() => give(null, Buffer.concat(hashes)));
-      },
       release: () => {
         this.released += 1;
       },

@@ -170,7 +170,7 @@ test.for(["install", "exchange"])(
     for (const name of ["main", "a"]) leader.run("INSERT INTO t VALUES (1)", [], on(name));
     leader.commit();
     const pack = freshPath();
-    const manifest = manifestOf(await packDatabases(leader.path, pack), pack, `${pack}.hashes`);
+    const manifest = manifestOf(await packDatabases(leader.path, pack), pack);
     const seen = new Set<string>();
     for (let steps = 0; steps < STEPS_MAX && !seen.has("the end"); steps += 1) {
       // Both operations share all but their first steps, so each takes one kind of cut.

@@ -4,7 +4,6 @@
  * complete file.
  */
 
-import { createHash } from "node:crypto";
 import type { Socket } from "node:net";
 import { crc32 } from "node:zlib";
 import type { IncomingSnapshot, SnapshotManifest } from "../../ports/snapshot.ts";
@@ -14,6 +13,7 @@ import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
   decodeSnapshotFrame,
   encodeSnapshotFrame,
+  hashPages,
   SNAPSHOT_FRAME_BYTES_MAX,
 } from "../../wire/snapshot-codec.ts";
 import {
@@ -199,16 +199,11 @@ export class SnapshotReceiver {
     if (work === undefined || hashes.length !== expected)
       return this.#fail("the source sent hashes that were not requested");
     this.#counts.bytes += hashes.length;
-    const { local, length } = work;
+    const own = hashPages(work.local.subarray(0, work.length));
     const pages: number[] = [];
-    for (let page = 0; page * SNAPSHOT_PAGE_BYTES < length; page += 1) {
-      const from = page * SNAPSHOT_PAGE_BYTES;
-      const to = Math.min(length, from + SNAPSHOT_PAGE_BYTES);
-      const at = page * PAGE_HASH_BYTES;
-      const isHere =
-        local.length >= to &&
-        hashOf(local.subarray(from, to)).equals(hashes.subarray(at, at + PAGE_HASH_BYTES));
-      if (!isHere) pages.push(page);
+    for (let at = 0; at < expected; at += PAGE_HASH_BYTES) {
+      const end = at + PAGE_HASH_BYTES;
+      if (!own.subarray(at, end).equals(hashes.subarray(at, end))) pages.push(at / PAGE_HASH_BYTES);
     }
     if (pages.length === 0) return this.#askWhole(work);
     work.pages = pages;
@@ -278,9 +273,4 @@ function overlay({ length, local, pages, whole }: Work, bytes: Buffer): Buffer |
     taken += size;
   }
   return taken === bytes.length ? content : null;
-}
-
-/** Computes the same page hash as engine/shared/copies/copy-databases.ts. */
-function hashOf(page: Uint8Array): Buffer {
-  return createHash("sha1").update(page).digest().subarray(0, PAGE_HASH_BYTES);
 }

@@ -13,6 +13,7 @@ import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
   decodeSnapshotFrame,
   encodeSnapshotFrame,
+  hashPages,
   SNAPSHOT_FRAME_BYTES_MAX,
   SNAPSHOT_VERSION,
 } from "../../wire/snapshot-codec.ts";
@@ -163,19 +164,12 @@ export class SnapshotSource {
         this.#answerNext();
       });
     };
-    const failed = (error: Error | null): void => {
-      this.#parts.logger.warn({ error: error?.message ?? "" }, "cannot read a snapshot");
-      this.destroy();
-    };
-    if (pages === undefined) {
-      snapshot.pageHashes(chunk, (error, hashes) => {
-        if (hashes === null) failed(error);
-        else answer({ kind: "hashes", hashes: { chunk, data: asBuffer(hashes) } });
-      });
-      return;
-    }
     snapshot.read(chunk * SNAPSHOT_CHUNK_BYTES, SNAPSHOT_CHUNK_BYTES, (error, bytes) => {
-      if (bytes === null) failed(error);
+      if (bytes === null) {
+        this.#parts.logger.warn({ error: error?.message ?? "" }, "cannot read a snapshot");
+        this.destroy();
+      } else if (pages === undefined)
+        answer({ kind: "hashes", hashes: { chunk, data: hashPages(bytes) } });
       else answer({ kind: "pages", pages: { chunk, data: pick(asBuffer(bytes), pages) } });
     });
   }

@@ -13,14 +13,7 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
 import { dryRun } from "./dry-run.ts";
-import {
-  CREATE,
-  type History,
-  readHistory,
-  recordStatement,
-  TABLE,
-  toolStatements,
-} from "./history.ts";
+import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
 import { LostTriggers } from "./lost-triggers.ts";
 import { type Migration, type MigrationFolder, readMigrations } from "./migration-files.ts";
 import { Plan } from "./plan.ts";
@@ -204,9 +197,7 @@ async function applyPending(
 ): Promise<string[]> {
   const done: string[] = [];
   const writer = db.with({ deadlineMs, longRunning: true });
-  // A read waits while SQLite commits a large migration.
-  const reader = db.with({ deadlineMs, consistency: "linearizable" });
-  const triggers = new LostTriggers(reader, folder.migrations);
+  const triggers = new LostTriggers(db.with({ consistency: "linearizable" }), folder.migrations);
   const attempt = async (plan: Plan) => {
     const forgotten = plan.pending.find(({ name }) => done.includes(name));
     if (forgotten !== undefined) throw notRecorded(forgotten);
@@ -228,7 +219,7 @@ async function applyPending(
     return false;
   };
   try {
-    await withPlan(() => readHistory(done.length > 0 ? reader : db), folder, attempt);
+    await withPlan(db, folder, attempt);
   } catch (error) {
     // The earlier migrations stay applied, and the next run cannot know what they have lost.
     if (isStatementError(error)) await triggers.warn();
@@ -243,12 +234,12 @@ async function applyPending(
 
 /** Calls the function with a plan for the current history until it returns true. */
 async function withPlan(
-  read: () => Promise<History>,
+  db: Database,
   folder: MigrationFolder,
   attempt: (plan: Plan) => Promise<boolean>,
 ): Promise<void> {
   for (let left = folder.migrations.length + SPARE_ATTEMPTS; left > 0; left -= 1) {
-    if (await attempt(new Plan(folder, await read()))) return;
+    if (await attempt(new Plan(folder, await readHistory(db)))) return;
   }
   const message = `${TABLE} keeps changing: check what else writes to that table, and try again`;
   throw new BalsaError("REFUSED", message);
@@ -314,14 +305,10 @@ export function recordMigrations(
   return withClient(database, EXAMPLE, async (db) => {
     checkNames("recordMigrations", options, ["baseline"]);
     let names: string[] = [];
-    await withPlan(
-      () => readHistory(db),
-      await readMigrations(folder),
-      (plan) => {
-        names = plan.toRecord(options.baseline).map(({ name }) => name);
-        return record(db, plan);
-      },
-    );
+    await withPlan(db, await readMigrations(folder), (plan) => {
+      names = plan.toRecord(options.baseline).map(({ name }) => name);
+      return record(db, plan);
+    });
     return names;
   });
 }

@@ -1,7 +1,7 @@
 /** The jobs with which a file worker copies or inspects a node's databases. */
 
 import { createHash } from "node:crypto";
-import { closeSync, fdatasyncSync, openSync, writeSync } from "node:fs";
+import { closeSync, fdatasyncSync, openSync } from "node:fs";
 import { copyFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
@@ -14,11 +14,7 @@ import { messageOf } from "../../../std/error-message.ts";
 import { createPrivateFile, fileSize } from "../../../std/files.ts";
 import { decodeConfiguration } from "../../../wire/configuration-codec.ts";
 import { readCommitTime } from "../../../wire/log-codec.ts";
-import {
-  PAGE_HASH_BYTES,
-  SNAPSHOT_CHUNK_BYTES,
-  SNAPSHOT_PAGE_BYTES,
-} from "../../../wire/snapshot-sizes.ts";
+import { SNAPSHOT_CHUNK_BYTES } from "../../../wire/snapshot-sizes.ts";
 import { findDamage } from "../content/find-damage.ts";
 import { copyBytes, requireSpace } from "../data-dir/copy-space.ts";
 import {
@@ -44,18 +40,16 @@ export interface CopyRequest {
   /** The name or id of a database, or null to pack all databases. */
   readonly database: string | number | null;
   readonly to: string;
-  /** The path for the hashes of the copy's pages. */
-  readonly hashes: string;
   /** The free space that another copy in progress still needs. */
   readonly reservedBytes?: number;
 }
 
 /** Makes a copy for another node, an export or the archive. */
 export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
-  const { path, database, to, hashes, reservedBytes = 0 } = request;
+  const { path, database, to, reservedBytes = 0 } = request;
   await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
   const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
-  return describe(at, to, hashes);
+  return describe(at, to);
 }
 
 /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
@@ -282,38 +276,19 @@ export async function copyDatabase(
   }
 }
 
-/** Computes the checksums of chunks, the hashes of pages, and the digest of the whole copy. */
-export function describe(at: CopiedState, path: string, hashesPath: string): SnapshotManifest {
+/** Computes the checksums of chunks, and the digest of the whole copy. */
+export function describe(at: CopiedState, path: string): SnapshotManifest {
   const chunks: number[] = [];
   const digest = createHash("sha256");
-  const hashes = openSync(hashesPath, "w");
   let bytes = 0;
-  try {
-    for (const chunk of chunksOf(path, SNAPSHOT_CHUNK_BYTES)) {
-      chunks.push(crc32(chunk));
-      digest.update(chunk);
-      writeSync(hashes, hashPages(chunk));
-      bytes += chunk.length;
-    }
-  } finally {
-    closeSync(hashes);
+  for (const chunk of chunksOf(path, SNAPSHOT_CHUNK_BYTES)) {
+    chunks.push(crc32(chunk));
+    digest.update(chunk);
+    bytes += chunk.length;
   }
   const facts = { ...at, bytes, chunks, digest: digest.digest("hex") };
   const id = createHash("sha256").update(JSON.stringify(facts)).digest("hex");
   return { id, ...facts };
-}
-
-/** Hashes each page with a truncated SHA-1. The digest of the whole file detects collisions. */
-function hashPages(chunk: Uint8Array): Buffer {
-  const count = Math.ceil(chunk.length / SNAPSHOT_PAGE_BYTES);
-  const hashes = Buffer.alloc(count * PAGE_HASH_BYTES);
-  for (let page = 0; page < count; page += 1) {
-    const from = page * SNAPSHOT_PAGE_BYTES;
-    const bytes = chunk.subarray(from, from + SNAPSHOT_PAGE_BYTES);
-    const hash = createHash("sha1").update(bytes).digest();
-    hash.copy(hashes, page * PAGE_HASH_BYTES, 0, PAGE_HASH_BYTES);
-  }
-  return hashes;
 }
 
 /** Checks the catalog. @returns the last applied entry @throws Error if it is damaged */

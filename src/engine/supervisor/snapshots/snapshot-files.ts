@@ -29,7 +29,6 @@ import type {
 } from "../../../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../../raft/entry.ts";
 import { fileSize, PRIVATE_FILE, syncPath, writeFully } from "../../../std/files.ts";
-import { PAGE_HASH_BYTES, PAGES_IN_CHUNK } from "../../../wire/snapshot-sizes.ts";
 import type { CopyRequest } from "../../shared/copies/copy-databases.ts";
 import { requireSpace } from "../../shared/data-dir/copy-space.ts";
 import { type ApartFile, apartDirectory, holesIn, listApart } from "../../shared/data-dir/pack.ts";
@@ -66,17 +65,14 @@ const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
  * pages.
  */
 const SEED_BYTES_MIN = 1024 * 1024;
-const HASHES_IN_CHUNK_BYTES = PAGES_IN_CHUNK * PAGE_HASH_BYTES;
 
 interface Copy {
   /** The database in the copy, or null for a pack of all databases. */
   readonly database: string | number | null;
   readonly manifest: SnapshotManifest;
   readonly path: string;
-  readonly hashesPath: string;
   readonly file: FileHandle;
   readonly apart: readonly ApartFile[];
-  readonly hashes: FileHandle;
   users: number;
   /**
    * True if the database has been replaced since the copy was made, possibly because it contained
@@ -216,9 +212,6 @@ export class ProcessSnapshotFiles
     return {
       manifest: copy.manifest,
       read: (offset, bytes, done) => notify(readCopy(copy, offset, bytes), done),
-      pageHashes: (chunk, done) => {
-        notify(readAt(copy.hashes, chunk * HASHES_IN_CHUNK_BYTES, HASHES_IN_CHUNK_BYTES), done);
-      },
       release: () => {
         if (released) return;
         released = true;
@@ -230,27 +223,23 @@ export class ProcessSnapshotFiles
     };
   }
 
-  async #make(wanted: Omit<CopyRequest, "path" | "hashes">): Promise<Copy> {
+  async #make(wanted: Omit<CopyRequest, "path">): Promise<Copy> {
     const { database, to: path } = wanted;
     const { directory, logger } = this.#options;
     await this.#dropUnused();
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
-    const hashesPath = `${path}.hashes`;
     const startedAtMs = performance.now();
     try {
-      const request = { ...wanted, path: directory.database, hashes: hashesPath };
+      const request = { ...wanted, path: directory.database };
       const manifest = await this.#run("makeCopy", request);
       const file = await open(path, "r");
-      const hashes = await open(hashesPath, "r");
       const copy: Copy = {
         database,
         manifest,
         path,
-        hashesPath,
         file,
         apart: listApart(path),
-        hashes,
         users: 0,
         isStale: false,
         expiry: null,
@@ -261,7 +250,7 @@ export class ProcessSnapshotFiles
       logger.info({ index, bytes, tookMs }, "made a copy of the database for another node");
       return copy;
     } catch (error) {
-      await removeFiles(path, `${path}.part`, apartDirectory(path), hashesPath);
+      await removeFiles(path, `${path}.part`, apartDirectory(path));
       throw error;
     }
   }
@@ -274,8 +263,8 @@ export class ProcessSnapshotFiles
   async #drop(copy: Copy): Promise<void> {
     if (copy.users > 0 || !this.#copies.delete(copy)) return;
     if (copy.expiry !== null) clearTimeout(copy.expiry);
-    await Promise.all([copy.file.close(), copy.hashes.close()]);
-    await removeFiles(copy.path, apartDirectory(copy.path), copy.hashesPath);
+    await copy.file.close();
+    await removeFiles(copy.path, apartDirectory(copy.path));
   }
 
   // --- fetching a snapshot -----------------------------------------------------------------------

@@ -55,7 +55,7 @@ import {
 
 async function packOf({ path }: TestLeader) {
   const pack = freshPath();
-  return { pack, manifest: manifestOf(await packDatabases(path, pack), pack, `${pack}.hashes`) };
+  return { pack, manifest: manifestOf(await packDatabases(path, pack), pack) };
 }
 
 describe("a pack", () => {
@@ -116,7 +116,7 @@ describe("a pack", () => {
     const { pack, manifest } = await packOf(leaderWith("a"));
     const contents = readContents(pack);
     finishPack(pack, { ...contents, databases: contents.databases.slice(0, 1) });
-    const cut = manifestOf(manifest, pack, `${pack}.hashes`);
+    const cut = manifestOf(manifest, pack);
     await expect(install(pack, cut)).rejects.toThrow('lacks the database "a"');
   });
 
@@ -186,7 +186,7 @@ test.each([
       syncBuiltinESMExports();
     });
     const copy = (database: string | number | null) =>
-      makeCopy({ path: leader.path, database, to: freshPath(), hashes: freshPath() });
+      makeCopy({ path: leader.path, database, to: freshPath() });
     const idOf = (name: string) => catalogOf(leader.path).find((row) => row.name === name)?.id ?? 0;
     for (const database of [small, idOf(small)]) await copy(database);
     for (const database of [large, idOf(large), null])

@@ -237,7 +237,7 @@ describe("a snapshot with damaged databases", () => {
   async function receive(from: string, directory: SnapshotDirectory) {
     await directory.create();
     const { incoming, incomingNamed } = directory;
-    const manifest = manifestOf(await packDatabases(from, incoming), incoming, freshPath());
+    const manifest = manifestOf(await packDatabases(from, incoming), incoming);
     await checkSnapshot(inlineWorker(), incoming, manifest, incomingNamed, directory.database);
     await directory.keep(manifest);
     return manifest;
@@ -413,7 +413,7 @@ describe("files left by an earlier run", () => {
     const dir = fresh();
     const path = join(dir, "snapshots");
     mkdirSync(path);
-    for (const name of ["outgoing-1.db", "outgoing-1.db.hashes", "incoming.db", "incoming.json"]) {
+    for (const name of ["outgoing-1.db", "outgoing-1.db.part", "incoming.db", "incoming.json"]) {
       writeFileSync(join(path, name), name);
     }
     await new SnapshotDirectory(dir).recover({ index: 0, term: 0 }, () => false);

@@ -116,7 +116,7 @@ describe("an extension that is declared deterministic", () => {
     const made = leader();
     const copy = join(dir, "copy.db");
     const at = await packDatabases(made.path, copy);
-    const manifest = describeCopy(at, copy, join(dir, "hashes"));
+    const manifest = describeCopy(at, copy);
     expect(await checkSnapshot(inlineWorker([declared]), copy, manifest)).toEqual([]);
     renameSync(databasePath(copy, MAIN_ID), copy);
     makePlain(copy, [declared]);

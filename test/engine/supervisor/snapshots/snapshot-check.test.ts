@@ -57,7 +57,7 @@ async function aCopy() {
     write(`INSERT INTO t VALUES ('row ${row} of some length')`);
   const path = join(dir, "copy.db");
   const at = await packDatabases(join(dir, "main.db"), path);
-  const manifest = manifestOf(at, path, `${path}.hashes`);
+  const manifest = manifestOf(at, path);
   return { path, expected: manifest };
 }
 
@@ -116,7 +116,7 @@ async function checkWithDamaged(file: "main" | "catalog"): Promise<string[]> {
   const { offset, bytes } = file === "main" ? databases[0]! : catalog;
   const page = offset + bytes - 4096;
   writeFileSync(path, readFileSync(path).fill(0xff, page, page + 16));
-  return checkSnapshot(inlineWorker(), path, manifestOf(expected, path, `${path}.hashes`));
+  return checkSnapshot(inlineWorker(), path, manifestOf(expected, path));
 }
 
 test("E9: a snapshot with a corrupt catalog is rejected", async () => {

@@ -193,7 +193,7 @@ test("a content check does not read a file that is ahead of the catalog", () => 
 test("balsa recover refuses a node whose log ends before the last entry in its pack", async () => {
   const path = freshPath();
   const at = await packDatabases(leaderWithFileAhead().path, path);
-  await install(path, manifestOf(at, path, `${path}.hashes`));
+  await install(path, manifestOf(at, path));
   const dir = dirname(path);
   await seedLog(dir, 1, "e".repeat(64), at);
   const log = openLog({ dir: join(dir, "log"), nodeId: 1 });
