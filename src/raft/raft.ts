@@ -25,6 +25,7 @@ import { checkQuorum, onOwnEntriesStored, requestRead } from "./leader.ts";
 import type { ConfigurationChange } from "./membership.ts";
 import { PendingBytes } from "./pending-bytes.ts";
 import type { ProgressView } from "./progress.ts";
+import { isSingleton } from "./quorum.ts";
 import { payloadBytes } from "./raft-log.ts";
 import { completeChange, proposeChange } from "./reconfiguration.ts";
 import {
@@ -322,7 +323,8 @@ export class Raft {
     core.isHung = pendingTicks >= 10 * electionTicks;
     this.#behindTicks = core.commitIndex > core.log.stableIndex ? this.#behindTicks + 1 : 0;
     const isSlowest = core.isStalled && this.#behindTicks >= electionTicks;
-    if ((core.isHung || isSlowest) && core.leadership !== null) stepDown(core, core.leadership);
+    if (core.leadership === null || isSingleton(core.configuration, core.id)) return;
+    if (core.isHung || isSlowest) stepDown(core, core.leadership);
   }
 
   #onPersisted(seq: number, last: EntryId, term: number): void {

@@ -291,6 +291,16 @@ test("D1, D2: a leader steps down only after ten election timeouts if all disks 
   expect(subject.status.role).toBe("follower");
 });
 
+test("D1: the only voter remains the leader while its disk hangs", () => {
+  const subject = new Subject({ term: 5, configuration: votersOnly([1]) });
+  subject.raft.step({ kind: "campaign" });
+  subject.settle();
+  subject.raft.propose([new Uint8Array(1)]);
+  subject.take();
+  subject.tick(200);
+  expect(subject.status).toMatchObject({ role: "leader", isStalled: true });
+});
+
 test("D1: a leader does not step down if its writes are merely slow", () => {
   const subject = aSettledLeader();
   const { currentTerm: term } = subject.status;
