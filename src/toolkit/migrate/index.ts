@@ -12,6 +12,7 @@ import { type DatabaseOrUrl, withClient } from "../../client/to-database.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
+import { performance } from "../../std/timers.ts";
 import { dryRun } from "./dry-run.ts";
 import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
 import { LostTriggers } from "./lost-triggers.ts";
@@ -214,6 +215,7 @@ async function applyPending(
       done.push(next.name);
       warnIfLate(plan, next);
       onApplied?.(next.name);
+      await awaitReadable(writer, deadlineMs);
     }
     // The next attempt confirms that the history lists them all.
     return false;
@@ -230,6 +232,19 @@ async function applyPending(
   // instances applied.
   await db.ready({ deadlineMs });
   return done;
+}
+
+/** Waits until SQLite has committed a large migration, which can take longer than a read may. */
+async function awaitReadable(db: Database, deadlineMs: number): Promise<void> {
+  const read = db.with({ consistency: "linearizable" }).prepare("SELECT 1");
+  for (const endMs = performance.now() + deadlineMs; ; ) {
+    try {
+      return void (await read.get());
+    } catch (error) {
+      const isLate = error instanceof BalsaError && error.code === "DEADLINE_EXCEEDED";
+      if (!isLate || performance.now() >= endMs) throw error;
+    }
+  }
 }
 
 /** Calls the function with a plan for the current history until it returns true. */
