@@ -37,6 +37,7 @@ import type { DigestMismatch, Verdict } from "../ports/engine.ts";
 import type { DamagedDatabase } from "../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
+import { mayBecome } from "../wire/catalog-codec.ts";
 import { decodeCommand, readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
 import { type BaseManifest, baseFolder, isReplaced } from "./base-copy.ts";
@@ -377,9 +378,10 @@ async function restoreFromAny(
   }
 }
 
-/** Whether a database is rolled forward. Any hidden one may later become the wanted database. */
+/** Whether a database is rolled forward. A hidden one may later become the wanted database. */
 function isWanted(name: string, { database, without = [] }: RestoreOptions): boolean {
-  return isStagingName(name) || (name === (database ?? name) && !without.includes(name));
+  if (isStagingName(name)) return database === undefined || mayBecome(database, name);
+  return name === (database ?? name) && !without.includes(name);
 }
 
 /** Records in the fetched catalog how far the files reach, and which of them cannot be used. */

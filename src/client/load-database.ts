@@ -82,10 +82,8 @@ const KEEPALIVE_MS = UPLOAD_IDLE_MS_MAX / 12;
 const MIB = 1024 * 1024;
 /** A smaller file is not worth asking every node for its free space. */
 const CHECKED_BYTES_MIN = 16 * MIB;
-/** About how much of an upload the log retains. */
-const LOG_BYTES = 256 * MIB;
-/** An upload runs at most a quarter of the default `--archive-hold-bytes` ahead of the archive. */
-const UNARCHIVED_BYTES_MAX = 1024 * MIB;
+/** How far an upload may run ahead of the archive, and so how much of it the log retains. */
+const LOG_BYTES = 1024 * MIB;
 const MARK_BYTES = 16 * MIB;
 /** How long a node may take to measure its disk. */
 const MEASURE_MS = 200;
@@ -101,7 +99,7 @@ export async function loadDatabase(
   { name, replace, from = name, placed, identity, isUntrusted, read }: Load,
   options: ResolvedCallOptions,
 ): Promise<void> {
-  const upload = new FileUpload(client, options, from, randomBytes(8).toString("hex"));
+  const upload = new FileUpload(client, options, from, randomBytes(8).toString("hex"), name);
   try {
     await upload.begin();
     await read(upload);
@@ -136,10 +134,16 @@ export class FileUpload implements FileSink {
   #keepalive: NodeJS.Timeout | undefined;
 
   /** @param options the options of a call to main; `uploadName` describes the others */
-  constructor(client: Client, options: ResolvedCallOptions, database: string, id: string) {
+  constructor(
+    client: Client,
+    options: ResolvedCallOptions,
+    database: string,
+    id: string,
+    target?: string,
+  ) {
     this.#client = client;
     this.#options = options;
-    this.#newName = () => uploadName(database, Date.now(), id);
+    this.#newName = () => uploadName(database, Date.now(), id, target);
     this.#staging = this.#newName();
   }
 
@@ -198,18 +202,12 @@ export class FileUpload implements FileSink {
     this.#sentBytes += bytes;
     if (this.#marks === null || this.#sentBytes < MARK_BYTES) return;
     this.#sentBytes = 0;
-    if (this.#marks.push(index) * MARK_BYTES <= UNARCHIVED_BYTES_MAX) return;
+    if (this.#marks.push(index) * MARK_BYTES <= LOG_BYTES) return;
     const options = { ...this.#options, deadlineMs: PATIENCE_MS_MAX };
-    for (const oldest = this.#marks.shift() ?? 0; this.#marks !== null; ) {
-      try {
-        return await this.#client.archived(oldest, options);
-      } catch (error) {
-        if (!(error instanceof BalsaError)) throw error;
-        if (error.code === "REFUSED" || error.code === "PERMISSION_DENIED") this.#marks = null;
-        // Otherwise a node has answered that its archive works, but is still behind.
-        else if (error.facts["last"] !== "DEADLINE_EXCEEDED") throw error;
-      }
-    }
+    await awaitSlowArchive(this.#client, this.#marks.shift() ?? 0, options).catch((error) => {
+      if (error.code !== "REFUSED" && error.code !== "PERMISSION_DENIED") throw error;
+      this.#marks = null;
+    });
   }
 
   async #prepare(bytes: number): Promise<void> {
@@ -260,6 +258,20 @@ export class FileUpload implements FileSink {
     }).run(...args);
     this.#writtenMs = performance.now();
     return index;
+  }
+}
+
+/** Like `Client.archived`, but renews the deadline while a node reports that its archive works. */
+export async function awaitSlowArchive(
+  client: Client,
+  ...[index, options, database]: Parameters<Client["archived"]>
+): Promise<void> {
+  for (;;) {
+    try {
+      return await client.archived(index, options, database);
+    } catch (error) {
+      if (!(error instanceof BalsaError) || error.facts["archive"] !== "behind") throw error;
+    }
   }
 }
 

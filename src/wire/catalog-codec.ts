@@ -5,7 +5,7 @@
 
 import { createHash } from "node:crypto";
 import { type DatabaseLimitsChange, withLimits } from "../model/database-limits.ts";
-import { STAGING_PREFIX } from "../model/databases.ts";
+import { isUploadName, STAGING_PREFIX } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { CatalogChangeCodec } from "./generated/codecs.ts";
 import type { CatalogChange, Move } from "./generated/messages.ts";
@@ -75,10 +75,17 @@ export function ticketOf(secret: string): string {
 
 /**
  * Returns the hidden name of an upload. It has a hash of the database whose data it holds, so that
- * a drop finds it.
+ * a drop finds it, and of the database that it becomes, so that a restore of another one skips it.
  */
-export function uploadName(database: string, timeMs: number, id: string): string {
-  return `${STAGING_PREFIX}${timeMs}-${tagOf(database)}-${id}`;
+export function uploadName(database: string, timeMs: number, id: string, target?: string): string {
+  const name = `${STAGING_PREFIX}${timeMs}-${tagOf(database)}-${id}`;
+  return target === undefined ? name : `${name}-${tagOf(target)}`;
+}
+
+/** Whether a hidden database can become this database. */
+export function mayBecome(database: string, name: string): boolean {
+  const target = isUploadName(name) ? name.split("-")[3] : undefined;
+  return target === undefined || target === tagOf(database);
 }
 
 export function isUploadOf(database: string, name: string): boolean {

@@ -21,7 +21,7 @@ test("a copy is refused if any node lacks twice its size", async () => {
   await upload.expect(2 * GIB);
   await expect(upload.expect(3 * GIB)).rejects.toMatchObject({
     code: "NO_SPACE",
-    message: expect.stringContaining("node 3 has 5120 MiB free, and needs 6400 MiB"),
+    message: expect.stringContaining("node 3 has 5120 MiB free, and needs 7168 MiB"),
   });
 });
 
@@ -38,11 +38,11 @@ test.each([
   expect(await loaded.then(() => "loaded").catch(({ message }) => message)).toBe(outcome);
 });
 
-const behind = (last: string) => new BalsaError("DEADLINE_EXCEEDED", last, { facts: { last } });
+const late = (facts = {}) => new BalsaError("DEADLINE_EXCEEDED", "late", { facts });
 
 test.each([
-  ["waits for a slow archive", behind("DEADLINE_EXCEEDED"), [1, 1, 2]],
-  ["fails if the archive cannot be written", behind("UNAVAILABLE"), [1, "UNAVAILABLE"]],
+  ["waits for a slow archive", late({ archive: "behind" }), [1, 1, 2]],
+  ["fails if the archive cannot be written", late(), [1, "late"]],
   ["continues without an archive", new BalsaError("REFUSED", "no archive"), [1]],
 ])("an upload that is 1 GiB ahead %s", async (_, error, expected) => {
   let index = 0;

@@ -170,9 +170,10 @@ export class Archiver {
     if (this.#writer?.monitor.situation.kind === "forked")
       throw new BalsaError("REFUSED", this.#explain(index));
     if (this.#failure !== null) throw new BalsaError("UNAVAILABLE", this.#explain(index));
-    const waiting = this.#calls.wait(index, database, timeoutMs, () =>
+    const waiting = this.#calls.wait(index, database, timeoutMs, () => [
       this.#explain(index, database),
-    );
+      this.#isMerelyBehind(index, database),
+    ]);
     this.#serveCalls();
     return waiting;
   }
@@ -202,6 +203,16 @@ export class Archiver {
       void this.tick().then(() => this.#serveCalls());
     });
     void this.tick();
+  }
+
+  /** Whether this node knows of no reason why the archive should not reach the entry. */
+  #isMerelyBehind(index: LogIndex, database: string): boolean {
+    const { monitor, bases } = this.#writer ?? {};
+    if (this.#failure !== null || bases?.failure || monitor?.view.copies.damaged.has(database))
+      return false;
+    const isWorking =
+      monitor?.situation.kind === "continuing" || monitor?.situation.kind === "needsCopy";
+    return isWorking && this.#parts.status().appliedIndex >= index;
   }
 
   /** Explains why an entry is not archived yet. */

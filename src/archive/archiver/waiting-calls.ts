@@ -38,10 +38,16 @@ export class WaitingCalls {
   }
 
   /**
-   * Adds a pending call. On a timeout, `explain` supplies the reason for the error message.
+   * Adds a pending call. On a timeout, `explain` supplies the reason, and whether the archive is
+   * merely behind.
    * @throws BalsaError
    */
-  wait(index: LogIndex, database: string, timeoutMs: number, explain: () => string): Promise<void> {
+  wait(
+    index: LogIndex,
+    database: string,
+    timeoutMs: number,
+    explain: () => [reason: string, isBehind: boolean],
+  ): Promise<void> {
     if (this.#calls.size >= CALLS_MAX) {
       return Promise.reject(toError(overloaded("archiveWaits", CALLS_MAX)));
     }
@@ -55,8 +61,14 @@ export class WaitingCalls {
       const call = { index, database, end };
       this.#calls.add(call);
       const timer = this.#environment.after(timeoutMs, () => {
+        const [reason, isBehind] = explain();
+        const message = `entry ${index} is not archived yet: ${reason}`;
         end(
-          new BalsaError("DEADLINE_EXCEEDED", `entry ${index} is not archived yet: ${explain()}`),
+          new BalsaError(
+            "DEADLINE_EXCEEDED",
+            message,
+            isBehind ? { facts: { archive: "behind" } } : {},
+          ),
         );
       });
     });

@@ -7,6 +7,7 @@
 
 import { randomBytes } from "node:crypto";
 import {
+  awaitSlowArchive,
   type CopyProgress,
   FileUpload,
   readFromCluster,
@@ -171,10 +172,12 @@ export async function finishMove(
     await directory.point(placement, target.name);
   onStep("clean-up");
   // The source keeps its copy until a restore of the target would include the database.
-  await target.client.archived(index, target.options, name).catch(async (error: unknown) => {
-    if (!hasCode(error, "REFUSED") || (await target.askLeader((admin) => admin.leader())).archive)
-      throw error;
-  });
+  await awaitSlowArchive(target.client, index, target.options, name).catch(
+    async (error: unknown) => {
+      if (!hasCode(error, "REFUSED") || (await target.askLeader((admin) => admin.leader())).archive)
+        throw error;
+    },
+  );
   await source.dropIfExists(copyName(ticket));
 }
 

@@ -16,6 +16,7 @@ import { fileSize } from "../../../../src/std/files.ts";
 import {
   encodeCatalogChange,
   hashPart,
+  mayBecome,
   nextUploadDigest,
   uploadName,
 } from "../../../../src/wire/catalog-codec.ts";
@@ -133,4 +134,9 @@ test("an upload is abandoned once it has had no write while the writer was respo
     check(startMs + 1_000 * second),
   );
   expect([found[100], found.at(-1)]).toEqual([[], [STAGING]]);
+});
+
+test("a restore of one database skips only the uploads that are known to become another one", () => {
+  const names = [uploadName("a", 1, "x", "b"), uploadName("b", 1, "x", "a"), STAGING, DIRECTORY];
+  expect(names.map((name) => mayBecome("b", name))).toEqual([true, false, true, true]);
 });
