@@ -76,13 +76,16 @@ export class Orphans {
     this.#compileCheck(key.child);
     const from = key.from.map((column) => `child.${quoteName(column)}`);
     const conditions = from.map((column) => `${column} NOT NULL`);
+    let tables = `main.${quoteName(key.child)} AS child`;
     if (this.hasTable(key.parent)) {
+      const to = this.#referenced(key).map((column) => `parent.${column}`);
       // The plus removes the child's affinity, so that the parent's applies, as for a foreign key.
-      const matches = this.#referenced(key).map((column, at) => `parent.${column} = +${from[at]}`);
-      const parent = `main.${quoteName(key.parent)} AS parent`;
-      conditions.push(`NOT EXISTS (SELECT 1 FROM ${parent} WHERE ${matches.join(" AND ")})`);
+      const matches = to.map((column, at) => `${column} = +${from[at]}`);
+      // A join keeps its place in the parent, which makes it much faster than a subquery.
+      tables += ` LEFT JOIN main.${quoteName(key.parent)} AS parent ON ${matches.join(" AND ")}`;
+      conditions.push(`${to[0]} IS NULL`);
     }
-    const rows = `main.${quoteName(key.child)} AS child WHERE ${conditions.join(" AND ")}`;
+    const rows = `${tables} WHERE ${conditions.join(" AND ")}`;
     return Number(this.#database.prepare(`SELECT count(*) FROM ${rows}`).pluck().get());
   }
 
