@@ -222,6 +222,9 @@ export interface ContentReader {
 }
 
 export interface Compacted {
+  /** The size of all databases before the compaction, in bytes. */
+  readonly before: number;
+  readonly after: number;
   /** One line for each database that was left as it is, with the reason. */
   readonly skipped: readonly string[];
 }

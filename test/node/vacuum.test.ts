@@ -8,7 +8,7 @@ import type { Failure } from "../../src/model/errors.ts";
 import { failure } from "../../src/model/errors.ts";
 import { Vacuum } from "../../src/node/snapshot/vacuum.ts";
 import type { Compacted } from "../../src/ports/snapshot.ts";
-import { FakeEngine, silent } from "./fakes.ts";
+import { silent } from "./fakes.ts";
 
 describe("compacting a node's database", () => {
   let calls: string[];
@@ -26,9 +26,7 @@ describe("compacting a node's database", () => {
   beforeEach(() => {
     calls = [];
     refusal = null;
-    const engine = new FakeEngine();
     vacuum = new Vacuum({
-      engine,
       logger: silent,
       compactor: {
         compact: (done) => {
@@ -46,7 +44,7 @@ describe("compacting a node's database", () => {
   it("the node applies no entries during a vacuum, and resumes afterwards", () => {
     vacuum.run(sink);
     expect(calls).toEqual(BEGIN);
-    copied(null, { skipped: [] });
+    copied(null, { before: 2, after: 1, skipped: [] });
     expect(calls).toEqual([...BEGIN, ...END, "done"]);
     expect(vacuum.isInProgress).toBe(false);
   });
@@ -78,7 +76,7 @@ describe("compacting a node's database", () => {
     vacuum.run(sink);
     vacuum.afterwards(() => calls.push("reseed"));
     expect(calls).toEqual(BEGIN);
-    copied(null, { skipped: [] });
+    copied(null, { before: 2, after: 1, skipped: [] });
     expect(calls).toContain("reseed");
     vacuum.afterwards(() => calls.push("at once"));
     expect(calls.at(-1)).toBe("at once");

@@ -3,6 +3,7 @@
  * objects and base copies.
  */
 
+import { MAIN_ID } from "../../model/databases.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -182,13 +183,16 @@ export class ArchiveWriter {
     if (situation.kind !== "continuing" || view.agreed === 0 || this.copyDueSinceMs === null)
       return false;
     const { base } = view.copies;
+    const { isQuarantined } = this.#parts;
+    const isReplaced = this.monitor.isReplaced(base);
     const { rebuiltIndex = 0, rebuiltId = 0 } = this.#parts.rebuilt?.() ?? {};
     // A copy from a node that has yet to fetch the repaired database would mark it as damaged.
-    if (base !== null && base.index <= rebuiltIndex && this.#parts.isQuarantined(rebuiltId))
-      return nowMs - this.copyDueSinceMs >= URGENT_COPY_TAKEOVER_MS;
+    const isRebuilt = base !== null && base.index <= rebuiltIndex;
+    if ((isRebuilt && isQuarantined(rebuiltId)) || (isReplaced && isQuarantined(MAIN_ID)))
+      return nowMs - this.copyDueSinceMs >= urgentMs;
     // Other nodes cannot know that this node has replaced its database, so there is no point in
     // waiting for them.
-    if (this.monitor.isReplaced(base) || base?.index === this.#demandedAfter) return true;
+    if (isReplaced || base?.index === this.#demandedAfter) return true;
     // Another node may have an intact file where this node's last copy had a damaged one.
     const wasDamaged = base?.node === status.id && damagedIds(base).length > 0;
     const place = wasDamaged && status.members.length > 1 ? rank + 2 : rank;

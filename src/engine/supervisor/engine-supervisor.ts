@@ -223,7 +223,7 @@ export class EngineSupervisor implements Engine, Compactor {
     // A killed writer may still finish a commit, which the copy must include.
     this.#whenNoWriter(() => {
       copying = this.#snapshots.compact((error, compacted) => {
-        this.#databaseBytes = totalBytes(databasesDirectory(this.#directory.database));
+        this.#databaseBytes = compacted?.after ?? this.#databaseBytes;
         done(error, compacted);
       });
       if (isCancelled) copying.cancel();

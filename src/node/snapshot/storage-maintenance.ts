@@ -89,7 +89,6 @@ export class StorageMaintenance {
     });
     this.#vacuum = new Vacuum({
       logger,
-      engine,
       compactor,
       driver,
       refusal: () => this.#refuseVacuum(),

@@ -5,7 +5,6 @@
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
-import type { Engine } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { VacuumSink } from "../../ports/node-service.ts";
 import type { Compactor } from "../../ports/snapshot.ts";
@@ -13,7 +12,6 @@ import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 
 export interface VacuumParts {
   readonly logger: Logger;
-  readonly engine: Pick<Engine, "readers">;
   readonly compactor: Compactor | undefined;
   readonly driver: Pick<WriterDriver, "suspend" | "resume">;
   /** Returns the reason that the databases cannot be compacted now, or null if it can. */
@@ -40,14 +38,13 @@ export class Vacuum {
   }
 
   run(sink: VacuumSink): void {
-    const { compactor, refusal, driver, pause, engine, logger } = this.#parts;
+    const { compactor, refusal, driver, pause, logger } = this.#parts;
     const why = this.#isInProgress ? failure("REFUSED", IN_PROGRESS) : refusal();
     if (why !== null) return sink.failed(why);
     if (compactor === undefined)
       return sink.failed(failure("REFUSED", "this node has no database files"));
-    const before = engine.readers.databaseBytes();
     this.#isInProgress = true;
-    logger.info({ bytes: before }, "compacting the database");
+    logger.info({}, "compacting the database");
     pause(failure("NOT_SERVING", "its database is being compacted"));
     driver.suspend();
     this.#copying = compactor.compact((error, compacted) => {
@@ -57,7 +54,7 @@ export class Vacuum {
         const message = `the database was not compacted: ${error?.message}`;
         return sink.failed(failure("UNAVAILABLE", message));
       }
-      const [after, { skipped }] = [engine.readers.databaseBytes(), compacted];
+      const { before, after, skipped } = compacted;
       logger.info({ before, after, skipped }, "the database has been compacted");
       sink.done(before, after, skipped);
     });

@@ -4,7 +4,8 @@ import { isMainId } from "../../../model/databases.ts";
 import type { Compacted, DamagedDatabase } from "../../../ports/snapshot.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { fileSize } from "../../../std/files.ts";
-import { catalogPath, databasePath } from "../../shared/tables/catalog.ts";
+import { totalBytes } from "../../shared/data-dir/file-stamps.ts";
+import { catalogPath, databasePath, databasesDirectory } from "../../shared/tables/catalog.ts";
 import type { FileCompaction } from "../../worker/vacuum-jobs.ts";
 import { checkFile } from "../children/check-file.ts";
 import { Abandoned, type FileWorker } from "../children/file-worker-client.ts";
@@ -20,6 +21,7 @@ export async function compactAll(
   onDamage: (database: DamagedDatabase) => void = () => {},
 ): Promise<Compacted> {
   const skipped: string[] = [];
+  const before = totalBytes(databasesDirectory(mainPath));
   const rows = await worker.run("readCatalog", { path: catalogPath(mainPath), isLive: true });
   for (const { id, name, fault, generation } of rows) {
     // The nodes' option decides the auto-vacuum mode of main.
@@ -35,7 +37,7 @@ export async function compactAll(
       skipped.push(`database "${name}" was not compacted: ${reason}`);
     }
   }
-  return { skipped };
+  return { before, after: totalBytes(databasesDirectory(mainPath)), skipped };
 }
 
 /** @returns false if no copy was worthwhile @throws Error unless the copy is known to be intact */
