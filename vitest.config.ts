@@ -29,7 +29,7 @@ const SOAK_ONLY = [
  * Unit tests that get a process each, because they mock modules or leave sockets or timers behind.
  */
 const ISOLATED_UNIT = [
-  "test/client/{read-spreader,retries,routing,turns,watch}.test.ts",
+  "test/client/{read-spreader,retries,routing,watch}.test.ts",
   "test/toolkit/jobs/**/*.test.ts",
   "test/libsql/{libsql-service,threads}.test.ts",
   "test/rpc/{dial,forwarding,http-service,server,user-shares}.test.ts",

@@ -36,9 +36,8 @@ export const LIST_LENGTHS_MAX: { readonly [field: string]: number } = {
   "ChangeMembersRequest.steps": 1_000,
   "ClientFrame.requests": 100_000,
   "Move.tokens": 1_000,
+  "Replay.stepRowids": 1_000,
   "Replay.stepTimesMs": 1_000_000,
-  "OptimisticTransaction.steps": 100_000,
-  "OptimisticStep.rowids": 100_000,
   "VouchRequest.ids": 1_000,
   "Watch.tables": 10_000,
 };

@@ -36,7 +36,7 @@ import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "./connecti
 import type { Router } from "./connection/router.ts";
 import { ChangeCall } from "./connection/watch-call.ts";
 import { NumberedCall, OpenSessionCall, WriteCall } from "./connection/write-call.ts";
-import { type WriteQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
+import { type SessionQueue, type WriteQueueOwner, WriteQueues } from "./connection/write-queue.ts";
 import type { LocalNode } from "./local-node.ts";
 import {
   CALL_DEFAULTS,
@@ -47,7 +47,6 @@ import {
 } from "./options.ts";
 import {
   type BeginEvents,
-  CommitCall,
   IdempotentCall,
   ResolveTransactionCall,
   type StepEvents,
@@ -61,7 +60,6 @@ import {
   outsideScopes,
   refuseInside,
 } from "./transaction/transaction-scope.ts";
-import { Turns } from "./transaction/turns.ts";
 
 /**
  * How often `close` checks whether all work has finished. Polling adds no overhead to the calls.
@@ -121,7 +119,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   readonly #router: Router;
   readonly #deadlines: Deadlines;
   readonly #writes = new WriteQueues(this);
-  readonly turns = new Turns();
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
   readonly #attempts = new FailedAttempts({
@@ -227,8 +224,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       ? options.writeOptions
       : withoutForeignKeys(options.writeOptions);
     const { idleMs, totalMs } = options;
+    const locksRows = options.locking === "rows" || undefined;
     const query = this.#query(NOTHING, options);
-    const request = { ...query, idleMs, totalMs, readOnly, batch, writeOptions };
+    const request = { ...query, idleMs, totalMs, readOnly, batch, writeOptions, locksRows };
     const terms = { ...termsOf(batch, options), request };
     return this.#submit(new TransactionBeginCall(this, terms, replayed, events));
   }
@@ -245,19 +243,6 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   /**
-   * Validates an optimistic transaction without applying it. The result is an encoded
-   * balsa.v1.BatchResult.
-   */
-  validate(batch: Uint8Array, options: ResolvedCallOptions): Promise<ExecuteResponse> {
-    return this.#submit(new IdempotentCall(this, termsOf(batch, options), batch)).promise;
-  }
-
-  /** Commits an optimistic transaction. The caller must always call `endTransaction`. */
-  commit(batch: Uint8Array, options: ResolvedCallOptions): CommitCall {
-    return this.#submit(new CommitCall(this, termsOf(batch, options), batch));
-  }
-
-  /**
    * Looks up the outcome of a write by its sequence number. A write that has not been applied by
    * then never will be.
    */
@@ -266,14 +251,14 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   }
 
   /** Rolls back the transaction if it is still open, and releases its sequence number. */
-  endTransaction(numbered: TransactionBeginCall | CommitCall): void {
+  endTransaction(numbered: TransactionBeginCall): void {
     this.abandon(numbered);
     if (numbered.readConsistency === null) this.#writes.of(numbered).settled(numbered);
   }
 
   /** Returns the limits on blob chunks in flight: that of the database, and that of its cluster. */
   blobChunks(options: ResolvedCallOptions): readonly Semaphore[] {
-    return [this.#writes.of(options).blobChunks, this.routes.linkOf(options).blobChunks];
+    return [this.#writes.ordered(options).blobChunks, this.routes.linkOf(options).blobChunks];
   }
 
   /** Executes an encoded balsa.v1.Statement as a read and collects all rows. */
@@ -539,7 +524,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
 
   // --- events from the write queue and the deadline timer ----------------------------------------
 
-  openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void {
+  openSession(queue: SessionQueue, deadline: number, first: NumberedCall): void {
     this.#openSession(deadline - performance.now(), first, {
       opened: (id) => queue.opened(id),
       failed: (error) => {
@@ -561,7 +546,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
    * it takes effect once.
    */
   adoptSession(id: number, options: ResolvedCallOptions): void {
-    this.#writes.of(options).adopt(id);
+    this.#writes.ordered(options).adopt(id);
   }
 
   #openSession(
@@ -584,7 +569,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.#dispatch(call);
   }
 
-  #failUnnumbered(queue: WriteQueue, error: Parameters<Call["fail"]>[0]): void {
+  #failUnnumbered(queue: SessionQueue, error: Parameters<Call["fail"]>[0]): void {
     queue.openFailed((call) => {
       if (call.settled) return;
       this.#settle(call);

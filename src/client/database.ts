@@ -198,7 +198,7 @@ export class Database {
    * rethrown. A nested `tx.transaction` can be rolled back on its own.
    *
    * Other writes wait while the transaction is open, so keep it short or set
-   * `locking: "optimistic"`. With `retries`, the function may run more than once.
+   * `locking: "rows"`. With `retries`, the function may run more than once.
    *
    * With `readOnly`, the transaction reads from a single snapshot on any node and does not block
    * writes.

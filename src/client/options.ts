@@ -13,10 +13,12 @@ import type { WriteOptions } from "../wire/generated/messages.ts";
 import { ConnectionTracker, type TrackedCall } from "./connection-tracker.ts";
 import type { ObservedCall } from "./diagnostics.ts";
 
-const LOCKINGS = ["pessimistic", "optimistic"] as const;
+const LOCKINGS = ["database", "rows"] as const;
+/** The names that earlier releases used. */
+const OLD_LOCKINGS = { pessimistic: "database", optimistic: "rows" } as const;
 
 /** How a transaction is isolated from other writes; see `CallOptions.locking`. */
-export type Locking = (typeof LOCKINGS)[number];
+export type Locking = "database" | "rows" | "pessimistic" | "optimistic";
 
 /**
  * Options for a call. When passed to `connect` or `with`, they apply to all calls on the returned
@@ -54,18 +56,19 @@ export interface CallOptions {
    */
   readonly raw?: boolean | undefined;
   /**
-   * How a transaction is isolated. With `pessimistic` (the default), other writes to the database
-   * wait until it ends. With `optimistic`, other writes proceed, and the transaction fails with
-   * TRANSACTION_ABORTED if they change data that it has read. Both modes are serializable.
+   * What a transaction locks. With `database` (the default), other writes to the database wait
+   * until it ends, as in SQLite. With `rows`, only those wait that need the same rows or tables.
+   * A deadlock then fails with TRANSACTION_ABORTED, and generated ids can have gaps. Both modes are
+   * serializable. `pessimistic` and `optimistic` are earlier names for `database` and `rows`.
    *
    * @example
-   * await db.transaction(transfer, { locking: "optimistic", retries: 10 });
+   * await db.transaction(transfer, { locking: "rows", retries: 3 });
    */
   readonly locking?: Locking | undefined;
   /**
    * Maximum number of times a transaction's function is rerun after TRANSACTION_ABORTED, from 0
    * to 100. The default is 0 because the function may have side effects outside the database. The
-   * last retry is always pessimistic.
+   * last retry always locks the database.
    */
   readonly retries?: number | undefined;
   /**
@@ -203,8 +206,8 @@ export interface ResolvedCallOptions {
   readonly atLeast: number;
   readonly integers: IntegerMode;
   readonly raw: boolean;
-  /** Undefined if the caller did not choose a mode, which means pessimistic. */
-  readonly locking: Locking | undefined;
+  /** Undefined if the caller did not choose a mode, which means "database". */
+  readonly locking: (typeof LOCKINGS)[number] | undefined;
   readonly retries: number;
   readonly idleMs: number;
   readonly totalMs: number;
@@ -223,6 +226,11 @@ export interface ResolvedCallOptions {
   readonly tracker?: ConnectionTracker | undefined;
   /** The enclosing call, if it is being reported to diagnostics subscribers. */
   readonly observed?: ObservedCall | undefined;
+}
+
+function lockingOf(given: Locking): (typeof LOCKINGS)[number] {
+  const isOld = given === "pessimistic" || given === "optimistic";
+  return isOld ? OLD_LOCKINGS[given] : oneOf("locking", given, LOCKINGS);
 }
 
 const TRACKER = Symbol("tracker");
@@ -494,8 +502,7 @@ export function mergeCallOptions(
         : integerIn("atLeast", atLeast, 0, Number.MAX_SAFE_INTEGER),
     integers: integers === undefined ? base.integers : oneOf("integers", integers, INTEGER_MODES),
     raw: raw ?? base.raw,
-    locking:
-      options.locking === undefined ? base.locking : oneOf("locking", options.locking, LOCKINGS),
+    locking: options.locking === undefined ? base.locking : lockingOf(options.locking),
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     idleMs: idleMs === undefined ? base.idleMs : integerIn("idleMs", idleMs, 1, DAY_MS),

@@ -402,7 +402,7 @@ export class SqlConnection {
     const options = { ...this.#options, ...(takeOptimisticOptions() ?? { retries: 0 }) };
     this.#attempts = attemptsIn(options);
     if (isReadOnly) options.readOnly = true;
-    if (isImmediate) options.locking = "pessimistic";
+    if (isImmediate) options.locking = "database";
     // Resume in a later turn, so that a read outside this connection does not wait for a
     // transaction that is awaiting it.
     const begun = HeldTransaction.begin(this.#db, options).then(async (open) => {

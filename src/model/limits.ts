@@ -9,7 +9,7 @@ export interface Limits {
    */
   readonly requestBytes: number;
   /**
-   * Maximum total size of the statements and parameters that a pessimistic transaction writes, in
+   * Maximum total size of the statements and parameters that an interactive transaction writes, in
    * bytes. Each call counts 32 bytes more.
    */
   readonly transactionBytes: number;

@@ -24,7 +24,20 @@ export type WriteAction =
    * step must be resent separately, as after a failure.
    */
   | { readonly kind: "begin"; readonly batch: Uint8Array }
-  | StepAction;
+  | StepAction
+  | RowsAction
+  /** Releases the locks of the transaction or blocked request that has the id of this job. */
+  | { readonly kind: "unlock" };
+
+/**
+ * A request of the transaction `lockOwner`, which locks rows. It is scheduled like a plain write.
+ * `batch` is as for "begin" and "run", and is empty otherwise.
+ */
+export interface RowsAction {
+  readonly kind: "rows";
+  readonly step: StepAction["kind"] | "begin";
+  readonly batch: Uint8Array;
+}
 
 /** A step of the open interactive transaction. */
 export type StepAction =

@@ -103,7 +103,7 @@ export class NodeActivity {
     for (const [request, position] of found)
       found.set(request, { ...position, blocks: blocks.get(request) ?? 0 });
     for (const request of proposals.requests()) {
-      const whole = request.transaction ?? request;
+      const { whole } = request;
       // A failed step may also be waiting for a majority while its transaction is still open.
       if (!found.has(whole)) found.set(whole, { state: "committing", blocks: 0, blockedBy: null });
     }

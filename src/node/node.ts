@@ -146,6 +146,7 @@ export class Node implements NodeService {
     this.#writes = new Writes({
       config,
       environment,
+      logger,
       driver: this.#driver,
       admission: this.#admission,
       metrics: this.metrics,

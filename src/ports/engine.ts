@@ -45,10 +45,16 @@ export type ExecuteOutcome =
    */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }
   /**
-   * The result of an unfinished optimistic transaction. It may still change, so it does not wait
-   * for Raft.
+   * The result of a step of a transaction that locks rows, or its `encodeStepFailure`. The end of
+   * the transaction validates it, so it does not wait for Raft.
    */
   | { readonly kind: "provisional"; readonly result: Uint8Array }
+  /**
+   * The request was not executed, and must be resent when the lock owner `by` has ended. Those of
+   * the owners in `wake` must be resent now. An owner is a `lockOwner`, or else the id of a job. It
+   * ends with the outcome `proposal` or `answer`, or with the action `unlock`.
+   */
+  | { readonly kind: "blocked"; readonly by: number; readonly wake: readonly number[] }
   /**
    * The request was refused or failed without any effect. An SQLite error may depend on uncommitted
    * data.

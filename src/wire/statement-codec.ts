@@ -251,20 +251,6 @@ export function peekBatch(bytes: Uint8Array): { readonly sql: string; readonly c
   return { sql, count };
 }
 
-/**
- * Splits an encoded batch into its first statement's text and the remaining bytes. Returns null if
- * the batch is empty.
- */
-export function splitBatch(
-  batch: Uint8Array,
-): { readonly sql: Uint8Array; readonly rest: Uint8Array } | null {
-  const reader = new MessageReader(batch);
-  if (reader.tag() !== BATCH.statements) return null;
-  reader.enter();
-  if (reader.tag() !== STATEMENT.sql) return null;
-  return { sql: reader.bytes(), rest: batch.subarray(reader.pos) };
-}
-
 function writeStatement(statement: StatementWithArgs, limits: Limits): void {
   const { sql, args } = (statement ?? {}) as StatementWithArgs;
   if (typeof sql !== "string") {

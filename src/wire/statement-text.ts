@@ -8,21 +8,19 @@ import { splitStatements, tokenize } from "../model/tokenizer.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import { decodeCall, isCall } from "./procedure-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
-import { decodeOptimistic } from "./transaction-codec.ts";
 
 /** Maximum number of characters kept from each statement. */
 const LENGTH_MAX = 1_000;
 
 /**
- * Returns a request's redacted SQL. For an optimistic transaction, this is the latest statement.
- * The result is null if there is no statement or it cannot be redacted safely.
+ * Returns a request's redacted SQL, or null if there is no statement or it cannot be redacted
+ * safely.
  */
 export function textOf({ kind, bytes }: EncodedSql): string | null {
   try {
     if (kind === "statement") return withoutValues(peekStatement(bytes)) || null;
     if (isCall(bytes)) return withoutValues(`CALL ${decodeCall(bytes).name}`) || null;
-    const step = decodeOptimistic(bytes)?.steps.findLast(({ batch }) => batch.length > 0);
-    const { sql, count } = peekBatch(step?.batch ?? bytes);
+    const { sql, count } = peekBatch(bytes);
     const text = withoutValues(sql) || null;
     return count > 1 && text !== null ? `${text}; and ${count - 1} more` : text;
   } catch (error) {

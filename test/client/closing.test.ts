@@ -5,15 +5,15 @@ import { ConnectionTracker } from "../../src/client/connection-tracker.ts";
 import { connect, type Database } from "../../src/client/index.ts";
 import { trackedBy } from "../../src/client/options.ts";
 import { gate } from "../support/gate.ts";
-import { insert, OptimisticCluster, RETRIES } from "./optimistic-cluster.ts";
+import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 
 const CLOSED = { code: "CLOSED", outcome: "not-applied" };
 
-let cluster: OptimisticCluster;
+let cluster: TransactionCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new OptimisticCluster();
+  cluster = new TransactionCluster();
   await cluster.start(1);
   db = connect(`balsa://${cluster.endpoints}?deadlineMs=60000`);
 });
@@ -46,7 +46,7 @@ test("close refuses new calls but lets an open transaction commit", async () => 
   await expect(db.blob.write("a", Buffer.from("a"))).rejects.toMatchObject(CLOSED);
   proceed.open();
   await Promise.all([closed, transaction]);
-  expect(cluster.validations.at(-1)?.end).toBe("commit");
+  expect(cluster.steps.at(-1)).toBe("commit");
 });
 
 test("an iterator delivers its remaining rows while close waits", async () => {
@@ -66,5 +66,5 @@ test("a second close with a shorter deadline cuts the first one short", async ()
   const transaction = db.transaction((tx) => proceed.opened.then(() => insert(tx)), RETRIES);
   await Promise.all([db.close(), db.close({ deadlineMs: 0 })]);
   proceed.open();
-  await expect(transaction).rejects.toMatchObject({ facts: { reason: "CLOSED" } });
+  await expect(transaction).rejects.toMatchObject(CLOSED);
 });

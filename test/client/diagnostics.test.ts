@@ -9,13 +9,13 @@ import {
   subscribe,
 } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
-import { CONFLICT, insert, OptimisticCluster, RETRIES } from "./optimistic-cluster.ts";
+import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 
-let cluster: OptimisticCluster;
+let cluster: TransactionCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new OptimisticCluster();
+  cluster = new TransactionCluster();
   await cluster.start(2);
   db = connect({ endpoints: cluster.endpoints });
 });
@@ -67,10 +67,7 @@ test("an iterator's call spans from the first row until the loop exits", async (
 
 test("statement events reference their transaction, and rerunning the callback is published as a retry", async () => {
   const [ends, retries] = [collect("balsa:call:end"), collect("balsa:retry")];
-  cluster.answer = (_optimistic, id, stream) => {
-    if (cluster.validations.length === 1) stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
-    return cluster.validations.length === 1;
-  };
+  cluster.abortAt("run");
   await db.transaction((tx) => tx.transaction(insert), RETRIES);
   const [statement, nested, outer] = ends.slice(2);
   expect(ends.map(({ hasFailed }) => hasFailed)).toEqual([true, true, false, false, false]);

@@ -1,25 +1,18 @@
 /**
- * Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort,
- * and malformed validations.
+ * Tests transactions that are interrupted by an error, a lost connection, a deadline or an abort.
  */
 
 import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { SqlConnection } from "../../src/client/sql-connection.ts";
-import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import type { OptimisticStep } from "../../src/wire/generated/messages.ts";
-import { encodeBatch } from "../../src/wire/statement-codec.ts";
-import { encodeOptimistic } from "../../src/wire/transaction-codec.ts";
-import { TestLeader } from "../engine/support/engine-harness.ts";
-import { writeSeed } from "../support/random.ts";
-import { CONFLICT, insert, OptimisticCluster } from "./optimistic-cluster.ts";
+import { CONFLICT, insert, TransactionCluster } from "./transaction-cluster.ts";
 
-let cluster: OptimisticCluster;
+let cluster: TransactionCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new OptimisticCluster();
+  cluster = new TransactionCluster();
   await cluster.start(3);
   db = connect({ endpoints: cluster.endpoints });
 });
@@ -46,13 +39,13 @@ async function unhandledOf(run: () => Promise<unknown>): Promise<string[]> {
   return unhandled;
 }
 
-test("a session read sees everything that a failed optimistic transaction has read", async () => {
+test("a session read sees everything that a failed transaction has read", async () => {
   const failing = db.transaction(
     async (tx) => {
       await tx.prepare("SELECT 1").query();
       throw new Error("own");
     },
-    { locking: "optimistic", retries: 3 },
+    { locking: "rows", retries: 3 },
   );
   await expect(failing).rejects.toThrow("own");
   expect(db.seenIndex).toBe(40);
@@ -78,7 +71,7 @@ test("a query builder's transaction is aborted by a conflict even if the client 
     stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
     return true;
   };
-  const client = connect({ endpoints: cluster.endpoints, locking: "pessimistic", retries: 3 });
+  const client = connect({ endpoints: cluster.endpoints, locking: "database", retries: 3 });
   const connection = new SqlConnection(client);
   await connection.query("BEGIN");
   await expect(connection.query("INSERT INTO t VALUES (1)")).rejects.toThrow();
@@ -122,12 +115,7 @@ test("a callback that throws while calls are in progress leaves no unhandled rej
 
 test("a conflict rejects every pending statement, and none of them is an unhandled rejection", async () => {
   const started: Promise<unknown>[] = [];
-  let conflicts = 1;
-  cluster.answer = ({ steps }, id, stream) => {
-    if (steps.length < 2 || conflicts-- <= 0) return false;
-    stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
-    return true;
-  };
+  cluster.abortAt("run");
   const unhandled = await unhandledOf(() =>
     db.transaction(
       async (tx) => {
@@ -135,7 +123,7 @@ test("a conflict rejects every pending statement, and none of them is an unhandl
         started.push(...all);
         for (const statement of all) await statement;
       },
-      { locking: "optimistic", retries: 3 },
+      { locking: "rows", retries: 3 },
     ),
   );
   const outcomes = (await Promise.allSettled(started)).map(({ status }) => status);
@@ -144,62 +132,23 @@ test("a conflict rejects every pending statement, and none of them is an unhandl
 });
 
 test("util.inspect prints the result of a statement in a transaction", async () => {
-  const result = await db.transaction(insert, { locking: "optimistic", retries: 3 });
-  expect(inspect(result)).toContain("lastInsertRowid: 6");
-});
-
-test("an optimistic transaction can exceed the per-batch statement limit", () => {
-  const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, statements: 5 } });
-  const batch = encodeBatch([{ sql: "SELECT 1" }]);
-  leader.transact("begin");
-  for (let at = 0; at < 6; at += 1) expect(leader.step("SELECT 1").kind).toBe("answer");
-  leader.transact("rollback");
-  const step: OptimisticStep = { kind: "run", batch, checksum: Buffer.alloc(0), rowids: [] };
-  const optimistic = encodeOptimistic({
-    timeMs: 0,
-    seed: writeSeed(1),
-    steps: Array(6).fill(step),
-    end: "open",
-  });
-  // The outcome may also be needsWriter.
-  expect(leader.execute(optimistic)).not.toMatchObject({ failure: { code: "LIMIT_EXCEEDED" } });
+  const result = await db.transaction(insert, { locking: "rows", retries: 3 });
+  expect(inspect(result)).toContain("lastInsertRowid: 5");
 });
 
 test("a transaction fails at its first deadline if the cluster has no majority", async () => {
   for (const node of cluster.nodes) {
     node.script = ({ id, body }, stream) => {
-      if (body.kind === "begin" || body.kind === "execute") stream.fail(id, "NO_LEADER");
+      if (body.kind === "begin" || body.kind === "openSession") stream.fail(id, "NO_LEADER");
       return true;
     };
   }
-  const failing = db.transaction(insert, { locking: "optimistic", retries: 3, deadlineMs: 1_500 });
+  const failing = db.transaction(insert, { locking: "rows", retries: 3, deadlineMs: 1_500 });
   await expect(failing).rejects.toMatchObject({ facts: { last: "NO_LEADER" } });
-  expect(cluster.nodes.flatMap((node) => node.of("begin"))).toEqual([]);
-});
-
-test.each([
-  ["an unknown end", [74, 2, 0x28, 9]],
-  ["an unknown step kind", [74, 4, 34, 2, 8, 9]],
-  ["a truncated message", [74, 9, 34, 2, 8]],
-  ["a field of the wrong type", [74, 3, 0x2a, 1, 1]],
-  ["a step that is an optimistic transaction", [74, 6, 34, 4, 18, 2, 74, 0]],
-  ["a step without a batch", [74, 2, 34, 0]],
-  ["a huge time", [74, 11, 8, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1]],
-])("an optimistic transaction with %s does not affect later writes", (_what, bytes) => {
-  const leader = new TestLeader();
-  leader.exec("CREATE TABLE t (x)");
-  const outcome = leader.execute(Uint8Array.from(bytes));
-  expect(["failure", "answer", "provisional"]).toContain(outcome.kind);
-  leader.run("INSERT INTO t VALUES (1)");
 });
 
 test("using a statement from an earlier attempt fails with INVALID_ARGUMENT instead of a conflict", async () => {
-  let conflicts = 1;
-  cluster.answer = (_optimistic, id, stream) => {
-    if (conflicts-- <= 0) return false;
-    stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
-    return true;
-  };
+  cluster.abortAt("run");
   let runs = 0;
   let statement: ReturnType<Transaction["prepare"]> | undefined;
   const error = await db
@@ -209,7 +158,7 @@ test("using a statement from an earlier attempt fails with INVALID_ARGUMENT inst
         statement ??= tx.prepare("INSERT INTO t VALUES (?)");
         await statement.run(1);
       },
-      { locking: "optimistic", retries: 10 },
+      { locking: "rows", retries: 10 },
     )
     .catch((error) => error);
   expect([runs, error.code]).toEqual([2, "INVALID_ARGUMENT"]);
@@ -217,10 +166,7 @@ test("using a statement from an earlier attempt fails with INVALID_ARGUMENT inst
 
 test("an abort signal aborts the transaction even between attempts", async () => {
   const controller = new AbortController();
-  cluster.answer = (_optimistic, id, stream) => {
-    stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
-    return true;
-  };
+  cluster.abortAt("run", 100);
   let runs = 0;
   const error = await db
     .transaction(
@@ -232,7 +178,7 @@ test("an abort signal aborts the transaction even between attempts", async () =>
           controller.abort();
         }
       },
-      { locking: "optimistic", retries: 10, signal: controller.signal },
+      { locking: "rows", retries: 10, signal: controller.signal },
     )
     .catch((error) => error);
   expect([runs, error.code]).toEqual([1, "CANCELLED"]);

@@ -11,16 +11,16 @@ import { nextTurn, performance } from "../../src/std/timers.ts";
 import { BalsaDialect } from "../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../src/toolkit/adapters/prisma/index.ts";
 import { gate } from "../support/gate.ts";
-import { OptimisticCluster } from "./optimistic-cluster.ts";
+import { TransactionCluster } from "./transaction-cluster.ts";
 
 const WRITE = "DELETE FROM t";
 
-let cluster: OptimisticCluster;
+let cluster: TransactionCluster;
 /** The clock that measures how long a transaction has been idle. */
 let now: number;
 
 beforeEach(async () => {
-  cluster = new OptimisticCluster();
+  cluster = new TransactionCluster();
   await cluster.start(1);
   now = Math.ceil(performance.now());
   const clock = vi.spyOn(performance, "now").mockImplementation(() => now);

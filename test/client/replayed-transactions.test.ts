@@ -221,10 +221,10 @@ test("a transaction fails if it reads through the outer client while its replay 
   await expect(transaction).rejects.toMatchObject({ ...ABORTED, facts: { reason: "outerRead" } });
 });
 
-test("a read through the outer client fails in an optimistic transaction, unless it is stale", async () => {
-  const optimistic = { locking: "optimistic" } as const;
+test("a read through the outer client fails in a transaction that locks rows, unless it is stale", async () => {
+  const rows = { locking: "rows" } as const;
   for (const [name, read] of Object.entries(OUTER_READS)) {
-    const transaction = db.transaction(async () => void (await read()), optimistic);
+    const transaction = db.transaction(async () => void (await read()), rows);
     if (name === "a stale read") await transaction;
     else await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
   }

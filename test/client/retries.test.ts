@@ -353,7 +353,7 @@ test("without a leader, writes and transactions fail with the same error and are
   const calls = [
     insert(1, late),
     late.transaction(run),
-    late.transaction(run, { locking: "optimistic", retries: 3 }),
+    late.transaction(run, { locking: "rows", retries: 3 }),
   ];
   await Promise.all(calls.map((call) => expect(call).rejects.toMatchObject(answer)));
   expect(insertsSeen()).toEqual([]);

@@ -165,7 +165,7 @@ test("a transaction that was rolled back by a failed statement is not retried", 
     });
     return true;
   });
-  const failed = db.transaction(insert, { locking: "pessimistic", retries: 3 });
+  const failed = db.transaction(insert, { locking: "database", retries: 3 });
   await expect(failed).rejects.toMatchObject(error);
   expect(steps()).toEqual(["run"]);
 });
@@ -361,7 +361,7 @@ test("errors for invalid transaction options name the option", async () => {
   await expect(of({ idleMS: 1 })).rejects.toThrow('did you mean "idleMs"');
   await expect(of({ totalMs: 0 })).rejects.toThrow("totalMs");
   await expect(of({ readOnly: 1 })).rejects.toThrow("readOnly");
-  await expect(of({ locking: "none" })).rejects.toThrow('one of "pessimistic", "optimistic"');
+  await expect(of({ locking: "none" })).rejects.toThrow('one of "database", "rows"');
   await expect(of({ retries: 101 })).rejects.toThrow("retries");
   await expect(db.transaction(null as never)).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   await expect(db.batch([], { onError: "ignore" as never })).rejects.toThrow("onError");

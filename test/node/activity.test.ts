@@ -3,8 +3,9 @@
  * the writes queued behind them.
  */
 
-import { beforeEach, expect, test } from "vitest";
+import { beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { failure } from "../../src/model/errors.ts";
+import { NEEDS_DATABASE } from "../../src/model/transaction-ends.ts";
 import { NodeActivity } from "../../src/node/activity.ts";
 import { AdmissionControl } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
@@ -13,7 +14,15 @@ import { Proposals } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import type { BeginCall, ExecuteCall } from "../../src/ports/node-service.ts";
-import { Clock, FakeEngine, FakeLog, FakeRaft, makeDriver } from "./fakes.ts";
+import {
+  Clock,
+  FakeEngine,
+  FakeLog,
+  FakeRaft,
+  type FakeWriter,
+  makeDriver,
+  silent,
+} from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
 const ANSWER = { kind: "answer", result: NOTHING, index: 0 } as const;
@@ -57,6 +66,7 @@ beforeEach(() => {
   const gate = { admit() {}, barrier() {}, waiters: () => [] };
   const refusals = { refuseWrite: () => null, refuseRead: () => null, refuseRepair: () => null };
   writes = new Writes({
+    logger: silent,
     engine,
     config,
     environment,
@@ -329,4 +339,124 @@ test("a write that waits for a long commit is not stopped, and the writer is not
     engine.writer.events.committing?.();
   }
   expect([answers, engine.writers.length]).toEqual([[], 1]);
+});
+
+const SESSION = { session: 5, sequence: 1 };
+const STEPPED = { kind: "provisional", result: NOTHING } as const;
+const answerLast = (outcome: Parameters<FakeWriter["answer"]>[0]) =>
+  engine.writer.answer(outcome, engine.writer.jobs.length - 1);
+
+/** Opens a transaction that locks rows. `blocked` is the outcome of a request that waits for it. */
+function openWithRows(user: string, more: Partial<BeginCall> = {}) {
+  const transaction = begin(user, 20_000, { locksRows: true, ...more });
+  const by = engine.writer.jobs.at(-1)?.lockOwner ?? 0;
+  answerLast(STEPPED);
+  return { ...transaction, blocked: { kind: "blocked", by, wake: [] } as const };
+}
+
+describe("with row locks", () => {
+  test("a blocked write is listed, delays no other write, and runs again after its blocker's commit", () => {
+    const holder = openWithRows("ana");
+    write("eva");
+    answerLast(holder.blocked);
+    expect(requestOf("ana")).toMatchObject({ kind: "transaction", state: "idle", blocks: 1 });
+    expect(requestOf("eva")).toMatchObject({ state: "waiting", blockedBy: requestOf("ana").id() });
+    write("rui");
+    answerLast(ANSWER);
+    holder.step("commit");
+    answerLast({ kind: "proposal", payload: NOTHING, result: NOTHING });
+    expect(executed()).toEqual(["ana rows", "eva batch", "rui batch", "ana rows", "eva batch"]);
+  });
+
+  test("a blocked write fails at its deadline, names its blocker, and gives up its place", () => {
+    const holder = openWithRows("ana");
+    const answers = write("eva", 1_000);
+    answerLast(holder.blocked);
+    const facts = { blockedBy: requestOf("ana").id() };
+    clock.advance(1_100);
+    expect(answers).toMatchObject([{ code: "DEADLINE_EXCEEDED", outcome: "not-applied", facts }]);
+    const [, blocked, unlock] = engine.writer.jobs;
+    expect(unlock).toMatchObject({ id: blocked?.id, action: { kind: "unlock" } });
+  });
+
+  test.each([
+    ["is cancelled", () => requestOf("ana").cancel?.(CANCELLED)],
+    ["is idle for too long", () => clock.advance(5_100)],
+    ["is replayed", () => begin("ana", 20_000, { ...SESSION, locksRows: true, isReplay: true })],
+  ])("a transaction that %s releases its locks", (_what, end) => {
+    const holder = openWithRows("ana", { ...SESSION, idleMs: 5_000 });
+    const waiter = begin("eva");
+    answerLast(holder.blocked);
+    end();
+    expect(holder.answers).toMatchObject(["open", { outcome: "not-applied" }]);
+    for (let at = 2; executed()[at] !== "eva begin" && at < 5; at += 1) {
+      engine.writer.answer(STEPPED, at);
+      clock.advance(20);
+    }
+    answerLast(ANSWER);
+    expect([executed()[2], waiter.answers]).toEqual(["ana unlock", ["open"]]);
+  });
+
+  test("a cancelled transaction that was waiting does not run when its blocker ends", () => {
+    const [holder, waiter] = [openWithRows("ana"), openWithRows("eva")];
+    waiter.step("run");
+    answerLast(holder.blocked);
+    requestOf("eva").cancel?.(CANCELLED);
+    answerLast(STEPPED);
+    holder.step("commit");
+    answerLast(ANSWER);
+    expect(executed().slice(2)).toEqual(["eva rows", "eva unlock", "ana rows"]);
+  });
+
+  test("a transaction that needs the database's lock takes it, and then sends its pending steps", () => {
+    const holder = openWithRows("ana");
+    holder.step("run");
+    holder.step("commit");
+    answerLast({ kind: "failure", failure: NEEDS_DATABASE });
+    write("eva");
+    expect(engine.writer.jobs.at(-1)).toMatchObject({ lockOwner: holder.blocked.by });
+    answerLast(ANSWER);
+    expect(executed().slice(2)).toEqual(["ana begin", "ana run", "ana commit", "eva batch"]);
+  });
+
+  test("a handover lets open transactions finish, and holds back other writes", () => {
+    const holder = openWithRows("ana");
+    let isDrained = false;
+    driver.leader.drain(() => {
+      isDrained = true;
+    });
+    write("eva");
+    clock.advance(100);
+    holder.step("commit");
+    expect([isDrained, executed()]).toEqual([false, ["ana rows", "ana rows"]]);
+    answerLast(ANSWER);
+    clock.advance(100);
+    expect(isDrained).toBe(true);
+  });
+
+  test("a leader that steps down aborts the transactions, rejects their waiters and replaces its writer", () => {
+    const holder = openWithRows("ana");
+    const answers = write("eva");
+    answerLast(holder.blocked);
+    clock.advance(100);
+    const { writer } = engine;
+    driver.follow(failure("NOT_LEADER", "no longer"));
+    expect([holder.answers, answers]).toMatchObject([
+      ["open", { code: "TRANSACTION_ABORTED" }],
+      [{ code: "NOT_LEADER" }],
+    ]);
+    expect([engine.writer === writer, activity.list()]).toEqual([false, []]);
+  });
+});
+
+test("the log suggests row locks once, when transactions often wait for their database", () => {
+  const info = vi.spyOn(silent, "info");
+  onTestFinished(() => info.mockRestore());
+  open("ana");
+  for (let count = 1; count < 1_000; count += 1) begin("eva");
+  expect(info).not.toHaveBeenCalled();
+  for (let count = 0; count < 5; count += 1) begin("eva");
+  expect(info.mock.calls).toEqual([
+    [{ database: "main" }, expect.stringContaining("?locking=rows")],
+  ]);
 });

@@ -14,7 +14,7 @@ import type { WriteRequest } from "../../src/node/writer-driver/write-request.ts
 import type { WriterDriver } from "../../src/node/writer-driver/writer-driver.ts";
 import type { BeginCall, RunningTransaction } from "../../src/ports/node-service.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
-import { Clock, FakeEngine, FakeLog, makeDriver, request } from "./fakes.ts";
+import { Clock, FakeEngine, FakeLog, makeDriver, request, silent } from "./fakes.ts";
 
 const NOTHING = new Uint8Array(0);
 const ANSWER = { kind: "answer", result: NOTHING, index: 0 } as const;
@@ -79,6 +79,7 @@ describe("an interactive transaction", () => {
     );
     admission = new AdmissionControl(config.limits);
     writes = new Writes({
+      logger: silent,
       config,
       environment: clock.environment,
       driver,

@@ -66,7 +66,7 @@ export const COVERED = [
   "transactions after a refusal",
   "transactions",
   "conflicts",
-  "lost commits resolved",
+  "deadlocks",
   "blobs published",
   "blobs deleted",
   "blobs taken back",

@@ -4,13 +4,9 @@ import { crc32 } from "node:zlib";
 import type { ResultChunk, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
 import { FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/writer/database/wal-state.ts";
-import {
-  conflict,
-  OptimisticResults,
-} from "../../src/engine/writer/execution/optimistic-results.ts";
+import { type LockedConnection, RowLocks } from "../../src/engine/writer/locks/row-locks.ts";
 import { CATALOG_ID } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
-import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import {
   type ClusterSettings,
   DEFAULT_SETTINGS,
@@ -27,7 +23,7 @@ import type {
 import type { DatabaseContent } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { OpenSessionResponseCodec } from "../../src/wire/generated/codecs.ts";
-import type { Command, OptimisticTransaction } from "../../src/wire/generated/messages.ts";
+import type { Command } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand, type LoggedAction } from "../../src/wire/log-codec.ts";
 import { BatchResultWriter, NOT_APPLIED, RowChunkWriter } from "../../src/wire/result-codec.ts";
 import {
@@ -35,9 +31,9 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
-import { decodeOptimistic } from "../../src/wire/transaction-codec.ts";
 import { headerOf } from "../support/header.ts";
 import type { Content, SimReader, SimSnapshot, Store } from "./engine.ts";
+import { MODEL_PLANNER } from "./model-locks.ts";
 import type { Prng } from "./prng.ts";
 
 /** The row that another program inserts. */
@@ -225,6 +221,7 @@ export class ModelWriter implements WriterEngine {
   readonly #engineVersion: string;
   /** The settings as of the last commit. */
   #stored: ClusterSettings;
+  readonly #locks = new RowLocks();
 
   constructor(file: ModelStore, engineVersion: string) {
     this.#file = file;
@@ -242,31 +239,53 @@ export class ModelWriter implements WriterEngine {
     this.detectChange();
     // The model is a catalog. If a leader logged wrong digests for it, all followers would halt.
     if (this.#file.state.rows[0] === FOREIGN_ROW) throw new FileChanged("it has a foreign row");
-    const refusal = job.action.kind === "setting" ? null : this.#refusal(job);
-    if (refusal !== null) return refusal;
-    const optimistic = job.action.kind === "batch" ? decodeOptimistic(job.action.batch) : null;
-    return optimistic === null ? this.#propose(job) : this.#validate(job, optimistic);
+    const outcome = this.#execute(job);
+    this.#locks.ran(job, outcome);
+    return outcome;
   }
 
-  /**
-   * Validates an optimistic transaction, using the real result comparison. Its commit is logged as
-   * one batch.
-   */
-  #validate(job: ExecuteJob, { steps, end }: OptimisticTransaction): ExecuteOutcome {
+  #execute(job: ExecuteJob): ExecuteOutcome {
+    const { action } = job;
+    if (action.kind === "unlock") return { kind: "provisional", result: NOTHING };
+    const refusal = action.kind === "setting" ? null : this.#refusal(job);
+    if (refusal?.kind === "answer" && action.kind === "rows")
+      return fail(new BalsaError("SEQUENCE_EXPIRED", "it has ended"));
+    if (refusal !== null) return refusal;
+    if (action.kind === "rows")
+      return this.#locks.step(this.#connectionFor(job), job, action) as ExecuteOutcome;
+    if (action.kind !== "batch" || this.#locks.isEmpty) return this.#propose(job);
+    const admitted = this.#locks.admit(this.#connectionFor(job), job.id, action.batch);
+    return "kind" in admitted ? admitted : this.#propose(job);
+  }
+
+  /** Lets the real locks and checksums run a transaction. Its commit is logged as one batch. */
+  #connectionFor(job: ExecuteJob): LockedConnection {
     const mark = this.#undo.length;
-    const results = new OptimisticResults(end === "open", DEFAULT_LIMITS);
-    for (const [at, step] of steps.entries()) {
-      const result = Buffer.from(this.#runAll(step.batch, numberOf(job.seed)));
-      if (results.add(step, { kind: "answer", result, index: 0 }) === "same") continue;
+    const batches: Uint8Array[] = [];
+    const discard = () => {
       this.#rollback(mark);
-      return { kind: "failure", failure: conflict(at) };
-    }
-    this.#rollback(mark);
-    if (end === "open") return { kind: "provisional", result: results.encode(job) };
-    if (end === "rollback") return { kind: "answer", result: NOTHING, index: 0 };
-    // Concatenated encoded batches form a single valid batch.
-    const batch = Buffer.concat(steps.map((step) => step.batch));
-    return this.#propose({ ...job, action: { kind: "batch", batch } });
+      return { kind: "answer", result: NOTHING, index: 0 } as const;
+    };
+    const transactions: LockedConnection["transactions"] = {
+      hasChangedSchema: false,
+      repeat: (_context, run) => run(),
+      hold: () => {
+        throw new Error("the model cannot lock its database");
+      },
+      withContext: (outcome) => outcome,
+      discard,
+      runStep: ({ batch }) => {
+        batches.push(batch);
+        return { kind: "answer", result: this.#runAll(batch, 0, false), index: 0 };
+      },
+      commitRepeated: () => {
+        discard();
+        // Concatenated encoded batches form a single valid batch.
+        const action = { kind: "batch", batch: Buffer.concat(batches) } as const;
+        return this.#propose({ ...job, action }) as never;
+      },
+    };
+    return { planner: MODEL_PLANNER, transactions };
   }
 
   #propose(job: ExecuteJob): ExecuteOutcome {
@@ -405,13 +424,13 @@ export class ModelWriter implements WriterEngine {
     return result;
   }
 
-  #runAll(batch: Uint8Array, seed: number): Uint8Array {
+  #runAll(batch: Uint8Array, seed: number, hasRowids = true): Uint8Array {
     this.#results.start();
     for (const [at, statement] of decodeBatch(batch).statements.entries()) {
       const value = this.#run(statement, seed, at);
       this.#results.beginResult(headerOf(value === null ? [] : ["value"]));
       if (value !== null) this.#results.row([BigInt(value)]);
-      this.#results.endResult(1, this.#file.state.rows.length);
+      this.#results.endResult(1, hasRowids ? this.#file.state.rows.length : null);
     }
     return Uint8Array.from(this.#results.finish());
   }

@@ -213,13 +213,6 @@ export abstract class SimSession {
           once(() => {
             if (!isBalsaCode(code)) return finish(() => write.refused(true));
             if (code === "SESSION_EXPIRED") return this.#beginAnew(write, mayGiveUp);
-            if (code === "TRANSACTION_ABORTED") {
-              coverage.add("conflicts");
-              if (write.isDefinite) return finish(() => write.refused(false));
-              coverage.add("lost commits resolved");
-              write.batch = null;
-              return again();
-            }
             if (!this.mayRetry(code)) throw new Error(`unexpected failure ${code}: ${message}`);
             if (outcome !== "not-applied") {
               coverage.add("unknown outcomes");

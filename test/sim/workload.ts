@@ -3,12 +3,11 @@
  * linearizable and session reads.
  */
 
-import type { StatementWithArgs } from "../../src/model/statement.ts";
-import type { OptimisticStep } from "../../src/wire/generated/messages.ts";
+import type { Failure } from "../../src/model/errors.ts";
+import type { ExecuteSink } from "../../src/ports/node-service.ts";
+import type { StepKind } from "../../src/wire/generated/messages.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
-import { decodeOptimisticResult, encodeOptimistic } from "../../src/wire/transaction-codec.ts";
-import { writeSeed } from "../support/random.ts";
 import { demand } from "./checkers/violation.ts";
 import type { ClientHistory } from "./client-history.ts";
 import { BEGIN } from "./refused-client.ts";
@@ -19,8 +18,6 @@ export const SCHEMA = [
   "CREATE TABLE IF NOT EXISTS ledger (row INTEGER, counter INTEGER, noise INTEGER, at TEXT)",
   "CREATE TABLE IF NOT EXISTS counter (id INTEGER PRIMARY KEY, value INTEGER NOT NULL)",
 ];
-
-type SimOptimistic = Parameters<typeof encodeOptimistic>[0];
 
 const INSERT = "INSERT INTO ledger VALUES (?, ?, random(), datetime('now'))";
 const SELECT = "SELECT coalesce(max(value), 0) AS value FROM counter WHERE id = ?";
@@ -34,7 +31,7 @@ const NOTHING = new Uint8Array(0);
 export interface WorkloadParts extends SessionParts {
   readonly history: ClientHistory;
   readonly trace: Trace;
-  /** Whether the nodes run SQLite. The model has no interactive transactions. */
+  /** Whether the nodes run SQLite. The model's transactions must lock rows. */
   readonly isSqlite: boolean;
   /** Returns a row number that is unique to this write. */
   nextRow(): number;
@@ -183,95 +180,80 @@ export class SimClient extends SimSession {
   }
 
   /**
-   * Reads two counters in an optimistic transaction, and then either increments the first or ends
-   * without writing.
+   * Reads two counters in a transaction that locks rows, in any order, and then either increments
+   * the first or ends without writing. Some take the database's lock on the way.
    */
   #transact(): void {
-    const { history, random } = this.#parts;
+    const { history, random, trace, coverage, writeOptions, isSqlite } = this.#parts;
     const keys = [this.#key(), this.#key()] as const;
     const tickets = keys.map((key) => history.beginRead(key));
-    const read = stepOf(keys.map((key) => ({ sql: SELECT, args: [key] })));
-    const begin = { timeMs: 0, seed: writeSeed(0), steps: [read] };
-    this.#validate({ ...begin, end: "open" }, (result) => {
-      const { answers, ...context } = decodeOptimisticResult(result);
-      const { result: rows = NOTHING, checksum = NOTHING } = answers[0] ?? {};
-      const values = decodeBatchResult(rows, "number").map((each) =>
-        Number(each.rows[0]?.["value"]),
-      );
-      const seen = new Map(values.map((value, at) => [keys[at] as number, value]));
-      const optimistic = { ...context, steps: [{ ...read, checksum }] };
-      const confirmed = (): void => {
-        for (const ticket of tickets) history.endRead(ticket, seen.get(ticket.key) ?? 0);
-      };
-      this.later(2, () => {
-        if (this.isStopped) return;
-        if (random.chance(0.7)) return this.#raise(optimistic, keys[0], seen, confirmed);
-        this.#validate({ ...optimistic, end: "rollback" }, () => {
-          confirmed();
-          this.later(5, () => this.next());
-        });
-      });
-    });
-  }
-
-  /** Commits the transaction with a new counter value, computed from the value that it read. */
-  #raise(
-    optimistic: Omit<SimOptimistic, "end">,
-    key: number,
-    seen: ReadonlyMap<number, number>,
-    confirmed: () => void,
-  ): void {
-    const { history, trace, coverage } = this.#parts;
-    const row = this.#parts.nextRow();
-    history.attempt(key, row, seen);
-    this.busy = true;
-    const write = stepOf([
-      { sql: INSERT, args: [row, key] },
-      { sql: SET, args: [key, (seen.get(key) ?? 0) + 1] },
-    ]);
-    const done = (): void => {
-      confirmed();
+    const [row, raises] = [this.#parts.nextRow(), random.chance(0.7)];
+    const seen = new Map<number, number>();
+    let [isOver, isAttempted] = [false, false];
+    const confirmed = (): void => {
+      for (const ticket of tickets) history.endRead(ticket, seen.get(ticket.key) ?? 0);
+      if (!raises) return;
       coverage.add("transactions");
       trace.event("done", row);
-      history.acknowledge(key, row);
+      history.acknowledge(keys[0], row);
     };
-    const refused = (bySql: boolean): void => {
-      if (bySql) throw new Error(`row ${row} should not have failed`);
-      history.refuse(key, row);
+    const write = this.numbered(
+      NOTHING,
+      confirmed,
+      () => isAttempted && history.refuse(keys[0], row),
+    );
+    /** Continues after its end is confirmed, and otherwise asks for the outcome. */
+    const end = (isConfirmed = false): void => {
+      isOver = true;
+      if (!isConfirmed) return this.send({ ...write, batch: null, isDefinite: false }, false);
+      this.busy = false;
+      confirmed();
+      this.later(5, () => this.next());
     };
-    const batch = encodeOptimistic({
-      ...optimistic,
-      steps: [...optimistic.steps, write],
-      end: "commit",
-    });
-    this.send(this.numbered(batch, done, refused), true);
-  }
-
-  /** Sends a validation that has no effect. If it fails, the transaction is abandoned. */
-  #validate(optimistic: SimOptimistic, done: (result: Uint8Array) => void): void {
-    const next = (): void => this.later(5, () => this.next());
-    const action = { kind: "batch" as const, batch: encodeOptimistic(optimistic) };
-    const call = {
-      action,
-      session: 0,
-      sequence: 0,
-      acknowledgedThrough: 0,
-      writeOptions: this.#parts.writeOptions,
-      user: "",
-      timeoutMs: 1_000,
+    const select = (key: number) => encodeBatch([{ sql: SELECT, args: [key] }]);
+    const note = (key: number, result: Uint8Array) =>
+      seen.set(key, Number(decodeBatchResult(result, "number")[0]?.rows[0]?.["value"]));
+    this.busy = true;
+    const send: Parameters<SimClient["ask"]>[0] = (node, once) => {
+      const failed = ({ facts }: Failure) => {
+        if (facts["reason"] === "conflict") coverage.add("conflicts");
+        if (facts["reason"] === "deadlock") coverage.add("deadlocks");
+        once(end);
+      };
+      const step = (kind: StepKind, batch: Uint8Array, done: ExecuteSink["done"]) =>
+        this.later(2, () => {
+          if (isOver || !this.#parts.nodes().includes(node)) return;
+          running.step({ step: kind, batch, timeoutMs: 1_000 }, { done, failed });
+        });
+      const finish = () =>
+        step(raises ? "commit" : "rollback", NOTHING, () => once(() => end(true)));
+      const raise = (result: Uint8Array): void => {
+        if (isOver) return;
+        note(keys[1], result);
+        if (!raises) return finish();
+        isAttempted = true;
+        history.attempt(keys[0], row, seen);
+        const set = { sql: SET, args: [keys[0], (seen.get(keys[0]) ?? 0) + 1] };
+        const batch = encodeBatch([{ sql: INSERT, args: [row, keys[0]] }, set]);
+        if (!isSqlite || row % 5 > 0) return step("run", batch, finish);
+        step("run", encodeBatch([{ sql: SCHEMA[0] as string }]), () => step("run", batch, finish));
+      };
+      const second = (result: Uint8Array): void => {
+        note(keys[0], result);
+        step("run", select(keys[1]), raise);
+      };
+      const { sequence } = write;
+      const numbers = { session: this.session, sequence, acknowledgedThrough: sequence - 1 };
+      const batch = select(keys[0]);
+      const running = node.begin(
+        { ...BEGIN, ...numbers, writeOptions, batch, idleMs: 300, locksRows: true },
+        {
+          opened: (_at, first) => (first.length > 0 ? second(first) : step("run", batch, second)),
+          failed,
+        },
+      );
     };
-    this.ask((node, once) => {
-      node.execute(call, {
-        done: (result) => once(() => done(result)),
-        failed: ({ code, message }) =>
-          once(() => {
-            if (code === "TRANSACTION_ABORTED") this.#parts.coverage.add("conflicts");
-            else if (!this.mayRetry(code))
-              throw new Error(`a validation failed with ${code}: ${message}`);
-            next();
-          }),
-      });
-    }, next);
+    this.ask(send, end, true);
   }
 
   #read(): void {
@@ -314,9 +296,4 @@ export class SimClient extends SimSession {
       });
     }, next);
   }
-}
-
-/** Returns an optimistic step that has no recorded result. */
-function stepOf(statements: readonly StatementWithArgs[]): OptimisticStep {
-  return { kind: "run", batch: encodeBatch(statements), checksum: NOTHING, rowids: [] };
 }

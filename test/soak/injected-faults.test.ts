@@ -88,8 +88,6 @@ describe("injected faults", () => {
 
   it("the serializability checker detects commits whose results were not validated", async () => {
     cluster = await FaultCluster.start({ fault: "no-comparison" });
-    // The fault skips only the comparison at commit. Most conflicts surface at an earlier step, so
-    // a round may miss it.
     const runRounds = async () => {
       for (let seed = 1; seed <= 20; seed += 1) {
         const bank = new Bank(cluster, seed);
@@ -98,8 +96,6 @@ describe("injected faults", () => {
         await bank.finish();
       }
     };
-    // The fault drops the comparison of both rows and rowids, and the check reports whichever
-    // differs first.
-    await expect(runRounds()).rejects.toThrow(/has read|got the rowid/);
+    await expect(runRounds()).rejects.toThrow(/has read/);
   });
 });

@@ -1,5 +1,5 @@
 /**
- * Runs optimistic and pessimistic transactions on a few accounts while processes are killed and
+ * Runs transactions with both kinds of locking on a few accounts while processes are killed and
  * paused and the network is partitioned. They must be strictly serializable, and each must take
  * effect at most once and as reported.
  */

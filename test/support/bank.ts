@@ -1,5 +1,5 @@
 /**
- * Clients that transfer money between a few accounts in optimistic and pessimistic transactions.
+ * Clients that transfer money between a few accounts in transactions with both kinds of locking.
  * serializability.ts checks their results.
  */
 
@@ -23,10 +23,12 @@ const PACE_MS = 10;
 const SCHEMA = `
   DROP TABLE IF EXISTS account;
   DROP TABLE IF EXISTS transfer;
+  DROP TABLE IF EXISTS commit_order;
   CREATE TABLE account (id INTEGER PRIMARY KEY, balance INTEGER NOT NULL CHECK (balance >= 0));
   CREATE TABLE transfer (id TEXT, source, target, amount);
+  CREATE TABLE commit_order (id TEXT);
 `;
-const PLACE = "SELECT count(*) AS place FROM transfer";
+const PLACE = "SELECT count(*) AS place FROM commit_order";
 const ALL = `SELECT id, balance, (${PLACE}) AS place FROM account`;
 
 /** Thrown by a transfer's callback if the balance is too low. */
@@ -78,15 +80,15 @@ export class Bank {
     const db = this.#cluster.connect({ deadlineMs: 30_000 });
     await this.#run("at the end", (operation) => look(db, operation));
     if (this.#anomalies.length > 0) throw new Error(this.#anomalies.slice(0, 10).join("\n"));
-    const transfers = await db
-      .prepare<Transfer>("SELECT rowid, * FROM transfer ORDER BY rowid")
-      .all();
+    const inOrder = `SELECT t.rowid AS rowid, t.* FROM transfer t LEFT JOIN commit_order c USING (id)
+      ORDER BY c.rowid`;
+    const transfers = await db.prepare<Transfer>(inOrder).all();
     const balances = Array.from({ length: ACCOUNTS }, () => BALANCE);
     checkSerializable(balances, this.#operations, transfers);
   }
 
   /**
-   * A third of the clients are pessimistic, a third optimistic, and a third optimistic and
+   * A third of the clients lock the database, a third lock rows, and a third lock rows and are
    * connected to only one node.
    */
   async #work(client: number): Promise<void> {
@@ -95,7 +97,7 @@ export class Bank {
       client % 3 === 2 ? { only: ids[Math.floor(client / 3) % ids.length] as number } : {};
     const times = { deadlineMs: 2_500, connectTimeoutMs: 500, silenceMs: 500 };
     const db = this.#cluster.connect({ ...times, ...only });
-    const options = client % 3 === 0 ? {} : ({ locking: "optimistic", retries: 10 } as const);
+    const options = client % 3 === 0 ? {} : ({ locking: "rows", retries: 10 } as const);
     for (let count = 0; !this.#isOver; count += 1) {
       await this.#run(`${client}.${count}`, (operation) => {
         const choice = this.#random();
@@ -125,11 +127,12 @@ export class Bank {
       await write.run((await balanceOf(tx, target, operation)) + amount, target);
       const insert = "INSERT INTO transfer(id, source, target, amount) VALUES (?, ?, ?, ?)";
       const result = await tx.prepare(insert).run(operation.id, source, target, amount);
-      // A rowid that the callback has read conflicts with other inserts. If it is not read, the
-      // commit may change it.
+      // If the callback does not read the rowid, a replay may change it.
       if (this.#random() < 0.2) operation.rowid = Number(result.lastInsertRowid);
       // Leave time for a conflict to arise before the commit.
       await pause(this.#random() * PACE_MS);
+      // Reserved rowids commit out of order. This form of INSERT cannot reserve one.
+      await tx.prepare("INSERT INTO commit_order SELECT ?").run(operation.id);
       return result;
     }, options);
     operation.rowid ??= Number(inserted.lastInsertRowid);

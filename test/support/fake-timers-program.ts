@@ -44,7 +44,7 @@ export function fakeTimersProgram(runner: keyof typeof RUNNERS, when: "before" |
       const write = db.prepare("INSERT INTO t VALUES (:a)").run(args);
       advance();
       await write;
-      const again = { locking: "optimistic", retries: 9 };
+      const again = { locking: "rows", retries: 9 };
       const killed = await cluster.killLeader();
       await db.transaction((tx) => tx.sql\`INSERT INTO t VALUES (\${Date.now()})\`, again);
       await killed.start();

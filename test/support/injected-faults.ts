@@ -3,11 +3,11 @@
  * replaces one method, so the program itself contains no code for them.
  */
 
-import type { WriteAction } from "../../src/model/write-action.ts";
 import { ReadGate } from "../../src/node/read/read-gate.ts";
 import { Proposals } from "../../src/node/write/proposals.ts";
 import { Writes } from "../../src/node/write/writes.ts";
-import { decodeOptimistic, encodeOptimistic } from "../../src/wire/transaction-codec.ts";
+import type { BeginCall, RunningTransaction } from "../../src/ports/node-service.ts";
+import { peekBatch } from "../../src/wire/statement-codec.ts";
 
 export type InjectedFault =
   | "answer-before-quorum"
@@ -23,7 +23,7 @@ export function injectFault(fault: InjectedFault): () => void {
   const writes = Writes.prototype;
   const { propose, respond } = proposals;
   const { barrier } = gate;
-  const { execute } = writes;
+  const { begin, execute } = writes;
   switch (fault) {
     case "answer-before-quorum":
       proposals.propose = function (request, payload, result) {
@@ -41,8 +41,10 @@ export function injectFault(fault: InjectedFault): () => void {
       };
       break;
     case "no-comparison":
-      writes.execute = function (call, sink) {
-        return execute.call(this, { ...call, action: withoutResults(call.action) }, sink);
+      writes.begin = function (call, sink) {
+        if (call.locksRows !== true || call.isReplay === true) return begin.call(this, call, sink);
+        const running = begin.call(this, { ...call, batch: new Uint8Array(0) }, sink);
+        return withReadsOutside(this, call, running);
       };
       break;
     case "no-dedup":
@@ -58,23 +60,27 @@ export function injectFault(fault: InjectedFault): () => void {
   return () => {
     Object.assign(proposals, { propose, respond });
     Object.assign(gate, { barrier });
-    Object.assign(writes, { execute });
+    Object.assign(writes, { begin, execute });
   };
 }
 
-/**
- * Strips the results from the end of an optimistic transaction, so that there is nothing to
- * compare.
- */
-function withoutResults(action: WriteAction): WriteAction {
-  const optimistic = action.kind === "batch" ? decodeOptimistic(action.batch) : null;
-  if (optimistic === null || optimistic.end === "open") return action;
-  const steps = optimistic.steps.map((step) => ({
-    ...step,
-    checksum: new Uint8Array(0),
-    rowids: [],
-  }));
-  return { kind: "batch", batch: encodeOptimistic({ ...optimistic, steps }) };
+/** Executes a transaction's reads outside it, so that they have neither locks nor checksums. */
+function withReadsOutside(
+  writes: Writes,
+  { user, writeOptions }: BeginCall,
+  running: RunningTransaction,
+): RunningTransaction {
+  const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0 };
+  return {
+    cancel: () => running.cancel(),
+    keepAlive: () => running.keepAlive(),
+    step(call, sink) {
+      const { batch, timeoutMs } = call;
+      if (!peekBatch(batch).sql.startsWith("SELECT")) return running.step(call, sink);
+      const action = { kind: "batch", batch } as const;
+      return writes.execute({ ...numbers, action, timeoutMs, user, writeOptions }, sink);
+    },
+  };
 }
 
 export const FAULT_VARIABLE = "BALSA_TEST_FAULT";

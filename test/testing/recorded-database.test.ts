@@ -5,13 +5,13 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { record, recordingOf } from "../../src/testing/recorded-database.ts";
 import { drizzle } from "../../src/toolkit/adapters/drizzle/index.ts";
-import { CONFLICT, OptimisticCluster } from "../client/optimistic-cluster.ts";
+import { TransactionCluster } from "../client/transaction-cluster.ts";
 
-let cluster: OptimisticCluster;
+let cluster: TransactionCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new OptimisticCluster();
+  cluster = new TransactionCluster();
   await cluster.start(1);
   db = record(connect({ endpoints: cluster.endpoints }));
 });
@@ -58,12 +58,8 @@ test("a recorded transaction lists only its last attempt and truncates long stat
     const insert = tx.prepare("INSERT INTO t VALUES (?)");
     for (let value = 1; value <= 12; value += 1) await insert.run(runs * 100 + value);
   };
-  cluster.answer = ({ end }, id, stream) => {
-    if (end !== "commit" || runs > 1) return false;
-    stream.fail(id, "TRANSACTION_ABORTED", CONFLICT);
-    return true;
-  };
-  await db.transaction(insertMany, { locking: "optimistic", retries: 1 });
+  cluster.abortAt("commit");
+  await db.transaction(insertMany, { locking: "rows", retries: 1 });
   expect(texts()).toHaveLength(1);
   expect(texts()?.[0]).toMatch(/^transaction: INSERT INTO t VALUES \(\?\) {2}\[ 201 \]; /);
   expect(texts()?.[0]).toMatch(/\[ 210 \]; … and 2 more$/);

@@ -1,13 +1,13 @@
 import { afterEach, beforeEach, expect, test } from "vitest";
 import type { Database } from "../../src/client/index.ts";
 import { connectRepeating } from "../../src/testing/repeating-database.ts";
-import { insert, OptimisticCluster, RETRIES } from "../client/optimistic-cluster.ts";
+import { insert, RETRIES, TransactionCluster } from "../client/transaction-cluster.ts";
 
-let cluster: OptimisticCluster;
+let cluster: TransactionCluster;
 let db: Database;
 
 beforeEach(async () => {
-  cluster = new OptimisticCluster();
+  cluster = new TransactionCluster();
   await cluster.start(1);
   db = connectRepeating({ endpoints: cluster.endpoints });
 });
@@ -17,8 +17,6 @@ afterEach(async () => {
   cluster.stop();
 });
 
-const ends = () => cluster.validations.map(({ end }) => end);
-
 test("with repeatTransactions, a callback with retries enabled runs twice and only the second run commits", async () => {
   let runs = 0;
   const count = async (tx: Parameters<typeof insert>[0]) => {
@@ -26,8 +24,8 @@ test("with repeatTransactions, a callback with retries enabled runs twice and on
     runs += 1;
     return runs;
   };
-  expect(await db.transaction(count, { locking: "optimistic", retries: 1 })).toBe(2);
-  expect(ends()).toEqual(["open", "rollback", "open", "commit"]);
+  expect(await db.transaction(count, { locking: "rows", retries: 1 })).toBe(2);
+  expect(cluster.steps).toEqual(["run", "rollback", "run", "commit"]);
   // Options set through `with` also apply.
   expect(await db.with(RETRIES).transaction(count)).toBe(4);
   expect(await db.transaction(count)).toBe(5);
@@ -41,5 +39,5 @@ test("with repeatTransactions, the callback's error is thrown only after its sec
     throw new Error(`run ${runs}`);
   }, RETRIES);
   await expect(failing).rejects.toThrow("run 2");
-  expect(ends()).toEqual(["open", "rollback", "open", "rollback"]);
+  expect(cluster.steps).toEqual(["run", "rollback", "run", "rollback"]);
 });

@@ -35,8 +35,9 @@ test("a repeated number is decoded from both packed and unpacked form", () => {
 });
 
 test("an int64 beyond 2^53 is decoded as a bigint", () => {
-  const message = { rowids: [-1, 2n ** 63n - 1n, -(2n ** 63n)] };
-  expect(codecs.RowidsCodec.decode(codecs.RowidsCodec.encode(message))).toEqual(message);
+  const codec = codecs.ValuesAfterErrorCodec;
+  for (const lastInsertRowid of [-1, 2n ** 63n - 1n, -(2n ** 63n)])
+    expect(codec.decode(codec.encode({ lastInsertRowid }))).toEqual({ lastInsertRowid });
 });
 
 test("a failure with an unrecognized outcome value is decoded as having an unknown outcome", () => {

@@ -6,14 +6,9 @@ import { expect, test } from "vitest";
 import { LIST_LENGTHS_MAX } from "../../proto/generator/codecs.ts";
 import { loadSchema } from "../../proto/generator/schema.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
-import {
-  OptimisticTransactionCodec,
-  VouchRequestCodec,
-  WatchCodec,
-} from "../../src/wire/generated/codecs.ts";
+import { VouchRequestCodec, WatchCodec } from "../../src/wire/generated/codecs.ts";
 import {
   BATCH,
-  OPTIMISTIC_TRANSACTION,
   PROCEDURE_CALL,
   PROCEDURE_OBJECT,
   PROCEDURE_VALUE,
@@ -39,9 +34,7 @@ test("every list that a generated decoder reads from a client has a limit", () =
     .filter(({ name }) => name === "Sql" || name === "Cluster")
     .flatMap(({ methodsArray }) => methodsArray.map((method) => method.resolvedRequestType));
   // A batch stays encoded in its request, and can contain these.
-  const inBatch = generated.filter(({ name }) =>
-    ["Replay", "OptimisticTransaction", "CatalogChange"].includes(name),
-  );
+  const inBatch = generated.filter(({ name }) => ["Replay", "CatalogChange"].includes(name));
   const types = new Set([...requests, ...inBatch]);
   const lists: string[] = [];
   for (const type of types)
@@ -54,11 +47,6 @@ test("every list that a generated decoder reads from a client has a limit", () =
 
 test.each([
   ["Watch.tables", (count: number) => WatchCodec.decode(repeat(WATCH.tables, count))],
-  [
-    "OptimisticTransaction.steps",
-    (count: number) =>
-      OptimisticTransactionCodec.decode(repeat(OPTIMISTIC_TRANSACTION.steps, count)),
-  ],
   [
     "VouchRequest.ids",
     (count: number) => VouchRequestCodec.decode(field(VOUCH_REQUEST.ids | 2, Buffer.alloc(count))),

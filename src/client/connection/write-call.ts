@@ -34,9 +34,12 @@ export abstract class NumberedCall extends Call {
   place: Place | null = null;
   /** Whether the sequence number is released explicitly rather than when the call finishes. */
   readonly keepsNumber: boolean = false;
+  /** Whether the call belongs to an `UnorderedQueue`. */
+  isUnordered = false;
 
   /** Makes this call a further attempt of another one. */
-  protected continues({ session, sequence, place }: NumberedCall): void {
+  protected continues({ session, sequence, place, isUnordered }: NumberedCall): void {
+    this.isUnordered = isUnordered;
     this.session = session;
     this.sequence = sequence;
     this.place = place;

@@ -11,6 +11,7 @@ import { CATALOG } from "../../model/databases.ts";
 import { Semaphore } from "../../std/semaphore.ts";
 import { Session } from "../session.ts";
 import type { CallTerms } from "./call.ts";
+import { UnorderedQueue } from "./unordered-queue.ts";
 import type { NumberedCall, Place } from "./write-call.ts";
 
 /**
@@ -21,12 +22,15 @@ const WINDOW_BYTES = 8 * 1024 * 1024;
 /** Maximum number of blob chunks in flight to one database. */
 const BLOB_CHUNKS_MAX = 16;
 
+/** What the client needs from a queue whose calls have sequence numbers; see `WriteQueue`. */
+export type SessionQueue = Omit<WriteQueue, "blobChunks" | "adopt">;
+
 export interface WriteQueueOwner {
   /**
    * Tries to open a session for this write until `deadline`, and reports the result through
    * `opened` or `openFailed`.
    */
-  openSession(queue: WriteQueue, deadline: number, first: NumberedCall): void;
+  openSession(queue: SessionQueue, deadline: number, first: NumberedCall): void;
   /** Makes one attempt. The queue must then get the call back through `resend` or `settled`. */
   send(call: NumberedCall): void;
 }
@@ -230,24 +234,40 @@ export class WriteQueues {
   readonly #owner: WriteQueueOwner;
   readonly #main: WriteQueue;
   readonly #named = new Map<string, WriteQueue>();
+  readonly #unordered = new Map<string | undefined, UnorderedQueue>();
 
   constructor(owner: WriteQueueOwner) {
     this.#owner = owner;
     this.#main = new WriteQueue(owner);
   }
 
-  of({ writeOptions }: Pick<CallTerms, "writeOptions">): WriteQueue {
+  of(call: NumberedCall): SessionQueue {
+    if (!call.isUnordered) return this.ordered(call);
+    const name = call.writeOptions?.database;
+    let queue = this.#unordered.get(name);
+    if (queue !== undefined) return queue;
+    discardIdle(this.#unordered);
+    queue = new UnorderedQueue(this.#owner);
+    this.#unordered.set(name, queue);
+    return queue;
+  }
+
+  ordered({ writeOptions }: Pick<CallTerms, "writeOptions">): WriteQueue {
     const name = writeOptions?.database;
     if (name === undefined) return this.#main;
     let queue = this.#named.get(name);
     if (queue !== undefined) return queue;
-    for (const [other, { isIdle }] of this.#named) {
-      if (this.#named.size < QUEUES_MAX) break;
-      if (isIdle) this.#named.delete(other);
-    }
+    discardIdle(this.#named);
     // A change to the catalog waits for the database that it concerns, so others may overtake it.
     queue = new WriteQueue(this.#owner, name !== CATALOG);
     this.#named.set(name, queue);
     return queue;
+  }
+}
+
+function discardIdle<Name>(queues: Map<Name, SessionQueue>): void {
+  for (const [name, { isIdle }] of queues) {
+    if (queues.size < QUEUES_MAX) break;
+    if (isIdle) queues.delete(name);
   }
 }

@@ -8,10 +8,15 @@
  */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
-import { TransactionSize, totalTimeout, WRITER_EXITED } from "../../model/transaction-ends.ts";
+import {
+  ROW_STEPS_MAX,
+  TransactionSize,
+  totalTimeout,
+  WRITER_EXITED,
+} from "../../model/transaction-ends.ts";
 import { clearTimeout, performance, setInterval } from "../../std/timers.ts";
 import type { StepKind } from "../../wire/generated/messages.ts";
-import { splitRowids } from "../../wire/result-codec.ts";
+import { type Rowid, splitRowids } from "../../wire/result-codec.ts";
 import { encodeScript } from "../../wire/statement-codec.ts";
 import { checksumOf, contextOf, encodeReplay } from "../../wire/transaction-codec.ts";
 import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";
@@ -23,12 +28,12 @@ import { publishRetry } from "../diagnostics.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
 import { StepRowids } from "./rowids.ts";
 import type { TransactionBeginCall, TransactionStepCall } from "./transaction-call.ts";
+import type { OuterReadGuard } from "./transaction-scope.ts";
 import {
   NO_NODE,
   notAwaited,
   type StepResponse,
   type TransactionEnds,
-  type TransactionSteps,
 } from "./transaction-steps.ts";
 
 type StepError = BalsaError | SqlError;
@@ -94,7 +99,7 @@ export interface HeldParts extends TransactionEnds {
   readonly onOpen: () => void;
 }
 
-export class HeldSteps implements TransactionSteps {
+export class HeldSteps implements OuterReadGuard {
   /** The first begin request, which owns the sequence number. It is null before the first step. */
   numbered: TransactionBeginCall | null = null;
   /** Whether a commit was sent and may have been applied. */
@@ -144,6 +149,7 @@ export class HeldSteps implements TransactionSteps {
     });
   }
 
+  /** Steps take effect in call order. `batch` is an encoded balsa.v1.Batch for "run". */
   step(kind: StepKind, batch: Uint8Array = NOTHING): Promise<StepResponse> {
     return answerOf((resolve, reject) => {
       if (this.#ended !== null) return reject(this.#ended);
@@ -153,18 +159,26 @@ export class HeldSteps implements TransactionSteps {
     });
   }
 
+  /** Resolves if all data that the steps have read is confirmed as committed. */
   async rollback(): Promise<void> {
     // A snapshot contains only committed data.
     if (this.numbered !== null && !this.#parts.options.readOnly) await this.step("rollback");
   }
 
+  get #locksRows(): boolean {
+    return this.#parts.options.call.locking === "rows";
+  }
+
   preventReplay(): void {
+    // Only a stale read gets past `lock`, and it expects no protection.
+    if (this.#locksRows) return;
     this.#hasOuterRead = true;
     // Until a replay has opened, the transaction has no lock that could protect the read.
     if (this.#loss !== null && this.#attempt?.open === null) this.#endUnchecked(this.#loss);
   }
 
   lock(): Promise<void> {
+    if (this.#locksRows) return Promise.reject(unprotectedRead());
     this.#locked ??= new Promise((resolve) => {
       const timer = setInterval(() => this.#avoidDeadlock(), OUTER_READ_MS);
       const done = () => resolve(clearTimeout(timer));
@@ -383,13 +397,17 @@ export class HeldSteps implements TransactionSteps {
   }
 
   /**
-   * Returns the batch that tells the leader which times and random values the earlier attempts
-   * used.
+   * Returns the batch that tells the leader which times, random values and rowids the earlier
+   * attempts used.
    */
   #context(): Uint8Array {
     const runs = (this.#steps.slice(0, this.#seen) as Step[]).filter(({ kind }) => kind === "run");
     const stepTimesMs = runs.map(({ timeMs }) => timeMs);
-    return encodeReplay({ seed: this.#seed, stepTimesMs });
+    const stepRowids = runs.slice(0, this.#locksRows ? ROW_STEPS_MAX : 0).map(({ rowids }) => {
+      const last = rowids?.last;
+      return typeof last === "number" && last > 0 ? last : 0;
+    });
+    return encodeReplay({ seed: this.#seed, stepTimesMs, stepRowids });
   }
 
   /** Returns the error to report for an attempt that failed without being lost. */
@@ -436,16 +454,30 @@ export class HeldSteps implements TransactionSteps {
  * Whether the error reports that the node, its writer or the connection was lost, rather than a
  * fault of the transaction.
  */
-function isLoss({ code, facts }: BalsaError): boolean {
+function isLoss(error: BalsaError): boolean {
+  const { code, facts } = error;
+  if (isConflict(error)) return false;
   if (code === "TRANSACTION_ABORTED") return (facts["reason"] ?? "statement") !== "statement";
   return code === "NO_LEADER" || RETRY[code] === "same" || RETRY[code] === "elsewhere";
+}
+
+/** Whether a transaction was aborted because of another one. */
+export function isConflict({ facts }: BalsaError): boolean {
+  return facts["reason"] === "conflict" || facts["reason"] === "deadlock";
+}
+
+function unprotectedRead(): BalsaError {
+  const message =
+    "a read through db inside a db.transaction that locks rows has no lock and cannot be validated: " +
+    'use the tx that the function receives, or { consistency: "stale" } if that is intended';
+  return new BalsaError("NESTED_CALL", message);
 }
 
 function mayBeApplied(error: StepError, call: TransactionStepCall): boolean {
   return call.uncertain || (error instanceof BalsaError && error.outcome !== "not-applied");
 }
 
-function summarize(outcome: StepOutcome): { checksum: string; rowids: StepRowids["fixed"] } {
+function summarize(outcome: StepOutcome): { checksum: string; rowids: readonly Rowid[] } {
   if (outcome instanceof Uint8Array) {
     const { content, rowids } = splitRowids(outcome);
     return { checksum: `=${Buffer.from(checksumOf(content)).toString("latin1")}`, rowids };

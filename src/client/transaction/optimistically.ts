@@ -1,5 +1,5 @@
 /**
- * Runs the transaction of an ORM or query builder optimistically, and reruns it after a conflict.
+ * Runs the transaction of an ORM or query builder with row locks, and reruns it after an abort.
  *
  * The async context passes the options to the transaction's BEGIN. The decision to retry is made in
  * run-transaction.ts, from the transaction's actual outcome, because the tool or the callback may
@@ -40,12 +40,11 @@ interface Offer {
 const offers = new AsyncLocalStorage<Offer>();
 
 /**
- * Runs a Kysely, Knex, Prisma or TypeORM transaction with optimistic locking, and returns the
+ * Runs a Kysely, Knex, Prisma or TypeORM transaction with `locking: "rows"`, and returns the
  * callback's result.
  *
- * Other writes do not wait for the transaction. After a conflict, the callback runs again up to
- * `retries` times, so it must have no effects outside `tx`. A transaction that committed, or may
- * have committed, is never rerun.
+ * After a deadlock or another abort, the callback runs again up to `retries` times, so it must have
+ * no effects outside `tx`. A transaction that committed, or may have committed, is never rerun.
  *
  * @param orm a Kysely or Knex instance, a Prisma client or a TypeORM data source that uses Balsa's
  *   adapter
@@ -88,7 +87,7 @@ export async function optimistically<
   const attempts: Attempts = { retried: 0, conflicts: 0, mayRetry: true };
   for (;;) {
     const { retried } = attempts;
-    const offer: Offer = { options: { ...options, locking: "optimistic", ...attemptOf(attempts) } };
+    const offer: Offer = { options: { ...options, locking: "rows", ...attemptOf(attempts) } };
     const callback = (tx: unknown): Promise<T> => {
       if (offer.options !== null) throw misused();
       return Promise.resolve(run(tx as TransactionOf<Orm>));
@@ -134,6 +133,6 @@ function transact(orm: unknown, callback: unknown, { totalMs }: OptimisticOption
 function misused(): BalsaError {
   const message =
     "optimistically(orm, callback) expects a Kysely, Knex, Prisma or TypeORM client that uses Balsa's adapter and is not in a " +
-    'transaction. With db.transaction or Drizzle, pass { locking: "optimistic", retries } instead';
+    'transaction. With db.transaction or Drizzle, pass { locking: "rows", retries } instead';
   return new BalsaError("INVALID_ARGUMENT", message);
 }

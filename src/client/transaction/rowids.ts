@@ -1,6 +1,6 @@
 /**
- * Tracks the provisional rowids of the rows that a transaction inserts. A replay or a validation
- * can change them until the commit.
+ * Tracks the provisional rowids of the rows that a transaction inserts. A replay can change them
+ * until the commit.
  */
 
 import { inspect } from "node:util";
@@ -17,13 +17,8 @@ export class StepRowids {
   #values: readonly Rowid[];
   #isRead = false;
 
-  constructor(values: readonly Rowid[] = []) {
+  constructor(values: readonly Rowid[]) {
     this.#values = values;
-  }
-
-  /** The values that must not change in the next replay or validation. */
-  get fixed(): readonly Rowid[] {
-    return this.#isRead ? this.#values : [];
   }
 
   /** The value after the step's last statement. Reading it here does not pin it. */
@@ -36,11 +31,6 @@ export class StepRowids {
     if (this.#isRead) return values.every((value, at) => value === this.#values[at]);
     this.#values = values;
     return true;
-  }
-
-  /** Records the final values. */
-  commit(values: readonly Rowid[]): void {
-    this.#values = values;
   }
 
   /**

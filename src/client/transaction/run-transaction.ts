@@ -2,8 +2,7 @@
  * Implements `db.transaction`: runs the function, commits, and reports the outcome as committed,
  * not applied or unknown.
  *
- * A pessimistic transaction holds the leader's writer (held-steps.ts). An optimistic transaction is
- * not open on any node, so other writes do not wait for it (optimistic-steps.ts). See
+ * The leader holds the transaction open with either kind of locking (held-steps.ts). See
  * docs/decisions/writes.md#transactions.
  */
 
@@ -14,20 +13,16 @@ import type { Client } from "../client.ts";
 import type { NumberedCall } from "../connection/write-call.ts";
 import { publishRetry } from "../diagnostics.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
-import { HeldSteps } from "./held-steps.ts";
+import { HeldSteps, isConflict } from "./held-steps.ts";
 import { OpenCalls } from "./open-calls.ts";
-import { OptimisticSteps } from "./optimistic-steps.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
 import { abortedBy, endingError } from "./transaction-call.ts";
 import { noteOuterRead, refuseInside } from "./transaction-scope.ts";
-import type { TransactionEnds, TransactionSteps } from "./transaction-steps.ts";
+import type { TransactionEnds } from "./transaction-steps.ts";
 
 type Run<T> = (tx: Transaction) => Promise<T>;
 
-/**
- * After this many conflicts, the transaction falls back to pessimistic locking, which cannot
- * conflict.
- */
+/** After this many deadlocks or conflicts, the transaction locks the database, which has none. */
 const CONFLICTS_MAX = 5;
 
 /**
@@ -59,16 +54,17 @@ async function runAttempts<T>(
   options: ResolvedTransactionOptions,
 ): Promise<T> {
   const { locking, retries } = options.call;
-  const mayBeOptimistic = locking === "optimistic" && !options.readOnly && options.foreignKeys;
+  const mayLockRows = locking === "rows" && !options.readOnly && options.foreignKeys;
   const guarded = unlessInterrupted(client, run);
   const attempts = options.attempts ?? { retried: 0, conflicts: 0, mayRetry: true };
   for (;;) {
     const left = retries - attempts.retried;
     const isLastRetry = left === 0 && retries > 0;
-    const isOptimistic = mayBeOptimistic && !isLastRetry && attempts.conflicts < CONFLICTS_MAX;
+    const locksRows = mayLockRows && !isLastRetry && attempts.conflicts < CONFLICTS_MAX;
+    const isAsAsked = locksRows || locking !== "rows";
     options.tracked?.restart();
     try {
-      const result = await (isOptimistic ? runOptimistic : runHeld)(client, guarded, options);
+      const result = await runHeld(client, guarded, isAsAsked ? options : lockingDatabase(options));
       if (client.local !== null && !options.readOnly)
         await client.local.waitForIndex(client.seenIndex, options.call.deadlineMs);
       return result;
@@ -80,14 +76,8 @@ async function runAttempts<T>(
       if (options.call.signal?.aborted === true) {
         throw new BalsaError("CANCELLED", "the call was cancelled", { cause: error });
       }
-      if (reason === "conflict") attempts.conflicts += 1;
-      else if (reason === "needsWriter") attempts.conflicts = CONFLICTS_MAX;
-      else if (reason === "DEADLINE_EXCEEDED") {
-        if (!isOptimistic) throw error;
-        // Fall back to pessimistic locking, so that slow statements are not executed again at each
-        // step.
-        attempts.conflicts = CONFLICTS_MAX;
-      }
+      if (reason === "DEADLINE_EXCEEDED") throw error;
+      if (isConflict(error)) attempts.conflicts += 1;
       publishRetry(options.call.observed, "transaction", error);
       attempts.retried += 1;
       if (options.attempts !== undefined) throw error;
@@ -111,12 +101,8 @@ function unlessInterrupted<T>(client: Client, run: Run<T>): Run<T> {
  */
 const FINAL_REASONS: ReadonlySet<string> = new Set(["statement", "CLOSED", "OVERLOADED"]);
 
-/** The code is REFUSED because callers would retry TRANSACTION_ABORTED forever. */
-function needsPessimistic(cause: BalsaError): BalsaError {
-  const message =
-    "this transaction cannot be optimistic, because it is too long or too slow, or changes the schema: " +
-    'set locking: "pessimistic"';
-  return new BalsaError("REFUSED", message, { cause });
+function lockingDatabase(options: ResolvedTransactionOptions): ResolvedTransactionOptions {
+  return { ...options, call: { ...options.call, locking: "database" } };
 }
 
 async function runHeld<T>(
@@ -136,7 +122,8 @@ async function runHeld<T>(
     return new HeldSteps({ client, options, onOpen, onRefusal, onEnd: end });
   });
   const { steps, interruption } = shared;
-  const takePlace: ((isOpening: boolean) => void) | undefined = readOnly
+  const isOrdered = !readOnly && call.locking !== "rows";
+  const takePlace: ((isOpening: boolean) => void) | undefined = !isOrdered
     ? undefined
     : call.tracker?.order.reserve(() => client.interruption === interruption && steps.open());
   try {
@@ -189,68 +176,14 @@ async function runIn<T>(shared: Shared, run: Run<T>): Promise<T> {
   }
 }
 
-async function runOptimistic<T>(
-  client: Client,
-  run: Run<T>,
-  options: ResolvedTransactionOptions,
-): Promise<T> {
-  const { call } = options;
-  const send = (batch: Uint8Array) => client.validate(batch, call);
-  const shared = share(client, options, ({ onEnd }) => {
-    return new OptimisticSteps({
-      turns: client.turns,
-      database: call.writeOptions?.database,
-      send,
-      createBlobTables: () => client.createBlobTables(call),
-      onEnd,
-    });
-  });
-  const { steps } = shared;
-  try {
-    const result = await runIn(shared, run);
-    if (!steps.isEmpty) await commitAll(client, shared, call);
-    return result;
-  } catch (error) {
-    steps.failed(error);
-    throw error;
-  } finally {
-    steps.close();
-  }
-}
-
-async function commitAll(
-  client: Client,
-  shared: Shared<OptimisticSteps>,
-  options: ResolvedCallOptions,
-): Promise<void> {
-  const { steps } = shared;
-  const batch = await steps.finish("commit").catch((error) => {
-    throw shared.ended ?? error;
-  });
-  const commit = client.commit(batch, options);
-  // The next transaction need not wait for Raft, because the leader executes its step after this
-  // commit.
-  steps.close();
-  try {
-    const { result } = await commit.promise.catch((error: unknown) => {
-      const isUncertain = commit.uncertain || (error as BalsaError).outcome === "unknown";
-      return afterFailedCommit(client, commit, options, error, isUncertain);
-    });
-    steps.committed(result);
-  } finally {
-    client.endTransaction(commit);
-  }
-}
-
-function share<S extends TransactionSteps>(
+function share(
   client: Client,
   options: ResolvedTransactionOptions,
-  makeSteps: (ends: TransactionEnds) => S,
-): Shared<S> {
+  makeSteps: (ends: TransactionEnds) => HeldSteps,
+): Shared {
   const end = (error: BalsaError): void => {
-    const isHopeless = options.call.retries === 0 && error.facts["reason"] === "needsWriter";
     // Keep the first reason.
-    shared.ended ??= isHopeless ? needsPessimistic(error) : error;
+    shared.ended ??= error;
     shared.calls.end();
   };
   const steps = makeSteps({
@@ -258,7 +191,7 @@ function share<S extends TransactionSteps>(
     onRefusal: (error) => end(error instanceof BalsaError ? error : abortedBy(error)),
   });
   const { interruption } = client;
-  const shared: Shared<S> = {
+  const shared: Shared = {
     client,
     interruption,
     options,

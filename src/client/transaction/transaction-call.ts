@@ -67,6 +67,7 @@ export class TransactionBeginCall extends NumberedCall {
     this.#terms = terms;
     this.#events = events;
     this.isReplay = replayed !== null;
+    this.isUnordered = terms.request.locksRows === true;
     if (replayed !== null) this.continues(replayed);
   }
 
@@ -174,17 +175,7 @@ export class TransactionStepCall extends Call {
   }
 }
 
-/**
- * The commit of an optimistic transaction. It keeps its sequence number until its outcome is known.
- */
-export class CommitCall extends WriteCall {
-  override readonly keepsNumber = true;
-}
-
-/**
- * An idempotent batch, such as the validation of an optimistic transaction. It needs no sequence
- * number.
- */
+/** An idempotent batch, which needs no sequence number. */
 export class IdempotentCall extends Call {
   readonly kind = "step";
   readonly promise: Promise<ExecuteResponse>;

@@ -19,7 +19,7 @@ export interface OuterReadGuard {
   /**
    * Resolves once the transaction has its lock and all earlier writes have committed, so that the
    * data cannot change between a read that starts then and the commit. It rejects with
-   * NESTED_CALL if the transaction is optimistic.
+   * NESTED_CALL if the transaction locks rows.
    */
   lock(): Promise<void>;
 }

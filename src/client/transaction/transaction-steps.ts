@@ -1,13 +1,8 @@
-/**
- * The interface between a transaction and the two ways to execute its steps: held-steps.ts and
- * optimistic-steps.ts.
- */
+/** What a transaction and held-steps.ts, which executes its steps, have in common. */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
-import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import type { Served } from "../connection/served.ts";
 import type { StepRowids } from "./rowids.ts";
-import type { OuterReadGuard } from "./transaction-scope.ts";
 
 export interface StepResponse {
   /** Encoded balsa.v1.BatchResult. */
@@ -17,20 +12,6 @@ export interface StepResponse {
    * final.
    */
   readonly rowids: StepRowids | null;
-}
-
-export interface TransactionSteps extends OuterReadGuard {
-  readonly served: Served;
-  /**
-   * Executes a step; steps take effect in call order. `batch` is an encoded balsa.v1.Batch for
-   * "run" and empty otherwise.
-   */
-  step(kind: InnerStepKind, batch: Uint8Array): Promise<StepResponse>;
-  /**
-   * Rolls back. Resolves if all data that the steps have read is confirmed as committed, and
-   * rejects otherwise.
-   */
-  rollback(): Promise<void>;
 }
 
 export interface TransactionEnds {

@@ -24,22 +24,23 @@ import { type CallMethod, hasSubscribers, ObservedCall } from "../diagnostics.ts
 import type { ResolvedTransactionOptions } from "../options.ts";
 import { Query, type SqlTag, tagOf } from "../query.ts";
 import { toExecResult } from "../statement.ts";
+import type { HeldSteps } from "./held-steps.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
 import { endingError } from "./transaction-call.ts";
 import { type OuterReadGuard, runInScope } from "./transaction-scope.ts";
 import { TransactionStatement } from "./transaction-statement.ts";
-import { notAwaited, type StepResponse, type TransactionSteps } from "./transaction-steps.ts";
+import { notAwaited, type StepResponse } from "./transaction-steps.ts";
 
 const NO_BATCH = new Uint8Array(0);
 
 /** State shared by a transaction and its nested transactions. */
-export interface Shared<S extends TransactionSteps = TransactionSteps> {
+export interface Shared {
   /** The client's `interruption` when the transaction began. */
   readonly interruption: Client["interruption"];
   readonly client: Client;
   readonly options: ResolvedTransactionOptions;
-  readonly steps: S;
+  readonly steps: HeldSteps;
   readonly calls: OpenCalls;
   /** Why the transaction ended before its commit, or null while it is open. */
   ended: BalsaError | null;
@@ -66,10 +67,7 @@ export class Transaction {
     this.#observed = observed;
   }
 
-  /**
-   * The node that runs the transaction, and how fresh its reads are. `node` is 0 until it opens,
-   * and while it is optimistic.
-   */
+  /** The transaction's node, and how fresh its reads are. `node` is 0 until it opens. */
   get served(): Served {
     return this.#shared.steps.served;
   }

@@ -45,6 +45,8 @@ export interface LeaderTransactionParts {
   /** The maximum duration of each step. */
   readonly writeDeadlineMs: number;
   nextId(): number;
+  /** Called once, when the transaction has ended. */
+  ended?(): void;
 }
 
 export class LeaderTransaction implements HoldingTransaction, RunningTransaction {
@@ -268,12 +270,13 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   }
 
   #close(error: Failure | null): void {
-    if (this.#state !== "ended")
-      this.#parts.metrics.transactionEnded(this.#startedAtMs, error, this.database);
+    const wasOver = this.isOver;
+    if (!wasOver) this.#parts.metrics.transactionEnded(this.#startedAtMs, error, this.database);
     this.#state = "ended";
     this.#idleTimer?.cancel();
     this.#totalTimer?.cancel();
     this.#endError ??= failure("INVALID_ARGUMENT", "the transaction has ended");
+    if (!wasOver) this.#parts.ended?.();
   }
 }
 

@@ -9,7 +9,7 @@ import type { Failure } from "../../model/errors.ts";
 import { parseSettingName } from "../../model/settings.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { Engine, Readers } from "../../ports/engine.ts";
-import type { Environment } from "../../ports/environment.ts";
+import type { Environment, Logger } from "../../ports/environment.ts";
 import type {
   BeginCall,
   BeginSink,
@@ -27,12 +27,15 @@ import { ReadTransaction } from "../read/read-transaction.ts";
 import { NO_OWNER, type WriteOwner, WriteRequest } from "../writer-driver/write-request.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import type { WriterLeader } from "../writer-driver/writer-leader.ts";
+import { LockingAdvice } from "./locking-advice.ts";
 import { PeriodicWrite } from "./periodic-write.ts";
+import { RowSteps } from "./row-steps.ts";
 import { LeaderTransaction } from "./transaction.ts";
 
 export interface WritesParts {
   readonly config: NodeConfig;
   readonly environment: Environment;
+  readonly logger: Logger;
   readonly driver: WriterDriver;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
@@ -55,6 +58,7 @@ type FailureSink = Pick<ExecuteSink, "failed">;
 
 export class Writes {
   readonly #periodic: PeriodicWrite;
+  readonly #advice: LockingAdvice;
   readonly #parts: WritesParts;
   readonly #leader: WriterLeader;
   readonly #owner: WriteOwner;
@@ -64,6 +68,7 @@ export class Writes {
     const { config, environment, driver, admission, metrics } = parts;
     this.#parts = parts;
     this.#leader = driver.leader;
+    this.#advice = new LockingAdvice(parts);
     this.#owner = {
       answered: ({ bytes, startedAtMs, call }, error) => {
         const { action, user } = call;
@@ -182,10 +187,15 @@ export class Writes {
     if (rejected !== null) return rejected;
     const { config, environment, admission, gate, metrics, refuseWrite } = this.#parts;
     const longMs = call.writeOptions?.longRunning === true ? Math.min(call.totalMs, DAY_MS) : 0;
+    const nextId = () => this.#newId();
+    const locksRows = call.locksRows === true && call.writeOptions?.foreignKeys !== false;
+    const rows = locksRows ? new RowSteps(this.#leader, nextId) : null;
+    const database = databaseNameOf(call);
+    if (rows === null && this.#leader.isLocked(database)) this.#advice.waited(database);
     const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
       id: config.id,
       environment,
-      leader: this.#leader,
+      leader: rows ?? this.#leader,
       admission,
       gate,
       metrics,
@@ -193,7 +203,8 @@ export class Writes {
       totalMs: Math.max(capped(call.totalMs, config.transactionTotalMs), longMs),
       bytesMax: config.limits.transactionBytes,
       writeDeadlineMs: Math.max(config.writeDeadlineMs, longMs),
-      nextId: () => this.#newId(),
+      nextId,
+      ended: () => rows?.ended(),
     });
     transaction.start(refuseWrite());
     return transaction;

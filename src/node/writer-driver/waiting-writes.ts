@@ -7,7 +7,10 @@ import { type Failure, failure } from "../../model/errors.ts";
 import { CancellableQueue } from "../../std/deque.ts";
 import type { WriteRequest } from "./write-request.ts";
 
-const CANCELLED = failure("CANCELLED", "the caller cancelled the request before it was executed");
+export const CANCELLED = failure(
+  "CANCELLED",
+  "the caller cancelled the request before it was executed",
+);
 
 export class WaitingWrites extends CancellableQueue<WriteRequest> {
   constructor() {

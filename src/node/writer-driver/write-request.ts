@@ -43,7 +43,14 @@ export interface HoldingTransaction extends Listable {
   fail(error: Failure): void;
 }
 
-export type WriteStage = "waiting" | "executing" | "proposed" | "answered";
+/** Relates a request to the transaction that locks rows. */
+export interface RowOwner {
+  /** See `WriteContext.lockOwner`. */
+  readonly id: number;
+  readonly transaction: HoldingTransaction;
+}
+
+export type WriteStage = "waiting" | "executing" | "blocked" | "proposed" | "answered";
 
 /**
  * Receives a callback when a request is answered or cancelled. A single owner is shared by many
@@ -114,6 +121,10 @@ export class WriteRequest implements Listable {
   isDiscarded = false;
   /** The interactive transaction that this step belongs to, if any. */
   readonly transaction: HoldingTransaction | null;
+  /** Set if the request is sent for a transaction that locks rows. */
+  rowOwner: RowOwner | null = null;
+  /** Called when the request is answered, if it has waited for a lock. */
+  onAnswered: (() => void) | null = null;
   readonly #sink: ExecuteSink;
   /** The callers that have resent the request while it was running, or null if none has. */
   #resent: ExecuteSink[] | null = null;
@@ -139,6 +150,16 @@ export class WriteRequest implements Listable {
     this.database = databaseNameOf(call);
     if (action.kind === "setting" && this.database === MAIN && !isOfDatabase(action.setting.name))
       this.database = CATALOG;
+  }
+
+  /** What `balsa activity` lists for the request. */
+  get whole(): WriteRequest | HoldingTransaction {
+    return this.transaction ?? this.rowOwner?.transaction ?? this;
+  }
+
+  /** Whether the request continues an open transaction that locks rows. */
+  get isRowStep(): boolean {
+    return this.rowOwner !== null && this.rowOwner.transaction.openedAtMs !== null;
   }
 
   get isSetting(): boolean {
@@ -203,6 +224,7 @@ export class WriteRequest implements Listable {
       sequence: call.sequence,
       acknowledgedThrough: call.acknowledgedThrough,
       follows: call.follows,
+      lockOwner: this.rowOwner?.id,
       user: call.user,
       token: call.token,
       writeOptions: disablesKeys ? withoutForeignKeys(call.writeOptions) : call.writeOptions,
@@ -258,6 +280,7 @@ export class WriteRequest implements Listable {
     if (this.stage === "answered") return false;
     this.stage = "answered";
     this.#owner.answered(this, error);
+    this.onAnswered?.();
     return true;
   }
 }

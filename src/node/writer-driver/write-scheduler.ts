@@ -47,6 +47,8 @@ const SUSPENDED = failure(
 
 class DatabaseQueue {
   readonly waiting = new WaitingWrites();
+  /** The steps of open transactions that lock rows. They go first, since others wait for them. */
+  readonly rowSteps = new WaitingWrites();
   holder: HoldingTransaction | null = null;
   /**
    * The holder's last request, if its later steps must wait: the writer may return it, or other
@@ -68,8 +70,14 @@ class DatabaseQueue {
   lost: Pick<WriteRequest | HoldingTransaction, "call"> | null = null;
 
   first(): WriteRequest | undefined {
-    if (this.holder === null) return this.waiting.first();
-    return this.early?.stage === "executing" ? undefined : this.holder.waiting.first();
+    if (this.holder !== null)
+      return this.early?.stage === "executing" ? undefined : this.holder.waiting.first();
+    const first = this.waiting.first();
+    return this.rowSteps.length === 0 || first?.isUrgent ? first : (this.rowSteps.first() ?? first);
+  }
+
+  listOf({ isRowStep }: WriteRequest): WaitingWrites {
+    return isRowStep ? this.rowSteps : this.waiting;
   }
 }
 
@@ -144,7 +152,10 @@ export class WriteScheduler {
 
   /** Lists the waiting requests, without the steps of open transactions. */
   waiting(): WriteRequest[] {
-    return [...this.#queues.values()].flatMap(({ waiting }) => waiting.toArray());
+    return [...this.#queues.values()].flatMap(({ waiting, rowSteps }) => [
+      ...rowSteps.toArray(),
+      ...waiting.toArray(),
+    ]);
   }
 
   /** Lists the administrative requests that are at the front of their queues. */
@@ -162,8 +173,10 @@ export class WriteScheduler {
     if (request.isReplay && lost !== null && isSameSession(lost.call, request.call)) {
       queue.lost = null;
       request.turn = 0;
-      queue.waiting.putBack(request);
-    } else queue.waiting.push(request);
+      queue.listOf(request).putBack(request);
+    } else queue.listOf(request).push(request);
+    // The queue may have been paused for another request.
+    if (request.isRowStep && this.#paused.includes(queue)) this.resume();
     this.#list(queue);
   }
 
@@ -203,18 +216,29 @@ export class WriteScheduler {
     } else {
       if (transaction !== null) this.release(transaction);
       queue.mustCommit = true;
-      queue.waiting.putBack(request);
+      queue.listOf(request).putBack(request);
     }
     this.#list(queue);
   }
 
+  /** Requeues a request that has waited for a row lock, at its earlier position. */
+  unblock(request: WriteRequest): void {
+    const queue = this.#queueOf(request);
+    request.stage = "waiting";
+    queue.listOf(request).putBack(request);
+    this.#list(queue);
+  }
+
   withdraw(request: WriteRequest, error?: Failure): void {
-    this.#queueOf(request).waiting.withdraw(request, error);
+    this.#queueOf(request).listOf(request).withdraw(request, error);
   }
 
   /** Removes and returns all waiting requests. */
   drain(): WriteRequest[] {
-    return [...this.#queues.values()].flatMap(({ waiting }) => waiting.drain());
+    return [...this.#queues.values()].flatMap(({ waiting, rowSteps }) => [
+      ...rowSteps.drain(),
+      ...waiting.drain(),
+    ]);
   }
 
   /** Releases a transaction's lock. Returns false if it did not hold it. */
@@ -277,14 +301,16 @@ export class WriteScheduler {
     let isWaiting = false;
     for (const [name, queue] of this.#queues) {
       queue.waiting.expire(nowMs, explain);
+      queue.rowSteps.expire(nowMs, explain);
       if (queue.suspension !== null)
-        for (const request of queue.waiting.removeWhere((each) => this.#isSuspended(queue, each)))
-          request.fail(SUSPENDED);
+        for (const list of [queue.waiting, queue.rowSteps])
+          for (const request of list.removeWhere((each) => this.#isSuspended(queue, each)))
+            request.fail(SUSPENDED);
       const step = queue.holder?.waiting.first();
       if (step !== undefined && step.deadlineAtMs <= nowMs) queue.holder?.abort(queueTimeout());
       if (queue.yieldsUntilMs <= nowMs) queue.yieldsUntilMs = 0;
       this.#list(queue);
-      isWaiting ||= step !== undefined || queue.waiting.length > 0;
+      isWaiting ||= step !== undefined || queue.waiting.length + queue.rowSteps.length > 0;
       if (nowMs > (queue.suspension?.untilMs ?? 0) + REMEMBER_MS) queue.suspension = null;
       const isUsed = queue.isListed || queue.isDirty || queue.holder !== null;
       const isPenalized = queue.yieldsUntilMs > 0 || queue.suspension !== null;
@@ -299,8 +325,13 @@ export class WriteScheduler {
   /**
    * Dequeues the next request to execute, or returns undefined if the writer has to wait.
    * @param onlySteps if true, only the steps of open transactions run
+   * @param isDraining whether that includes the transactions that lock rows
    */
-  next(executing: Deque<WriteRequest>, onlySteps: boolean): WriteRequest | undefined {
+  next(
+    executing: Deque<WriteRequest>,
+    onlySteps: boolean,
+    isDraining = false,
+  ): WriteRequest | undefined {
     if (this.#hasSetting || executing.length >= EXECUTING_MAX) return undefined;
     for (let queue = this.#ready.first(); queue !== undefined; queue = this.#ready.first()) {
       const request = queue.first();
@@ -312,7 +343,8 @@ export class WriteScheduler {
       this.#ready.shift();
       if (request === undefined || this.#yields(queue, request)) queue.isListed = false;
       else if (this.#isBlocked(queue, request)) this.#blocked.push(queue);
-      else if (this.isLocked ? queue !== this.#catalog : onlySteps && queue.holder === null)
+      else if (this.isLocked && queue !== this.#catalog) this.#paused.push(queue);
+      else if (onlySteps && queue.holder === null && !(isDraining && request.isRowStep))
         this.#paused.push(queue);
       else return this.#take(queue, request);
     }
@@ -342,7 +374,7 @@ export class WriteScheduler {
 
   #take(queue: DatabaseQueue, request: WriteRequest): WriteRequest {
     const { transaction } = request;
-    (queue.holder ?? queue).waiting.shift();
+    (queue.holder?.waiting ?? queue.listOf(request)).shift();
     request.stage = "executing";
     this.#noteActivity(request);
     request.turn = Math.min(request.turn, ++this.#turns);

@@ -10,13 +10,16 @@ export interface WriterHolder {
   readonly heldMs: number;
   /** An `idle` transaction is waiting for its client, and a `waiting` one for the writer. */
   readonly state: "running" | "waiting" | "idle";
+  /** Set if it locks rows. `heldMs` is then the time for which a request has waited for it. */
+  readonly locksRows?: true;
 }
 
 /**
  * Describes the holder without its user, address or SQL, so that the text is safe to show to any
  * user.
  */
-export function describeHolder(id: string, { request, heldMs, state }: WriterHolder): string {
+export function describeHolder(id: string, holder: WriterHolder): string {
+  const { request, heldMs, state, locksRows } = holder;
   const what = `${state === "idle" ? "idle " : ""}${request.describe().kind} ${id}`;
-  return `${what} has held the writer for ${(heldMs / 1_000).toFixed(1)} s`;
+  return `${what} has held ${locksRows ? "a lock" : "the writer"} for ${(heldMs / 1_000).toFixed(1)} s`;
 }

@@ -25,6 +25,18 @@ import type { LogClock } from "../time/log-clock.ts";
 import type { Chain } from "../write/chain.ts";
 import { type Proposals, UNCOMMITTED } from "../write/proposals.ts";
 import { GroupCommit } from "./group-commit.ts";
+import { LockWaits } from "./lock-waits.ts";
+import {
+  describeLimit,
+  INTERRUPT_CPU_MS_MAX,
+  INTERRUPT_MS_MAX,
+  RUN_MS_MIN,
+  SETTING_WAIT_MS,
+  SLOW_CPU_MS_MIN,
+  STOP_REASONS,
+  type Stop,
+} from "./run-limits.ts";
+import { CANCELLED } from "./waiting-writes.ts";
 import {
   type HoldingTransaction,
   isSameSession,
@@ -67,43 +79,7 @@ type Handover = { readonly kind: "none" | "drained" } | { readonly kind: "draini
 
 type Proposal = Extract<ExecuteOutcome, { kind: "proposal" }>;
 
-/** A running request that the writer has been asked to interrupt. */
-interface Stop {
-  /** The request's error, or null if it runs again after a COMMIT. */
-  readonly error: Failure | null;
-  readonly cause: keyof typeof STOP_REASONS;
-  /** The monotonic time and the writer's `busyMs` at which the process is killed instead. */
-  readonly killAtMs: number;
-  readonly killAtBusyMs: number;
-}
-
-const STOP_REASONS = {
-  cancel: "a write was cancelled",
-  deadline: "a write exceeded its deadline",
-  long_write: "a long write delayed the commit of earlier writes",
-} as const;
-/**
- * How much time and CPU time an interrupt may take. SQLite cannot interrupt a function call, or a
- * procedure's JavaScript.
- */
-const INTERRUPT_MS_MAX = 2_000;
-const INTERRUPT_CPU_MS_MAX = 250;
 const DEADLINE_CHECK_INTERVAL_MS = 50;
-/**
- * A request is allowed to run for at least this long, even if its deadline passed while it was
- * queued.
- */
-const RUN_MS_MIN = 250;
-/**
- * A request counts as slow only once it has used this much CPU time. Until then, it is waiting for
- * a core or for the disk, and a new writer would have to wait too, and would add to the load.
- */
-const SLOW_CPU_MS_MIN = 100;
-/**
- * How long a setting change waits before preempting an open transaction. The wait is doubled for a
- * running statement.
- */
-const SETTING_WAIT_MS = 2_000;
 /**
  * A blocking request is logged only after this long. If it has run for less, the timeouts are due
  * to a long queue.
@@ -120,6 +96,11 @@ export class WriterLeader {
     () => this.#clock.nowMs(),
     (database) => this.#parts.engine.untrusted?.has(database) === true,
   );
+  readonly rowLocks = new LockWaits({
+    scheduler: this.#scheduler,
+    nowMs: () => this.#clock.nowMs(),
+    execute: (unlock) => this.#isLeading && this.#execute(unlock),
+  });
   readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
   readonly #progress: WriterProgress;
@@ -211,8 +192,9 @@ export class WriterLeader {
     return this.#progress.state.kind === "leading";
   }
 
-  /** Whether a transaction holds the lock of this database. */
+  /** Whether a transaction holds the lock of this database, or writes wait for its rows. */
   isLocked(database: string): boolean {
+    if (this.rowLocks.hasWaiters(database)) return true;
     return this.#isHeld && this.#scheduler.holderOf(database) !== null;
   }
 
@@ -221,9 +203,13 @@ export class WriterLeader {
    * listed.
    */
   requests(): (WriteRequest | HoldingTransaction)[] {
-    const all = [...this.executing.toArray(), ...this.#scheduler.waiting()];
+    const all = [
+      ...this.executing.toArray(),
+      ...this.#scheduler.waiting(),
+      ...this.rowLocks.waiting(),
+    ];
     if (this.#large !== null) all.unshift(this.#large.request);
-    return all.map((request) => request.transaction ?? request).filter(({ isOver }) => !isOver);
+    return all.map(({ whole }) => whole).filter(({ isOver }) => !isOver);
   }
 
   /** Lists the running request and the open transactions. */
@@ -231,7 +217,8 @@ export class WriterLeader {
     if (!this.#isLeading) return [];
     const all = new Set([this.#running, ...this.#scheduler.holders]);
     const sent = new Set(this.executing.toArray().map(({ transaction }) => transaction));
-    return [...all].flatMap((each) => (each === null ? [] : this.#describe(each, sent)));
+    const found = [...all].flatMap((each) => (each === null ? [] : this.#describe(each, sent)));
+    return [...found, ...this.rowLocks.holders(new Set(this.requests()), all)];
   }
 
   /**
@@ -241,19 +228,20 @@ export class WriterLeader {
   blockerOf(request: WriteRequest | HoldingTransaction): WriterHolder["request"] | null {
     const holder = this.#scheduler.holderOf(request.database);
     const isBehind = holder !== null && holder !== request && holder.openedAtMs !== null;
-    const blocker = isBehind ? holder : this.#running;
+    const blocker = this.rowLocks.blockerOf(request) ?? (isBehind ? holder : this.#running);
     return this.#isLeading && blocker !== request ? blocker : null;
   }
 
   get #running(): WriterHolder["request"] | null {
     const head = this.#large?.request ?? this.executing.first();
-    return head?.transaction ?? head ?? null;
+    return head?.whole ?? null;
   }
 
   /** @param sent the transactions that have a step in the writer */
   #describe(request: WriterHolder["request"], sent: ReadonlySet<unknown>): WriterHolder {
     const nowMs = this.#parts.environment.monotonicMs();
-    const transaction = "openedAtMs" in request ? request : null;
+    const isHolder = "openedAtMs" in request && !this.rowLocks.has(request);
+    const transaction = isHolder ? request : null;
     const isRunning = request === this.#running;
     const heldMs = nowMs - (transaction?.openedAtMs ?? (isRunning ? this.#headSinceMs : nowMs));
     if (isRunning) return { request, heldMs, state: "running" };
@@ -265,7 +253,7 @@ export class WriterLeader {
 
   submit(request: WriteRequest): void {
     this.#scheduler.push(request);
-    if (request.isReplay) this.#supersede(request);
+    if (request.isReplay) this.supersede(request);
     this.#scheduleDeadlineCheck();
     this.#driver.pump();
   }
@@ -274,14 +262,15 @@ export class WriterLeader {
    * Aborts an earlier attempt of a replayed transaction. The node may not have noticed that its
    * connection is lost.
    */
-  #supersede({ call, database }: WriteRequest): void {
-    const holder = this.#scheduler.holderOf(database);
-    if (holder?.call.sequence === call.sequence && isSameSession(holder.call, call))
-      holder.abort(aborted("its client has begun it again"));
+  supersede({ call, database, transaction }: WriteRequest): void {
+    for (const other of [this.#scheduler.holderOf(database), ...this.rowLocks.transactions()])
+      if (other?.call.sequence === call.sequence && other !== transaction)
+        if (isSameSession(other.call, call)) other.abort(aborted("its client has begun it again"));
   }
 
   /** Rejects the requests that have not started. */
   rejectWaiting(error: Failure): void {
+    this.rowLocks.unblockAll();
     for (const request of this.#scheduler.drain()) request.fail(error);
   }
 
@@ -307,6 +296,7 @@ export class WriterLeader {
    */
   cancel(request: WriteRequest, error?: Failure): void {
     if (request.stage === "waiting") return this.#scheduler.withdraw(request, error);
+    if (request.stage === "blocked") return request.fail(error ?? CANCELLED);
     if (request.stage !== "executing") return;
     request.deadlineAtMs = 0;
     if (error === undefined) return;
@@ -336,7 +326,7 @@ export class WriterLeader {
 
   /** Aborts the open transactions, because a handover cannot wait for them any longer. */
   abortTransactions(): void {
-    for (const holder of [...this.#scheduler.holders])
+    for (const holder of [...this.#scheduler.holders, ...this.rowLocks.transactions()])
       holder.abort(aborted("the node is transferring leadership"));
   }
 
@@ -366,7 +356,7 @@ export class WriterLeader {
     if (this.#isLeading && this.#canCommit()) this.#commit();
     // An interactive transaction keeps SQLite's transaction open, even if all earlier writes are
     // committed.
-    const wasClean = !this.#isHeld && this.isClean;
+    const wasClean = !this.#isHeld && this.isClean && this.rowLocks.isEmpty;
     this.#loseTransactions("the node is no longer the leader");
     const rejected = [...this.executing.drain(), ...(keepWaiting ? [] : this.#scheduler.drain())];
     if (this.#large !== null) rejected.unshift(this.#large.request);
@@ -380,6 +370,7 @@ export class WriterLeader {
    * replaced.
    */
   #loseTransactions(reason: string): void {
+    this.rowLocks.lose(aborted(reason));
     for (const holder of [...this.#scheduler.holders])
       if (this.#scheduler.release(holder)) holder.fail(aborted(reason));
   }
@@ -415,6 +406,7 @@ export class WriterLeader {
     this.#stop = null;
     if (this.#large !== null) this.#large.chain.mayRestart = false;
     this.#postponed.drain();
+    this.rowLocks.lose(aborted(WRITER_EXITED));
     for (const holder of this.#scheduler.holders) this.#scheduler.expectReplay(holder);
     for (const request of this.executing.drain()) {
       if (request.crashes > 1 && request.isOver) this.#scheduler.suspend(request);
@@ -441,14 +433,16 @@ export class WriterLeader {
       const isDue = this.#hasUncommitted && this.#isCommitDue();
       // Open transactions continue until the COMMIT can be sent.
       const isPaused = isDue && this.#isReplicated;
+      const isDraining = this.#handover.kind === "draining";
       const onlySteps = isDue || this.#handover.kind !== "none";
       while (!isPaused) {
-        const request = this.#scheduler.next(this.executing, onlySteps);
+        const request = this.#scheduler.next(this.executing, onlySteps, isDraining);
         if (request === undefined) break;
         this.#execute(request);
       }
       this.#includeOtherEntries();
-      if (this.#handover.kind === "draining" && this.isClean && !this.#isHeld) {
+      const isDone = isDraining && this.isClean && !this.#isHeld;
+      if (this.#handover.kind === "draining" && isDone && !this.rowLocks.transactions().length) {
         this.#parts.environment.defer(this.#handover.done);
         this.#handover = { kind: "drained" };
       }
@@ -544,6 +538,7 @@ export class WriterLeader {
     this.#scheduler.executed(request);
     this.#driver.progressed();
     this.#headSinceMs = this.#clock.nowMs();
+    this.rowLocks.executed(request, outcome);
     if (outcome.kind === "proposal" && outcome.parts !== undefined) {
       request.stage = "proposed";
       const chain = proposals.chain([...outcome.parts, outcome.payload]);
@@ -564,7 +559,7 @@ export class WriterLeader {
     } else if (outcome.kind === "provisional") request.done(outcome.result, UNCOMMITTED);
     else if (outcome.kind === "interrupted") this.#interrupted(request, stop?.error ?? null);
     else if (outcome.kind === "aborted") this.#endTransaction(request, outcome.failure);
-    else {
+    else if (outcome.kind !== "blocked") {
       proposals.respond(request, outcome, this.#lastProposed);
       if (outcome.kind === "broken") return this.#broken(request, outcome);
       if (outcome.kind === "failure" && request.call.action.kind === "begin")
@@ -626,7 +621,9 @@ export class WriterLeader {
     this.#deadlineCheck = this.#parts.environment.after(DEADLINE_CHECK_INTERVAL_MS, () => {
       this.#deadlineCheck = null;
       const nowMs = this.#parts.environment.monotonicMs();
-      const isWaiting = this.#scheduler.sweep(nowMs, (request) => this.#explainTimeout(request));
+      const explain = (request: WriteRequest) => this.#explainTimeout(request);
+      const isBlocked = this.rowLocks.sweep(nowMs, explain);
+      const isWaiting = this.#scheduler.sweep(nowMs, explain) || isBlocked;
       if (this.executing.length > 0 || isWaiting) this.#scheduleDeadlineCheck();
       if (this.#large !== null) return this.#driver.pump();
       for (const request of this.#scheduler.urgent()) this.#preemptFor(request, nowMs);
@@ -725,7 +722,7 @@ export class WriterLeader {
    */
   #explainTimeout(request: WriteRequest): Failure {
     const error = queueTimeout();
-    const blocker = this.blockerOf(request.transaction ?? request);
+    const blocker = this.blockerOf(request.whole);
     const holder = this.holders().find((each) => each.request === blocker);
     if (holder === undefined) return error;
     const id = this.#parts.idOf(holder.request);
@@ -775,7 +772,8 @@ export class WriterLeader {
     // have the memory.
     const { transaction } = head;
     const isShared = [...this.#scheduler.holders].some((holder) => holder !== transaction);
-    if (head.crashes > 1 || (transaction !== null && (!isShared || transaction.call.isReplay))) {
+    const isReplay = (transaction ?? head.rowOwner?.transaction)?.call.isReplay === true;
+    if (head.crashes > 1 || isReplay || (transaction !== null && !isShared)) {
       const subject = `the process that executed the write (${bytes} bytes of memory)`;
       const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
       head.transaction?.fail(error);
@@ -785,11 +783,4 @@ export class WriterLeader {
     this.#scheduler.charge(head, Number.POSITIVE_INFINITY);
     this.#driver.replaceWriter("memory", TOO_MUCH_MEMORY);
   }
-}
-
-function describeLimit(what: string, limitMs: number): string {
-  if (limitMs === Infinity)
-    return "its caller has cancelled it, or must allow more time (deadlineMs, --deadline-ms)";
-  const limit = `the node's limit is ${limitMs} ms (${what}DeadlineMs, balsa serve --${what}-deadline-ms)`;
-  return what === "write" ? `${limit}, unless an administrator sends it with longRunning` : limit;
 }

@@ -111,7 +111,7 @@ export class Jobs<Payloads extends object = Record<string, unknown>> {
 
   /**
    * Creates the job tables if they do not exist. The other methods do this on first use, so call it
-   * only before you add jobs with SQL or in an optimistic transaction.
+   * only before you add jobs with SQL.
    *
    * @throws the same errors as `db.exec`
    * @example

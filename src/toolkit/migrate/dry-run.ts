@@ -47,7 +47,7 @@ export async function dryRun(
     if (passed.size === pending.length) return;
     if (!foreignKeys && pending.length > 1) warnInexact(pending[passed.size] as Migration);
     const options = {
-      locking: "pessimistic",
+      locking: "database",
       foreignKeys,
       deadlineMs,
       totalMs,

@@ -3119,6 +3119,8 @@ function WriteContext$encode(m,w,q){
     w.uint32(74).string(m.token)
   if(m.follows!==undefined)
     w.uint32(80).uint64(m.follows)
+  if(m.lockOwner!==undefined)
+    w.uint32(88).uint64(m.lockOwner)
   return w
 }
 function WriteContext$decode(r,l,e,n){
@@ -3135,7 +3137,7 @@ function WriteContext$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined,token:undefined,follows:undefined}
+  m={timeMs:0,seed:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,user:"",writeOptions:undefined,token:undefined,follows:undefined,lockOwner:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3173,6 +3175,10 @@ function WriteContext$decode(r,l,e,n){
       }
       case 80:{
         m.follows=r.uint64()
+        break
+      }
+      case 88:{
+        m.lockOwner=r.uint64()
         break
       }
       default:
@@ -4273,6 +4279,10 @@ function Replay$encode(m,w,q){
     for(var i=0;i<m.stepTimesMs.length;++i)
       w.uint32(48).uint64(m.stepTimesMs[i])
   }
+  if(m.stepRowids!=null&&m.stepRowids.length){
+    for(var i=0;i<m.stepRowids.length;++i)
+      w.uint32(56).uint64(m.stepRowids[i])
+  }
   return w
 }
 function Replay$decode(r,l,e,n){
@@ -4289,7 +4299,7 @@ function Replay$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={seed:NO_BYTES,stepTimesMs:[]}
+  m={seed:NO_BYTES,stepTimesMs:[],stepRowids:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4314,6 +4324,23 @@ function Replay$decode(r,l,e,n){
           checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
         break
       }
+      case 58:case 56:{
+        if(!(m.stepRowids&&m.stepRowids.length))
+          m.stepRowids=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -4327,8 +4354,8 @@ function Replay$decode(r,l,e,n){
   return m
 }
 
-export const OptimisticTransactionCodec: Codec<messages.OptimisticTransaction> = new Codec(OptimisticTransaction$encode, OptimisticTransaction$decode);
-function OptimisticTransaction$encode(m,w,q){
+export const StepContextCodec: Codec<messages.StepContext> = new Codec(StepContext$encode, StepContext$decode);
+function StepContext$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
@@ -4336,15 +4363,9 @@ function OptimisticTransaction$encode(m,w,q){
     w.uint32(8).uint64(m.timeMs)
   if(m.seed.length>0)
     w.uint32(18).bytes(m.seed)
-  if(m.steps!=null&&m.steps.length){
-    for(var i=0;i<m.steps.length;++i)
-      OptimisticStep$encode(m.steps[i],w.uint32(34).fork(m.steps[i].batch.length+m.steps[i].checksum.length),q+1).ldelim()
-  }
-  if(m.end!=="open")
-    w.uint32(40).uint32(tags.OPTIMISTIC_TRANSACTION_END_VALUES.indexOf(m.end))
   return w
 }
-function OptimisticTransaction$decode(r,l,e,n){
+function StepContext$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -4358,7 +4379,7 @@ function OptimisticTransaction$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={timeMs:0,seed:NO_BYTES,steps:[],end:"open"}
+  m={timeMs:0,seed:NO_BYTES}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4368,278 +4389,6 @@ function OptimisticTransaction$decode(r,l,e,n){
       }
       case 18:{
         m.seed=r.bytes()
-        break
-      }
-      case 34:{
-        if(!(m.steps&&m.steps.length))
-          m.steps=[]
-        checkListLength(m.steps,100000,"OptimisticTransaction.steps").push(OptimisticStep$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      case 40:{
-        m.end=tags.OPTIMISTIC_TRANSACTION_END_VALUES[r.uint64()]??unknownValue("OptimisticTransactionEnd")
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const OptimisticStepCodec: Codec<messages.OptimisticStep> = new Codec(OptimisticStep$encode, OptimisticStep$decode);
-function OptimisticStep$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.kind!=="run")
-    w.uint32(8).uint32(tags.INNER_STEP_KIND_VALUES.indexOf(m.kind))
-  if(m.batch.length>0)
-    w.uint32(18).bytes(m.batch)
-  if(m.checksum.length>0)
-    w.uint32(26).bytes(m.checksum)
-  if(m.rowids!=null&&m.rowids.length){
-    for(var i=0;i<m.rowids.length;++i)
-      w.uint32(32).int64(m.rowids[i])
-  }
-  return w
-}
-function OptimisticStep$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={kind:"run",batch:NO_BYTES,checksum:NO_BYTES,rowids:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.kind=tags.INNER_STEP_KIND_VALUES[r.uint64()]??unknownValue("InnerStepKind")
-        break
-      }
-      case 18:{
-        m.batch=r.bytes()
-        break
-      }
-      case 26:{
-        m.checksum=r.bytes()
-        break
-      }
-      case 34:case 32:{
-        if(!(m.rowids&&m.rowids.length))
-          m.rowids=[]
-        if((t&7)===2){
-          var c2=r.uint32()+r.pos
-          if(c2>r.len)
-            throw RangeError("index out of range")
-          r.len=c2
-          while(r.pos<c2)
-            checkListLength(m.rowids,100000,"OptimisticStep.rowids").push(r.int64())
-          if(r.pos!==c2)
-            throw RangeError("index out of range")
-          r.len=c
-        }else
-          checkListLength(m.rowids,100000,"OptimisticStep.rowids").push(r.int64())
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const OptimisticResultCodec: Codec<messages.OptimisticResult> = new Codec(OptimisticResult$encode, OptimisticResult$decode);
-function OptimisticResult$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.timeMs)
-    w.uint32(8).uint64(m.timeMs)
-  if(m.seed.length>0)
-    w.uint32(18).bytes(m.seed)
-  if(m.answers!=null&&m.answers.length){
-    for(var i=0;i<m.answers.length;++i)
-      OptimisticAnswer$encode(m.answers[i],w.uint32(34).fork(m.answers[i].result.length+m.answers[i].checksum.length+m.answers[i].failure.length),q+1).ldelim()
-  }
-  if(m.rowids!=null&&m.rowids.length){
-    for(var i=0;i<m.rowids.length;++i)
-      Rowids$encode(m.rowids[i],w.uint32(42).fork(),q+1).ldelim()
-  }
-  return w
-}
-function OptimisticResult$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={timeMs:0,seed:NO_BYTES,answers:[],rowids:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.timeMs=r.uint64()
-        break
-      }
-      case 18:{
-        m.seed=r.bytes()
-        break
-      }
-      case 34:{
-        if(!(m.answers&&m.answers.length))
-          m.answers=[]
-        m.answers.push(OptimisticAnswer$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      case 42:{
-        if(!(m.rowids&&m.rowids.length))
-          m.rowids=[]
-        m.rowids.push(Rowids$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const OptimisticAnswerCodec: Codec<messages.OptimisticAnswer> = new Codec(OptimisticAnswer$encode, OptimisticAnswer$decode);
-function OptimisticAnswer$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(true)
-    w.uint32(10).bytes(m.result)
-  if(m.checksum.length>0)
-    w.uint32(18).bytes(m.checksum)
-  if(m.failure.length>0)
-    w.uint32(26).bytes(m.failure)
-  return w
-}
-function OptimisticAnswer$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={result:NO_BYTES,checksum:NO_BYTES,failure:NO_BYTES}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.result=r.bytes()
-        break
-      }
-      case 18:{
-        m.checksum=r.bytes()
-        break
-      }
-      case 26:{
-        m.failure=r.bytes()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const RowidsCodec: Codec<messages.Rowids> = new Codec(Rowids$encode, Rowids$decode);
-function Rowids$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.rowids!=null&&m.rowids.length){
-    for(var i=0;i<m.rowids.length;++i)
-      w.uint32(8).int64(m.rowids[i])
-  }
-  return w
-}
-function Rowids$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={rowids:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:case 8:{
-        if(!(m.rowids&&m.rowids.length))
-          m.rowids=[]
-        if((t&7)===2){
-          var c2=r.uint32()+r.pos
-          if(c2>r.len)
-            throw RangeError("index out of range")
-          r.len=c2
-          while(r.pos<c2)
-            m.rowids.push(r.int64())
-          if(r.pos!==c2)
-            throw RangeError("index out of range")
-          r.len=c
-        }else
-          m.rowids.push(r.int64())
         break
       }
       default:
@@ -5399,6 +5148,8 @@ function BeginRequest$encode(m,w,q){
     w.uint32(98).bytes(m.batch)
   if(m.follows!==undefined)
     w.uint32(104).uint64(m.follows)
+  if(m.locksRows!==undefined)
+    w.uint32(112).bool(m.locksRows)
   return w
 }
 function BeginRequest$decode(r,l,e,n){
@@ -5415,7 +5166,7 @@ function BeginRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,follows:undefined}
+  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,follows:undefined,locksRows:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -5469,6 +5220,10 @@ function BeginRequest$decode(r,l,e,n){
       }
       case 104:{
         m.follows=r.uint64()
+        break
+      }
+      case 112:{
+        m.locksRows=r.bool()
         break
       }
       default:

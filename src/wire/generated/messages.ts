@@ -26,8 +26,6 @@ export type MoveStep = "leave" | "freeze" | "receive" | "release" | "activate" |
 /** What happens when a statement in a batch fails. */
 export type WireOnError = "stop" | "continue";
 
-export type OptimisticTransactionEnd = "open" | "commit" | "rollback";
-
 export type WireConsistency = "linearizable" | "session" | "stale";
 
 export type CatalogQuerySubject = "names" | "inventory" | "versions" | "limits" | "status" | "index";
@@ -517,6 +515,8 @@ export interface WriteContext {
   readonly token?: string | undefined;
   /** see ExecuteRequest; never written to the log */
   readonly follows?: number | undefined;
+  /** identifies a transaction that locks rows; never written to the log */
+  readonly lockOwner?: number | undefined;
 }
 
 export interface BatchAction {
@@ -572,7 +572,7 @@ export interface LoggedVerdict {
 /** The steps that an interactive transaction executed, in order. */
 export interface TransactionAction {
   readonly steps: readonly LoggedStep[];
-  /** the value of 'now' in an optimistic transaction (older than the log time), or else 0 */
+  /** only in entries of earlier releases: the value of 'now' for all steps, or else 0 */
   readonly nowMs: number;
   /** Encoded balsa.v1.BatchResult: the response to the commit */
   readonly result: Uint8Array;
@@ -596,7 +596,7 @@ export interface LoggedStep {
   readonly statement: number;
   /** the error code of a RUN step that failed and was rolled back */
   readonly failed: string;
-  /** The value of 'now' for a RUN step (at least the log time), or 0 in an optimistic transaction. */
+  /** The value of 'now' for a RUN step, or 0 for the log time. With row locks, it can be earlier. */
   readonly timeMs: number;
   /** set if SQLite failed the step */
   readonly values?: ValuesAfterError | undefined;
@@ -697,46 +697,15 @@ export interface Replay {
   readonly seed: Uint8Array;
   /** The time that each RUN step reported in the earlier attempt, or 0 if it reported none. */
   readonly stepTimesMs: readonly number[];
+  /** With row locks: last_insert_rowid() after each of the first RUN steps, or 0. A step with one insert gets the same rowids again if they are still free. */
+  readonly stepRowids: readonly number[];
 }
 
-/** All steps of an optimistic transaction so far (docs/decisions/writes.md#transactions). The leader executes them and compares their results with those that the client has received. If they differ, it responds with TRANSACTION_ABORTED. */
-export interface OptimisticTransaction {
-  /** time_ms and seed are copied from the last response, and are unset at first */
+export interface StepContext {
+  /** 0 if the step has not read the clock */
   readonly timeMs: number;
+  /** empty if the transaction has used no random value */
   readonly seed: Uint8Array;
-  readonly steps: readonly OptimisticStep[];
-  readonly end: OptimisticTransactionEnd;
-}
-
-export interface OptimisticStep {
-  readonly kind: InnerStepKind;
-  /** Encoded balsa.v1.Batch: set for RUN */
-  readonly batch: Uint8Array;
-  /** the checksum returned with the step's result, or empty if there is none yet */
-  readonly checksum: Uint8Array;
-  /** last_insert_rowid() after each statement, if the client has used one of them */
-  readonly rowids: readonly (number | bigint)[];
-}
-
-export interface OptimisticResult {
-  readonly timeMs: number;
-  readonly seed: Uint8Array;
-  /** the results of the steps without a checksum, or a prefix of those results */
-  readonly answers: readonly OptimisticAnswer[];
-  /** last_insert_rowid() after each statement, grouped by step */
-  readonly rowids: readonly Rowids[];
-}
-
-export interface OptimisticAnswer {
-  /** Encoded balsa.v1.BatchResult */
-  readonly result: Uint8Array;
-  readonly checksum: Uint8Array;
-  /** Encoded balsa.v1.Failure: set if the step failed, in which case it had no effect */
-  readonly failure: Uint8Array;
-}
-
-export interface Rowids {
-  readonly rowids: readonly (number | bigint)[];
 }
 
 export interface ExecuteRequest {
@@ -873,6 +842,8 @@ export interface BeginRequest {
   readonly batch: Uint8Array;
   /** see ExecuteRequest */
   readonly follows?: number | undefined;
+  /** Locks rows instead of the database (docs/SQL.md#locking), unless foreign keys are off. Do not make a write follow such a transaction, or the reverse: each could wait for the other. */
+  readonly locksRows?: boolean | undefined;
 }
 
 export interface BeginResponse {

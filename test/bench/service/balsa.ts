@@ -10,6 +10,7 @@ import { type EmbeddedRole, embed } from "./embedded.ts";
 import { run } from "./machine.ts";
 import {
   CREDIT,
+  create,
   type Dataset,
   DEBIT,
   type Driver,
@@ -23,6 +24,8 @@ import {
 
 const PROCEDURES = join(import.meta.dirname, "procedures.js");
 const RETRYING = { retries: 20 };
+/** Earlier builds, with which a run can be compared, know only this name and need the retries. */
+const ROW_LOCKS = { ...RETRYING, locking: "optimistic" } as const;
 /** Long enough to scan the large database. */
 const DEADLINE_MS = 300_000;
 
@@ -69,7 +72,7 @@ export async function startBalsa(
     ],
     transfers: {
       held: interactive({}),
-      optimistic: interactive({ ...RETRYING, locking: "optimistic" }),
+      rows: interactive(ROW_LOCKS),
       procedure: (from, to) => procedures.transfer(from, to),
       kysely(from, to) {
         kysely ??= new Kysely({ dialect: new BalsaDialect({ database: db }) });
@@ -85,6 +88,7 @@ export async function startBalsa(
           { sql: RECORD, args: [from, to] },
         ]),
     },
+    create: () => db.transaction((tx) => create(sessionOf(tx)), ROW_LOCKS),
     async directories() {
       const leader = await cluster.leader();
       return [leader, ...cluster.nodes.filter((node) => node !== leader)].map((node) => node.dir);

@@ -19,9 +19,10 @@ const LABELS: Record<Workload, string> = {
   procedure: "… vs an interactive transaction",
   held: "Transfer as an interactive transaction",
   heldHot: "… on ten hot accounts",
-  optimistic: "Transfer as an optimistic transaction",
-  optimisticHot: "… on ten hot accounts",
+  rows: "Transfer with row locks",
+  rowsHot: "… on ten hot accounts",
   kysely: "… through Kysely",
+  create: "Create a parent and its child, with row locks",
 };
 
 const EMBEDDED_LABELS = { read: LABELS.read, page: LABELS.page, insert: LABELS.insert };
@@ -93,7 +94,11 @@ function rowsOf({ results }: RecordedReport, labels: Partial<typeof LABELS>): Ch
     if (!rate) throw new Error(`${system} has no result for ${workload} with ${callers} callers`);
     return rate;
   };
-  return Object.entries(labels).map(([workload, label]) => ({
+  // A workload is new if the recording has no result for it at all.
+  const recorded = Object.entries(labels).filter(([name]) =>
+    results.some(({ workload }) => workload === name),
+  );
+  return recorded.map(([workload, label]) => ({
     label,
     bars: [...new Set(results.map(({ callers }) => callers))].map((callers) => ({
       callers,

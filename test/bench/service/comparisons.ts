@@ -43,9 +43,10 @@ export const COMPARISONS = {
   read: same("read"),
   batch: same("batch", "`batch`, against PL/pgSQL"),
   held: pair("held", "held", "interactive transfer"),
-  optimistic: pair("optimistic", "held", "optimistic transfer"),
+  rows: pair("rows", "held", "interactive transfer with row locks", { 1: 0.3, 16: 0.7, 64: 0.9 }),
   heldHot: pair("heldHot", "heldHot", "interactive transfer, ten hot accounts"),
-  optimisticHot: pair("optimisticHot", "heldHot", "optimistic transfer, ten hot accounts"),
+  rowsHot: pair("rowsHot", "heldHot", "interactive transfer with row locks, ten hot accounts"),
+  create: same("create", "create of a parent and its child, with row locks", { 16: 0.6 }),
 };
 export type Workload = keyof typeof COMPARISONS;
 export const WORKLOADS = Object.keys(COMPARISONS) as Workload[];
@@ -64,8 +65,9 @@ export const GROUPS: readonly (readonly Workload[])[] = [
   ["batch"],
   ["procedure", "function"],
   ["functionHot"],
-  ["held", "optimistic"],
-  ["heldHot", "optimisticHot"],
+  ["held", "rows"],
+  ["heldHot", "rowsHot"],
+  ["create"],
   ["kysely"],
 ];
 
@@ -76,6 +78,8 @@ const SHORT_LIST: readonly Workload[] = [
   "ormInsert",
   "read",
   "held",
+  "rows",
+  "create",
 ];
 
 export const CONDITIONS = {

@@ -13,6 +13,7 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { run } from "./machine.ts";
 import {
   CREDIT,
+  create,
   type Dataset,
   DEBIT,
   type Driver,
@@ -131,11 +132,11 @@ export async function startPostgres(
   pool.on("error", () => {});
   const db = sessionOf(pool);
   const kysely = new Kysely<Tables>({ dialect: new PostgresDialect({ pool: preparing(pool) }) });
-  const interactive = async (from: number, to: number) => {
+  const transaction = async (body: (tx: Session) => Promise<void>) => {
     const client = await pool.connect();
     try {
       await client.query("BEGIN");
-      await transfer(sessionOf(client), from, to);
+      await body(sessionOf(client));
       await client.query("COMMIT");
       client.release();
     } catch (error) {
@@ -143,6 +144,7 @@ export async function startPostgres(
       throw error;
     }
   };
+  const interactive = (from: number, to: number) => transaction((tx) => transfer(tx, from, to));
   return {
     ...db,
     pool,
@@ -150,11 +152,12 @@ export async function startPostgres(
     lacks: [],
     transfers: {
       held: interactive,
-      optimistic: interactive,
+      rows: interactive,
       procedure: (from, to) => db.run("SELECT transfer(?, ?)", from, to),
       kysely: (from, to) => kysely.transaction().execute((tx) => kyselyTransfer(tx, from, to)),
       batch: (from, to) => db.run("SELECT batch(?, ?)", from, to),
     },
+    create: () => transaction(create),
     directories: async () => ["s1", ...STANDBYS].map((name) => join(dir, name, "base")),
     caughtUp: () => caughtUp(pool),
     async maintain() {

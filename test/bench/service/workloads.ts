@@ -55,11 +55,14 @@ export function seedScript(data: Dataset, key: string): string {
     CREATE TABLE comment (
       id TEXT PRIMARY KEY, post INT REFERENCES post (id) ON DELETE CASCADE, body TEXT, at TEXT DEFAULT CURRENT_TIMESTAMP
     );
+    CREATE TABLE invoice (id ${key}, body TEXT, at TEXT DEFAULT CURRENT_TIMESTAMP);
+    CREATE TABLE line (id ${key}, invoice INT REFERENCES invoice (id), body TEXT);
     INSERT INTO account (name, balance) ${series(data.accounts)} SELECT '${data.name}' || i, ${BALANCE} FROM n;
     INSERT INTO post (author, body, likes) ${series(data.posts)}
       SELECT (1 + i % ${authors}) * ${stride}, '${data.body}', 0 FROM n;
     CREATE INDEX by_author ON post (author, id);
     CREATE INDEX by_post ON comment (post);
+    CREATE INDEX by_invoice ON line (invoice);
     COMMIT;
     ANALYZE account;
     ANALYZE post;`;
@@ -87,7 +90,9 @@ export interface Driver extends Session {
    * The ways to transfer money. A batch has only the three writes; the others first read and check
    * the balance.
    */
-  readonly transfers: Record<"held" | "optimistic" | "kysely" | "procedure" | "batch", Transfer>;
+  readonly transfers: Record<"held" | "rows" | "kysely" | "procedure" | "batch", Transfer>;
+  /** Runs `create` in a transaction that locks rows. */
+  create(): Promise<unknown>;
   /** Returns the data directories, starting with the leader's. */
   directories(): Promise<string[]>;
   /** Waits until all replicas have applied every write. */
@@ -105,6 +110,13 @@ export async function transfer(tx: Session, from: number, to: number): Promise<v
   await tx.run(DEBIT, from);
   await tx.run(CREDIT, to);
   await tx.run(RECORD, from, to);
+}
+
+/** The statements of an ORM that creates a parent and its child. */
+export async function create(tx: Session): Promise<void> {
+  const [parent] = await tx.all("INSERT INTO invoice (body) VALUES (?) RETURNING id", TEXT);
+  const child = "INSERT INTO line (invoice, body) VALUES (?, ?) RETURNING id";
+  await tx.all(child, Number(parent?.["id"]), TEXT);
 }
 
 export async function kyselyTransfer(tx: Kysely<Tables>, from: number, to: number): Promise<void> {
@@ -139,7 +151,7 @@ const pick = (last: number) => 1 + Math.floor(Math.random() * last);
  */
 export function workloadsOn(db: Driver, data: Dataset) {
   const { authors, stride } = authorsOf(data);
-  const done = { events: 0, comments: 0, likes: 0, transfers: 0, moved: 0 };
+  const done = { events: 0, comments: 0, likes: 0, transfers: 0, moved: 0, created: 0 };
   const expectRows = async (count: number, sql: string, ...args: (string | number)[]) => {
     const { length } = await db.all(sql, ...args);
     if (length !== count) throw new Error(`${length} rows instead of ${count}: ${sql}`);
@@ -154,12 +166,16 @@ export function workloadsOn(db: Driver, data: Dataset) {
   const operations = {
     procedure: among(data.accounts, db.transfers.procedure),
     held: among(data.accounts, db.transfers.held),
-    optimistic: among(data.accounts, db.transfers.optimistic),
+    rows: among(data.accounts, db.transfers.rows),
     kysely: among(data.accounts, db.transfers.kysely),
     batch: among(data.accounts, db.transfers.batch),
     procedureHot: among(HOT_ACCOUNTS, db.transfers.procedure),
     heldHot: among(HOT_ACCOUNTS, db.transfers.held),
-    optimisticHot: among(HOT_ACCOUNTS, db.transfers.optimistic),
+    rowsHot: among(HOT_ACCOUNTS, db.transfers.rows),
+    async create() {
+      await db.create();
+      done.created += 1;
+    },
     async insert() {
       await db.run("INSERT INTO event (v) VALUES (?)", TEXT);
       done.events += 1;
@@ -191,6 +207,7 @@ export function workloadsOn(db: Driver, data: Dataset) {
     const [found] = await db.all(`SELECT
       (SELECT count(*) FROM event) AS events, (SELECT count(*) FROM comment) AS comments,
       (SELECT sum(likes) FROM post) AS likes, (SELECT count(*) FROM history) AS transfers,
+      (SELECT count(DISTINCT invoice) FROM line) AS created,
       sum(balance - ${BALANCE}) AS surplus, sum(CAST(balance - ${BALANCE} AS BIGINT) * id) AS moved FROM account`);
     for (const [what, expected] of Object.entries({ ...done, surplus: 0 })) {
       if (Number(found?.[what]) === expected) continue;

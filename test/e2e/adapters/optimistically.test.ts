@@ -3,7 +3,7 @@
  * real Prisma client.
  */
 
-import { AsyncResource } from "node:async_hooks";
+import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
 import Sqlite from "better-sqlite3";
 import knex, { type Knex } from "knex";
 import { Kysely, type Transaction as KyselyTransaction, SqliteDialect, sql } from "kysely";
@@ -24,6 +24,7 @@ import {
   type Database,
   type OptimisticOptions,
   optimistically,
+  type Transaction,
 } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
@@ -31,6 +32,7 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
+import { untilBlocked } from "../../support/blocked.ts";
 import { gate } from "../../support/gate.ts";
 
 let cluster: TestCluster;
@@ -136,24 +138,46 @@ async function prisma(): Promise<Tool> {
 }
 
 const RETRIES = { retries: 3 };
+const LOCK_NOTE = "SELECT 1 FROM note WHERE id = 99";
+const outside = AsyncLocalStorage.snapshot();
 const counter = async () => (await other.prepare("SELECT n FROM counter").get())?.["n"];
-const interfere = () => other.exec("UPDATE counter SET n = n + 100");
+
+/**
+ * Adds 100 to the counter, and aborts the open transaction that has read it. A cancellation would
+ * not be retried, so this causes a deadlock: it locks a note, and waits for the counter.
+ */
+async function interfere(): Promise<{ readonly done: Promise<unknown> }> {
+  const isLocked = gate();
+  const run = async (tx: Transaction) => {
+    await tx.exec(LOCK_NOTE);
+    isLocked.open();
+    await tx.exec("UPDATE counter SET n = n + 100 WHERE rowid = 1");
+  };
+  const done = outside(() => other.transaction(run, { locking: "rows" }));
+  await isLocked.opened;
+  await untilBlocked(cluster);
+  return { done };
+}
 
 async function read(send: Send): Promise<number> {
-  const [{ n }] = (await send("SELECT n FROM counter")) as [{ n: number }];
+  const [{ n }] = (await send("SELECT n FROM counter WHERE rowid = 1")) as [{ n: number }];
   return n;
 }
 
 /**
- * Returns a callback that increments the counter, and whose first run conflicts between its read
- * and `afterRead`.
+ * Returns a callback that increments the counter, and whose first run has a deadlock between its
+ * read and `afterRead`.
  */
 function conflicting(
   afterRead = (send: Send, n: number) => send(`UPDATE counter SET n = ${n + 1}`),
 ) {
   return vi.fn(async (send: Send) => {
     const n = await read(send);
-    if (n === 0) await interfere();
+    if (n === 0) {
+      const { done } = await interfere();
+      await send(LOCK_NOTE).catch(() => {});
+      await done;
+    }
     await afterRead(send, n);
     return n;
   });
@@ -165,7 +189,7 @@ describe.each([
   ["Prisma", prisma],
   ["TypeORM", typeorm],
 ])("with %s", (_name, open) => {
-  it("another client can write during the transaction, and the conflict reruns the callback", async () => {
+  it("a deadlock reruns the callback", async () => {
     const tool = await open();
     expect(await tool.optimistically(conflicting(), RETRIES)).toBe(100);
     expect(await counter()).toBe(101);
@@ -203,7 +227,7 @@ describe.each([
 
   it("a conflict is reported if no retries are allowed", async () => {
     const run = conflicting();
-    await expect((await open()).optimistically(run)).rejects.toThrow("another client");
+    await expect((await open()).optimistically(run)).rejects.toThrow(/rolled back/);
     expect(run).toHaveBeenCalledOnce();
     expect(await counter()).toBe(100);
   });
@@ -225,7 +249,7 @@ describe.each([
 
   it("an abort of some other transaction does not rerun the callback", async () => {
     const run = vi.fn(() => kysely().optimistically(conflicting()));
-    await expect((await open()).optimistically(run, RETRIES)).rejects.toThrow("another client");
+    await expect((await open()).optimistically(run, RETRIES)).rejects.toThrow(/rolled back/);
     expect(run).toHaveBeenCalledOnce();
   });
 
@@ -239,22 +263,27 @@ describe.each([
     expect(await counter()).toBe(20);
   });
 
-  it("a transaction that changes the schema is rerun with pessimistic locking", async () => {
+  it("a transaction that changes the schema runs once", async () => {
     const run = vi.fn((send: Send) => send("CREATE TABLE extra (a)"));
     await (await open()).optimistically(run, RETRIES);
-    expect(run).toHaveBeenCalledTimes(2);
+    expect(run).toHaveBeenCalledOnce();
     await other.exec("DROP TABLE extra");
   });
 
-  it("a later transaction that inherits the callback's async context is pessimistic", async () => {
+  it("a later transaction that inherits the callback's async context locks the database", async () => {
     const tool = await open();
     let later: () => Promise<unknown> = async () => {};
+    let write: Promise<unknown> = Promise.resolve();
+    const run = async (send: Send) => {
+      await read(send);
+      write = outside(() => other.exec("INSERT INTO note DEFAULT VALUES"));
+      await untilBlocked(cluster);
+    };
     await tool.optimistically(async () => {
-      // An optimistic transaction cannot change the schema.
-      later = AsyncResource.bind(() => tool.transaction((send) => send("CREATE TABLE extra (a)")));
+      later = AsyncResource.bind(() => tool.transaction(run));
     });
     await later();
-    await other.exec("DROP TABLE extra");
+    await write;
   });
 });
 
@@ -284,8 +313,8 @@ it.each([
   await Promise.all([true, true, false].map(async (late) => increment(await open(), late)));
   expect(await counter()).toBe(30);
   const tool = await open();
-  const optimistic = tool.optimistically(async () => await read(tool.send), RETRIES);
-  await expect(optimistic).rejects.toMatchObject({ code: "NESTED_CALL" });
+  const withRows = tool.optimistically(async () => await read(tool.send), RETRIES);
+  await expect(withRows).rejects.toMatchObject({ code: "NESTED_CALL" });
 });
 
 it("two transactions that share a read through the outer client do not deadlock", async () => {
@@ -379,18 +408,15 @@ describe.each([
       }).then((ids) => ids.pop()),
   ],
 ])("a %s insert that another client's insert overtakes", (_name, insert) => {
-  const overtake = () => other.exec("INSERT INTO note DEFAULT VALUES");
+  const overtake = () => other.prepare("INSERT INTO note DEFAULT VALUES").run();
 
-  it("commits with the next id if the callback has not read its id", async () => {
-    expect(await insert(overtake)).toBe(2);
-  });
-
-  it("conflicts if the callback has read its id", async () => {
-    const inserted = insert(async (id) => {
-      expect(id()).toBe(1);
+  it("keeps its id, whether or not the callback has read it", async () => {
+    expect(await insert(overtake)).toBe(1);
+    const read = async (id: () => unknown) => {
+      expect(id()).toBe(3);
       await overtake();
-    });
-    await expect(inserted).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
+    };
+    expect(await insert(read)).toBe(3);
   });
 });
 
@@ -411,7 +437,7 @@ it("the callback does not run if the client or an option is invalid", async () =
     () => optimistically(undefined as never, run),
     () => k.transaction((trx) => optimistically(trx, run)),
     () => optimistically(k, run, { retries: -1 }),
-    () => optimistically(k, run, { locking: "pessimistic" } as never),
+    () => optimistically(k, run, { locking: "database" } as never),
   ]) {
     await expect(call()).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   }

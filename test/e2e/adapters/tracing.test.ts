@@ -206,7 +206,7 @@ test("a SqlError includes the SQL of the failed statement", async () => {
   ];
   for (const call of calls) {
     await expect(call(db)).rejects.toMatchObject({ sql });
-    for (const options of [{}, { locking: "optimistic" }, { readOnly: true }] as const) {
+    for (const options of [{}, { locking: "rows" }, { readOnly: true }] as const) {
       await expect(db.transaction(call, options)).rejects.toMatchObject({ sql });
     }
   }

@@ -150,19 +150,24 @@ test("a lost transaction's late calls through its manager fail, as do its late w
   let late: Promise<unknown>[] = [];
   let unrelated: Promise<unknown> = Promise.resolve();
   const other = cluster.connect();
-  const lost = optimistically(balsa, async (manager) => {
-    const calls: (() => Promise<unknown>)[] = [
-      () => manager.save("town", { name: "Faro" }),
-      () => manager.insert("town", { name: "Lagos" }),
-      () => add(balsa, "Tavira"),
-    ];
-    late = calls.map((call) => ended.opened.then(call));
-    unrelated = ended.opened.then(() => names(balsa));
-    await manager.count("town");
-    await other.exec("INSERT INTO town (name) VALUES ('Beja')");
-    await manager.count("town");
-  });
-  await expect(lost).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
+  const lost = optimistically(
+    balsa,
+    async (manager) => {
+      const calls: (() => Promise<unknown>)[] = [
+        () => manager.save("town", { name: "Faro" }),
+        () => manager.insert("town", { name: "Lagos" }),
+        () => add(balsa, "Tavira"),
+      ];
+      late = calls.map((call) => ended.opened.then(call));
+      unrelated = ended.opened.then(() => names(balsa));
+      await manager.count("town");
+      // This waits until the idle transaction has been rolled back.
+      await other.exec("INSERT INTO town (name) VALUES ('Beja')");
+      await manager.count("town");
+    },
+    { idleMs: 400 },
+  );
+  await expect(lost).rejects.toMatchObject({ code: "TRANSACTION_TIMEOUT" });
   ended.open();
   const refused = { reason: { code: "TRANSACTION_ABORTED" } };
   expect(await Promise.allSettled(late)).toMatchObject([refused, refused, refused]);

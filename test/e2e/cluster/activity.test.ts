@@ -87,7 +87,7 @@ const takeRows = () => db.prepare("DELETE FROM t RETURNING a").all();
 test("a transaction that blocks writes is listed, and can be cancelled without failing those writes", async () => {
   const resume = gate();
   let runs = 0;
-  const options = { ...HELD, locking: "pessimistic", retries: 3 } as const;
+  const options = { ...HELD, locking: "database", retries: 3 } as const;
   const held = errorOf(
     db.transaction(async (tx) => {
       runs += 1;
@@ -189,7 +189,7 @@ test("a user can see and cancel only their own requests", async () => {
   eva.close();
 });
 
-test("a cancelled optimistic transaction is not retried", async () => {
+test("a cancelled transaction that locks rows is not retried", async () => {
   let runs = 0;
   const transaction = db.transaction(
     async (tx) => {
@@ -197,7 +197,7 @@ test("a cancelled optimistic transaction is not retried", async () => {
       await tx.exec("INSERT INTO t VALUES (1)");
       await tx.exec(`INSERT INTO t ${ENDLESS} max(i) FROM n`);
     },
-    { locking: "optimistic", retries: 3 },
+    { locking: "rows", retries: 3 },
   );
   const ended = errorOf(transaction);
   await cancel(({ sql }) => /RECURSIVE/.test(sql ?? ""));

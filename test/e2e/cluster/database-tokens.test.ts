@@ -177,12 +177,12 @@ describe.each(ROUTES)("through %s", (route) => {
     }
     const own = clientOf(tokens.acme, "acme", endpoint);
     await own.exec("DELETE FROM t");
-    for (const locking of ["pessimistic", "optimistic"] as const)
+    for (const locking of ["database", "rows"] as const)
       await own.transaction((tx) => tx.exec(`INSERT INTO t VALUES ('${locking}')`), { locking });
     const rows = await own.transaction((tx) => tx.prepare("SELECT n FROM t").all(), {
       readOnly: true,
     });
-    expect(rows).toEqual([{ n: "pessimistic" }, { n: "optimistic" }]);
+    expect(rows).toEqual([{ n: "database" }, { n: "rows" }]);
   });
 
   test("every request for another database gets the same error, whether or not it exists", async () => {

@@ -84,7 +84,7 @@ test("node.local immediately sees every kind of write made through node.db, on t
       () => db.with({ deadlineMs: 60_000 }).exec(sql),
       () => db.batch([{ sql }]),
       () => db.transaction((tx) => tx.exec(sql)),
-      () => db.transaction((tx) => tx.prepare(sql).run(), { locking: "optimistic", retries: 5 }),
+      () => db.transaction((tx) => tx.prepare(sql).run(), { locking: "rows", retries: 5 }),
     ];
     for (const write of [...writes, ...writes, ...writes]) {
       await write();

@@ -115,8 +115,8 @@ async function useEverything(v: string): Promise<void> {
   const use = async (client: Database) => {
     await client.prepare("INSERT INTO t (v) VALUES (?)").run(v);
     await held(client, v);
-    const optimistic = { retries: 10, locking: "optimistic" } as const;
-    await client.transaction((tx) => tx.prepare("INSERT INTO t (v) VALUES (?)").run(v), optimistic);
+    const rows = { retries: 10, locking: "rows" } as const;
+    await client.transaction((tx) => tx.prepare("INSERT INTO t (v) VALUES (?)").run(v), rows);
     for (const consistency of ["linearizable", "session"] as const) {
       const row = await client.with({ consistency }).prepare(counted).get(v);
       expect(row?.["n"]).toBeGreaterThanOrEqual(3);

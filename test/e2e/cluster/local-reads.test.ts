@@ -111,10 +111,10 @@ test("a loop of local reads lets the event loop turn", async () => {
 test.for([
   ["an error", (db: Database, n: number) => db.sql`INSERT INTO t VALUES (${n})`.run()],
   [
-    "a rolled-back optimistic transaction",
+    "a rolled-back transaction with row locks",
     (db: Database) =>
       db.transaction(async (tx) => Promise.reject(await tx.sql`SELECT * FROM t`.all()), {
-        locking: "optimistic",
+        locking: "rows",
       }),
   ],
 ] as const)(

@@ -42,7 +42,7 @@ test("all calls that need a majority fail with the same code and outcome when th
     late.prepare(QUERY).all(),
     late.with({ consistency: "stale", maxStalenessMs: 1 }).prepare(QUERY).all(),
     late.transaction(run),
-    late.transaction(run, { locking: "optimistic", retries: 3 }),
+    late.transaction(run, { locking: "rows", retries: 3 }),
     late.transaction((tx) => tx.prepare(QUERY).all(), { readOnly: true }),
     late.blob.write("name", Buffer.alloc(1)),
   ];

@@ -73,7 +73,7 @@ test("reset() removes users, tokens and settings", async () => {
   expect((await admin.leader()).settings).toEqual([]);
 });
 
-test.for(["pessimistic", "optimistic"] as const)(
+test.for(["database", "rows"] as const)(
   "a transaction with %s locking that is open during reset() never takes effect",
   async (locking) => {
     let resume = () => {};

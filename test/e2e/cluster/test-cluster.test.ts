@@ -173,7 +173,7 @@ test("assertNoStaleReads() explains a stale read on an isolated node, and accept
     await tx.prepare("INSERT INTO t VALUES (5)").run();
   };
   await db.transaction(add);
-  await other.transaction(add, { locking: "optimistic", retries: 3 });
+  await other.transaction(add, { locking: "rows", retries: 3 });
   await db.transaction((tx) => tx.prepare("SELECT a FROM t").all(), { readOnly: true });
   await expect(insert.all(1)).rejects.toThrow("use run() instead of all()");
   await cluster.caughtUp();
@@ -201,7 +201,7 @@ test("assertNoStaleReads() explains a stale read on an isolated node, and accept
 
 test("repeatTransactions reveals side effects in a transaction callback", async () => {
   const { cluster } = await clusterWithRow();
-  const db = cluster.connect({ repeatTransactions: true, locking: "optimistic", retries: 1 });
+  const db = cluster.connect({ repeatTransactions: true, locking: "rows", retries: 1 });
   await db.exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
   const mails: unknown[] = [];
   await db.transaction(async (tx) => {

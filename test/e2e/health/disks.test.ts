@@ -103,7 +103,7 @@ async function deleteRows(cluster: TestCluster): Promise<void> {
     () => db.exec(INSERT),
     () => cluster.connectTo(2).exec(INSERT, { deadlineMs: LIMIT_MS }),
     () => db.transaction((tx) => tx.exec(INSERT)),
-    () => db.transaction((tx) => tx.exec(INSERT), { locking: "optimistic", retries: 3 }),
+    () => db.transaction((tx) => tx.exec(INSERT), { locking: "rows", retries: 3 }),
   ];
   const refusal = {
     code: "NO_SPACE",

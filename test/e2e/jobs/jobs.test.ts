@@ -72,7 +72,7 @@ test("a job is added only if its transaction commits, which also creates the tab
     throw new Error("out of stock");
   });
   await expect(rolledBack).rejects.toThrow("out of stock");
-  for (const options of [{}, { locking: "optimistic", raw: true, integers: "bigint" }] as const) {
+  for (const options of [{}, { locking: "rows", raw: true, integers: "bigint" }] as const) {
     const added = await db.transaction((tx) => jobs.add("order", 2, { tx, key: "2" }), options);
     expect(added).toEqual({ id: 1, added: !("raw" in options) });
   }
@@ -256,7 +256,7 @@ test("a locked or read-only database does not hold up the others, and is served 
       await all.database("h-well").add("a", 1);
       await runs("h-well 1");
     },
-    { locking: "pessimistic" },
+    { locking: "database" },
   );
   await db.databases.setLimits("h-frozen", { readOnly: null });
   await runs("h-locked 1");

@@ -13,7 +13,7 @@ new Jobs(db, { onError: () => {} }).work(name, options, async ({ id, payload }, 
   process.send(id);
   await sleep(payload.workMs);
   if (payload.crashes) process.kill(process.pid, "SIGKILL");
-  const locking = id % 8 === 0 ? "pessimistic" : "optimistic";
+  const locking = id % 8 === 0 ? "database" : "rows";
   const record = async (tx) => {
     await tx.sql`INSERT INTO ledger VALUES (${name}, ${id})`.run();
     await complete(tx);

@@ -55,7 +55,7 @@ export class LedgerLoad {
     this.#running = Promise.all([
       this.#repeat((n) => insert(n)(db), db.with({ consistency: "session" })),
       this.#repeat((n) => db.transaction(insert(n), { retries: 20 }), db),
-      this.#repeat((n) => db.transaction(insert(n), { retries: 20, locking: "optimistic" }), db),
+      this.#repeat((n) => db.transaction(insert(n), { retries: 20, locking: "rows" }), db),
     ]).catch((error) => this.#errors.push(error));
     onTestFinished(() => {
       this.#isStopped = true;

@@ -138,7 +138,7 @@ describe("a blob", () => {
     await db.exec("DROP TABLE early");
   });
 
-  describe.each(["pessimistic", "optimistic"] as const)("in a %s transaction", (locking) => {
+  describe.each(["database", "rows"] as const)("in a transaction that locks %s", (locking) => {
     const INSERT = "INSERT INTO doc (id) VALUES (1)";
     const fail = () => Promise.reject(new Error("undo"));
     const cases: [string, (tx: Transaction) => unknown, number[]][] = [

@@ -357,7 +357,7 @@ it("Kysely refuses a BEGIN whose transaction would end with its query", async ()
   await expect(sql`BEGIN`.execute(newKysely())).rejects.toThrow(/use db.transaction\(\)/);
 });
 
-it.each(["pessimistic", "optimistic"] as const)(
+it.each(["database", "rows"] as const)(
   "Drizzle reports the last rowid after a batch and after a transaction with %s locking",
   async (locking) => {
     const orm = drizzle(db);

@@ -44,7 +44,7 @@ test("every kind of request reaches its own database", async () => {
   await acme.batch([{ sql: "INSERT INTO t VALUES (2)" }]);
   await acme.transaction(async (tx) => void (await tx.sql`INSERT INTO t VALUES (3)`));
   await acme.transaction(async (tx) => void (await tx.sql`INSERT INTO t VALUES (4)`), {
-    locking: "optimistic",
+    locking: "rows",
   });
   await acme.transaction(async (tx) => void (await tx.sql`INSERT INTO t VALUES (5)`), {
     foreignKeys: false,
@@ -89,7 +89,7 @@ test("an unknown database is an error for reads, writes and transactions", async
   const error = { code: "NO_SUCH_DATABASE", facts: { database: "unknown" } };
   await expect(valuesIn(unknown)).rejects.toMatchObject(error);
   await expect(unknown.exec("INSERT INTO t VALUES (1)")).rejects.toMatchObject(error);
-  for (const options of [{}, { readOnly: true }, { locking: "optimistic" }] as const) {
+  for (const options of [{}, { readOnly: true }, { locking: "rows" }] as const) {
     await expect(
       unknown.transaction((tx) => tx.prepare("SELECT 1").get(), options),
     ).rejects.toMatchObject(error);

@@ -70,7 +70,7 @@ describe("a cluster whose clients send hostile requests", () => {
         runs += 1;
         await tx.exec(`INSERT INTO t ${GREEDY}`);
       },
-      { locking: "optimistic", retries: 9, totalMs: 60_000, idleMs: 60_000 },
+      { locking: "rows", retries: 9, totalMs: 60_000, idleMs: 60_000 },
     );
     expect(await failureOf(failed)).toMatchObject(TOO_MUCH);
     expect(runs).toBe(1);

@@ -124,7 +124,7 @@ test("a transaction aborted by a failed statement reports that statement's error
       await tx.exec("INSERT INTO u VALUES (1)");
       await tx.exec("INSERT OR ROLLBACK INTO u VALUES (1)");
     },
-    { locking: "optimistic", retries: 3 },
+    { locking: "rows", retries: 3 },
   );
   await expect(ended).rejects.toMatchObject({
     code: "SQLITE_CONSTRAINT_UNIQUE",

@@ -79,7 +79,7 @@ test("every way of executing a statement reports its columns and their declared 
   await db.transaction((tx) => check(tx, read), { readOnly: true });
   for (const sql of [read, "INSERT INTO typed VALUES (2) RETURNING at AS day, 1"]) {
     await check(db, sql);
-    for (const locking of ["pessimistic", "optimistic"] as const) {
+    for (const locking of ["database", "rows"] as const) {
       await db.transaction((tx) => check(tx, sql), { locking, retries: 3 });
     }
   }

@@ -142,8 +142,8 @@ const inTransaction = (locking: Locking) => (call: Call) =>
 
 test.for<[string, (call: Call, at: number) => Promise<unknown>]>([
   ["the client", (call) => resultOf(call, node.db)],
-  ["a transaction", inTransaction("pessimistic")],
-  ["an optimistic transaction", inTransaction("optimistic")],
+  ["a transaction", inTransaction("database")],
+  ["a transaction that locks rows", inTransaction("rows")],
   [
     "a procedure",
     (_, at) =>

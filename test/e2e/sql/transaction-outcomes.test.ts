@@ -42,13 +42,13 @@ test("the results of no-op statements are not shared between calls", async () =>
   }
 });
 
-test("an optimistic transaction commits and reports its rowids even if its callback freezes the results", async () => {
+test("a transaction commits and reports its rowids even if its callback freezes the results", async () => {
   const results = await db.transaction(
     async (tx) => [
       Object.freeze(await tx.prepare("INSERT INTO parent VALUES (NULL)").run()),
       Object.freeze(await tx.prepare("INSERT INTO parent VALUES (NULL)").query()),
     ],
-    { locking: "optimistic", retries: 3 },
+    { locking: "rows", retries: 3 },
   );
   expect(results.map(({ lastInsertRowid }) => [lastInsertRowid])).toEqual(await parents());
 });

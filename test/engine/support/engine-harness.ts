@@ -77,6 +77,9 @@ export function openReader(
 }
 
 export interface Request {
+  /** The id of the job. A request that is resent after it was blocked keeps its id. */
+  readonly id?: number;
+  readonly lockOwner?: number;
   readonly session?: number;
   readonly sequence?: number;
   readonly acknowledgedThrough?: number;
@@ -88,7 +91,7 @@ export interface Request {
   readonly writeOptions?: WriteOptions;
 }
 
-type PlainAction = Exclude<WriteAction["kind"], "batch" | "run" | "setting">;
+type PlainAction = Exclude<WriteAction["kind"], "batch" | "run" | "rows" | "setting">;
 
 export const NEW_CONNECTION: ConnectionState = { rowid: 0n, changes: 0, keys: "default" };
 
@@ -123,7 +126,8 @@ export class TestLeader {
 
   #job(action: WriteAction, request: Request = {}): ExecuteJob {
     return {
-      id: ++this.#id,
+      id: request.id ?? ++this.#id,
+      lockOwner: request.lockOwner,
       action: this.#onConnection(action),
       session: request.session ?? 0,
       sequence: request.sequence ?? 0,

@@ -181,10 +181,17 @@ const TRANSACTIONS: readonly Mutant[] = [
   },
   {
     guards: ["P11"],
-    effect: "an optimistic transaction commits although its results have changed",
-    function: "OptimisticResults.add",
-    change: { begin: "step = { ...step, checksum: this.#isOpen ? step.checksum : NOTHING };" },
-    killedBy: ["engine/writer/execution/optimistic-transactions"],
+    effect: "a transaction that locks rows commits although its results have changed",
+    function: "RowTransaction.add",
+    change: { begin: "this.validate = (runner) => (runner.run(step), null);" },
+    killedBy: ["engine/writer/locks/row-locks"],
+  },
+  {
+    guards: ["P11"],
+    effect: "an insert replaces the row that has taken its reserved rowid",
+    function: "LockPlanner.isTaken",
+    change: { begin: "return false;" },
+    killedBy: ["engine/writer/locks/row-locks"],
   },
   {
     guards: ["P12"],

@@ -7,11 +7,11 @@ import { Kysely, sql } from "kysely";
 import { expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
-import { OptimisticCluster } from "../../client/optimistic-cluster.ts";
+import { TransactionCluster } from "../../client/transaction-cluster.ts";
 import { gate } from "../../support/gate.ts";
 
 test("the first transaction does not cause writes to be rejected for a request that was already waiting", async () => {
-  const cluster = new OptimisticCluster();
+  const cluster = new TransactionCluster();
   await cluster.start(1);
   onTestFinished(() => cluster.stop());
   const database = connect({ endpoints: cluster.endpoints });

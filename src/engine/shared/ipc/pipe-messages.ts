@@ -8,7 +8,7 @@
 import type { KnownExtension } from "../../../model/extension.ts";
 import type { Limits } from "../../../model/limits.ts";
 import type { AutoVacuum, Setting } from "../../../model/settings.ts";
-import type { WriteAction } from "../../../model/write-action.ts";
+import type { RowsAction, WriteAction } from "../../../model/write-action.ts";
 import type { DigestMismatch, ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
 import type { Entry, EntryId } from "../../../raft/entry.ts";
 import { asBuffer } from "../../../std/bytes.ts";
@@ -205,7 +205,9 @@ export function decodeText(bytes: Uint8Array): string {
 
 // --- execute -------------------------------------------------------------------------------------
 
-const ACTIONS: readonly WriteAction["kind"][] = [
+type ActionKind = Exclude<WriteAction["kind"], "rows">;
+
+const ACTIONS: readonly ActionKind[] = [
   "batch",
   "openSession",
   "setting",
@@ -217,8 +219,11 @@ const ACTIONS: readonly WriteAction["kind"][] = [
   "rollbackTo",
   "commit",
   "rollback",
+  "unlock",
 ];
 
+/** Added to the number of a step if its transaction locks rows. */
+const ROWS = 32;
 /** Added to the action's number if the job's transaction starts early. */
 const EARLY = 64;
 
@@ -231,7 +236,9 @@ const jobWriter = new MessageWriter();
  */
 export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Uint8Array] {
   const { action } = job;
-  const number = ACTIONS.indexOf(action.kind) + (job.isEarly === true ? EARLY : 0);
+  const kind =
+    action.kind === "rows" ? ROWS + ACTIONS.indexOf(action.step) : ACTIONS.indexOf(action.kind);
+  const number = kind + (job.isEarly === true ? EARLY : 0);
   WriteContextCodec.write(job, jobWriter.start().uint32(number).fork());
   const head = jobWriter.ldelim().detach();
   if ("batch" in action) return [head, action.batch];
@@ -241,19 +248,23 @@ export function encodeJob(job: ExecuteJob): readonly [head: Uint8Array, body: Ui
 export function decodeJob(id: number, payload: Uint8Array): ExecuteJob {
   const reader = new MessageReader(payload);
   const number = reader.uint32();
-  const kind = ACTIONS[number % EARLY] ?? "batch";
+  const kind = ACTIONS[number % ROWS] ?? "batch";
   const context = WriteContextCodec.read(reader, reader.uint32());
   // Extend the object in place, because a spread or Object.assign is slow in V8.
   const job: { seed: Uint8Array; id?: number; action?: WriteAction; isEarly?: boolean } = context;
   // Copy the seed, because a transaction still needs it after the pipe's buffer has been reused.
   if (kind !== "batch") job.seed = Buffer.from(job.seed);
   job.id = id;
-  job.action = decodeAction(kind, payload.subarray(reader.pos));
+  const batch = payload.subarray(reader.pos);
+  job.action =
+    number & ROWS
+      ? { kind: "rows", step: kind as RowsAction["step"], batch }
+      : decodeAction(kind, batch);
   if (number >= EARLY) job.isEarly = true;
   return job as ExecuteJob;
 }
 
-function decodeAction(kind: WriteAction["kind"], body: Uint8Array): WriteAction {
+function decodeAction(kind: ActionKind, body: Uint8Array): WriteAction {
   if (kind === "batch" || kind === "begin" || kind === "run") return { kind, batch: body };
   return kind === "setting" ? { kind, setting: decodeJson(body) as Setting } : { kind };
 }
@@ -308,6 +319,7 @@ export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
     case "failure":
     case "broken":
     case "aborted":
+    case "blocked":
       return [Uint8Array.of(OUTCOME.failure), encodeJson(outcome)];
     case "interrupted":
     case "turnOver":

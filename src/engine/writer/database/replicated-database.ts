@@ -18,6 +18,7 @@ import {
 import {
   batchBytes,
   isStep,
+  type RowsAction,
   type WriteAction,
   withoutForeignKeys,
 } from "../../../model/write-action.ts";
@@ -34,7 +35,6 @@ import type {
   CatalogChange,
   Command,
   FailedStatement,
-  OptimisticTransaction,
   WriteContext,
 } from "../../../wire/generated/messages.ts";
 import {
@@ -53,19 +53,18 @@ import {
 } from "../../../wire/procedure-codec.ts";
 import { NOT_APPLIED, SETTING_DONE } from "../../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../../wire/statement-codec.ts";
-import { decodeOptimistic } from "../../../wire/transaction-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import { checkRequest, UNBOUNDED } from "../../shared/statement/request-limits.ts";
 import { digestOfSetting } from "../../shared/tables/cluster-settings.ts";
 import type { StoredMeta } from "../../shared/tables/meta-table.ts";
 import { TokenTable } from "../../shared/tables/token-table.ts";
 import { NO_SEED } from "../determinism/deterministic-functions.ts";
-import { NEEDS_WRITER } from "../execution/optimistic-results.ts";
 import type {
   InterruptedTransaction,
   StepOutcome,
   UncommittedWrites,
 } from "../execution/transaction-executor.ts";
+import type { RowLocks } from "../locks/row-locks.ts";
 import { findProcedure, type LoadedProcedures } from "../procedure/procedure-module.ts";
 import { loggedBatch } from "../request/logged-batch.ts";
 import { type Done, describe, type RequestOutcome } from "../request/request-outcome.ts";
@@ -331,8 +330,9 @@ export class ReplicatedDatabase {
    * @param context the job, with a log time that does not precede any earlier entry
    * @param isEarly whether a step of a transaction would delay the COMMIT of writes to other
    *   databases
+   * @param locks undefined unless the database has a transaction that locks rows, or a waiter
    */
-  execute(context: ExecuteJob, isEarly: boolean): ExecuteOutcome {
+  execute(context: ExecuteJob, isEarly: boolean, locks?: RowLocks): ExecuteOutcome {
     const { action } = context;
     this.connection.space.mode = action.kind === "setting" ? "measure" : "enforce";
     if (!isStep(action)) this.connection.requests.quota.startWrite();
@@ -345,7 +345,9 @@ export class ReplicatedDatabase {
     }
     if (this.#parts.id === undefined && runsSql(action)) return NO_SQL;
     const { settings, requests, transactions } = this.connection;
-    const isFirst = action.kind === "batch" || action.kind === "begin";
+    const blocked = action.kind === "begin" && locks?.admitHolder(context.lockOwner ?? context.id);
+    if (blocked) return blocked;
+    const isFirst = action.kind === "batch" || action.kind === "begin" || action.kind === "rows";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
     if (isFirst) requests.validateFor(context.user, this.hasProposals);
     this.begin();
@@ -354,18 +356,25 @@ export class ReplicatedDatabase {
       case "batch":
         return (
           this.#deduplicate(context) ??
-          this.#endTurn(context, this.#executeBatch(context, action.batch))
+          this.#endTurn(context, this.#executeBatch(context, action.batch, locks))
         );
       case "openSession":
         return this.#proposeSession(context);
       case "begin":
-        return this.#beginTransaction(context, action.batch, uncommitted);
+        return this.#beginTransaction(context, action.batch, uncommitted, locks);
+      case "rows":
+        invariant(locks !== undefined, "a transaction that locks rows has a lock table");
+        return this.#stepWithRowLocks(context, action, locks);
+      case "unlock":
+        return invariant(false, "locks are released without their database") as never;
       case "resolveTransaction":
         return this.#deduplicate(context) ?? this.#resolveTransaction(context);
       default: {
-        const outcome = this.#finishStep(
-          transactions.continue(action, context.timeMs, uncommitted),
-        );
+        const step =
+          locks !== undefined && action.kind === "run"
+            ? { ...action, batch: locks.avoidReserved(this.connection, action.batch) }
+            : action;
+        const outcome = this.#finishStep(transactions.continue(step, context.timeMs, uncommitted));
         return transactions.isOpen ? outcome : this.#endTurn(context, outcome);
       }
     }
@@ -386,18 +395,11 @@ export class ReplicatedDatabase {
     return { kind: "broken", failure: OVERTAKEN };
   }
 
-  #executeBatch(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
-    if (isCall(batch)) return this.#executeCall(context, batch);
-    if (isCatalogChange(batch)) return this.#changeCatalog(context, batch);
-    let optimistic: OptimisticTransaction | null;
-    try {
-      optimistic = decodeOptimistic(batch);
-    } catch (error) {
-      const why = toStatementFailure(error, 0);
-      return { kind: "failure", failure: why.code === "LIMIT_EXCEEDED" ? NEEDS_WRITER : why };
-    }
-    if (optimistic !== null)
-      return this.#finishStep(this.connection.transactions.runOptimistic(context, optimistic));
+  #executeBatch(context: ExecuteJob, given: Uint8Array, locks?: RowLocks): ExecuteOutcome {
+    if (isCall(given)) return this.#executeCall(context, given, locks);
+    if (isCatalogChange(given)) return this.#changeCatalog(context, given);
+    const batch = locks === undefined ? given : locks.admit(this.connection, context.id, given);
+    if ("kind" in batch) return batch;
     const outcome = this.#runBatch(context, batch, this.#limits, null);
     if (outcome.kind === "broken") {
       this.#broken = outcome.failure.message;
@@ -417,7 +419,7 @@ export class ReplicatedDatabase {
     return this.#propose(this.#executedCommand(context, digest, action), result);
   }
 
-  #executeCall(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
+  #executeCall(context: ExecuteJob, batch: Uint8Array, locks?: RowLocks): ExecuteOutcome {
     let call: ProcedureCall;
     try {
       call = decodeCall(batch);
@@ -426,7 +428,9 @@ export class ReplicatedDatabase {
     }
     const found = findProcedure(this.#parts.leader.procedures(), call.name);
     if (typeof found !== "function") return { kind: "failure", failure: found };
-    return this.#finishStep(this.connection.transactions.call(context, call, found));
+    const run = (admit?: (batch: Uint8Array) => Uint8Array) =>
+      this.connection.transactions.call(context, call, found, admit);
+    return this.#finishStep(locks?.call(this.connection, context.id, run) ?? run());
   }
 
   #changeCatalog(context: WriteContext, batch: Uint8Array): ExecuteOutcome {
@@ -563,15 +567,30 @@ export class ReplicatedDatabase {
   }
 
   #beginTransaction(
-    context: WriteContext,
+    context: ExecuteJob,
     batch: Uint8Array,
     uncommitted: UncommittedWrites,
+    locks?: RowLocks,
   ): ExecuteOutcome {
-    const known = this.#deduplicate(context);
-    if (known?.kind === "answer") return ALREADY_ENDED;
+    const refusal = this.#refuseEnded(context);
+    if (refusal !== null) return refusal;
+    if (locks === undefined || context.lockOwner === undefined)
+      return this.#finishStep(this.connection.transactions.begin(context, batch, uncommitted));
+    if (uncommitted === "here") return { kind: "needsCommit" };
+    return this.#finishStep(locks.escalate(this.connection, context));
+  }
+
+  #stepWithRowLocks(context: ExecuteJob, action: RowsAction, locks: RowLocks): ExecuteOutcome {
+    // Between two steps, a lookup of the outcome may have excluded the commit.
     return (
-      known ?? this.#finishStep(this.connection.transactions.begin(context, batch, uncommitted))
+      this.#refuseEnded(context) ?? this.#finishStep(locks.step(this.connection, context, action))
     );
+  }
+
+  /** Returns null if a transaction with this session and sequence number may still commit. */
+  #refuseEnded(context: WriteContext): ExecuteOutcome | null {
+    const known = this.#deduplicate(context);
+    return known?.kind === "answer" ? ALREADY_ENDED : known;
   }
 
   /**
@@ -752,5 +771,5 @@ function changesDatabase(action: LoggedAction): action is DatabaseAction {
 
 function runsSql(action: WriteAction): boolean {
   if (action.kind === "batch") return !isCatalogChange(action.batch);
-  return batchBytes(action) > 0 || action.kind === "run";
+  return batchBytes(action) > 0 || action.kind === "run" || action.kind === "rows";
 }

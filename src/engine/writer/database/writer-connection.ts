@@ -23,6 +23,7 @@ import { MetaTable, prepareFile } from "../../shared/tables/meta-table.ts";
 import { DeterministicFunctions } from "../determinism/deterministic-functions.ts";
 import { RequestExecutor } from "../execution/request-executor.ts";
 import { TransactionExecutor } from "../execution/transaction-executor.ts";
+import { LockPlanner } from "../locks/batch-locks.ts";
 import { SpaceGuard } from "../request/space-guard.ts";
 import { type SessionLimits, Sessions } from "./sessions.ts";
 import { WalState } from "./wal-state.ts";
@@ -78,6 +79,7 @@ export class WriterConnection {
   readonly functions: DeterministicFunctions;
   readonly requests: RequestExecutor;
   readonly transactions: TransactionExecutor;
+  readonly planner: LockPlanner;
   readonly wal: WalState;
   readonly space: SpaceGuard;
 
@@ -109,6 +111,7 @@ export class WriterConnection {
       limits,
       flush,
     });
+    this.planner = new LockPlanner(this.database, requests, limits);
     this.wal = new WalState(this.database, options.path);
   }
 

@@ -81,8 +81,6 @@ export class DeterministicFunctions {
 
   /** Call this when the request is about to be logged. @returns the seed to store in its entry */
   logRequest(logTimeMs: number): Uint8Array {
-    // The client of an optimistic transaction supplies its own time, which must not advance the
-    // time for other clients.
     const nowMs = Math.min(this.#nowMs, logTimeMs);
     if (this.hasReadNow) this.latestNowMs = Math.max(this.latestNowMs, nowMs);
     return this.usedSeed;

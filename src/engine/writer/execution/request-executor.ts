@@ -227,6 +227,15 @@ export class RequestExecutor {
     return this.#cache;
   }
 
+  get facts(): SchemaFacts {
+    return this.#schema.facts;
+  }
+
+  /** Classifies the statements of a batch without running them. @throws BalsaError or SqlError */
+  stepsOf(batch: BoundBatch, limits: Limits): RequestStep[] {
+    return stepsOf(batch, limits, this.#cache, () => {});
+  }
+
   /**
    * True if the transaction is known to be open because a request just ran in it. This is faster
    * than querying SQLite.

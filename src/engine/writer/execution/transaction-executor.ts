@@ -19,10 +19,8 @@ import { invariant, unreachable } from "../../../std/invariant.ts";
 import type {
   FailedStatement,
   LoggedStep,
-  OptimisticTransaction,
   Replay,
   TransactionAction,
-  ValuesAfterError,
   WriteContext,
 } from "../../../wire/generated/messages.ts";
 import type { ProcedureCall } from "../../../wire/procedure-codec.ts";
@@ -48,7 +46,6 @@ import {
   type Done,
   describe,
   type Failed,
-  isSqlite,
   type LocalRows,
   type RequestBounds,
   type RequestOutcome,
@@ -57,7 +54,13 @@ import {
 } from "../request/request-outcome.ts";
 import type { RequestStep } from "../request/request-steps.ts";
 import { dropsOf, NO_TEMPORARIES, type Temporaries, withoutTemporary } from "../request/script.ts";
-import { conflict, isCurrent, NEEDS_WRITER, OptimisticResults } from "./optimistic-results.ts";
+import {
+  causeOf,
+  refuseContinuing,
+  refuseExhausted,
+  restoreValues,
+  valuesAfter,
+} from "./failed-steps.ts";
 import { NeedsSavepoint, type RequestExecutor } from "./request-executor.ts";
 import { StepLog } from "./step-log.ts";
 
@@ -71,7 +74,7 @@ export type StepOutcome =
  */
 export type UncommittedWrites = "none" | "elsewhere" | "here";
 
-type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
+export type RunOutcome = Extract<ExecuteOutcome, { kind: "answer" | "failure" | "broken" }>;
 
 /** The transaction performed a write and must be logged. */
 interface Committed {
@@ -171,6 +174,8 @@ export class TransactionExecutor {
   #earlierTimes: number[] = [];
   /** The latest of those times that a step has used again, or 0. */
   #replayedMs = 0;
+  /** Whether those times stay as they are, because the transaction began with row locks. */
+  #keepsTimes = false;
   /** Whether steps may use the fast path. */
   #isFast = false;
 
@@ -235,6 +240,7 @@ export class TransactionExecutor {
   #start(context: WriteContext, isEarly: boolean): void {
     this.#earlierTimes = [];
     this.#replayedMs = 0;
+    this.#keepsTimes = false;
     this.#parts.functions.beginRequest(context.timeMs, context.seed);
     this.#parts.flush();
     this.#begin();
@@ -282,9 +288,7 @@ export class TransactionExecutor {
         return this.#commit(context);
       }
       case "rollback":
-        this.#context = null;
-        this.#rollback();
-        return DONE;
+        return this.discard();
       case "savepoint":
       case "release":
       case "rollbackTo":
@@ -301,7 +305,7 @@ export class TransactionExecutor {
   #takeEarlierTime({ timeMs: beganMs }: WriteContext): number | null {
     const earlierMs = this.#earlierTimes.pop();
     if (earlierMs === undefined) return null;
-    if (earlierMs === 0) return beganMs;
+    if (earlierMs === 0 || this.#keepsTimes) return Math.min(earlierMs || beganMs, beganMs);
     // The step may see the timestamps of other writes, so its time must not precede them.
     const { latestNowMs } = this.#parts.functions;
     this.#replayedMs = Math.min(beganMs, Math.max(earlierMs, latestNowMs, this.#replayedMs));
@@ -321,6 +325,11 @@ export class TransactionExecutor {
       const resultBytes = outcome.kind === "answer" ? outcome.result.length : 0;
       this.#earlyBytes += STEP_BYTES + batch.length + resultBytes;
     }
+    return this.withContext(outcome, timeMs);
+  }
+
+  /** Adds the time and seed that a step has just used to its result, for a replay. */
+  withContext(outcome: RunOutcome, timeMs: number): RunOutcome {
     const { hasReadNow, usedSeed: seed } = this.#parts.functions;
     if (outcome.kind !== "answer" || (!hasReadNow && seed.length === 0)) return outcome;
     const context = { timeMs: hasReadNow ? timeMs : 0, seed };
@@ -371,12 +380,7 @@ export class TransactionExecutor {
   }
 
   /** Commits the transaction. See `TransactionAction` for the other parameters. */
-  #commit(
-    context: WriteContext,
-    nowMs = 0,
-    result: Uint8Array = EMPTY,
-    procedure?: string,
-  ): StepOutcome {
+  #commit(context: WriteContext, result: Uint8Array = EMPTY, procedure?: string): StepOutcome {
     const { log, temporaries } = this.#current();
     this.#context = null;
     for (const drop of dropsOf(temporaries)) {
@@ -387,61 +391,71 @@ export class TransactionExecutor {
     if (ending.kind !== "done") return { kind: ending.kind, failure: ending.failure };
     if (!ending.wrote) return { kind: "answer", result, index: 0 };
     const { steps, parts } = log;
-    const transaction = { steps, nowMs, result, procedure, parts: parts.length || undefined };
+    const transaction = { steps, nowMs: 0, result, procedure, parts: parts.length || undefined };
     return { kind: "committed", context, digest: ending.digest, transaction, parts };
   }
 
   /**
-   * Executes an optimistic transaction from the start on the leader. Its changes are kept only if
-   * it commits. Fails with TRANSACTION_ABORTED if a step's result differs from the result that the
-   * client has seen.
+   * Opens a transaction that locks rows, for one request. `run` may be called twice. Unless a step
+   * is `broken`, it must end with `commitRepeated` or `discard`.
    */
-  runOptimistic(context: WriteContext, optimistic: OptimisticTransaction): StepOutcome {
-    return this.#runWhole(() => this.#runOptimistic(context, optimistic));
+  repeat(context: Pick<WriteContext, "timeMs" | "seed">, run: () => StepOutcome): StepOutcome {
+    return this.#runWhole(() => {
+      this.#parts.functions.beginRequest(context.timeMs, context.seed);
+      this.#begin("rows");
+      return run();
+    });
   }
 
-  #runOptimistic(context: WriteContext, optimistic: OptimisticTransaction): StepOutcome {
-    const { limits } = this.#parts;
-    if (optimistic.steps.length > limits.statements)
-      return { kind: "failure", failure: NEEDS_WRITER };
-    if (!isCurrent(optimistic, context.timeMs)) return { kind: "failure", failure: conflict(0) };
-    const { timeMs: firstMs, seed } = optimistic.timeMs > 0 ? optimistic : context;
-    if (seed.length !== SEED_BYTES) return { kind: "failure", failure: conflict(0) };
-    // The transaction may see timestamps from later writes. If the client has already seen the
-    // earlier time, this is a conflict.
-    const timeMs = Math.max(firstMs, this.#parts.functions.latestNowMs);
-    this.#parts.functions.beginRequest(timeMs, seed);
-    this.#begin("optimistic");
-    const results = new OptimisticResults(optimistic.end === "open", limits);
-    for (const [at, step] of optimistic.steps.entries()) {
-      const outcome = step.kind === "run" ? this.#run(step.batch) : this.#control(step.kind);
-      if (outcome.kind === "broken") return outcome;
-      const isExclusive = this.#current().levels.includes(true);
-      const verdict = isExclusive ? "needsWriter" : results.add(step, outcome);
-      if (verdict === "same") continue;
-      if (verdict === "full") break;
-      this.#rollback();
-      return { kind: "failure", failure: verdict === "needsWriter" ? NEEDS_WRITER : conflict(at) };
-    }
-    const result = results.encode({ timeMs, seed });
-    if (optimistic.end === "commit") {
-      return this.#commit({ ...context, seed }, timeMs, result);
-    }
+  /** Opens an interactive transaction for one that has locked rows. See `Replay` for `timesMs`. */
+  hold(context: WriteContext, timesMs: readonly number[]): void {
+    this.#start(context, false);
+    this.#earlierTimes = timesMs.toReversed();
+    this.#keepsTimes = true;
+  }
+
+  /** Executes a step after `repeat` or `hold`. */
+  runStep({ kind, batch, timeMs }: Pick<LoggedStep, "kind" | "batch" | "timeMs">): RunOutcome {
+    return kind === "run" ? this.#run(batch, timeMs) : this.#control(kind);
+  }
+
+  get hasChangedSchema(): boolean {
+    return this.#current().levels.includes(true);
+  }
+
+  commitRepeated(context: WriteContext): StepOutcome {
+    const outcome = this.#commit(context);
+    // Any of its steps may have stored a time.
+    if (outcome.kind === "committed") this.#parts.functions.latestNowMs = context.timeMs;
+    return outcome;
+  }
+
+  /** Rolls back the open transaction. */
+  discard(): StepOutcome {
+    this.#context = null;
     this.#rollback();
-    return optimistic.end === "open" ? { kind: "provisional", result } : DONE;
+    return DONE;
   }
 
   /**
    * Runs a procedure on the leader. Its statements are recorded like the steps of an interactive
-   * transaction.
+   * transaction. `admit` returns the batch to execute in place of each, and may throw.
    */
-  call(context: WriteContext, call: ProcedureCall, procedure: ProcedureFunction): StepOutcome {
+  call(
+    context: WriteContext,
+    call: ProcedureCall,
+    procedure: ProcedureFunction,
+    admit?: (batch: Uint8Array) => Uint8Array,
+  ): StepOutcome {
     const { limits, functions } = this.#parts;
+    const own = this.#procedureSteps;
+    const steps: ProcedureSteps =
+      admit === undefined ? own : { ...own, run: (batch, isOne) => own.run(admit(batch), isOne) };
     return this.#runWhole(() => {
       functions.beginRequest(context.timeMs, context.seed);
       this.#begin("procedure");
       const open = this.#current();
-      const outcome = new ProcedureRun(call, this.#procedureSteps, limits).run(procedure);
+      const outcome = new ProcedureRun(call, steps, limits).run(procedure);
       if (outcome.kind === "broken") return outcome;
       // If the result of a resent call were not stored, a delayed earlier attempt could still
       // write.
@@ -451,7 +465,7 @@ export class TransactionExecutor {
         return outcome;
       }
       const tooLarge = open.log.refusal(outcome.result.length);
-      if (tooLarge === null) return this.#commit(context, 0, outcome.result, call.name);
+      if (tooLarge === null) return this.#commit(context, outcome.result, call.name);
       this.#rollback();
       return { kind: "failure", failure: tooLarge };
     });
@@ -614,7 +628,7 @@ export class TransactionExecutor {
     }
   }
 
-  #begin(kind: "held" | "optimistic" | "batch" | "procedure" | "applied" = "held"): void {
+  #begin(kind: "held" | "rows" | "batch" | "procedure" | "applied" = "held"): void {
     invariant(this.#open === null, "one transaction at a time");
     this.#savepoint.run();
     this.#requests.keys.begin();
@@ -623,7 +637,7 @@ export class TransactionExecutor {
       rowid: null,
       changes: null,
       changedSchema: false,
-      isRepeated: kind === "optimistic",
+      isRepeated: kind === "rows",
       isBatch: kind === "batch",
       isProcedure: kind === "procedure",
       isOneRowEnough: false,
@@ -745,47 +759,4 @@ export class TransactionExecutor {
     if (open.isLogged) open.log.add(step);
     open.digest = checksumOfAscii(String(digest), open.digest);
   }
-}
-
-/**
- * Returns the error for a batch that failed as a whole. If Balsa has refused one of its statements,
- * SQLite's error may be only a consequence, and the caller would never see the refusal.
- */
-function causeOf(last: Failure, failed: readonly FailedStatement[]): Failure {
-  const refused = failed.find(({ code }) => code === "REFUSED");
-  if (refused === undefined || !isSqlite(last)) return last;
-  const message = `${refused.message}; without this statement, the batch was rolled back: ${last.message}`;
-  return { ...last, code: "REFUSED", message, statementIndex: refused.index };
-}
-
-/**
- * Returns the values to log with a failure. A step that Balsa has rejected does not change them.
- */
-function valuesAfter({ failure }: Failed, open: Open): ValuesAfterError | undefined {
-  if (!isSqlite(failure)) return undefined;
-  return { lastInsertRowid: open.rowid ?? undefined, changes: open.changes ?? undefined };
-}
-
-function restoreValues(open: Open, values: ValuesAfterError | undefined): void {
-  if (values === undefined) return;
-  open.rowid = values.lastInsertRowid === undefined ? null : BigInt(values.lastInsertRowid);
-  open.changes = values.changes ?? null;
-}
-
-function refuseContinuing({ onError }: BoundBatch): void {
-  if (onError === "stop") return;
-  const message =
-    "a batch that continues after an error is not allowed in a transaction: send its statements one by one, and " +
-    "only those that fail will be rolled back";
-  throw new BalsaError("INVALID_ARGUMENT", message);
-}
-
-/**
- * Running out of space or memory on a follower is a local fault, not a result of the entry.
- * @throws EngineFault
- */
-function refuseExhausted(outcome: RequestOutcome): void {
-  if (outcome.kind !== "broken" || !outcome.exhausted) return;
-  const { code, message } = outcome.failure;
-  throw new EngineFault(message, { code });
 }

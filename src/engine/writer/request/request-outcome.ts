@@ -79,7 +79,7 @@ export interface TransactionProgress extends LastValues {
    */
   changedSchema: boolean;
   /**
-   * Whether the transaction is optimistic. If so, it is rolled back after each step, so sessions
+   * Whether the transaction locks rows. If so, it is rolled back after each step, so sessions
    * must not be flushed into it.
    */
   readonly isRepeated: boolean;

@@ -16,11 +16,13 @@ import { EngineFault, isSqliteError } from "../../shared/sqlite/engine-fault.ts"
 import { activatesOwnDatabase, denialOf } from "../database/permission.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import { AHEAD } from "../files/file-faults.ts";
+import { RowLocks } from "../locks/row-locks.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 import type { WriterFiles } from "./writer-files.ts";
 
 const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
 const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
+const UNLOCKED: ExecuteOutcome = { kind: "provisional", result: Buffer.alloc(0) };
 const NO_TRANSACTION = {
   kind: "aborted",
   failure: aborted("its database has been closed, moved or taken out of service"),
@@ -46,6 +48,8 @@ export interface LeaderJobsParts extends Pick<StateMachineOptions, "engineVersio
 export class LeaderJobs {
   readonly #files: WriterFiles;
   readonly #parts: LeaderJobsParts;
+  /** By database name. */
+  readonly #locks = new Map<string, RowLocks>();
 
   constructor(files: WriterFiles, parts: LeaderJobsParts) {
     this.#files = files;
@@ -53,6 +57,18 @@ export class LeaderJobs {
   }
 
   execute(job: ExecuteJob): ExecuteOutcome {
+    const isPlain = job.lockOwner === undefined && job.action.kind !== "unlock";
+    if (isPlain && this.#locks.size === 0) return this.#execute(job);
+    const name = databaseNameOf(job);
+    const locks = this.#locks.get(name) ?? new RowLocks();
+    if (job.lockOwner !== undefined) this.#locks.set(name, locks);
+    const outcome = job.action.kind === "unlock" ? UNLOCKED : this.#execute(job);
+    locks.ran(job, outcome);
+    if (locks.isEmpty) this.#locks.delete(name);
+    return outcome;
+  }
+
+  #execute(job: ExecuteJob): ExecuteOutcome {
     if (isStep(job.action)) return this.#step(job);
     const refusal = this.#refusal(job);
     if (refusal !== null) return { kind: "failure", failure: refusal };
@@ -67,7 +83,9 @@ export class LeaderJobs {
       if (unlogged !== null) return unlogged;
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
-      return { kind: "failure", failure: toFailure(error) };
+      const isOpen =
+        job.lockOwner !== undefined && !(job.action.kind === "rows" && job.action.step === "begin");
+      return { kind: "failure", failure: isOpen ? NO_TRANSACTION.failure : toFailure(error) };
     }
     if (job.isEarly === true && this.#files.databases.mustClose(database))
       return { kind: "needsCommit" };
@@ -178,7 +196,8 @@ export class LeaderJobs {
     let outcome: ExecuteOutcome;
     try {
       database.connection.requests.quota.set(this.#files.ownership.limitsOf(job), job.user);
-      outcome = database.execute(job, job.isEarly === true && this.#parts.hasProposals());
+      const locks = this.#locks.size === 0 ? undefined : this.#locks.get(databaseNameOf(job));
+      outcome = database.execute(job, job.isEarly === true && this.#parts.hasProposals(), locks);
     } catch (error) {
       if (watch?.finish() !== true) return this.#failed(database, job, error);
       return this.#restore(database, job, proposed, INTERRUPTED);

@@ -28,7 +28,7 @@ function attempt(leader: TestLeader, batch: Uint8Array = new Uint8Array(0)) {
   });
   const contexts = results.map(contextOf);
   const seed = contexts.at(-1)?.seed ?? new Uint8Array(0);
-  const replayAt = (times: number[]) => encodeReplay({ seed, stepTimesMs: times });
+  const replayAt = (times: number[]) => encodeReplay({ seed, stepTimesMs: times, stepRowids: [] });
   return {
     contexts,
     values: results.map((result) => decodeBatchResult(result, "auto")[0]?.rows[0]?.["v"]),
@@ -74,6 +74,6 @@ test("a replay does not open if its sequence number has committed", () => {
   leader.transact("begin", numbers);
   leader.step(NOW);
   leader.transact("commit");
-  const replay = encodeReplay({ seed: new Uint8Array(0), stepTimesMs: [] });
+  const replay = encodeReplay({ seed: new Uint8Array(0), stepTimesMs: [], stepRowids: [] });
   expect(leader.begin(replay, numbers)).toMatchObject({ failure: { code: "SEQUENCE_EXPIRED" } });
 });

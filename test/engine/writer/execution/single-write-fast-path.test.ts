@@ -21,8 +21,7 @@ import {
   decodeBatchResult,
   encodePlainResult,
 } from "../../../../src/wire/result-codec.ts";
-import { decodeBatch, encodeBatch, withConnection } from "../../../../src/wire/statement-codec.ts";
-import { encodeOptimistic } from "../../../../src/wire/transaction-codec.ts";
+import { decodeBatch, encodeBatch } from "../../../../src/wire/statement-codec.ts";
 import { cases } from "../../../support/cases.ts";
 import { writeSeed } from "../../../support/random.ts";
 import {
@@ -34,6 +33,7 @@ import {
   openCore,
   TestLeader,
 } from "../../support/engine-harness.ts";
+import { RowClient } from "../../support/row-client.ts";
 
 /** The fields of an outcome that describe its path, rather than its effect. */
 const BOOKKEEPING = { guarded: null, executed: null };
@@ -370,21 +370,15 @@ describe("the fast path and the full path", () => {
     expect(readFileContent(path)).toStrictEqual(readFileContent(leader.path));
   });
 
-  test("INSERT OR ROLLBACK in an optimistic transaction reports the same rowid on both paths", () => {
+  test("INSERT OR ROLLBACK in a transaction that locks rows reports the same rowid on both paths", () => {
     const sql = "INSERT OR ROLLBACK INTO t VALUES (?)";
-    const none = Buffer.alloc(0);
-    const steps = ["INSERT INTO t VALUES (?)", sql].map((text) => ({
-      kind: "run" as const,
-      batch: withConnection(encodeBatch([{ sql: text, args: [7] }]), "batch", NEW_CONNECTION),
-      checksum: none,
-      rowids: [],
-    }));
     const [cold, warm] = ["INSERT INTO t VALUES (? + 0)", sql].map((first) => {
       const leader = leaderWithSchema("CREATE TABLE t (v UNIQUE)");
       leader.run(first, [5]);
-      return failureOf(
-        leader.execute(encodeOptimistic({ steps, end: "commit", timeMs: 0, seed: none })),
-      );
+      leader.connection = NEW_CONNECTION;
+      const transaction = new RowClient(leader);
+      transaction.run("INSERT INTO t VALUES (?)", 7);
+      return failureOf(transaction.send(sql, 7));
     });
     expect(cold?.facts).toMatchObject({ lastInsertRowid: "2" });
     expect(warm).toStrictEqual(cold);

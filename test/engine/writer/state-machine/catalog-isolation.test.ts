@@ -12,16 +12,14 @@ import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";
 import { decodeCatalogAnswer, encodeCatalogChange } from "../../../../src/wire/catalog-codec.ts";
 import { encodeCall } from "../../../../src/wire/procedure-codec.ts";
 import { encodeBatch, encodeScript } from "../../../../src/wire/statement-codec.ts";
-import { encodeOptimistic, encodeReplay } from "../../../../src/wire/transaction-codec.ts";
+import { encodeReplay } from "../../../../src/wire/transaction-codec.ts";
 import { TestLeader } from "../../support/engine-harness.ts";
 import { on, readersOf } from "../../support/named-harness.ts";
 
 const SQL = "CREATE TABLE planted (n)";
 const BATCH = encodeBatch([{ sql: SQL }]);
-const STEP = { kind: "run", batch: BATCH, checksum: new Uint8Array(0), rowids: [] } as const;
 const seed = new Uint8Array(0);
-const OPTIMISTIC = encodeOptimistic({ timeMs: 0, seed, steps: [STEP], end: "commit" });
-const REPLAY = encodeReplay({ seed, stepTimesMs: [] });
+const REPLAY = encodeReplay({ seed, stepTimesMs: [], stepRowids: [] });
 
 const WAYS: Record<string, (leader: TestLeader) => ExecuteOutcome> = {
   "a batch": (leader) => leader.execute(BATCH, on(CATALOG)),
@@ -29,7 +27,11 @@ const WAYS: Record<string, (leader: TestLeader) => ExecuteOutcome> = {
     leader.execute(encodeBatch([{ sql: SQL }], DEFAULT_LIMITS, "continue"), on(CATALOG)),
   "a script": (leader) => leader.execute(encodeScript(SQL), on(CATALOG)),
   "a procedure call": (leader) => leader.execute(encodeCall("plant", [], Infinity), on(CATALOG)),
-  "an optimistic transaction": (leader) => leader.execute(OPTIMISTIC, on(CATALOG)),
+  "a transaction that locks rows": (leader) =>
+    leader.transact(
+      { kind: "rows", step: "begin", batch: BATCH },
+      { ...on(CATALOG), lockOwner: 9 },
+    ),
   "a replay that opens a transaction": (leader) => leader.begin(REPLAY, on(CATALOG)),
   "the first step of a transaction": (leader) => leader.begin(BATCH, on(CATALOG)),
   "a later step of a transaction": (leader) => {

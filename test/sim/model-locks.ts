@@ -1,0 +1,19 @@
+/** Derives the row locks of the model's statements. */
+
+import { DATABASE } from "../../src/engine/writer/locks/batch-locks.ts";
+import type { LockMode } from "../../src/engine/writer/locks/lock-table.ts";
+import type { LockedConnection } from "../../src/engine/writer/locks/row-locks.ts";
+import { decodeBatch } from "../../src/wire/statement-codec.ts";
+
+/** It misses the lock of every third counter, so that only the checksums protect those. */
+export const MODEL_PLANNER: LockedConnection["planner"] = {
+  isTaken: () => false,
+  locksOf(batch) {
+    const needs = new Map<string, LockMode>([[DATABASE, "shared"]]);
+    for (const { sql, args } of decodeBatch(batch).statements) {
+      const key = args.kind === "positional" ? Number(args.values[0]) : 0;
+      if (/(FROM|INTO) counter/.test(sql) && key % 3 > 0) needs.set(`${key}`, "row");
+    }
+    return { needs, needsDatabase: false, withRowids: () => batch };
+  },
+};
