@@ -344,6 +344,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       timeoutMs: 0,
       window: 0,
       maxWaitMs: undefined,
+      lease: undefined,
       database: options.writeOptions?.database,
     };
   }

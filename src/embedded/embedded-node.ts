@@ -8,6 +8,7 @@ import { resolve } from "node:path";
 import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
+import { noteNodeInProcess } from "../client/connection/lease-witness.ts";
 import type { CallOptions, Database } from "../client/index.ts";
 import { readExtensions } from "../engine/shared/sqlite/extension-files.ts";
 import { throwWithCaller, traceCallers } from "../model/caller-stack.ts";
@@ -70,11 +71,13 @@ export async function openNode(given: OrUndefined<EmbeddedNodeOptions>): Promise
     epoch: new Int32Array(new SharedArrayBuffer(4)),
     joinIndex: new Float64Array(new SharedArrayBuffer(8)),
   };
+  const forgetNode = noteNodeInProcess();
   const thread = new Worker(THREAD, {
     workerData: data,
     name: `balsa node ${options.id}`,
     ...threadOptions(THREAD),
   });
+  thread.once("exit", forgetNode);
   if (archiveCredentials !== undefined) passCredentials(thread, archiveCredentials);
   const port = await opened(thread).catch(throwWithCaller);
   return new EmbeddedNode({

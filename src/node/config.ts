@@ -6,7 +6,7 @@ import type { Extension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../model/limits.ts";
 import type { Problem } from "../model/problems.ts";
 import { AUTO_VACUUM, type AutoVacuum } from "../model/settings.ts";
-import { integer, number, oneOf, parseOptions, STRING } from "../model/validation.ts";
+import { BOOLEAN, integer, number, oneOf, parseOptions, STRING } from "../model/validation.ts";
 import type { Engine } from "../ports/engine.ts";
 import type { DataDisk, Environment, Logger } from "../ports/environment.ts";
 import type { Log, LogHold } from "../ports/log.ts";
@@ -44,6 +44,12 @@ export interface NodeOptions {
    * Default 500, range 30 to 600,000.
    */
   readonly electionMs?: number;
+  /**
+   * Whether this node, as the leader, may answer a linearizable read without asking a majority for
+   * 27 ms after it last did. That assumes that the leader's or the client's clock keeps running.
+   * Turn it off on all nodes if clients share a VM with a node. Default true.
+   */
+  readonly readLease?: boolean;
   readonly limits?: Partial<Limits>;
   /** Minimum number of reader processes. Default 1, range 1 to 64. */
   readonly readersMin?: number;
@@ -193,6 +199,7 @@ export const NODE_OPTIONS = {
   ),
   heartbeatMs: v.optional(integer(10, 10_000)),
   electionMs: v.optional(integer(30, 600_000)),
+  readLease: v.optional(BOOLEAN, true),
   limits: v.optional(
     v.strictObject(LIMITS, ({ expected }) =>
       expected === "never"

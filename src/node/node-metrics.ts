@@ -81,6 +81,8 @@ export class NodeMetrics {
    * Reads that were rejected after waiting too long, so that their clients can try another node.
    */
   readsReturned = 0;
+  /** Linearizable reads that the leader admitted without a round. */
+  readsLeased = 0;
   readonly #clock: CachedClock;
 
   constructor(environment: Environment) {

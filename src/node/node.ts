@@ -140,8 +140,7 @@ export class Node implements NodeService {
       barrier: (waiter) => this.#gate.barrier(waiter),
     });
     this.#driver = this.#createWriterDriver();
-    const { electionMs } = config;
-    this.#gate = new ReadGate({ environment, electionMs, raft: this.#raft, driver: this.#driver });
+    this.#gate = new ReadGate({ environment, config, raft: this.#raft, driver: this.#driver });
     const refuseRead = () => this.#refuseRead();
     this.#writes = new Writes({
       config,

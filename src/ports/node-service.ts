@@ -120,6 +120,8 @@ export interface ServedBy {
   /** The index of the last log entry included in the snapshot that was read. */
   readonly index: number;
   readonly lagMs: number;
+  /** See `QueryResponse.lease`. */
+  readonly lease?: number | undefined;
 }
 
 export interface QueryCallSink {

@@ -147,6 +147,7 @@ describe("usage errors", () => {
     ["--listen", "127.0.0.1:0", /Expected HOST:PORT, .* but got "127.0.0.1:0"/],
     ["--peers", "1=a:1,1=b:1", /Node 1 is listed twice/],
     ["--heartbeat-ms", "5", /from 10 to 10000/],
+    ["--read-lease", "no", /on, off/],
     ["--max-request-bytes", "much", /"much" is not a whole number/],
     ["--max-request-bytes", "20000000", /from 1 to 8323072/],
     ["--log-level", "loud", /debug, info, warn, error, silent/],

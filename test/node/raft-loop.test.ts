@@ -14,10 +14,12 @@ import {
   appended,
   bytes,
   entriesOf,
+  heartbeat,
   logOf,
   requestVote,
   voted,
 } from "../raft/raft-harness.ts";
+import type { SimEnvironment } from "../sim/environment.ts";
 import { Clock, FakeLog } from "./fakes.ts";
 
 /** A log whose writes complete only when the test completes them. */
@@ -34,7 +36,7 @@ class SlowLog extends FakeLog {
   }
 }
 
-function aLoop(expectsEntry = false) {
+function aLoop(expectsEntry = false, hasJustStarted = false) {
   const clock = new Clock();
   const log = new SlowLog();
   const stored = logOf();
@@ -70,6 +72,7 @@ function aLoop(expectsEntry = false) {
     install: () => {},
     broken: (error) => broken.push(error),
   });
+  if (!hasJustStarted) clock.advance(30);
   const receive = (message: Message): void => {
     loop.step({ kind: "message", message });
     clock.advance(1);
@@ -96,7 +99,91 @@ function aLeadingLoop(expectsEntry = false) {
   return made;
 }
 
+describe("B4: a follower that confirms a round of reads", () => {
+  const ROUND = heartbeat({ term: 5, from: 3, readPosition: 1 });
+  const TRANSFER = requestVote({ term: 6, transfer: true });
+  const votesIn = (sent: Message[]) => sent.filter(({ kind }) => kind === "RequestVoteResult");
+
+  test.each(["a broken connection", "a transfer", "its restart"])(
+    "sends no vote for 30 ms, even after %s",
+    (event) => {
+      const { clock, log, loop, sent, receive } = aLoop(false, event === "its restart");
+      if (event === "its restart") clock.advance(1);
+      else receive(ROUND);
+      if (event === "a broken connection") loop.step({ kind: "forgetLeader" });
+      receive(requestVote({ term: 6, transfer: event === "a transfer" }));
+      log.appends[0]?.done();
+      clock.advance(27.9);
+      expect(votesIn(sent)).toEqual([]);
+      clock.advance(1.1);
+      expect(votesIn(sent)).toEqual([voted({ term: 6, from: 1, to: 2 })]);
+    },
+  );
+
+  test("does not repeat a stored vote earlier if the candidate asks again", () => {
+    const { log, sent, receive } = aLoop();
+    receive(ROUND);
+    receive(TRANSFER);
+    log.appends[0]?.done();
+    receive(TRANSFER);
+    expect(votesIn(sent)).toEqual([]);
+  });
+
+  test("does not count its own vote for 30 ms", () => {
+    const { clock, log, loop, receive } = aLoop();
+    receive(ROUND);
+    receive({ kind: "TimeoutNow", from: 3, to: 1, term: 5 });
+    log.appends[0]?.done();
+    receive(voted({ term: 6 }));
+    clock.advance(26.9);
+    expect(loop.status().role).toBe("candidate");
+    clock.advance(1.1);
+    expect(loop.status().role).toBe("leader");
+  });
+
+  test("waits for its clock if a timer fires early", () => {
+    const { clock, log, sent, receive } = aLoop();
+    receive(ROUND);
+    receive(TRANSFER);
+    log.appends[0]?.done();
+    (clock.environment as SimEnvironment).drift(0.5);
+    clock.advance(55);
+    expect(votesIn(sent)).toEqual([]);
+    clock.advance(5);
+    expect(votesIn(sent)).toHaveLength(1);
+  });
+
+  test("applies the winner's entries after it has lost, even if more rounds follow", () => {
+    const { log, broken, applicable, receive } = aLoop();
+    receive(ROUND);
+    receive({ kind: "TimeoutNow", from: 3, to: 1, term: 5 });
+    log.appends[0]?.done();
+    receive(append({ term: 6, entries: entriesOf(6), leaderCommit: 1 }));
+    log.appends[1]?.done();
+    for (let at = 1; at <= 30; at += 1) receive(heartbeat({ term: 6, readPosition: at }));
+    expect({ applicable, broken }).toEqual({ applicable: [1], broken: [] });
+  });
+
+  test("sends no delayed vote once it has stopped", () => {
+    const { clock, log, loop, sent, receive } = aLoop();
+    receive(ROUND);
+    receive(TRANSFER);
+    log.appends[0]?.done();
+    loop.stop();
+    clock.advance(50);
+    expect(votesIn(sent)).toEqual([]);
+  });
+});
+
 describe("the Raft loop", () => {
+  test("a heartbeat that confirms no read does not delay a vote", () => {
+    const { log, sent, receive } = aLoop();
+    receive(heartbeat({ term: 5, from: 3 }));
+    receive(requestVote({ term: 6, transfer: true }));
+    log.appends[0]?.done();
+    expect(sent).toContainEqual(voted({ term: 6, from: 1, to: 2 }));
+  });
+
   test("A1: a vote is sent only after it has been persisted to the log", () => {
     const { clock, log, sent, receive } = aLoop();
     receive(requestVote({ term: 6, lastLogIndex: 0, lastLogTerm: 0 }));

@@ -60,7 +60,7 @@ describe("the read gate", () => {
     overdue = 0;
     gate = new ReadGate({
       environment: clock.environment,
-      electionMs: 1_000,
+      config: { electionMs: 1_000, readLease: true },
       raft: {
         status: () => ({ role: "follower" }) as RaftStatus,
         readIndex: (context) => {

@@ -106,8 +106,8 @@ export interface NodeSetup {
   readonly index: number;
   readonly isAsync: boolean;
   /**
-   * Used to test pitfall B4. Reads still need a round of heartbeats, because Balsa has no
-   * lease-based reads.
+   * Used to test pitfall B4. Reads still need a round of heartbeats, because Balsa's lease is not
+   * part of the core.
    */
   readonly hasLease: boolean;
   /** The state machine's content at `index`. */

@@ -6,6 +6,8 @@ export const COVERED = [
   "power cuts",
   "pauses",
   "clock drifts",
+  "clocks frozen",
+  "reads under a lease",
   "wall clock jumps",
   "wipes",
   "disk slow",

@@ -2,7 +2,7 @@
  * Clocks, timers and random values of one simulated process.
  *
  * Its timers die with the process and are suspended while it is paused. The monotonic clock runs
- * slightly fast or slow, and the wall clock is inaccurate and can jump.
+ * slightly fast or slow, and may stop during a pause. The wall clock is inaccurate and can jump.
  */
 
 import type { Environment, Logger, Timer } from "../../src/ports/environment.ts";
@@ -31,6 +31,7 @@ export class SimEnvironment implements Environment {
   #rate = 1;
   #baseMs = 0;
   #sinceMs = 0;
+  #isFrozen = false;
 
   constructor(scheduler: Scheduler, random: Prng) {
     this.#scheduler = scheduler;
@@ -45,6 +46,7 @@ export class SimEnvironment implements Environment {
   }
 
   monotonicMs(): number {
+    if (this.#isFrozen) return this.#baseMs;
     return this.#baseMs + (this.#scheduler.nowMs - this.#sinceMs) * this.#rate;
   }
 
@@ -79,7 +81,15 @@ export class SimEnvironment implements Environment {
     this.#held ??= [];
   }
 
+  /** Stops the monotonic clock until `resume`. By that clock, pending timers then fire early. */
+  freeze(): void {
+    this.drift(this.#rate);
+    this.#isFrozen = true;
+  }
+
   resume(): void {
+    this.drift(this.#rate);
+    this.#isFrozen = false;
     const held = this.#held ?? [];
     this.#held = null;
     for (const work of held) this.#scheduler.after(0, () => this.run(work));

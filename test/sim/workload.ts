@@ -3,6 +3,7 @@
  * linearizable and session reads.
  */
 
+import { LeaseWitness } from "../../src/client/connection/lease-witness.ts";
 import type { Failure } from "../../src/model/errors.ts";
 import type { ExecuteSink } from "../../src/ports/node-service.ts";
 import type { StepKind } from "../../src/wire/generated/messages.ts";
@@ -48,6 +49,8 @@ export class SimClient extends SimSession {
   /** The highest index that a read has reported, and the highest value read from each counter. */
   #readIndex = 0;
   readonly #readValues = new Map<number, number>();
+  /** The lease of each connection. The client's clock is exact. */
+  readonly #leases = new WeakMap<NodeService, LeaseWitness>();
 
   constructor(parts: WorkloadParts, id: number, keys: readonly number[]) {
     super(parts);
@@ -265,7 +268,11 @@ export class SimClient extends SimSession {
     const before = this.#readValues.get(key) ?? 0;
     const next = (): void => this.later(5, () => this.next());
     this.ask((node, once) => {
+      const sentAtMs = this.#parts.scheduler.nowMs;
+      const witness = this.#leases.get(node) ?? new LeaseWitness();
+      this.#leases.set(node, witness);
       const call = {
+        lease: witness.idAt(sentAtMs),
         statement: encodeStatement({ sql: "SELECT value FROM counter WHERE id = ?", args: [key] }),
         consistency: isSession ? ("session" as const) : ("linearizable" as const),
         atLeast: isSession ? this.#readIndex : 0,
@@ -275,8 +282,9 @@ export class SimClient extends SimSession {
         window: 0,
       };
       node.query(call, {
-        chunk: (bytes, _done, { index }) =>
+        chunk: (bytes, _done, { index, lease }) =>
           once(() => {
+            if (lease !== undefined) witness.granted(lease, sentAtMs);
             const value = Number(decodeRowChunk(bytes, "number").rows[0]?.[0] ?? 0);
             trace.event("read", this.#id, key, value);
             if (ticket !== null) history.endRead(ticket, value);

@@ -445,8 +445,12 @@ export class World {
     }
   }
 
-  pause(host: Host): void {
+  pause(host: Host, how: "alone" | "with its clock" = "alone"): void {
     if (host.life === null || host.paused) return;
+    if (how === "with its clock") {
+      this.coverage.add("clocks frozen");
+      host.life.environment.freeze();
+    }
     host.paused = true;
     host.life.environment.pause();
     host.life.transport.held = [];

@@ -16,7 +16,7 @@ afterEach((context) => cluster.finish(context));
 /** The faults of a short run. transactions.test.ts has others. */
 const FAULTS: readonly FaultName[] = [
   "kill the leader",
-  "pause the leader",
+  "freeze the leader and its clock",
   "isolate the leader",
   "starve all processes of CPU time",
   "cut the links from the leader",
@@ -24,7 +24,7 @@ const FAULTS: readonly FaultName[] = [
 ];
 
 it("results stay linearizable under faults", { timeout: 900_000 }, async () => {
-  cluster = await FaultCluster.start({ args: ["--readers-max", "1"] });
+  cluster = await FaultCluster.start({ args: ["--readers-max", "1"], freezesClocks: true });
   const load = new Load(cluster, { seed, occupiesLeader: true, paceMs: isSoak ? 20 : 100 });
   const nemesis = new Nemesis(cluster, { seed });
   await load.start();

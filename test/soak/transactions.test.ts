@@ -22,7 +22,7 @@ const FAULTS: readonly FaultName[] = [
 ];
 
 it("concurrent transactions stay serializable under faults", { timeout: 900_000 }, async () => {
-  cluster = await FaultCluster.start();
+  cluster = await FaultCluster.start({ freezesClocks: true });
   const nemesis = new Nemesis(cluster, { seed });
   const bank = new Bank(cluster, seed);
   await bank.start();

@@ -5,7 +5,14 @@
  * See nemesis.ts for the faults and load.ts for the clients.
  */
 
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, renameSync } from "node:fs";
+import {
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { TestContext } from "vitest";
@@ -27,6 +34,8 @@ export interface FaultClusterOptions {
   readonly directConnections?: boolean;
   /** A fault built into every node. */
   readonly fault?: InjectedFault;
+  /** Enables `freeze`. It cannot be combined with `fault`. */
+  readonly freezesClocks?: boolean;
   /** Enables tracking of durable data, which `cutPower` needs. */
   readonly powerCut?: PowerCutOptions;
   /**
@@ -79,7 +88,11 @@ export class FaultCluster {
       dir,
       directConnections,
       args: ["--log-format", "json", ...args],
-      env: { ...power?.environment(), ...(fault === undefined ? {} : faultEnvironment(fault)) },
+      env: {
+        ...power?.environment(),
+        ...(options.freezesClocks === true ? freezeEnvironment(home) : {}),
+        ...(fault === undefined ? {} : faultEnvironment(fault)),
+      },
     });
     const clients = await ClientLinks.open(inner.nodes);
     const cluster = new FaultCluster(home, clients, power, inner);
@@ -147,6 +160,12 @@ export class FaultCluster {
 
   pause(id: number): void {
     this.#node(id).signal("SIGSTOP");
+  }
+
+  /** Pauses a node. With `freezesClocks`, its monotonic clock stops too. */
+  freeze(id: number): void {
+    this.pause(id);
+    writeFileSync(join(this.#home, `frozen-${this.pidOf(id)}`), "");
   }
 
   resume(id: number): void {
@@ -257,6 +276,11 @@ function killIfAlive(pid: number): void {
   } catch {
     // The process has already exited.
   }
+}
+
+function freezeEnvironment(home: string): NodeJS.ProcessEnv {
+  const preload = bundled("test/support/frozen-clock.ts");
+  return { NODE_OPTIONS: `--import=${preload}`, DEBUG_BALSA_FROZEN: home };
 }
 
 /** Returns the environment that injects the fault into `balsa serve`. */

@@ -53,6 +53,17 @@ export const FAULTS = {
     cluster.pause(id);
     return () => cluster.resume(id);
   },
+  "freeze the leader and its clock": async (cluster) => {
+    const id = await cluster.leader();
+    cluster.freeze(id);
+    await cut(cluster, (from, to) => from === id || to === id);
+    return async () => {
+      // The node receives its clients' reads before any news of its successor.
+      cluster.resume(id);
+      await pause(100);
+      await cluster.network.heal();
+    };
+  },
   "pause a follower": async (cluster, random) => {
     const id = pick(await cluster.followers(), random);
     cluster.pause(id);

@@ -109,3 +109,9 @@ function keyOf({ labels }: ParsedSample, without: readonly string[]): string {
   const pairs = [...labels].filter(([label]) => !without.includes(label));
   return JSON.stringify(pairs.sort());
 }
+
+/** Returns how many reads the node at this HOST:PORT has served under its lease. */
+export async function leasedReads(endpoint: string): Promise<number> {
+  const text = await (await fetch(`http://${endpoint}/metrics`)).text();
+  return parseMetrics(text).get("balsa_reads_leased_total")?.samples[0]?.value ?? Number.NaN;
+}

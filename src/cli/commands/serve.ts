@@ -6,6 +6,7 @@
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { type Command, Option } from "commander";
+import { noteNodeInProcess } from "../../client/connection/lease-witness.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { LogMissingError } from "../../log/errors.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -136,6 +137,7 @@ interface ServeOptions
   readonly archiveKey?: string;
   readonly procedures?: string;
   readonly watchProcedures?: boolean;
+  readonly readLease?: "on" | "off";
 }
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -163,6 +165,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
   add("--allowed-hosts <list>", hosts, "BALSA_ALLOWED_HOSTS", (text) =>
     text.trim().split(/\s*,\s*/),
   );
+  const lease = "let the leader answer linearizable reads alone, relying on clocks (default: on)";
+  add("--read-lease <state>", lease, "BALSA_READ_LEASE").choices(["on", "off"]);
   command.addOption(archiveOption()).addOption(archiveKeyOption());
   for (const option of tlsOptions()) command.addOption(option);
   command
@@ -291,6 +295,7 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   // signal.
   const shutdown = withResolvers<Error | string>();
   const unsubscribe = onStopSignals(shutdown.resolve, () => void abandon(writer));
+  const forgetNode = noteNodeInProcess();
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
     // Not earlier, because Node cannot use its precompiled built-in modules once a flag has
@@ -312,6 +317,7 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
     await served.stop();
     return why instanceof Error ? EXIT.failed : EXIT.ok;
   } finally {
+    forgetNode();
     unsubscribe();
     if (!(await writer.flush(FLUSH_MS_MAX))) killProcess();
   }
@@ -355,6 +361,7 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     dir: options.dir,
     peers: options.peers ?? new Map(),
     join: options.join === true,
+    readLease: options.readLease !== "off",
     extensions: readExtensions(options.extension ?? []),
     limits: pick(Object.keys(LIMITS), limitOption),
     ...pick([...Object.keys(TIMES), ...Object.keys(RESOURCES), ...others]),

@@ -8,6 +8,7 @@ import type { Consistency } from "../../model/statement.ts";
 import type { WriteOptions } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { ObservedCall } from "../diagnostics.ts";
+import type { LeaseWitness } from "./lease-witness.ts";
 
 /** The interface that calls and connections need from the client. */
 export interface CallOwner {
@@ -81,6 +82,8 @@ export interface Carried {
 
 /** The connection that carries a request. */
 export interface Carrier {
+  /** Absent if the carrier's reads never use a lease. */
+  readonly lease?: LeaseWitness;
   send(request: Carried): void;
   /** Requests more chunks of a read. */
   fetch(request: Carried, chunks: number): void;

@@ -44,6 +44,7 @@ import {
 } from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "./call.ts";
 import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
+import { LeaseWitness } from "./lease-witness.ts";
 import { FATAL_CODES, pauseMs } from "./retry.ts";
 
 /** Maximum frame size. A request that is larger than this gets a frame of its own. */
@@ -97,6 +98,7 @@ export class Connection {
   isIndirect = false;
   /** When the node first responded. */
   readyAt = 0;
+  readonly lease = new LeaseWitness();
   /** The nodes that the stream passes through; see `NODE_KEY`. */
   #route: string | undefined;
   /** If set, the connection closes with this error once no requests are pending. */

@@ -23,7 +23,7 @@ const WINDOW_CHUNKS = 8;
 const REFILL_CHUNKS = 4;
 
 export interface ReadTerms extends CallTerms {
-  /** The request's `timeoutMs`, `window` and `maxWaitMs` are set for each attempt. */
+  /** The request's `timeoutMs`, `window`, `maxWaitMs` and `lease` are set for each attempt. */
   readonly request: Extract<RequestBody, { kind: "query" }>;
   readonly integers: IntegerMode;
   /** Whether rows are arrays of values. */
@@ -44,6 +44,7 @@ export abstract class ReadCall extends Call {
   isSpread = false;
   /** Whether a node has returned an earlier attempt. */
   wasReturned = false;
+  #sentAt = 0;
   #columns: readonly string[] | null = null;
   #firstChunk: Uint8Array | null = null;
   #types: readonly (string | null)[] | null = null;
@@ -86,12 +87,15 @@ export abstract class ReadCall extends Call {
     // follower.
     const consistency = this.isSpread ? "linearizable" : this.consistencyFor(this.consistency);
     const timeoutMs = this.timeoutMs(now);
-    return { ...this.terms.request, consistency, timeoutMs, window, maxWaitMs };
+    const lease = consistency === "linearizable" ? this.connection?.lease?.idAt(now) : undefined;
+    this.#sentAt = now;
+    return { ...this.terms.request, consistency, timeoutMs, window, maxWaitMs, lease };
   }
 
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "query") throw unexpected(response.kind);
     this.saw(response.index);
+    if (response.lease !== undefined) this.connection?.lease?.granted(response.lease, this.#sentAt);
     this.served ??= servedOf(response);
     return this.take(response);
   }

@@ -10,6 +10,7 @@ import type { DiskFacts, Transport } from "../../ports/transport.ts";
 import type {
   Effects,
   Input,
+  Persist,
   ProposalResult,
   RaftStatus,
   ReadState,
@@ -22,6 +23,7 @@ import type { Message } from "../../raft/message.ts";
 import type { ProgressView } from "../../raft/progress.ts";
 import type { Raft } from "../../raft/raft.ts";
 import { TickTimer } from "./tick-timer.ts";
+import { isVote, VoteDelay } from "./vote-delay.ts";
 
 export interface RaftLoopParts {
   readonly log: Log;
@@ -61,6 +63,7 @@ const NOT_RUNNING: ProposalResult = { kind: "refused", reason: "notLeader" };
 
 export class RaftLoop {
   readonly #parts: RaftLoopParts;
+  readonly #voteDelay: VoteDelay;
   #raft: Raft | null = null;
   #events: RaftEvents | null = null;
   #ticks: TickTimer | null = null;
@@ -72,6 +75,7 @@ export class RaftLoop {
 
   constructor(parts: RaftLoopParts) {
     this.#parts = parts;
+    this.#voteDelay = new VoteDelay(parts.environment);
   }
 
   start(raft: Raft, events: RaftEvents): void {
@@ -111,6 +115,7 @@ export class RaftLoop {
 
   step(input: Input): void {
     this.#ticks?.catchUp();
+    if (input.kind === "message") this.#voteDelay.received(input.message);
     this.#step(input);
   }
 
@@ -220,19 +225,24 @@ export class RaftLoop {
     // write are in `thenSend`.
     this.#send(effects.send);
     if (persist !== null) {
-      const { seq, snapshot, hardState, entries, last, term, thenSend } = persist;
+      const { snapshot, hardState, entries } = persist;
       if (snapshot !== null) events.install(snapshot);
-      this.#parts.log.append(hardState, entries, () => {
-        if (this.#stopped) return;
-        this.#send(thenSend);
-        this.step({ kind: "persisted", seq, last, term });
-      });
+      this.#parts.log.append(hardState, entries, () => this.#stored(persist));
     }
     if (effects.fetchSnapshot !== null) events.fetchSnapshot(effects.fetchSnapshot);
     if (effects.changed !== null) events.changed(effects.changed);
     if (effects.apply.length > 0) this.#apply(effects.apply, events);
     if (effects.readsDropped.length > 0) events.readsDropped(effects.readsDropped);
     if (effects.readStates.length > 0) events.readStates(effects.readStates);
+  }
+
+  #stored({ seq, last, term, thenSend }: Persist): void {
+    if (this.#stopped) return;
+    this.#send(thenSend);
+    const report = () => this.step({ kind: "persisted", seq, last, term });
+    // A candidate's vote for itself counts once it is reported as stored.
+    if (this.status().role === "candidate") this.#voteDelay.vote(report);
+    else this.#voteDelay.inOrder(report);
   }
 
   /** Only advances the index. The writer driver reads the entries from the log when it is ready. */
@@ -244,7 +254,13 @@ export class RaftLoop {
   }
 
   #send(messages: readonly Message[]): void {
-    if (messages.length === 0) return;
+    if (!messages.some(isVote)) return this.#transmit(messages);
+    this.#transmit(messages.filter((message) => !isVote(message)));
+    this.#voteDelay.vote(() => this.#transmit(messages.filter(isVote)));
+  }
+
+  #transmit(messages: readonly Message[]): void {
+    if (messages.length === 0 || this.#stopped) return;
     const byPeer = new Map<NodeId, Message[]>();
     for (const message of messages) {
       const group = byPeer.get(message.to);

@@ -1,8 +1,7 @@
 /**
- * Delays each read until this node's database is as fresh as the read requires. Other nodes' clocks
- * are never used.
+ * Delays each read until this node's database is as fresh as the read requires.
  * - A linearizable read waits for a majority to confirm a read index (Raft thesis, section 6.4).
- *   Concurrent reads share a round.
+ *   Concurrent reads share a round, and the leader skips it for a read that names a valid lease.
  * - A session read waits until the highest index that the client has seen is applied.
  * - A stale read runs immediately, unless the last confirmed read index is older than its staleness
  *   bound.
@@ -15,11 +14,13 @@ import type { ReadState } from "../../raft/effect.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { alignedDelayMs } from "../../std/aligned-interval.ts";
 import type { QueryRequest } from "../../wire/generated/messages.ts";
+import type { NodeConfig } from "../config.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
+import { LeaderLease, type LeaseRound } from "./leader-lease.ts";
 
 export interface ReadGateParts {
   readonly environment: Environment;
-  readonly electionMs: number;
+  readonly config: Pick<NodeConfig, "electionMs" | "readLease">;
   readonly raft: Pick<RaftLoop, "readIndex" | "status">;
   /** The writer driver. */
   readonly driver: {
@@ -48,13 +49,14 @@ export interface Waiter {
   refuse(failure: Failure): void;
   /** Forwards the read to the leader if possible, and sets `cancelled` if it was forwarded. */
   forward?(): void;
+  /** Called before `admit` if the read's round has renewed this leader's lease. */
+  grant?(lease: number): void;
   readonly deadlineAtMs: number;
   cancelled: boolean;
 }
 
-interface Round {
+interface Round extends LeaseRound {
   readonly context: number;
-  readonly startedAtMs: number;
   waiters: Waiter[];
 }
 
@@ -86,6 +88,7 @@ const SWEEP_MS = 50;
 
 export class ReadGate {
   readonly #parts: ReadGateParts;
+  readonly #lease = new LeaderLease();
   #contexts = 0;
   #retryMs = RETRY_MS_MIN;
   /** Reads that have arrived since the last round began. */
@@ -123,6 +126,20 @@ export class ReadGate {
       case "stale":
         return this.#admitStale(call.maxStalenessMs, overdue, waiter);
     }
+  }
+
+  /**
+   * Admits a linearizable read without a round, if the lease that its client names is valid.
+   * @returns false if the read must be passed to `admit`
+   */
+  admitLeased(lease: number, waiter: Waiter): boolean {
+    const { environment, raft, driver } = this.#parts;
+    const status = raft.status();
+    if (!this.#lease.isValid(lease, status, environment.monotonicMs())) return false;
+    driver.recordRead(false);
+    // Only rounds bound the age of the data, so that stale reads do not depend on the lease.
+    this.#awaitIndex(status.commitIndex, Number.NEGATIVE_INFINITY, [waiter]);
+    return true;
   }
 
   #admitStale(maxStalenessMs: number, overdue: LogIndex, waiter: Waiter): void {
@@ -214,7 +231,8 @@ export class ReadGate {
     const context = this.#contexts;
     if (raft.readIndex(context) === "refused") return false;
     driver.demandCommitted();
-    this.#rounds.set(context, { context, startedAtMs: environment.monotonicMs(), waiters });
+    const startedAtMs = environment.monotonicMs();
+    this.#rounds.set(context, { context, status: raft.status(), startedAtMs, waiters });
     if (waiters.length > 0) this.#sweepLater();
     return true;
   }
@@ -226,9 +244,15 @@ export class ReadGate {
       if (round === undefined) continue;
       this.#rounds.delete(context);
       this.#expectRoundOf(this.#parts.environment.monotonicMs() - round.startedAtMs);
+      if (this.#parts.config.readLease) this.#renewLease(round, index);
       this.#awaitIndex(index, round.startedAtMs, round.waiters);
     }
     if (this.#gathering.length > 0) this.#schedule();
+  }
+
+  #renewLease(round: Round, index: LogIndex): void {
+    const lease = this.#lease.confirmed(round, index, this.#parts.raft.status());
+    if (lease !== undefined) for (const waiter of round.waiters) waiter.grant?.(lease);
   }
 
   /** Moves the reads from these rounds into a new round after the leader has been lost. */
@@ -237,7 +261,7 @@ export class ReadGate {
   }
 
   #expectRoundOf(durationMs: number): void {
-    const maxMs = Math.max(RETRY_MS_MAX, 2 * this.#parts.electionMs);
+    const maxMs = Math.max(RETRY_MS_MAX, 2 * this.#parts.config.electionMs);
     this.#retryMs = Math.min(Math.max(2 * durationMs, RETRY_MS_MIN), maxMs);
   }
 

@@ -22,7 +22,7 @@ export interface ReadsParts {
   readonly environment: Environment;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
-  readonly gate: Pick<ReadGate, "admit" | "waiters" | "isOnLeader">;
+  readonly gate: Pick<ReadGate, "admit" | "admitLeased" | "waiters" | "isOnLeader">;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
   /** Returns the error to reject reads with, or null if this node is serving reads. */
@@ -41,7 +41,7 @@ export class Reads {
   }
 
   query(call: QueryCall, sink: QueryCallSink): RunningQuery {
-    const { environment, admission, gate, refuseRead } = this.#parts;
+    const { environment, admission, refuseRead } = this.#parts;
     const query = new PendingQuery(call, sink, this.#parts);
     const full = admission.enterRead(query.bytes, call.user);
     // A reader process would interpret an empty statement as a request to hold a snapshot.
@@ -49,9 +49,16 @@ export class Reads {
     const empty = isEmpty ? failure("INVALID_ARGUMENT", "the statement is empty") : null;
     const refusal = empty ?? refuseRead() ?? full;
     if (query.hasWaitLimit) this.#waitLimits.watch();
-    if (refusal === null) gate.admit(call, query);
+    if (refusal === null) this.#admit(call, query);
     else environment.defer(() => query.refuse(refusal));
     return query;
+  }
+
+  #admit(call: QueryCall, query: PendingQuery): void {
+    const { gate, metrics } = this.#parts;
+    const lease = call.consistency === "linearizable" ? call.lease : undefined;
+    if (lease !== undefined && gate.admitLeased(lease, query)) metrics.readsLeased += 1;
+    else gate.admit(call, query);
   }
 }
 
@@ -80,6 +87,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   #waitedMs = 0;
   #running: RunningQuery | null = null;
   #lagMs = -1;
+  #lease: number | undefined = undefined;
   #admittedIndex: LogIndex = 0;
   #ended = false;
 
@@ -150,6 +158,10 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     };
   }
 
+  grant(lease: number): void {
+    this.#lease = lease;
+  }
+
   /** Starts the read once the node's data is fresh enough. */
   admit(lagMs: number): void {
     if (this.#ended) return;
@@ -188,7 +200,8 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
       this.#running?.cancel();
       return this.failed(REPLACED);
     }
-    this.#deliver(bytes, done, { node: this.#parts.id, index, lagMs: this.#lagMs });
+    const served = { node: this.#parts.id, index, lagMs: this.#lagMs, lease: this.#lease };
+    this.#deliver(bytes, done, served);
   }
 
   #deliver(bytes: Uint8Array, done: boolean, served: ServedBy): void {

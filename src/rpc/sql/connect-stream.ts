@@ -417,6 +417,7 @@ export class ConnectStream implements QueryOwner {
       timeoutMs: request.timeoutMs,
       window: first,
       maxWaitMs: request.maxWaitMs,
+      lease: request.lease,
       database: queriedDatabase(request),
       catalog: request.catalog,
       databaseToken: caller.database === undefined ? undefined : caller.token,
@@ -456,11 +457,12 @@ export class ConnectStream implements QueryOwner {
     query.granted -= 1;
     this.#granted -= 1;
     if (this.#mayBegin()) this.#inbox.resume();
-    const { node, index } = served;
+    const { node, index, lease } = served;
     if (done) this.#forgetQuery(id, query);
     if (this.#over) return;
     const lagMs = lagOnWire(served.lagMs);
-    this.#gathered(this.#answers.add(id, { kind: "query", chunk, done, node, index, lagMs }));
+    const body = { kind: "query", chunk, done, node, index, lagMs, lease } as const;
+    this.#gathered(this.#answers.add(id, body));
     if (!done) this.#grant(query);
   }
 

@@ -174,6 +174,10 @@ export const METRICS: readonly Metric[] = [
     read: ({ requests }) => [{ value: requests.readsReturned }],
   },
   {
+    ...counter("balsa_reads_leased_total", "Linearizable reads served under the leader's lease."),
+    read: ({ requests }) => [{ value: requests.readsLeased }],
+  },
+  {
     ...family("gauge", "balsa_pending_requests", "Number of requests in progress."),
     read: ({ gauges: { pending } }) => [
       { labels: { kind: "write" }, value: pending.writes },

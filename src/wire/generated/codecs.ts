@@ -4677,6 +4677,8 @@ function QueryRequest$encode(m,w,q){
     w.uint32(74).string(m.database)
   if(m.catalog!==undefined)
     CatalogQuery$encode(m.catalog,w.uint32(90).fork(),q+1).ldelim()
+  if(m.lease!==undefined)
+    w.uint32(96).uint64(m.lease)
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -4693,7 +4695,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined,lease:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4735,6 +4737,10 @@ function QueryRequest$decode(r,l,e,n){
       }
       case 90:{
         m.catalog=CatalogQuery$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 96:{
+        m.lease=r.uint64()
         break
       }
       default:
@@ -4881,6 +4887,8 @@ function QueryResponse$encode(m,w,q){
     w.uint32(32).uint64(m.index)
   if(m.lagMs)
     w.uint32(40).uint64(m.lagMs)
+  if(m.lease!==undefined)
+    w.uint32(48).uint64(m.lease)
   return w
 }
 function QueryResponse$decode(r,l,e,n){
@@ -4897,7 +4905,7 @@ function QueryResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0}
+  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0,lease:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4919,6 +4927,10 @@ function QueryResponse$decode(r,l,e,n){
       }
       case 40:{
         m.lagMs=r.uint64()
+        break
+      }
+      case 48:{
+        m.lease=r.uint64()
         break
       }
       default:

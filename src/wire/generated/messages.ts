@@ -766,6 +766,8 @@ export interface QueryRequest {
   readonly database?: string | undefined;
   /** sent instead of `statement` and `database` */
   readonly catalog?: CatalogQuery | undefined;
+  /** Lets the leader answer a linearizable read without asking a majority. Copy it from a response of the same node, for at most 27 ms after that response's request was sent. */
+  readonly lease?: number | undefined;
 }
 
 /** Reads the list of databases. The response has one row, with JSON in its only column. */
@@ -797,6 +799,8 @@ export interface QueryResponse {
   readonly index: number;
   /** upper bound on the age of the data */
   readonly lagMs: number;
+  /** set if a majority confirmed this leader for this read; see QueryRequest */
+  readonly lease?: number | undefined;
 }
 
 export interface Request {

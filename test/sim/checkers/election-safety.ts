@@ -12,6 +12,11 @@ export class ElectionSafety implements Checker {
     return this.#leaders.size;
   }
 
+  /** The highest term that has had a leader. */
+  get latestTerm(): Term {
+    return Math.max(0, ...this.#leaders.keys());
+  }
+
   stepped({ id }: NodeView, { changed }: Effects): void {
     if (changed === null || changed.role !== "leader") return;
     const { currentTerm } = changed;

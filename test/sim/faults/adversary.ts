@@ -8,6 +8,7 @@
 import { Prng } from "../prng.ts";
 import type { World } from "../world.ts";
 import { breakDatabase } from "./database-faults.ts";
+import { depose } from "./lease-faults.ts";
 import { clog, cut, heal, redeliver, reset, slowLink, storm } from "./network-faults.ts";
 import { clock, crash, pause, wipe } from "./process-faults.ts";
 import {
@@ -45,6 +46,7 @@ const FAULTS = {
   "change-data": changeData,
   "older-copy": restoreOlderCopy,
   "break-database": breakDatabase,
+  depose,
 } as const;
 
 export type FaultKind = keyof typeof FAULTS;
@@ -63,12 +65,15 @@ const WEIGHTS: { readonly [kind in FaultKind]?: number } = {
   "change-data": 3,
   "older-copy": 2,
   storm: 2,
+  depose: 2,
   "break-database": 8,
 };
 /** The kinds that every seed uses. */
 const ALWAYS: ReadonlySet<FaultKind> = new Set(["crash", "heal"]);
 
 export interface Choice {
+  /** The kinds to use. By default, the seed decides. */
+  readonly kinds?: readonly FaultKind[];
   /** Kinds that are left out. */
   readonly without?: ReadonlySet<string>;
   /** The numbers of the faults to inject, starting at 1. By default, all are injected. */
@@ -96,7 +101,9 @@ export class Adversary {
         ? world.victim !== null
         : ALWAYS.has(kind) || this.#random.chance(0.6),
     );
-    this.#deck = kinds.flatMap((kind) => Array<FaultKind>(WEIGHTS[kind] ?? 1).fill(kind));
+    this.#deck = (choice.kinds ?? kinds).flatMap((kind) =>
+      Array<FaultKind>(WEIGHTS[kind] ?? 1).fill(kind),
+    );
   }
 
   start(): void {

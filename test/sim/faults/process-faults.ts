@@ -25,8 +25,8 @@ export function pause(strike: Strike): void {
   const host = anyHost(strike);
   if (host.life === null || host.paused) return;
   world.coverage.add("pauses");
-  world.pause(host);
   strike.mend(random.next() * 2_500, () => world.resume(host));
+  world.pause(host, random.chance(0.5) ? "alone" : "with its clock");
 }
 
 /** Changes the clock's speed by up to 10 %, or the wall clock by up to an hour. */

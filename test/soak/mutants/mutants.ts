@@ -1,6 +1,7 @@
 /** Lists all mutants. Each removes one of the program's guards, and the tests must detect it. */
 
 import { DATABASE_MUTANTS } from "./databases.ts";
+import { LEASE_MUTANTS } from "./lease.ts";
 import type { Mutant } from "./mutation.ts";
 import { PROMISE_MUTANTS } from "./promises.ts";
 import { RAFT_MUTANTS } from "./raft.ts";
@@ -9,6 +10,7 @@ import { SHARD_MUTANTS } from "./shards.ts";
 export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...PROMISE_MUTANTS,
+  ...LEASE_MUTANTS,
   ...DATABASE_MUTANTS,
   ...SHARD_MUTANTS,
 ];
