@@ -23,10 +23,9 @@ export interface DiskFile {
    */
   syncNow(): void;
   closeNow(): void;
-  /**
-   * Whether `path` still refers to this file, and no other program has truncated it or undone its
-   * last durable writes.
-   */
+  /** Whether no other program has truncated this file or undone its last durable writes. */
+  isIntactNow(): boolean;
+  /** Whether `path` still refers to this file, and the file is intact. */
   isInPlaceNow(): boolean;
 
   /** The asynchronous version of `readNow`. */
@@ -54,10 +53,10 @@ export interface Disk {
   /** Returns the names of the files in a directory, in any order. */
   listNow(directory: string): string[];
   /**
-   * Returns a value that changes when the directory is moved or its entries change. It may miss
-   * changes in quick succession.
+   * Returns a value that changes when the directory is moved or its entries change, or null if
+   * it is missing. It may miss a change within a second of the previous one.
    */
-  directoryVersionNow(directory: string): number;
+  directoryVersionNow(directory: string): string | null;
   /** Creates or truncates a file. */
   createNow(path: string): DiskFile;
   openNow(path: string): DiskFile;

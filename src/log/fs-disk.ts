@@ -48,11 +48,12 @@ export class FsDisk implements Disk {
       .map(({ name }) => name);
   }
 
-  directoryVersionNow(directory: string): number {
+  directoryVersionNow(directory: string): string | null {
     try {
-      return fs.statSync(directory).ctimeMs;
+      const { dev, ino, ctimeMs } = fs.statSync(directory);
+      return `${dev} ${ino} ${ctimeMs}`;
     } catch {
-      return Number.NaN;
+      return null;
     }
   }
 
@@ -182,6 +183,11 @@ interface WriteMark {
 const MARK_BYTES = 32;
 const READ_BACK = Buffer.alloc(MARK_BYTES);
 
+/** Whether an error does not indicate a problem with the file. */
+function isHarmless(error: unknown): boolean {
+  return ["EACCES", "ENOMEM"].includes((error as NodeJS.ErrnoException).code ?? "");
+}
+
 class NodeFile implements DiskFile {
   readonly path: string;
   readonly #fd: number;
@@ -242,15 +248,27 @@ class NodeFile implements DiskFile {
     try {
       const { dev, ino, size } = fs.statSync(this.#absolutePath);
       const opened = this.#opened;
-      if (dev !== opened.dev || ino !== opened.ino || size < opened.size) return false;
-      return this.#marks.every(({ offset, bytes }) => {
-        const count = fs.readSync(this.#fd, READ_BACK, 0, bytes.length, offset);
-        return bytes.compare(READ_BACK, 0, count) === 0;
-      });
+      return dev === opened.dev && ino === opened.ino && size >= opened.size && this.#hasMarks();
     } catch (error) {
-      // These errors do not indicate a problem with the file.
-      return ["EACCES", "ENOMEM"].includes((error as NodeJS.ErrnoException).code ?? "");
+      return isHarmless(error);
     }
+  }
+
+  isIntactNow(): boolean {
+    try {
+      const { size } = this.#opened;
+      const hasEnd = size === 0 || fs.readSync(this.#fd, READ_BACK, 0, 1, size - 1) === 1;
+      return hasEnd && this.#hasMarks();
+    } catch (error) {
+      return isHarmless(error);
+    }
+  }
+
+  #hasMarks(): boolean {
+    return this.#marks.every(({ offset, bytes }) => {
+      const count = fs.readSync(this.#fd, READ_BACK, 0, bytes.length, offset);
+      return bytes.compare(READ_BACK, 0, count) === 0;
+    });
   }
 
   read(

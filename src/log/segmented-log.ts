@@ -42,6 +42,8 @@ import { applyMask, maskOf } from "./torn.ts";
 const READ_SPAN_BYTES_MAX = 1024 * 1024;
 /** The delay between attempts to sync the directory while too many files are open. */
 const SYNC_RETRY_MS = 1_000;
+/** Changes to a directory within this time may get the same timestamp. */
+const DIRECTORY_TIMESTAMP_MS = 1_100;
 
 export interface OpenedState {
   readonly identity: Identity;
@@ -85,7 +87,10 @@ export class SegmentedLog implements Log {
   /** A lower bound for the indexes in the current segment. */
   #currentFrom = 1;
   /** The directory's version when all files were last checked. */
-  #directoryVersion = Number.NaN;
+  #directoryVersion: string | null = null;
+  #versionSinceMs = 0;
+  /** Whether the files were checked so long after that version that any later change shows. */
+  #isVersionReliable = false;
   readonly #scrub: Scrub | null;
 
   constructor(
@@ -281,7 +286,11 @@ export class SegmentedLog implements Log {
 
   checkFiles(): boolean {
     if (this.#failed) return false;
-    this.#directoryVersion = this.#disk.directoryVersionNow(this.#directory);
+    const version = this.#disk.directoryVersionNow(this.#directory);
+    const nowMs = this.#disk.wallMs();
+    if (version !== this.#directoryVersion) this.#versionSinceMs = nowMs;
+    this.#directoryVersion = version;
+    this.#isVersionReliable = nowMs - this.#versionSinceMs > DIRECTORY_TIMESTAMP_MS;
     const missing = this.#findMissing();
     if (missing !== null) this.#writer.fail(missing);
     return missing === null;
@@ -289,11 +298,15 @@ export class SegmentedLog implements Log {
 
   /**
    * Checks that a written segment is still on disk. To keep syncs cheap, the other files are
-   * checked only if the directory has changed.
+   * checked only if the directory has changed. The segment's own path is skipped too if the
+   * directory vouches for it, because since Linux 6.13 a stat makes the next write slower.
    */
   #confirm({ file }: Segment): boolean {
-    const isUnchanged = this.#disk.directoryVersionNow(this.#directory) === this.#directoryVersion;
-    return (isUnchanged && file.isInPlaceNow()) || this.checkFiles();
+    const version = this.#disk.directoryVersionNow(this.#directory);
+    if (version === null || version !== this.#directoryVersion) return this.checkFiles();
+    return (
+      (this.#isVersionReliable ? file.isIntactNow() : file.isInPlaceNow()) || this.checkFiles()
+    );
   }
 
   #findMissing(): LogMissingError | null {

@@ -21,6 +21,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { LogMissingError } from "../../src/log/errors.ts";
+import { FsDisk } from "../../src/log/fs-disk.ts";
 import { MARKER_NAME } from "../../src/log/marker.ts";
 import { openLog } from "../../src/log/open-log.ts";
 import { segmentName } from "../../src/log/segment.ts";
@@ -29,6 +30,7 @@ import { entry, hard } from "./harness.ts";
 
 let home = "";
 let log: Log;
+let disk: FsDisk;
 
 const data = (...names: string[]) => join(home, "data", ...names);
 const older = (...names: string[]) => join(home, "older", ...names);
@@ -46,7 +48,8 @@ function append(bytes = 10): Promise<Error | null> {
 
 beforeEach(async () => {
   home = mkdtempSync(join(tmpdir(), "balsa-missing-"));
-  log = openLog({ dir: data("log"), nodeId: 1, segmentBytes: 4096 });
+  disk = new FsDisk();
+  log = openLog({ dir: data("log"), nodeId: 1, segmentBytes: 4096, disk });
   await append(3_000);
   await append(2_000);
   await expect
@@ -84,7 +87,8 @@ const FAULTS: Record<string, () => void> = {
     renameSync(data(), join(home, "moved"));
     renameSync(older(), data());
   },
-  "the active segment is deleted": () => rmSync(data("log", ACTIVE)),
+  "the active segment is deleted": () => remove(ACTIVE),
+  "the active segment loses its end": () => truncateSync(data("log", ACTIVE), 4_000),
   "the active segment is truncated": () => truncateSync(data("log", ACTIVE)),
   "the active segment is overwritten by an older copy": () =>
     writeFileSync(data("log", ACTIVE), readFileSync(older("log", ACTIVE))),
@@ -100,12 +104,27 @@ describe.each(Object.entries(FAULTS))("when %s", (_, inject) => {
     expect(readdirSync(home, { recursive: true })).toEqual(before);
   });
 
+  test("the next append is not acknowledged, even if the directory was unchanged for long", async () => {
+    log.checkFiles();
+    disk.wallMs = () => Date.now() + 2_000;
+    log.checkFiles();
+    inject();
+    expect(await append()).toBeInstanceOf(LogMissingError);
+  });
+
   test("an idle log detects the problem at its next check", () => {
     log.onFailure = () => {};
     expect(log.checkFiles()).toBe(true);
     inject();
     expect(log.checkFiles()).toBe(false);
   });
+});
+
+test("a deleted segment is detected even if the directory's recent timestamp does not change", async () => {
+  disk.directoryVersionNow = () => "recent";
+  log.checkFiles();
+  rmSync(data("log", ACTIVE));
+  expect(await append()).toBeInstanceOf(LogMissingError);
 });
 
 test("compaction, identity updates and unrelated files are not mistaken for missing files", async () => {

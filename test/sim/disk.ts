@@ -220,8 +220,8 @@ export class SimulatedDisk implements Disk {
       .sort();
   }
 
-  directoryVersionNow(): number {
-    return this.#version;
+  directoryVersionNow(): string {
+    return `${this.#version}`;
   }
 
   /** Used by the disk's open files. */
@@ -440,6 +440,10 @@ class SimulatedFile implements DiskFile {
   }
 
   closeNow(): void {}
+
+  isIntactNow(): boolean {
+    return true;
+  }
 
   isInPlaceNow(): boolean {
     return this.#disk.holds(this.path, this.#inode);
