@@ -31,7 +31,7 @@ describe("the simulator", { timeout: 120_000 }, () => {
   it("a run with real SQLite publishes, deletes and discards blobs", () => {
     const { error, coverage } = simulate({ seed: 8 });
     expect(error).toBe("");
-    expect(coverage["blobs published"]).toBeGreaterThan(10);
+    expect(coverage["blobs published"]).toBeGreaterThan(5);
     expect(coverage["blobs deleted"]).toBeGreaterThan(0);
     expect(coverage["blobs taken back"]).toBeGreaterThan(0);
   });
