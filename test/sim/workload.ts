@@ -5,7 +5,7 @@
 
 import { LeaseWitness } from "../../src/client/connection/lease-witness.ts";
 import type { Failure } from "../../src/model/errors.ts";
-import type { ExecuteSink } from "../../src/ports/node-service.ts";
+import type { ExecuteSink, NodeService } from "../../src/ports/node-service.ts";
 import type { StepKind } from "../../src/wire/generated/messages.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
