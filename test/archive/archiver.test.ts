@@ -2,7 +2,7 @@
 
 import { mkdir, readdir, rename } from "node:fs/promises";
 import { join } from "node:path";
-import { afterEach, describe, expect, test } from "vitest";
+import { afterEach, describe, expect, test, vi } from "vitest";
 import type { StoredLog } from "../../src/archive/archive.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
@@ -283,6 +283,19 @@ describe("archived()", () => {
     const { operations } = store;
     await expect(archiver.archived(2, 1_000)).rejects.toMatchObject(failure);
     expect(store.operations).toBe(operations);
+  });
+
+  test("archived() says after its deadline whether the archive is only behind", async () => {
+    await begin();
+    const { archiver } = cluster.node(1);
+    vi.spyOn(cluster.environment, "after").mockImplementation((ms, run) => {
+      if (ms === 1) queueMicrotask(run);
+      return { cancel() {} };
+    });
+    insert();
+    const late = (index: number) => archiver.archived(index, 1).catch((error) => error.facts);
+    expect(await Promise.all([late(2), late(3)])).toEqual([{ archive: "behind" }, {}]);
+    await archiver.archived(2, 1_000);
   });
 
   test("archived() fails on a node whose log does not go back far enough, without triggering a base copy", async () => {

@@ -9,7 +9,8 @@ import Sqlite from "better-sqlite3";
 import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import type { Database } from "../../../src/client/index.ts";
+import { Client } from "../../../src/client/client.ts";
+import { BalsaError, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import {
@@ -52,6 +53,22 @@ function write(name: string, sql: string): void {
 
 const count = async (table: string) =>
   (await db.prepare<{ n: number }>(`SELECT count(*) AS n FROM ${table}`).get())?.n;
+
+test("migrate waits while reads time out after a migration, as they do during a huge COMMIT", async () => {
+  write("0001_a.sql", "CREATE TABLE a (x)");
+  let lateReads = 0;
+  const send = Client.prototype.readFirst;
+  const read = vi.spyOn(Client.prototype, "readFirst");
+  onTestFinished(() => read.mockRestore());
+  const onApplied = () =>
+    read.mockImplementation(function (this: Client, ...args) {
+      lateReads += 1;
+      if (lateReads > 3) return send.apply(this, args);
+      return Promise.reject(new BalsaError("DEADLINE_EXCEEDED", "no answer"));
+    });
+  expect(await migrate(db, folder, { onApplied })).toEqual(["0001_a"]);
+  expect(lateReads).toBeGreaterThan(3);
+});
 
 test("each migration runs once when twenty clients migrate concurrently and the leader is killed", async () => {
   write("0001_log.sql", "CREATE TABLE log (entry TEXT)");
