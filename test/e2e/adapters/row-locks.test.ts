@@ -54,9 +54,11 @@ beforeEach(() => {
 
 const balances = () => db.prepare("SELECT balance FROM account").pluck<number>().all();
 
+type Change = readonly [id: number, amount: number];
+
 interface Orm {
   /** Reads each account and writes its new balance, in one transaction. */
-  transfer(changes: readonly (readonly [id: number, amount: number])[]): Promise<unknown>;
+  transfer(changes: Iterable<Change> | AsyncIterable<Change>): Promise<unknown>;
   /** Creates a parent and its child in one transaction, and returns their ids. */
   create(name: string): Promise<readonly unknown[]>;
 }
@@ -72,7 +74,7 @@ function onDrizzle(): Orm {
   return {
     transfer: (changes) =>
       orm.transaction(async (tx) => {
-        for (const [key, amount] of changes) {
+        for await (const [key, amount] of changes) {
           const [row] = await tx.select().from(account).where(eq(account.id, key));
           const balance = Number(row?.balance) + amount;
           await tx.update(account).set({ balance }).where(eq(account.id, key));
@@ -97,7 +99,7 @@ function onKysely(): Orm {
   return {
     transfer: (changes) =>
       orm.transaction().execute(async (tx) => {
-        for (const [id, amount] of changes) {
+        for await (const [id, amount] of changes) {
           const [row] = await tx.selectFrom("account").selectAll().where("id", "=", id).execute();
           const balance = Number(row?.balance) + amount;
           await tx.updateTable("account").set({ balance }).where("id", "=", id).execute();
@@ -119,7 +121,7 @@ function onKnex(): Orm {
   return {
     transfer: (changes) =>
       orm.transaction(async (tx) => {
-        for (const [id, amount] of changes) {
+        for await (const [id, amount] of changes) {
           const { balance } = await tx("account").where({ id }).first();
           await tx("account")
             .where({ id })
@@ -157,7 +159,7 @@ async function onPrisma(): Promise<Orm> {
   return {
     transfer: (changes) =>
       transaction(async (query) => {
-        for (const [id, amount] of changes) {
+        for await (const [id, amount] of changes) {
           const balance = (await query(find("account", "balance"), id, 1, 0)) + amount;
           const update = `UPDATE \`main\`.\`account\` SET \`balance\` = ? ${byId("account")}`;
           await query(`${update} ${returning}`, balance, id);
@@ -176,36 +178,29 @@ async function onPrisma(): Promise<Orm> {
   };
 }
 
-/** A data source runs one transaction at a time, so the callers share four. */
 async function onTypeorm(): Promise<Orm> {
   const id = { type: Number, primary: true, generated: true } as const;
   const name = { type: String };
   const at = { type: String, default: () => "CURRENT_TIMESTAMP" };
-  const open = async () => {
-    const entities = [
-      new EntitySchema({ name: "account", columns: { id, balance: { type: Number } } }),
-      new EntitySchema({ name: "parent", columns: { id, name, at } }),
-      new EntitySchema({ name: "child", columns: { id, name, parent: { type: Number } } }),
-    ];
-    const source = await new BalsaDataSource(url, { entities }).initialize();
-    onTestFinished(() => source.destroy());
-    return source;
-  };
-  const sources = await Promise.all([open(), open(), open(), open()]);
-  let calls = 0;
-  const next = () => sources[calls++ % sources.length] as BalsaDataSource;
+  const entities = [
+    new EntitySchema({ name: "account", columns: { id, balance: { type: Number } } }),
+    new EntitySchema({ name: "parent", columns: { id, name, at } }),
+    new EntitySchema({ name: "child", columns: { id, name, parent: { type: Number } } }),
+  ];
+  const source = await new BalsaDataSource(url, { entities }).initialize();
+  onTestFinished(() => source.destroy());
   type Entity = { id: number; balance: number; name: string; parent: number };
   return {
     transfer: (changes) =>
-      next().transaction(async (manager) => {
+      source.transaction(async (manager) => {
         const accounts = manager.getRepository<Entity>("account");
-        for (const [key, amount] of changes) {
+        for await (const [key, amount] of changes) {
           const { balance } = await accounts.findOneByOrFail({ id: key });
           await accounts.update({ id: key }, { balance: balance + amount });
         }
       }),
     create: (text) =>
-      next().transaction(async (manager) => {
+      source.transaction(async (manager) => {
         const first = await manager.getRepository<Entity>("parent").save({ name: text });
         const values = { name: text, parent: first.id };
         return [first.id, (await manager.getRepository<Entity>("child").save(values)).id];
@@ -213,13 +208,51 @@ async function onTypeorm(): Promise<Orm> {
   };
 }
 
-test.each([
+const ORMS = [
   ["Drizzle", onDrizzle],
   ["Kysely", onKysely],
   ["Knex", onKnex],
   ["Prisma", onPrisma],
   ["TypeORM", onTypeorm],
-])(
+] as const;
+
+test.each(ORMS)("%s keeps two transactions on different rows open at once", async (_name, open) => {
+  const orm = await open();
+  const gates = [gate(), gate()];
+  async function* changes(at: number): AsyncIterable<Change> {
+    yield [1 + at, 1];
+    gates[at]?.open();
+    await gates[1 - at]?.opened;
+    yield [3 + at, 2];
+  }
+  await Promise.all([orm.transfer(changes(0)), orm.transfer(changes(1))]);
+  expect((await balances()).slice(0, 4)).toEqual([1, 1, 2, 2]);
+});
+
+test("TypeORM rolls back the calls that have joined a transaction, and no others", async () => {
+  const source = await new BalsaDataSource(url).initialize();
+  onTestFinished(() => source.destroy());
+  const [hasWritten, mayFail] = [gate(), gate()];
+  const failed = source.transaction(async () => {
+    await source.query(ADD, [1]);
+    hasWritten.open();
+    await mayFail.opened;
+    throw new Error("undo");
+  });
+  await hasWritten.opened;
+  await source.query(ADD, [2]);
+  mayFail.open();
+  await expect(failed).rejects.toThrow("undo");
+  expect((await balances()).slice(0, 2)).toEqual([0, 1]);
+  // Migrations turn the keys off before their transaction begins.
+  await source.query("PRAGMA foreign_keys = OFF");
+  await source.transaction((manager) => manager.query("INSERT INTO child (parent) VALUES (99)"));
+  await source.query("PRAGMA foreign_keys = ON");
+  const orphan = source.query("INSERT INTO child (parent) VALUES (99)");
+  await expect(orphan).rejects.toThrow("FOREIGN KEY");
+});
+
+test.each(ORMS)(
   "%s aborts no transfer on ordered keys and no create, with 16 callers and no retries",
   async (_name, open) => {
     const orm = await open();

@@ -23,6 +23,12 @@ interface Waiter<Owner> {
   readonly reject: (error: Error) => void;
 }
 
+/** The connections of a data source. `ConnectionQueue` describes the members. */
+export type Connections<Owner> = Pick<
+  ConnectionQueue<Owner>,
+  "joined" | "isInTransaction" | "enter" | "run" | "close"
+>;
+
 /**
  * A queue of statements waiting for the connection. `Owner` is the type of the query runners that
  * issue them.

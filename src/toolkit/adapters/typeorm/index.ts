@@ -21,7 +21,7 @@ import { NamedPlaceholdersNotSupportedError } from "typeorm/error/NamedPlacehold
 import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
-import { CALL_DEFAULTS } from "../../../client/options.ts";
+import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options.ts";
 import { SqlConnection } from "../../../client/sql-connection.ts";
 import { routeOf } from "../../../client/sql-text.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
@@ -31,7 +31,8 @@ import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { Args } from "../../../model/value.ts";
-import { ConnectionQueue, type Ticket } from "./connection-queue.ts";
+import { ConnectionPool } from "./connection-pool.ts";
+import { ConnectionQueue, type Connections, type Ticket } from "./connection-queue.ts";
 
 const OPTION_NAMES = [
   ...(["entities", "subscribers", "migrations", "migrationsTableName", "migrationsRun"] as const),
@@ -108,7 +109,7 @@ function trackCallback(argument: unknown): unknown {
 
 class BalsaDriver extends BetterSqlite3Driver {
   readonly #cluster: ConnectOptions;
-  #open: { readonly db: Database; readonly queue: ConnectionQueue<Runner> } | null = null;
+  #open: { readonly db: Database; readonly connections: Connections<Runner> } | null = null;
 
   constructor(dataSource: DataSource, cluster: ConnectOptions) {
     super(dataSource);
@@ -116,11 +117,11 @@ class BalsaDriver extends BetterSqlite3Driver {
   }
 
   /**
-   * The queue of the open connection.
+   * The connections of the data source.
    * @throws BalsaError CLOSED if the data source is not connected
    */
-  get queue(): ConnectionQueue<Runner> {
-    if (this.#open !== null) return this.#open.queue;
+  get connections(): Connections<Runner> {
+    if (this.#open !== null) return this.#open.connections;
     throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
   }
 
@@ -134,17 +135,22 @@ class BalsaDriver extends BetterSqlite3Driver {
 
   override async connect(): Promise<void> {
     const db = connect(this.#cluster);
-    this.#open = { db, queue: new ConnectionQueue(new SqlConnection(db), this.idleMs) };
+    const { locking } = resolveConnectOptions(this.#cluster).call;
+    const connections: Connections<Runner> =
+      locking === "rows"
+        ? new ConnectionPool(db)
+        : new ConnectionQueue(new SqlConnection(db), this.idleMs);
+    this.#open = { db, connections };
   }
 
   override async disconnect(): Promise<void> {
     const open = this.#open;
     this.#open = null;
-    await open?.queue.close().finally(() => open.db.close());
+    await open?.connections.close().finally(() => open.db.close());
   }
 
   override createQueryRunner(): QueryRunner {
-    return this.#open?.queue.joined?.borrow() ?? new Runner(this);
+    return this.#open?.connections.joined?.borrow() ?? new Runner(this);
   }
 }
 
@@ -173,10 +179,10 @@ class Runner extends BetterSqlite3QueryRunner {
   }
 
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
-    const { queue } = this.driver;
-    if (queue.isInTransaction(this)) return super.startTransaction(isolationLevel);
+    const { connections } = this.driver;
+    if (connections.isInTransaction(this)) return super.startTransaction(isolationLevel);
     this.#refuseStraggler("BEGIN");
-    this.#ticket = queue.enter(this);
+    this.#ticket = connections.enter(this);
     this.#lostCommit = null;
     this.attempt = { runner: this, loss: null };
     try {
@@ -192,7 +198,7 @@ class Runner extends BetterSqlite3QueryRunner {
       await super.commitTransaction();
       if (this.attempt !== null) this.attempt.loss = null;
     } catch (error) {
-      const isLost = this.isTransactionActive && !this.driver.queue.isInTransaction(this);
+      const isLost = this.isTransactionActive && !this.driver.connections.isInTransaction(this);
       if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
       this.#forgetEndedTransaction();
       throw error;
@@ -225,7 +231,7 @@ class Runner extends BetterSqlite3QueryRunner {
    * without a transaction.
    */
   #forgetEndedTransaction(): void {
-    if (this.driver.queue.isInTransaction(this)) return;
+    if (this.driver.connections.isInTransaction(this)) return;
     this.isTransactionActive = false;
     this.transactionDepth = 0;
   }
@@ -247,9 +253,9 @@ class Runner extends BetterSqlite3QueryRunner {
   override async query(sql: string, given: unknown = [], isStructured = false): Promise<any> {
     if (!Array.isArray(given)) throw new NamedPlaceholdersNotSupportedError();
     const parameters = given.map((value) => (typeof value === "boolean" ? Number(value) : value));
-    const { queue } = this.driver;
-    const isBegin = !queue.isInTransaction(this) && beginsTransaction(sql);
-    const ticket = isBegin ? (this.#ticket ?? queue.enter(this)) : null;
+    const { connections } = this.driver;
+    const isBegin = !connections.isInTransaction(this) && beginsTransaction(sql);
+    const ticket = isBegin ? (this.#ticket ?? connections.enter(this)) : null;
     const { logger, options } = this.dataSource;
     logger.logQuery(sql, parameters, this);
     await this.broadcaster.broadcast("BeforeQuery", sql, parameters);
@@ -299,9 +305,9 @@ class Runner extends BetterSqlite3QueryRunner {
     args: Args = [],
     ticket: Ticket<Runner> | null = null,
   ): Promise<QueryResult> {
-    const { queue } = this.driver;
-    const attempt = queue.isInTransaction(this) ? this.attempt : null;
-    const { columns, rows, changes, lastInsertRowid } = await queue
+    const { connections } = this.driver;
+    const attempt = connections.isInTransaction(this) ? this.attempt : null;
+    const { columns, rows, changes, lastInsertRowid } = await connections
       .run(this, ticket, async (connection) => {
         // A ROLLBACK in progress may yet report that the transaction was lost.
         while (attempt !== null && connection.transition !== null) await connection.transition;
