@@ -57,6 +57,7 @@ export const FAULTS = {
     const id = await cluster.leader();
     cluster.freeze(id);
     await cut(cluster, (from, to) => from === id || to === id);
+    await cluster.leader();
     return async () => {
       // The node receives its clients' reads before any news of its successor.
       cluster.resume(id);
