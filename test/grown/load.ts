@@ -6,6 +6,8 @@ import { BalsaError, type Database } from "../../src/client/index.ts";
 import type { Query, Shop } from "./shop.ts";
 
 const PAUSE_MS = 15;
+/** A scan of all visits can miss its deadline while the disk is deleting a copy of the database. */
+const CHECK_ROWS = 10_000;
 
 export interface LoadFigures {
   /** The longest times without a success, so that a wait includes the attempts that failed. */
@@ -85,7 +87,13 @@ export class Load {
 
   /** Checks that a database has the first `count` acknowledged writes. @throws AssertionError */
   async requireWrites(query: Query, count = this.acknowledged.length): Promise<void> {
-    const found = new Set((await query("SELECT id FROM visit")).flat());
+    const found = new Set<unknown>();
+    const last = this.acknowledged.reduce((max, id) => Math.max(max, id), 0);
+    for (let from = 0; from <= last; from += CHECK_ROWS) {
+      const range = `BETWEEN ${from} AND ${from + CHECK_ROWS - 1}`;
+      for (const id of (await query(`SELECT id FROM visit WHERE id ${range}`)).flat())
+        found.add(id);
+    }
     const missing = this.acknowledged.slice(0, count).filter((id) => !found.has(id));
     if (missing.length === 0) return;
     const message = `${missing.length} acknowledged writes are missing, such as visit ${missing[0]}`;
