@@ -229,6 +229,21 @@ test.each(ORMS)("%s keeps two transactions on different rows open at once", asyn
   expect((await balances()).slice(0, 4)).toEqual([1, 1, 2, 2]);
 });
 
+test("an immediate transaction of Drizzle locks the database", async () => {
+  const write = AsyncLocalStorage.bind(() => db.prepare(ADD).run(2));
+  let other: Promise<unknown> | undefined;
+  const run = async (tx: Pick<ReturnType<typeof drizzle>, "run">) => {
+    await tx.run("UPDATE account SET balance = 1 WHERE id = 1");
+    other = write();
+    await untilBlocked(cluster);
+  };
+  const client = connect(url);
+  onTestFinished(() => client.close());
+  await drizzle(client).transaction(run, { behavior: "immediate" });
+  await other;
+  expect((await balances()).slice(0, 2)).toEqual([1, 1]);
+});
+
 test("TypeORM rolls back the calls that have joined a transaction, and no others", async () => {
   const source = await new BalsaDataSource(url).initialize();
   onTestFinished(() => source.destroy());

@@ -77,6 +77,8 @@ class ProgramReader {
   readonly #keys: TableKeys;
   readonly #program: readonly Instruction[];
   readonly #isStatement: boolean;
+  /** A BEFORE trigger would see a reserved rowid, where SQLite shows it -1. */
+  #hasRunTrigger = false;
   readonly #cursors = new Map<bigint, Tree | null>();
   /** The values in the temporary tables that have a single column, such as an IN list. */
   readonly #lists = new Map<bigint, Terms>();
@@ -114,6 +116,7 @@ class ProgramReader {
     const plan = this.#plan;
     const tree = this.#cursors.get(p1);
     if (opcode === "OpenWrite" || opcode === "Clear" || opcode === "VUpdate") plan.writes = true;
+    if (opcode === "Program") this.#hasRunTrigger = true;
     if (OPENS.has(opcode)) this.#cursors.set(p1, p3 === 0n ? this.#keys.treeAt(p2) : null);
     else if (opcode.startsWith("Open") || opcode === "SorterOpen") this.#cursors.delete(p1);
     else if (opcode === "Clear") this.#scan(this.#keys.treeAt(p1));
@@ -126,7 +129,7 @@ class ProgramReader {
     else if (opcode === "NewRowid" && tree.table.name !== "sqlite_sequence") {
       const isOptional = this.#program[Number(step.addr) - 1]?.opcode === "NotNull";
       const given = isOptional ? this.#get(p2) : NULL;
-      if (this.#isStatement) plan.generates = { table: tree.table, given };
+      if (this.#isStatement && !this.#hasRunTrigger) plan.generates = { table: tree.table, given };
       else this.#scan(tree);
     }
   }

@@ -55,6 +55,8 @@ export class BatchLocks {
   readonly #encoded: Uint8Array;
   #batch: BoundBatch | null = null;
   readonly #inserts: Insert[] = [];
+  /** The tables that have received given rowids, which change the next one that SQLite chooses. */
+  readonly #numbered = new Set<LockedTable>();
 
   constructor(encoded: Uint8Array) {
     this.#encoded = encoded;
@@ -71,9 +73,10 @@ export class BatchLocks {
     for (const name of plan.tables) this.needs.set(name, "whole");
     for (const access of plan.rows) this.#addRows(access, valueFor);
     const { generates, template } = plan;
-    if (generates === null || generates.given.every((term) => valueFor(term) !== null)) return;
-    const { table } = generates;
-    const isUsable = template?.accepts(args) === true && !batch.script;
+    if (generates === null) return;
+    const { table, given } = generates;
+    if (given.every((term) => valueFor(term) !== null)) return void this.#numbered.add(table);
+    const isUsable = template?.accepts(args) === true && !batch.script && !this.#numbered.has(table);
     const nextRowid = isUsable ? table.nextRowid() : NEAR_END;
     if (template === null || nextRowid >= NEAR_END) return void this.needs.set(table.name, "whole");
     this.#share(table);
@@ -159,7 +162,7 @@ export class LockPlanner {
   readonly #database: Database;
   readonly #requests: RequestExecutor;
   readonly #limits: Limits;
-  readonly #plans = new Map<string, Plan | null>();
+  readonly #plans = new Map<string, Plan>();
   #known: TableKeys | null = null;
   #epoch = 0;
 
@@ -187,7 +190,9 @@ export class LockPlanner {
       if (changesSchema || encoded.length > BATCH_BYTES_MAX) locks.needs.set(DATABASE, "whole");
       for (const [at, step] of locks.needsDatabase ? [] : steps.entries()) {
         const plan = this.#planOf(step);
-        if (plan !== null && (plan.writes || locksReads)) locks.add(plan, step, batch, at);
+        if (plan === "schema" && locksReads) locks.needs.set(DATABASE, "whole");
+        else if (typeof plan === "object" && (plan.writes || locksReads))
+          locks.add(plan, step, batch, at);
       }
     } catch {
       locks.needs.set(DATABASE, "whole");
@@ -213,17 +218,18 @@ export class LockPlanner {
     return this.#known;
   }
 
-  /** Returns null for a statement that accesses no table. */
-  #planOf({ text, classified }: RequestStep): Plan | null {
+  /** The result of a statement without a plan depends either on nothing or on the schema. */
+  #planOf({ text, classified }: RequestStep): Plan | "nothing" | "schema" {
     const { shape, described } = classified;
-    if (shape.pragma !== null || shape.explain || described || isWithoutEffect(classified))
-      return null;
+    if (shape.explain || described || isWithoutEffect(classified)) return "nothing";
+    if (shape.pragma !== null) return /foreign_keys$/.test(shape.pragma.name) ? "nothing" : "schema";
     const keys = this.#keys;
-    let plan = this.#plans.get(text);
-    if (plan !== undefined) return plan;
-    plan = this.#analyze(shape, keys);
+    const known = this.#plans.get(text);
+    if (known !== undefined) return known;
+    const plan = this.#analyze(shape, keys);
+    if (plan === null) return "schema";
     if (this.#plans.size >= PLANS_MAX) this.#plans.clear();
-    if (text.length <= KEEP_TEXT && plan !== null) this.#plans.set(text, plan);
+    if (text.length <= KEEP_TEXT) this.#plans.set(text, plan);
     return plan;
   }
 

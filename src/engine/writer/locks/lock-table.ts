@@ -18,16 +18,22 @@ export type LockNeeds = ReadonlyMap<string, LockMode>;
 
 export type Blocked = Extract<ExecuteOutcome, { kind: "blocked" }>;
 
+/**
+ * Why one owner waits for another, from the weakest reason to the strongest: the other is ahead in
+ * a queue, holds a table or a part of it, or holds a row.
+ */
+const [QUEUE, TABLE, ROW] = [0, 1, 2] as const;
+type Reason = typeof QUEUE | typeof TABLE | typeof ROW;
+
 /** A transaction that locks rows, or any other request that has had to wait. */
 class Owner {
   readonly id: number;
   /** The position in the queues. It is infinite unless the owner is waiting. */
   ticket = Number.POSITIVE_INFINITY;
-  /**
-   * The owners that this one waits for, with true if they hold a row that it needs. The graph of
-   * these edges has no cycles.
-   */
-  readonly waitsFor = new Map<Owner, boolean>();
+  /** The position of its last reserved rowid among all reservations, or 0. */
+  reservedAt = 0;
+  /** The owners that this one waits for. The graph of these edges has no cycles. */
+  readonly waitsFor = new Map<Owner, Reason>();
   readonly awaitedBy = new Set<Owner>();
 
   constructor(id: number) {
@@ -128,9 +134,11 @@ export class LockTable {
     return this.#wait(this.#ownerOf(id), needs, false) as Blocked | null;
   }
 
-  /** Adds a row lock that no other owner holds. */
+  /** Adds the lock on a new rowid, which no other owner holds. */
   hold(id: number, key: string): void {
-    this.#held.add(this.#ownerOf(id), key, "row");
+    const owner = this.#ownerOf(id);
+    owner.reservedAt = ++this.#tickets;
+    this.#held.add(owner, key, "row");
   }
 
   release(id: number): void {
@@ -148,13 +156,14 @@ export class LockTable {
    * cycle the statements may not really conflict, so one of them goes ahead.
    */
   #wait(owner: Owner, needs: LockNeeds, queues: boolean): Blocked | "deadlock" | null {
-    const behind = waitersOf(owner, false);
-    const edges = new Map<Owner, boolean>();
+    const behind = waitersOf(owner, QUEUE);
+    const edges = new Map<Owner, Reason>();
     let ahead: Owner | null = null;
     for (const [key, mode] of needs) {
       for (const holder of this.#held.conflicts(owner.id, key, mode))
-        if (mode === "row") edges.set(holder, true);
-        else if (!behind.has(holder) && !edges.has(holder)) edges.set(holder, false);
+        if (mode === "row") edges.set(holder, ROW);
+        else if (!edges.has(holder) && !(behind.has(holder) && overtakes(owner, holder)))
+          edges.set(holder, TABLE);
       for (const other of queues ? this.#claimed.conflicts(owner.id, key, mode) : [])
         if (
           other.ticket < owner.ticket &&
@@ -163,16 +172,16 @@ export class LockTable {
         )
           ahead = other;
     }
-    if (ahead !== null && !edges.has(ahead)) edges.set(ahead, false);
+    if (ahead !== null && !edges.has(ahead)) edges.set(ahead, QUEUE);
     // Waiting for the last in the queue wakes one request at a time.
     const by = ahead ?? [...edges.keys()].at(-1);
     if (by === undefined) return null;
     const cyclic = [...edges.keys()].filter((other) => behind.has(other));
-    const deadlocked = cyclic.length === 0 ? null : waitersOf(owner, true);
+    const deadlocked = cyclic.length === 0 ? null : waitersOf(owner, ROW);
     if (cyclic.some((other) => deadlocked?.has(other))) return "deadlock";
-    const wake = breakCycles(owner, cyclic, behind);
-    for (const [other, isRow] of edges) {
-      owner.waitsFor.set(other, isRow);
+    const wake = [...breakCycles(owner, cyclic, QUEUE), ...breakCycles(owner, cyclic, TABLE)];
+    for (const [other, reason] of edges) {
+      owner.waitsFor.set(other, reason);
       other.awaitedBy.add(owner);
     }
     owner.ticket = Math.min(owner.ticket, ++this.#tickets);
@@ -190,28 +199,39 @@ export class LockTable {
   }
 }
 
-/** Returns the owners that wait for this one, directly or indirectly. */
-function waitersOf(owner: Owner, onlyForRows: boolean): Set<Owner> {
+/** Returns the owners that wait for this one, directly or not, for at least this reason. */
+function waitersOf(owner: Owner, reason: Reason): Set<Owner> {
   const found = new Set([owner]);
   // The iteration includes the items that it adds.
   for (const each of found)
     for (const waiter of each.awaitedBy)
-      if (!onlyForRows || waiter.waitsFor.get(each) === true) found.add(waiter);
+      if ((waiter.waitsFor.get(each) ?? QUEUE) >= reason) found.add(waiter);
   return found;
 }
 
+/** Whether an owner ignores the table lock of a holder that is waiting for it. */
+function overtakes(owner: Owner, holder: Owner): boolean {
+  // If the holder is only queueing, it can leave the queue instead.
+  if (!waitersOf(owner, TABLE).has(holder)) return false;
+  // SQLite continues after the highest rowid that it sees, so that one's owner must insert first.
+  const yields = holder.reservedAt > owner.reservedAt && holder.waitsFor.get(owner) === TABLE;
+  return !yields || waitersOf(owner, ROW).has(holder);
+}
+
 /**
- * Removes the waits that lead from `holders` back to `owner`, except those for rows.
+ * Removes the waits with this reason that lead from `holders` back to `owner`.
  * @returns the owners that must check their locks again
  */
-function breakCycles(owner: Owner, holders: readonly Owner[], behind: Set<Owner>): number[] {
+function breakCycles(owner: Owner, holders: readonly Owner[], reason: Reason): number[] {
+  if (holders.length === 0) return [];
+  const behind = waitersOf(owner, QUEUE);
   const woken = new Set<number>();
   const path = new Set(holders);
   for (const each of path)
-    for (const [next, isRow] of each.waitsFor) {
+    for (const [next, why] of each.waitsFor) {
       if (!behind.has(next)) continue;
-      if (isRow && next !== owner) path.add(next);
-      if (isRow) continue;
+      if (why > reason && next !== owner) path.add(next);
+      if (why > reason) continue;
       each.stopWaitingFor(next);
       woken.add(each.id);
     }

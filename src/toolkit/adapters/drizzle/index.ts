@@ -60,8 +60,8 @@ type Tables = Record<string, unknown>;
 export type DrizzleOptions<T extends Tables> = Omit<DrizzleConfig<T>, "cache">;
 
 /**
- * Options for a Drizzle transaction. `behavior` is ignored: write transactions are always
- * "immediate".
+ * Options for a Drizzle transaction. A `behavior` of "immediate" or "exclusive" locks the database,
+ * even if the client locks rows.
  */
 export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTransactionConfig {}
 
@@ -297,8 +297,10 @@ class Session<T extends Tables> extends SQLiteSession<
 
   override transaction<R>(
     run: (tx: DrizzleTransaction<T>) => Promise<R>,
-    { behavior: _, ...options }: DrizzleTransactionOptions = {},
+    { behavior = "deferred", ...own }: DrizzleTransactionOptions = {},
   ): Promise<R> {
+    const isImmediate = behavior !== "deferred" && "close" in this.#on;
+    const options = isImmediate ? { locking: "database", ...own } : own;
     const { dialect, schema } = this.#parts;
     const inside = (tx: Transaction): Promise<R> => {
       return run(new DrizzleTransaction("async", dialect, new Session(tx, this.#parts), schema));

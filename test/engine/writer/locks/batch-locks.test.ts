@@ -2,6 +2,7 @@
 
 import { beforeEach, expect, test } from "vitest";
 import type { StatementWithArgs } from "../../../../src/model/statement.ts";
+import { NEEDS_DATABASE } from "../../../../src/model/transaction-ends.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
 import { expectAgreement, leaderWith, TEXTS } from "../../support/agreement.ts";
 import { TestLeader } from "../../support/engine-harness.ts";
@@ -201,3 +202,31 @@ test.each([
     "blocked",
   ]);
 });
+
+test("a batch generates its rowids after those that it has given", () => {
+  const batch = ["(id) VALUES (100)", "(n) VALUES (1)"].map((rest) => ({
+    sql: `INSERT INTO post ${rest}`,
+  }));
+  const transaction = new RowClient(leader);
+  transaction.step("run", encodeBatch(batch));
+  transaction.commit();
+  expect(leader.all("SELECT id FROM post WHERE id > 2")).toEqual([{ id: 100 }, { id: 101 }]);
+});
+
+test("a BEFORE trigger sees no rowid, as on SQLite", () => {
+  leader.exec(`CREATE TRIGGER seen BEFORE INSERT ON post
+    BEGIN INSERT INTO audit VALUES (new.id); END`);
+  const transaction = new RowClient(leader);
+  transaction.run("INSERT INTO post (n) VALUES (1)");
+  transaction.commit();
+  expect(leader.all("SELECT what FROM audit")).toEqual([{ what: -1 }]);
+});
+
+test.each(["PRAGMA user_version", "INSERT INTO missing VALUES (1)"])(
+  "%s depends on the schema, so it needs the lock of the database",
+  (sql) => {
+    const transaction = new RowClient(leader);
+    transaction.run("SELECT * FROM post WHERE id = 1");
+    expect(transaction.send(sql)).toEqual({ kind: "failure", failure: NEEDS_DATABASE });
+  },
+);

@@ -51,6 +51,26 @@ test("a request for a row wakes its holder if that is only waiting for a whole t
   expect([table.acquire(2, row(1)), table.acquire(1, WHOLE)]).toEqual([blocked(1, 1), null]);
 });
 
+test("a write for a whole table does not overtake a holder that is only queueing behind it", () => {
+  table.acquire(1, row(1));
+  table.acquire(2, row(2));
+  table.acquire(3, row(1));
+  expect(table.check(4, WHOLE)).toEqual(blocked(2));
+  table.release(1);
+  expect([table.acquire(3, row(1)), table.acquire(3, WHOLE)]).toEqual([null, blocked(4)]);
+  table.release(2);
+  expect([table.check(4, WHOLE), table.acquire(3, WHOLE)]).toEqual([blocked(3, 3), null]);
+});
+
+test("of two owners that need a whole table, the one with the later rowid goes ahead", () => {
+  for (const id of [1, 2]) {
+    table.acquire(id, row(id));
+    table.hold(id, `new ${id}`);
+  }
+  const outcomes = [2, 1, 2].map((id) => table.acquire(id, WHOLE));
+  expect(outcomes).toEqual([blocked(1), blocked(2, 2), null]);
+});
+
 test("every owner finishes, and only those that take rows out of order are deadlocked", () => {
   const steps = fc.array(fc.integer({ min: 0, max: 4 }), { minLength: 1, maxLength: 4 });
   const plans = fc.array(fc.record({ steps, holds: fc.boolean() }), { maxLength: 7 });
@@ -77,8 +97,10 @@ test("every owner finishes, and only those that take rows out of order are deadl
         if (outcome === "deadlock" || key === undefined || (outcome === null && !owner.holds)) {
           locks.release(owner.id);
           owners.splice(owners.indexOf(owner), 1);
-        } else if (outcome === null) owner.left.shift();
-        else {
+        } else if (outcome === null) {
+          owner.left.shift();
+          if (Number(choices.next().value) % 2 === 0) locks.hold(owner.id, `new ${turn}`);
+        } else {
           for (const other of owners) if (outcome.wake.includes(other.id)) other.by = 0;
           owner.by = outcome.by;
         }

@@ -144,6 +144,7 @@ test("two transactions that both need the database's lock commit, and keep their
   const [first, second] = [new RowClient(leader), new RowClient(leader)];
   second.run(NOTE, "second");
   first.run(NOTE, "first");
+  second.run("INSERT INTO account (balance) VALUES (0)");
   expect([first.escalate().kind, second.escalate().kind]).toEqual(["blocked", "answer"]);
   leader.step(NOTE, ["later"]);
   leader.transact("commit");
