@@ -73,8 +73,7 @@ export interface CallOptions {
   readonly retries?: number | undefined;
   /**
    * How long a transaction may be idle before it is rolled back to unblock other writes, in
-   * milliseconds. Default 5,000, minimum
-   * 1. The nodes limit it to their `--transaction-idle-ms`.
+   * milliseconds. Default 5,000, minimum 1. The nodes limit it to their `--transaction-idle-ms`.
    */
   readonly idleMs?: number | undefined;
   /**

@@ -4,7 +4,8 @@ import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
 import { nameOf, placedStatements, quoteName, tokenize } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
+import { DAY_MS } from "../options.ts";
+import { CliError, EXIT, errorText, type Output } from "../result.ts";
 
 interface SchemaObject {
   readonly type: string;
@@ -21,30 +22,40 @@ type PageRow = [key: Value, ...values: (Buffer | string)[]];
 /** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
 
+/** The errors of a dump that takes longer than the nodes allow. */
+const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
+
 /**
  * Prints the database as SQL, or just the table named by `only`.
- * @throws CliError for virtual tables
+ * @throws CliError for virtual tables, or if the dump takes too long
  */
 export async function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
-  await db.transaction(
-    async (tx) => {
-      const objects = await readSchema(tx, only ?? null);
-      if (objects.some(({ sql }) => /^CREATE VIRTUAL/i.test(sql))) {
-        const message = "virtual tables cannot be written as SQL: use balsa export, or .dump TABLE";
-        throw new CliError(EXIT.failed, message);
-      }
-      const tables = objects.filter(({ type }) => type === "table");
-      output.out("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
-      for (const table of tables) {
-        output.out(terminated(table.sql));
-        await dumpRows(tx, table.name, output);
-      }
-      await dumpSequences(tx, tables, output);
-      for (const { type, sql } of objects) if (type !== "table") output.out(terminated(sql));
-      output.out("COMMIT;\n");
-    },
-    { readOnly: true },
-  );
+  // Printing a page can take long, and a dump blocks nobody, so only the nodes' limits apply.
+  const options = { readOnly: true, idleMs: DAY_MS, totalMs: DAY_MS };
+  try {
+    await db.transaction((tx) => dump(tx, output, only ?? null), options);
+  } catch (error) {
+    if (!(error instanceof BalsaError && TOO_SLOW.includes(error.code))) throw error;
+    const advice = "Use balsa export, which copies databases of any size";
+    throw new CliError(EXIT.failed, `${errorText(error)}. ${advice}`, error);
+  }
+}
+
+async function dump(tx: Transaction, output: Output, only: string | null): Promise<void> {
+  const objects = await readSchema(tx, only);
+  if (objects.some(({ sql }) => /^CREATE VIRTUAL/i.test(sql))) {
+    const message = "virtual tables cannot be written as SQL: use balsa export, or .dump TABLE";
+    throw new CliError(EXIT.failed, message);
+  }
+  const tables = objects.filter(({ type }) => type === "table");
+  output.out("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
+  for (const table of tables) {
+    output.out(terminated(table.sql));
+    await dumpRows(tx, table.name, output);
+  }
+  await dumpSequences(tx, tables, output);
+  for (const { type, sql } of objects) if (type !== "table") output.out(terminated(sql));
+  output.out("COMMIT;\n");
 }
 
 async function readSchema(tx: Transaction, only: string | null): Promise<SchemaObject[]> {

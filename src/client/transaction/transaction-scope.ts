@@ -134,6 +134,7 @@ export function noteOuterRead(client: object, options: InnerCall): Promise<void>
 function warnOfOuterRead(): void {
   const message =
     "a read through db inside db.transaction is not part of the transaction: it misses the transaction's writes, " +
-    'and a failover may abort it; with row locks it fails: use the tx that the function receives, or { consistency: "stale" } if that is intended';
+    "and a failover may abort it; with row locks it fails: " +
+    'use the tx that the function receives, or { consistency: "stale" } if that is intended';
   process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_READ_OUTSIDE_TRANSACTION" });
 }

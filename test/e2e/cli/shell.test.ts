@@ -26,14 +26,14 @@ afterAll(async () => {
 });
 
 /** Runs the shell in this process, with a file as its standard input. */
-async function shell(input: string | Buffer) {
+async function shell(input: string | Buffer, { endpoints } = cluster) {
   const path = join(home, "input");
   writeFileSync(path, input);
   const file = createReadStream(path);
   await once(file, "open");
   const stdin = vi.spyOn(process, "stdin", "get").mockReturnValue(file as never);
   try {
-    return await balsa("shell", "--endpoints", cluster.endpoints.join(","));
+    return await balsa("shell", "--endpoints", endpoints.join(","));
   } finally {
     stdin.mockRestore();
     file.destroy();
@@ -176,11 +176,23 @@ test(".dump includes every row of tables with large values or without a rowid", 
     INSERT INTO counted VALUES (7);
     DELETE FROM counted;`);
   expect(made.err).toBe("");
-  const { code, out } = await shell(".dump");
-  expect(code).toBe(0);
+  const { code, out, err } = await shell(".dump");
+  expect({ code, err }).toEqual({ code: 0, err: "" });
   expect(out.match(/^INSERT INTO "big" VALUES\(X'00/gm)).toHaveLength(40);
   expect(new Set(out.match(/^INSERT INTO "pairs" VALUES\(\d+/gm)).size).toBe(4100);
   expect(out).toContain(`INSERT INTO "sqlite_sequence" VALUES('counted',7);`);
+});
+
+test(".dump has the nodes' time limits, and suggests balsa export beyond them", async () => {
+  await using hasty = await TestCluster.start({ nodes: 1, args: ["--transaction-total-ms", "1"] });
+  await hasty.ready();
+  const tables = Array.from({ length: 50 }, (_, at) => `CREATE TABLE t${at} (a);`);
+  await hasty.connect().exec(tables.join(""));
+  const { code, err } = await shell(".dump", hasty);
+  expect(code).toBe(1);
+  expect(err).toMatch(
+    /TRANSACTION_TIMEOUT.*Use balsa export, which copies databases of any size\n$/,
+  );
 });
 
 test(".import keeps leading zeros, pads or truncates ragged rows and reports the line of a failed row", async () => {

@@ -76,7 +76,8 @@ export class BatchLocks {
     if (generates === null) return;
     const { table, given } = generates;
     if (given.every((term) => valueFor(term) !== null)) return void this.#numbered.add(table);
-    const isUsable = template?.accepts(args) === true && !batch.script && !this.#numbered.has(table);
+    const isUsable =
+      template?.accepts(args) === true && !batch.script && !this.#numbered.has(table);
     const nextRowid = isUsable ? table.nextRowid() : NEAR_END;
     if (template === null || nextRowid >= NEAR_END) return void this.needs.set(table.name, "whole");
     this.#share(table);
@@ -222,7 +223,8 @@ export class LockPlanner {
   #planOf({ text, classified }: RequestStep): Plan | "nothing" | "schema" {
     const { shape, described } = classified;
     if (shape.explain || described || isWithoutEffect(classified)) return "nothing";
-    if (shape.pragma !== null) return /foreign_keys$/.test(shape.pragma.name) ? "nothing" : "schema";
+    if (shape.pragma !== null)
+      return /foreign_keys$/.test(shape.pragma.name) ? "nothing" : "schema";
     const keys = this.#keys;
     const known = this.#plans.get(text);
     if (known !== undefined) return known;
