@@ -54,12 +54,15 @@ const ISOLATED_E2E = [
 /** All other files share processes, which saves almost a second each. */
 const SHARED = { isolate: false, setupFiles: ["./test/support/fresh-modules.ts"] };
 
-/** End-to-end tests often wait for an election or a process. */
-const THREE_AT_ONCE = { maxWorkers: 3, sequence: { groupOrder: 1 } };
+/**
+ * Each end-to-end file runs a dozen processes. With more than one file for each core, some of them
+ * starve for longer than a client's default limits.
+ */
+const TWO_AT_ONCE = { maxWorkers: 2, sequence: { groupOrder: 1 } };
 
 /**
  * Files that keep both cores busy, or that observe how a process shares its time and memory. The
- * others run three at a time.
+ * others run two at a time.
  */
 const ALONE = [
   ...(IS_SOAK ? ["test/soak/**/*.test.ts"] : []),
@@ -101,8 +104,8 @@ export default defineConfig({
     server: { deps: { external: [/\/dist\//] } },
     // Some unit tests start SQLite processes of their own.
     maxWorkers: 2,
-    testTimeout: IS_SOAK ? SOAK_TIMEOUT_MS : 120_000,
-    hookTimeout: 60_000,
+    testTimeout: IS_SOAK ? SOAK_TIMEOUT_MS : 240_000,
+    hookTimeout: 120_000,
     expect: { poll: { timeout: 30_000 } },
     setupFiles: ["./test/support/cases.ts", "./test/support/child-invariants.ts"],
     coverage: {
@@ -122,11 +125,11 @@ export default defineConfig({
       project("e2e", ["test/{e2e,soak}/**/*.test.ts"], {
         exclude: [...ISOLATED_E2E, ...ALONE, ...SOAK_ONLY],
         ...SHARED,
-        ...THREE_AT_ONCE,
+        ...TWO_AT_ONCE,
       }),
       project("e2e isolated", ISOLATED_E2E, {
         exclude: [...ALONE, ...SOAK_ONLY],
-        ...THREE_AT_ONCE,
+        ...TWO_AT_ONCE,
       }),
       serial("e2e alone", ALONE, { exclude: SOAK_ONLY }),
       ...FAILED_SOAKS.map(({ file, seed }) => {

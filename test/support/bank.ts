@@ -70,7 +70,7 @@ export class Bank {
   async progress(count: number): Promise<void> {
     const goal = this.transferred + count;
     const isReached = async () => this.transferred >= goal || null;
-    await this.#cluster.until(`fewer than ${count} transfers`, 60_000, isReached);
+    await this.#cluster.until(`fewer than ${count} transfers`, 240_000, isReached);
   }
 
   /** Stops the clients and checks everything that they have observed. */

@@ -104,7 +104,7 @@ test("an embedded node and openArchive accept a credentials function and a key f
     archiveKey,
   });
   try {
-    const { index } = await node.db.exec("CREATE TABLE t (a)");
+    const { index } = await node.db.exec("CREATE TABLE t (a)", { deadlineMs: 60_000 });
     await node.db.archived(index, { deadlineMs: 60_000 });
     await expect(openArchive(url)).rejects.toThrow(/no credentials for the archive/);
     await expect(openArchive(url, { credentials })).rejects.toMatchObject({

@@ -221,7 +221,7 @@ function testCommands(name: string): void {
 
   test("an open transaction is listed once with its user, and can be cancelled", async () => {
     for (const client of clients.slice(0, 2)) {
-      const cancelled = client.transaction(async (tx) => {
+      const cancelled = client.with({ idleMs: 30_000 }).transaction(async (tx) => {
         await tx.exec("INSERT INTO t (v) VALUES ('cancelled')");
         const { requests, missing } = await admin.activity();
         const open = requests.filter(({ kind }) => kind === "transaction");

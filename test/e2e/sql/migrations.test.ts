@@ -75,7 +75,7 @@ test("each migration runs once when twenty clients migrate concurrently and the 
   for (let number = 2; number <= 9; number += 1) {
     write(`000${number}_entry.sql`, `INSERT INTO log VALUES ('${number}')`);
   }
-  const clients = Array.from({ length: 20 }, () => cluster.connect());
+  const clients = Array.from({ length: 20 }, () => cluster.connect({ deadlineMs: 60_000 }));
   const applied = Promise.all(
     clients.map((each) =>
       migrate(each.database(`test-${databases}`), folder, { baseline: "0005_entry" }),

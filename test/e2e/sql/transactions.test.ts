@@ -243,8 +243,9 @@ describe("a transaction", () => {
   it("concurrent transactions that increment a counter do not lose any updates", async () => {
     await db.prepare("INSERT INTO t(k, v) VALUES ('counter', 0)").run();
     const clients = [db, cluster.connect(), cluster.connect()];
+    // The last transaction waits for all others.
     const increment = (client: Database) =>
-      client.transaction(async (tx) => {
+      client.with({ deadlineMs: 60_000 }).transaction(async (tx) => {
         const row = await tx.prepare("SELECT v FROM t WHERE k = 'counter'").get();
         await tx.prepare("UPDATE t SET v = ? WHERE k = 'counter'").run(Number(row?.["v"]) + 1);
       });
