@@ -179,6 +179,17 @@ test("the client keeps polling the other nodes while the leader is unresponsive"
   await until(() => leader.streams.size === 0);
 });
 
+test("calls whose deadline is shorter than any silence limit still find the next leader", async () => {
+  const db = open(cluster.endpoints, 10_000, 1_000);
+  await insert(db);
+  cluster.node(0).isFrozen = true;
+  cluster.lead(cluster.node(1));
+  const hasty = db.with({ deadlineMs: 100 });
+  for (let count = 0; count < 50 && writesAt(cluster.node(1)) === 0; count += 1)
+    await insert(hasty).catch(() => {});
+  expect(writesAt(cluster.node(1))).toBeGreaterThan(0);
+});
+
 test("a silence that is shorter than a transaction has taken does not close its connection", async () => {
   const db = open(cluster.endpoints, 60_000);
   await insert(db);

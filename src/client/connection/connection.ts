@@ -116,6 +116,8 @@ export class Connection {
   /** Requests that have been sent or are waiting to be sent. */
   readonly #pending = new IdTable<Carried>();
   #lastId = 0;
+  /** When a request was last given up without a response. */
+  #droppedAt = 0;
   readonly #outbox = new CancellableQueue<Carried | Control>(
     ({ connection }) => connection === null,
   );
@@ -136,7 +138,7 @@ export class Connection {
 
   /**
    * When the node last sent or accepted any part of a message, or when it was last sent a request
-   * after being idle.
+   * after it had answered all others.
    */
   lastHeardAt = 0;
   /**
@@ -242,7 +244,8 @@ export class Connection {
   }
 
   send(call: Carried): void {
-    if (this.#pending.size === 0) this.#served();
+    // Otherwise calls with short deadlines would keep a silence from ever growing long enough.
+    if (this.#pending.size === 0 && this.#droppedAt <= this.lastHeardAt) this.#served();
     // IDs cycle through all 32 bits so that a late response cannot match a newer request.
     do this.#lastId = this.#lastId === ID_MAX ? 1 : this.#lastId + 1;
     while (this.#pending.has(this.#lastId));
@@ -263,8 +266,10 @@ export class Connection {
   drop(call: Carried): boolean {
     if (call.connection !== this) return false;
     this.#release(call);
-    if (call.isSent) this.#control(call.id, { kind: "cancel" });
-    else this.#outbox.cancelled();
+    if (call.isSent) {
+      this.#droppedAt = performance.now();
+      this.#control(call.id, { kind: "cancel" });
+    } else this.#outbox.cancelled();
     return call.isSent;
   }
 

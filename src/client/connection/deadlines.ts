@@ -91,11 +91,12 @@ export class Deadlines {
   #sweep = (): void => {
     this.#timer = null;
     const now = performance.now();
+    // This comes first, because the calls that expire now may be the only ones that a node ignores.
+    let next = now + Math.min(this.#tickMs, this.#owner.tick(now));
     for (const call of this.calls()) {
       if (call.deadline <= now && !call.settled) this.#owner.expired(call);
     }
     if (this.#first === null || this.#timer !== null) return;
-    let next = now + Math.min(this.#tickMs, this.#owner.tick(now));
     for (const call of this.calls()) if (call.deadline < next) next = call.deadline;
     this.#arm(Math.max(1, next - now));
   };

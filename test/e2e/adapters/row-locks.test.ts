@@ -239,7 +239,7 @@ test("an immediate transaction of Drizzle locks the database", async () => {
   };
   const client = connect(url);
   onTestFinished(() => client.close());
-  await drizzle(client).transaction(run, { behavior: "immediate" });
+  await drizzle(client).transaction(run, { behavior: "immediate", locking: undefined });
   await other;
   expect((await balances()).slice(0, 2)).toEqual([1, 1]);
 });

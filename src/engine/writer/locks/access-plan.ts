@@ -36,10 +36,13 @@ export interface AccessPlan {
   /** The table for which SQLite chooses a rowid, if any of `given` is NULL. */
   generates: { readonly table: LockedTable; readonly given: Terms } | null;
   writes: boolean;
+  /** The names of the tables that it writes to, other than by the insert in `generates`. */
+  readonly changed: Set<string>;
 }
 
 /** Stands for all virtual tables, because the bytecode does not name them. */
 const VIRTUAL_TABLES = "\0virtual";
+export const SEQUENCES = "sqlite_sequence";
 /** Registers are not followed through longer programs. */
 const INSTRUCTIONS_MAX = 2_000;
 const UNKNOWN: Terms = [{ kind: "unknown" }];
@@ -64,11 +67,13 @@ export function accessPlanOf(
   keys: TableKeys,
   namesSequence: boolean,
 ): AccessPlan {
-  const plan: AccessPlan = { rows: [], tables: new Set(), generates: null, writes: false };
-  // The programs of triggers and foreign key actions follow that of the statement.
-  for (const [at, program] of splitPrograms(instructions).entries())
-    new ProgramReader(plan, keys, program, at === 0).read();
-  if (!namesSequence) plan.tables.delete("sqlite_sequence");
+  const [tables, changed] = [new Set<string>(), new Set<string>()];
+  const plan: AccessPlan = { rows: [], tables, generates: null, writes: false, changed };
+  const [own = [], ...triggered] = splitPrograms(instructions);
+  new ProgramReader(plan, keys, own, true).read();
+  if (plan.generates !== null) changed.delete(plan.generates.table.name);
+  if (!namesSequence) for (const names of [tables, changed]) names.delete(SEQUENCES);
+  for (const program of triggered) new ProgramReader(plan, keys, program, false).read();
   return plan;
 }
 
@@ -115,7 +120,7 @@ class ProgramReader {
     const { opcode, p1, p2, p3 } = step;
     const plan = this.#plan;
     const tree = this.#cursors.get(p1);
-    if (opcode === "OpenWrite" || opcode === "Clear" || opcode === "VUpdate") plan.writes = true;
+    if (opcode === "OpenWrite" || opcode === "Clear" || opcode === "VUpdate") this.#write(step);
     if (opcode === "Program") this.#hasRunTrigger = true;
     if (OPENS.has(opcode)) this.#cursors.set(p1, p3 === 0n ? this.#keys.treeAt(p2) : null);
     else if (opcode.startsWith("Open") || opcode === "SorterOpen") this.#cursors.delete(p1);
@@ -126,12 +131,19 @@ class ProgramReader {
     } else if (tree == null) return;
     else if (SCANS.has(opcode)) this.#scan(tree);
     else if (PROBES.has(opcode)) this.#probe(step, tree);
-    else if (opcode === "NewRowid" && tree.table.name !== "sqlite_sequence") {
+    else if (opcode === "NewRowid" && tree.table.name !== SEQUENCES) {
       const isOptional = this.#program[Number(step.addr) - 1]?.opcode === "NotNull";
       const given = isOptional ? this.#get(p2) : NULL;
       if (this.#isStatement && !this.#hasRunTrigger) plan.generates = { table: tree.table, given };
       else this.#scan(tree);
     }
+  }
+
+  #write({ opcode, p1, p2, p3 }: Instruction): void {
+    this.#plan.writes = true;
+    if (opcode === "VUpdate" || (opcode === "OpenWrite" && p3 !== 0n)) return;
+    const tree = this.#keys.treeAt(opcode === "Clear" ? p1 : p2);
+    if (tree !== null) this.#plan.changed.add(tree.table.name);
   }
 
   #scan(tree: Tree | null): void {

@@ -17,7 +17,13 @@ import type { StatementShape } from "../../shared/statement/statement-shape.ts";
 import type { RequestExecutor } from "../execution/request-executor.ts";
 import { editsSchema } from "../execution/schema-editor.ts";
 import type { RequestStep } from "../request/request-steps.ts";
-import { type AccessPlan, accessPlanOf, type KeyAccess, type ValueTerm } from "./access-plan.ts";
+import {
+  type AccessPlan,
+  accessPlanOf,
+  type KeyAccess,
+  SEQUENCES,
+  type ValueTerm,
+} from "./access-plan.ts";
 import { type InsertTemplate, insertTemplateOf } from "./insert-template.ts";
 import type { LockMode, LockNeeds, LockTable } from "./lock-table.ts";
 import { type LockedTable, TableKeys } from "./table-keys.ts";
@@ -30,6 +36,8 @@ export const BATCH_BYTES_MAX = 256 * 1024;
 /** A statement that names more rows of a table locks the table. */
 const ROWS_MAX = 100;
 const PLANS_MAX = 500;
+/** ORMs send these with ordinary queries. The shared lock on the database keeps the schema fixed. */
+const LOCK_FREE_PRAGMAS = /^(table_|index_|foreign_key_list$)|foreign_keys$/;
 
 /** A rowid that a transaction has been given. */
 export interface Reservation {
@@ -55,8 +63,8 @@ export class BatchLocks {
   readonly #encoded: Uint8Array;
   #batch: BoundBatch | null = null;
   readonly #inserts: Insert[] = [];
-  /** The tables that have received given rowids, which change the next one that SQLite chooses. */
-  readonly #numbered = new Set<LockedTable>();
+  /** The tables that the statements so far change, which may also change their next rowid. */
+  readonly #changed = new Set<string>();
 
   constructor(encoded: Uint8Array) {
     this.#encoded = encoded;
@@ -72,12 +80,13 @@ export class BatchLocks {
     const valueFor = (term: ValueTerm) => valueOfTerm(term, shape, args);
     for (const name of plan.tables) this.needs.set(name, "whole");
     for (const access of plan.rows) this.#addRows(access, valueFor);
+    for (const name of plan.changed) this.#changed.add(name);
     const { generates, template } = plan;
     if (generates === null) return;
     const { table, given } = generates;
-    if (given.every((term) => valueFor(term) !== null)) return void this.#numbered.add(table);
-    const isUsable =
-      template?.accepts(args) === true && !batch.script && !this.#numbered.has(table);
+    if (given.every((term) => valueFor(term) !== null)) return void this.#changed.add(table.name);
+    const isPredictable = !this.#changed.has(table.name) && !this.#changed.has(SEQUENCES);
+    const isUsable = isPredictable && !batch.script && template?.accepts(args) === true;
     const nextRowid = isUsable ? table.nextRowid() : NEAR_END;
     if (template === null || nextRowid >= NEAR_END) return void this.needs.set(table.name, "whole");
     this.#share(table);
@@ -224,7 +233,7 @@ export class LockPlanner {
     const { shape, described } = classified;
     if (shape.explain || described || isWithoutEffect(classified)) return "nothing";
     if (shape.pragma !== null)
-      return /foreign_keys$/.test(shape.pragma.name) ? "nothing" : "schema";
+      return LOCK_FREE_PRAGMAS.test(shape.pragma.name) ? "nothing" : "schema";
     const keys = this.#keys;
     const known = this.#plans.get(text);
     if (known !== undefined) return known;
@@ -243,7 +252,7 @@ export class LockPlanner {
       // The statement will fail in the same way.
       return null;
     }
-    const plan = accessPlanOf(program, keys, shape.names.has("sqlite_sequence"));
+    const plan = accessPlanOf(program, keys, shape.names.has(SEQUENCES));
     const template = plan.generates && insertTemplateOf(shape, plan.generates.table);
     const fits = shape.parameters.count + (template?.rows ?? 0) <= this.#limits.parameters;
     return { ...plan, template: fits ? template : null };

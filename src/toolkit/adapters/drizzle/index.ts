@@ -300,7 +300,7 @@ class Session<T extends Tables> extends SQLiteSession<
     { behavior = "deferred", ...own }: DrizzleTransactionOptions = {},
   ): Promise<R> {
     const isImmediate = behavior !== "deferred" && "close" in this.#on;
-    const options = isImmediate ? { locking: "database", ...own } : own;
+    const options = isImmediate ? { ...own, locking: own.locking ?? "database" } : own;
     const { dialect, schema } = this.#parts;
     const inside = (tx: Transaction): Promise<R> => {
       return run(new DrizzleTransaction("async", dialect, new Session(tx, this.#parts), schema));

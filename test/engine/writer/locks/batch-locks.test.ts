@@ -1,5 +1,6 @@
 /** Tests which statements wait for each other, and which inserts reserve their rowids. */
 
+import Database from "better-sqlite3";
 import { beforeEach, expect, test } from "vitest";
 import type { StatementWithArgs } from "../../../../src/model/statement.ts";
 import { NEEDS_DATABASE } from "../../../../src/model/transaction-ends.ts";
@@ -203,15 +204,34 @@ test.each([
   ]);
 });
 
-test("a batch generates its rowids after those that it has given", () => {
-  const batch = ["(id) VALUES (100)", "(n) VALUES (1)"].map((rest) => ({
-    sql: `INSERT INTO post ${rest}`,
-  }));
+test.each([
+  ["post", "INSERT INTO post (id) VALUES (100)"],
+  ["post", "UPDATE post SET id = 100 WHERE id = 1"],
+  ["post", "DELETE FROM post WHERE id = 2"],
+  ["post", "DELETE FROM user WHERE id = 2"],
+  ["user", "UPDATE sqlite_sequence SET seq = 900"],
+  ["user", "INSERT INTO audit VALUES (900)"],
+])("an insert into %s gets SQLite's rowid in a batch that begins with %s", (table, first) => {
+  const trigger = `CREATE TRIGGER skip AFTER INSERT ON audit
+    BEGIN UPDATE sqlite_sequence SET seq = new.what; END`;
+  const insert = `INSERT INTO ${table} (n) VALUES (7)`;
+  const query = `SELECT id FROM ${table} WHERE n = 7`;
+  const plain = new Database(":memory:");
+  plain.exec([SCHEMA, trigger, first, insert].join(";"));
+  leader.exec(trigger);
   const transaction = new RowClient(leader);
-  transaction.step("run", encodeBatch(batch));
+  transaction.step("run", encodeBatch([{ sql: first }, { sql: insert }]));
   transaction.commit();
-  expect(leader.all("SELECT id FROM post WHERE id > 2")).toEqual([{ id: 100 }, { id: 101 }]);
+  expect(leader.all(query)).toEqual(plain.prepare(query).all());
 });
+
+test.each(["table_info(post)", "index_list(post)", "foreign_key_list(post)", "foreign_keys"])(
+  "PRAGMA %s runs beside another transaction, as Sequelize needs",
+  (pragma) => {
+    new RowClient(leader).run("UPDATE post SET n = 1 WHERE id = 1");
+    expect(new RowClient(leader).run(`PRAGMA ${pragma}`).rows).not.toEqual([]);
+  },
+);
 
 test("a BEFORE trigger sees no rowid, as on SQLite", () => {
   leader.exec(`CREATE TRIGGER seen BEFORE INSERT ON post
