@@ -31,6 +31,7 @@ import type { UndeclaredNames } from "../../shared/statement/nondeterministic-na
 import { settingOf } from "../../shared/statement/pragmas.ts";
 import {
   bindArguments,
+  type ClassifiedStatement,
   type FastPlan,
   type PreparedStatement,
   StatementCache,
@@ -232,8 +233,14 @@ export class RequestExecutor {
   }
 
   /** Classifies the statements of a batch without running them. @throws BalsaError or SqlError */
-  stepsOf(batch: BoundBatch, limits: Limits): RequestStep[] {
-    return stepsOf(batch, limits, this.#cache, () => {});
+  stepsOf(
+    batch: BoundBatch,
+    limits: Limits,
+    known: (text: string) => ClassifiedStatement | undefined,
+  ): RequestStep[] {
+    const cache = this.#cache;
+    const find = (text: string) => known(text) ?? cache.find(text);
+    return stepsOf(batch, limits, { find, classify: (split) => cache.classify(split) }, () => {});
   }
 
   /**

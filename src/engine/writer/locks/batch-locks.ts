@@ -11,7 +11,7 @@ import {
 import type { SqliteValue } from "../../../wire/value-codec.ts";
 import { NEAR_END } from "../../shared/sqlite/max-rowid.ts";
 import { compile } from "../../shared/statement/bytecode.ts";
-import { KEEP_TEXT } from "../../shared/statement/prepared-statement.ts";
+import { type ClassifiedStatement, KEEP_TEXT } from "../../shared/statement/prepared-statement.ts";
 import { isWithoutEffect } from "../../shared/statement/statement-rules.ts";
 import type { StatementShape } from "../../shared/statement/statement-shape.ts";
 import type { RequestExecutor } from "../execution/request-executor.ts";
@@ -46,6 +46,8 @@ export interface Reservation {
 }
 
 interface Plan extends AccessPlan {
+  /** An insert that runs with reserved rowids is not in the statement cache. */
+  readonly classified: ClassifiedStatement;
   readonly template: InsertTemplate | null;
 }
 
@@ -189,7 +191,11 @@ export class LockPlanner {
     let steps: RequestStep[];
     try {
       batch = decodeBatch(encoded, this.#limits);
-      steps = this.#requests.stepsOf(batch, this.#limits);
+      steps = this.#requests.stepsOf(
+        batch,
+        this.#limits,
+        (text) => this.#plans.get(text)?.classified,
+      );
     } catch {
       // The execution reports the error, and runs the other statements if the batch continues.
       if (batch?.onError === "continue") locks.needs.set(DATABASE, "whole");
@@ -237,14 +243,15 @@ export class LockPlanner {
     const keys = this.#keys;
     const known = this.#plans.get(text);
     if (known !== undefined) return known;
-    const plan = this.#analyze(shape, keys);
+    const plan = this.#analyze(classified, keys);
     if (plan === null) return "schema";
     if (this.#plans.size >= PLANS_MAX) this.#plans.clear();
     if (text.length <= KEEP_TEXT) this.#plans.set(text, plan);
     return plan;
   }
 
-  #analyze(shape: StatementShape, keys: TableKeys): Plan | null {
+  #analyze(classified: ClassifiedStatement, keys: TableKeys): Plan | null {
+    const { shape } = classified;
     let program: ReturnType<typeof compile>;
     try {
       program = compile(this.#database, shape, shape.text);
@@ -255,7 +262,7 @@ export class LockPlanner {
     const plan = accessPlanOf(program, keys, shape.names.has(SEQUENCES));
     const template = plan.generates && insertTemplateOf(shape, plan.generates.table);
     const fits = shape.parameters.count + (template?.rows ?? 0) <= this.#limits.parameters;
-    return { ...plan, template: fits ? template : null };
+    return { ...plan, classified, template: fits ? template : null };
   }
 }
 

@@ -24,7 +24,7 @@ import {
   WHOLE_DATABASE,
 } from "./batch-locks.ts";
 import { type Blocked, LockTable } from "./lock-table.ts";
-import { RowTransaction, resultOf, type StepRunner } from "./row-transaction.ts";
+import { RowTransaction, resultOf, type StepRunner, timeRun } from "./row-transaction.ts";
 
 /** What the locks need from the database's connection. */
 export interface LockedConnection {
@@ -193,7 +193,7 @@ export class RowLocks {
       return outcome;
     };
     return transactions.repeat(context, () => {
-      const start = process.cpuUsage();
+      const isSlow = timeRun();
       const invalid = validate(connection, transaction);
       if (invalid !== null) return invalid;
       const reserved: Reservation[] = [];
@@ -212,8 +212,7 @@ export class RowLocks {
       if (transactions.hasChangedSchema) return undo(TOO_LONG);
       if (next.isFirst && outcome.kind === "failure") return undo(OPENED);
       transaction.add(job.id, step, outcome);
-      const { user, system } = process.cpuUsage(start);
-      transaction.runMs = (user + system) / 1_000;
+      transaction.isSlow = isSlow();
       const answer = next.kind === "run" ? transactions.withContext(outcome, timeMs) : outcome;
       return undo({ kind: "provisional", result: resultOf(answer) });
     });

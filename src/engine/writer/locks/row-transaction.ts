@@ -6,6 +6,7 @@
  * the result that it returned at first.
  */
 
+import { performance } from "node:perf_hooks";
 import { type Failure, failure } from "../../../model/errors.ts";
 import { SEED_BYTES } from "../../../model/limits.ts";
 import { encodeStepFailure, ROW_STEPS_MAX } from "../../../model/transaction-ends.ts";
@@ -16,6 +17,7 @@ import { BATCH_BYTES_MAX, type Reservation } from "./batch-locks.ts";
 
 /** Executing the steps again has a quadratic cost, so their number, size and time are limited. */
 const RUN_MS_MAX = 200;
+const SAMPLE_MS = RUN_MS_MAX / 4;
 /** Later steps of a replay get a new time, so that a request cannot occupy much memory. */
 const TIMES_MAX = 10_000;
 
@@ -48,8 +50,8 @@ export interface StepRunner {
 
 export class RowTransaction {
   readonly seed: Uint8Array;
-  /** The CPU time that the steps took when they last ran. A busy host does not increase it. */
-  runMs = 0;
+  /** Whether the steps took too much CPU time when they last ran. */
+  isSlow = false;
   readonly #steps: AnsweredStep[] = [];
   readonly #replay: Replay | null;
 
@@ -75,9 +77,7 @@ export class RowTransaction {
   /** Whether a further step with this batch needs the database's lock. */
   isTooLongWith(batch: Uint8Array): boolean {
     const bytes = this.#steps.reduce((sum, step) => sum + step.batch.length, batch.length);
-    return (
-      this.#steps.length >= ROW_STEPS_MAX || bytes > BATCH_BYTES_MAX || this.runMs > RUN_MS_MAX
-    );
+    return this.#steps.length >= ROW_STEPS_MAX || bytes > BATCH_BYTES_MAX || this.isSlow;
   }
 
   /** Removes the step of a job that runs again, because it was interrupted just as it ended. */
@@ -110,6 +110,20 @@ export class RowTransaction {
     }
     return null;
   }
+}
+
+/** Reading the CPU time can make a busy host switch to another process, so it is only sampled. */
+let sample = { atMs: Number.NEGATIVE_INFINITY, usage: process.cpuUsage() };
+
+/** Starts timing a run of the steps. @returns a function that tells whether it has been slow */
+export function timeRun(): () => boolean {
+  const atMs = performance.now();
+  if (atMs - sample.atMs > SAMPLE_MS) sample = { atMs, usage: process.cpuUsage() };
+  return () => {
+    if (performance.now() - atMs <= RUN_MS_MAX) return false;
+    const { user, system } = process.cpuUsage(sample.usage);
+    return user + system > RUN_MS_MAX * 1_000;
+  };
 }
 
 /** Encodes the outcome of a step, whether or not it has failed. */

@@ -39,7 +39,7 @@ export const NO_ARGS: BoundArgs = { kind: "positional", values: [] };
 export function stepsOf(
   { statements, script }: BoundBatch,
   limits: Limits,
-  cache: StatementCache,
+  cache: Pick<StatementCache, "find" | "classify">,
   checking: (index: number) => void,
 ): RequestStep[] {
   const parts = script ? scriptStatements(statements[0]?.sql ?? "") : null;

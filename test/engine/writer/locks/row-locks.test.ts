@@ -208,6 +208,24 @@ test("a transaction continues after a failed statement, a savepoint and another 
   expectAgreement(leader);
 });
 
+test.each([
+  [300, "failure"],
+  [100, "provisional"],
+])("after a long step with %i ms of CPU time, the next one's outcome is a %s", (cpuMs, kind) => {
+  const transaction = new RowClient(leaderWith(ACCOUNTS));
+  let nowMs = performance.now();
+  const spies = [
+    vi.spyOn(performance, "now").mockImplementation(() => (nowMs += 300)),
+    vi.spyOn(process, "cpuUsage").mockReturnValue({ user: cpuMs * 1_000, system: 0 }),
+  ];
+  try {
+    transaction.run(ADD, 1);
+  } finally {
+    for (const spy of spies) spy.mockRestore();
+  }
+  expect(transaction.send(ADD, 2).kind).toBe(kind);
+});
+
 test("a step that is sent again after an interrupt takes effect once", () => {
   const leader = leaderWith(ACCOUNTS);
   const transaction = new RowClient(leader);
