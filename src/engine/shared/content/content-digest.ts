@@ -33,7 +33,7 @@ import {
 } from "../sqlite/table-reader.ts";
 import { SCHEMA_NAME } from "./round-file.ts";
 import { RowBytes } from "./row-encoder.ts";
-import { readRows } from "./row-reader.ts";
+import { readRows, visitRows } from "./row-reader.ts";
 
 export interface TableContent {
   readonly name: string;
@@ -133,7 +133,10 @@ export function* readTables(
     const read = (what: string, run: () => TableContent) => (beneath ? readable(what, run) : run());
     yield read(name, () => {
       if (SPATIAL.includes(module ?? "")) {
-        return hashSelect(database, name, selectVirtual(database, name), report);
+        const select = selectVirtual(database, name);
+        return hashScan(name, report, (add) => {
+          for (const row of rowsOf(database, select)) add(row);
+        });
       }
       const source = module === "fts5" ? allStored.find(isContentOf(name)) : name;
       const isStored = source !== undefined && (module === null || module === "fts5");
@@ -253,29 +256,31 @@ function indexOf(
   );
   try {
     // At lower `detail` levels, the columns that the index omits are NULL.
-    const select = `SELECT term, doc, col, "offset" FROM temp.${vocabulary}`;
-    return hashSelect(database, index, select, progress);
+    const values = ["term", "doc", "col", '"offset"'];
+    return hashScan(index, progress, (add) =>
+      visitRows(database, values, `temp.${vocabulary}`, add),
+    );
   } finally {
     database.exec(`DROP TABLE temp.${vocabulary}`);
   }
 }
 
 /** Hashes the rows, or hashes the error if it would occur on every node. */
-function hashSelect(
-  database: Database.Database,
+function hashScan(
   name: string,
-  select: string,
   progress: Progress,
+  scan: (add: (row: unknown[]) => true) => void,
 ): TableContent {
   const sum = new RowHash();
   let rows = 0;
   try {
-    for (const row of rowsOf(database, select)) {
+    scan((row) => {
       // The exact bytes are compared through the shadow tables.
       sum.bytes.plain(row, true);
       rows += 1;
       if (rows % PROGRESS_ROWS === 0) progress(rows);
-    }
+      return true;
+    });
   } catch (error) {
     if (!(error instanceof Database.SqliteError) || !isOfTable(error.code)) throw error;
     sum.bytes.plain([error.code, error.message], true);

@@ -15,9 +15,9 @@ const REPLACED = "\uFFFD";
 export class RowBytes {
   readonly #sink: (bytes: Uint8Array) => void;
   readonly #buffer = Buffer.allocUnsafe(BUFFER_BYTES);
+  /** It writes numbers several times as fast as the buffer's own methods. */
+  readonly #view = new DataView(this.#buffer.buffer, this.#buffer.byteOffset, BUFFER_BYTES);
   #at = 0;
-  /** The number of bytes encoded so far. */
-  total = 0;
 
   constructor(sink: (bytes: Uint8Array) => void) {
     this.#sink = sink;
@@ -61,12 +61,12 @@ export class RowBytes {
   #value(value: unknown, kind: number): void {
     if (typeof value === "bigint") {
       this.#head(KIND.integer, 8);
-      this.#at = this.#buffer.writeBigInt64LE(value, this.#at);
-      this.total += 8;
+      this.#view.setBigInt64(this.#at, value, true);
+      this.#at += 8;
     } else if (typeof value === "number") {
       this.#head(KIND.real, 8);
-      this.#at = this.#buffer.writeDoubleLE(value, this.#at);
-      this.total += 8;
+      this.#view.setFloat64(this.#at, value, true);
+      this.#at += 8;
     } else if (value instanceof Uint8Array) this.#bytes(kind, value);
     else this.#head(KIND.null, 0);
   }
@@ -81,12 +81,10 @@ export class RowBytes {
     const size = this.#buffer.write(value, begin);
     this.#head(KIND.text, size);
     this.#at = begin + size;
-    this.total += size;
   }
 
   #bytes(kind: number, value: Uint8Array): void {
     this.#head(kind, value.length);
-    this.total += value.length;
     if (this.#at + value.length > BUFFER_BYTES) this.flush();
     if (value.length > BUFFER_BYTES) return this.#sink(value);
     this.#buffer.set(value, this.#at);
@@ -97,7 +95,7 @@ export class RowBytes {
   #head(kind: number, length: number): void {
     if (this.#at + HEAD_ROOM > BUFFER_BYTES) this.flush();
     this.#buffer[this.#at] = kind;
-    this.#at = this.#buffer.writeUInt32LE(length, this.#at + 1);
-    this.total += HEAD_BYTES;
+    this.#view.setUint32(this.#at + 1, length, true);
+    this.#at += HEAD_BYTES;
   }
 }

@@ -6,9 +6,11 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { quoteName } from "../../../model/tokenizer.ts";
 import {
   isLargeMark,
   keyOf,
+  plainValue,
   type ReadMode,
   rowArguments,
   type StoredTable,
@@ -22,6 +24,26 @@ import type { RowBytes } from "./row-encoder.ts";
 const PIECE_BYTES = 8 * 1024 * 1024;
 /** Rows can be large, and the caller watches the WALs whenever it is called. */
 const PROGRESS_ROWS = 64;
+/** SQLite's limit on the arguments of a function. */
+const ARGUMENTS_MAX = 1_000;
+
+/**
+ * Passes rows to `visit` in the order of a scan, until it returns false. This is much faster than
+ * an iterator, but `visit` cannot use the connection.
+ *
+ * @param values SQL expressions for the values of a row
+ * @returns whether all rows were visited
+ */
+export function visitRows(
+  database: Database,
+  values: readonly string[],
+  from: string,
+  visit: (row: unknown[]) => boolean,
+): boolean {
+  const options = { varargs: true, safeIntegers: true, directOnly: true };
+  database.function("balsa_visit", options, (...row) => (visit(row) ? null : 1));
+  return database.prepare(`SELECT 1 FROM ${from} WHERE balsa_visit(${values})`).get() === undefined;
+}
 
 /** Reads all rows, calling `progress` regularly. @returns the number of rows */
 export function readRows(
@@ -33,6 +55,18 @@ export function readRows(
   let mode: ReadMode = "plain";
   let last: readonly StoredValue[] = [];
   let rows = 0;
+  // The fast path ends before the first row that has invalid UTF-8 or a large value.
+  if (table.isKeyRowid && table.values.length <= ARGUMENTS_MAX) {
+    const from = `main.${quoteName(table.name)} NOT INDEXED`;
+    const isComplete = visitRows(database, table.values.map(plainValue), from, (row) => {
+      if (row.some(isLargeMark) || !bytes.plain(row)) return false;
+      rows += 1;
+      last = [row[0] as bigint];
+      if (rows % PROGRESS_ROWS === 0) progress(rows);
+      return true;
+    });
+    if (isComplete) return rows;
+  }
   for (;;) {
     let mustReread = false;
     const given = rowArguments(last);
@@ -96,7 +130,7 @@ function readLarge(
   if (at.key.length === 0) return;
   for (const [column, sql] of table.values.entries()) {
     const value = at.row[at.mode === "plain" ? column : column * 2];
-    if (typeof value !== "string" || !isLargeMark(value)) continue;
+    if (!isLargeMark(value)) continue;
     const select = database.prepare<unknown[], Uint8Array>(selectPiece(table, sql, at.key)).pluck();
     for (let from = 1; ; from += PIECE_BYTES) {
       const given = rowArguments([...at.key, BigInt(PIECE_BYTES), BigInt(from)]);

@@ -25,6 +25,8 @@ export interface KeyPart {
 
 export interface StoredTable {
   readonly name: string;
+  /** Whether the key is the rowid, which is the order of every scan without an index. */
+  readonly isKeyRowid: boolean;
   /**
    * The key, which is empty if columns shadow every name of the rowid. The rows are still returned
    * in order.
@@ -104,11 +106,12 @@ export function describeTable(database: Database, name: string): StoredTable | n
   const isWithoutRowid =
     database.prepare("SELECT 1 FROM temp.pragma_index_info(?, 'main')").get(name) !== undefined;
   const values = columns.map((column) => storedSql(database, name, column.name));
-  if (isWithoutRowid) return { name, key: primaryKey(database, name, columns), values };
+  if (isWithoutRowid)
+    return { name, isKeyRowid: false, key: primaryKey(database, name, columns), values };
   const rowid = rowidName(all);
-  if (rowid === undefined) return { name, key: [], values };
+  if (rowid === undefined) return { name, isKeyRowid: false, key: [], values };
   const key = { sql: rowid, collation: "BINARY", isDescending: false, at: 0 };
-  return { name, key: [key], values: [rowid, ...values] };
+  return { name, isKeyRowid: ROWID_NAMES.includes(rowid), key: [key], values: [rowid, ...values] };
 }
 
 /**
@@ -171,7 +174,9 @@ export function selectRows(
   mode: ReadMode,
   after: readonly StoredValue[],
 ): string[] {
-  const selected = table.values.flatMap((sql) => (mode === "plain" ? [plain(sql)] : exact(sql)));
+  const selected = table.values.flatMap((sql) =>
+    mode === "plain" ? [plainValue(sql)] : exact(sql),
+  );
   const statements: string[] = [];
   for (let at = 0; at < selected.length; at += RESULT_COLUMNS_MAX) {
     const some = selected.slice(at, at + RESULT_COLUMNS_MAX);
@@ -198,7 +203,8 @@ function large(sql: string): string {
   return `'${LARGE_MARK}' || typeof(${sql}) || ' ' || octet_length(${sql})`;
 }
 
-function plain(sql: string): string {
+/** Returns an expression for a value in the `plain` mode. */
+export function plainValue(sql: string): string {
   return `iif(octet_length(${sql}) > ${LARGE_BYTES}, ${large(sql)}, ${sql})`;
 }
 
@@ -253,8 +259,8 @@ export function selectPiece(
   return `SELECT ${piece} FROM main.${quoteName(name)} NOT INDEXED WHERE ${where}`;
 }
 
-export function isLargeMark(value: string): boolean {
-  return value.startsWith(LARGE_MARK);
+export function isLargeMark(value: unknown): boolean {
+  return typeof value === "string" && value.startsWith(LARGE_MARK);
 }
 
 /** Builds the numbered parameters for `selectRows` and `selectPiece`. */
