@@ -11,8 +11,6 @@
  */
 
 import { createHash, createHmac } from "node:crypto";
-import { promisify } from "node:util";
-import { gunzip, gzip } from "node:zlib";
 import * as v from "valibot";
 import type {
   CheckedPart,
@@ -24,6 +22,7 @@ import type {
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
 import { completed } from "../std/completed.ts";
 import { invariant } from "../std/invariant.ts";
+import { compress, decompress } from "./compression.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText, OtherFormat } from "./log-object.ts";
 
@@ -34,9 +33,6 @@ const PIECE_BYTES = 8 * MIB;
 const SHARED_PIECE_BYTES = MIB;
 const MARKED_MAX = 100;
 const DIGEST_DIGITS = 16;
-
-const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
-const decompress = promisify<Uint8Array, { chunkSize: number }, Buffer>(gunzip);
 
 /**
  * Entries that were never archived or were lost, from `first` up to the base copy that declares
@@ -181,7 +177,7 @@ export async function writePieces(
   const pieceBytes: number[] = [];
   const pieceVersions: string[] = [];
   const store = async (piece: Buffer) => {
-    const stored = await compress(piece, { level: 1 });
+    const stored = await compress(piece);
     pieceVersions.push(await put(folder, pieceName(pieces.length), stored));
     pieceBytes.push(stored.length);
     pieces.push(createHash("sha256").update(piece).digest("hex"));
@@ -288,7 +284,7 @@ export async function decodePiece(
   at: number,
   content: Buffer,
 ): Promise<Buffer> {
-  const piece = await decompress(content, { chunkSize: MIB });
+  const piece = await decompress(content);
   if (createHash("sha256").update(piece).digest("hex") === manifest.pieces[at]) return piece;
   throw new Error(`${pieceName(at)} is damaged`);
 }

@@ -15,12 +15,11 @@
  */
 
 import { createHash, type Hash } from "node:crypto";
-import { promisify } from "node:util";
-import { gunzip, gunzipSync, gzip } from "node:zlib";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { KIND_CODES, KINDS_BY_CODE } from "../std/entry-kind-codes.ts";
 import { upgradeAdvice, versionAdvice } from "../std/upgrade-advice.ts";
 import { readCommitTime } from "../wire/log-codec.ts";
+import { compress, decompress } from "./compression.ts";
 
 /**
  * Maximum entries per object. A reader remembers this many entries to compare overlapping objects.
@@ -33,13 +32,6 @@ const VERSION = 3;
 const ENTRY_HEADER_BYTES = 11;
 const DIGEST_DIGITS = 32;
 const LINE_FEED = 10;
-
-const compress = promisify<Uint8Array, { level: number }, Buffer>(gzip);
-const decompress = promisify<Uint8Array, { chunkSize: number }, Buffer>(gunzip);
-/** Output chunk size for decompression. The default of 16 KiB needs too many steps. */
-const STEP_BYTES = 1024 * 1024;
-/** Smaller objects are decompressed synchronously, which is faster than using the thread pool. */
-const SMALL_BYTES = 32 * 1024;
 
 /**
  * Thrown when an object is intact but has a format version that this build cannot read. The message
@@ -170,7 +162,7 @@ export class LogObjectWriter {
 
   /** Returns the compressed content. Call `seal` first. */
   compress(): Promise<Buffer> {
-    return compress(Buffer.concat(this.#chunks), { level: 1 });
+    return compress(Buffer.concat(this.#chunks));
   }
 }
 
@@ -192,10 +184,7 @@ export async function decodeLogObject(
   range: LogRange,
   content: Uint8Array,
 ): Promise<LogObject> {
-  const isSmall = content.length < SMALL_BYTES;
-  const bytes = isSmall
-    ? gunzipSync(content)
-    : await decompress(content, { chunkSize: STEP_BYTES });
+  const bytes = await decompress(content);
   const end = bytes.indexOf(LINE_FEED) + 1;
   const line = bytes.subarray(0, end);
   const digest = createHash("sha256").update(bytes.subarray(end)).update(line).digest("hex");
