@@ -85,6 +85,10 @@ const CHECKED_BYTES_MIN = 16 * MIB;
 /** How far an upload may run ahead of the archive, and so how much of it the log retains. */
 const LOG_BYTES = 1024 * MIB;
 const MARK_BYTES = 16 * MIB;
+/** Parts in flight share round trips and syncs, but other writes queue behind them. */
+const WINDOW_PARTS_MAX = 16;
+/** The window grows while parts are stored within this time, and shrinks otherwise. */
+const PART_MS_TARGET = 250;
 /** How long a node may take to measure its disk. */
 const MEASURE_MS = 200;
 /** A node's work on a copy extends the deadline of only this many attempts, since all may fail. */
@@ -121,8 +125,11 @@ export class FileUpload implements FileSink {
   readonly #options: ResolvedCallOptions;
   readonly #newName: () => string;
   #staging: string;
-  /** The hash of each stored part, by its offset. */
+  /** The hash of each part that has been sent, by its offset. */
   readonly #stored = new Map<number, string>();
+  /** The parts in flight, oldest first. The client's session keeps them in order. */
+  readonly #pending: Promise<{ readonly index: number; readonly bytes: number }>[] = [];
+  #window = 1;
   #digest = "";
   #bytes = 0;
   #sentBytes = 0;
@@ -187,14 +194,33 @@ export class FileUpload implements FileSink {
     if (this.#stored.get(offset) === hash) return;
     try {
       if (this.#stored.size === 0) await this.#prepare(bytes);
-      const index = await this.#run(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
-      await this.#awaitArchive(index, part.length);
+      const sent = this.#send(part, offset);
+      // `#awaitParts` reports the failure, unless the upload is dropped first.
+      sent.catch(() => {});
+      this.#pending.push(sent);
+      await this.#awaitParts(this.#window - 1);
     } catch (error) {
       this.hasFailed = true;
       throw error;
     }
     this.#stored.set(offset, hash);
     this.#digest = nextUploadDigest(this.#digest, offset, hash);
+  }
+
+  async #send(part: Uint8Array, offset: number) {
+    const sentMs = performance.now();
+    const index = await this.#run(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
+    const change = performance.now() - sentMs < PART_MS_TARGET ? 1 : -1;
+    this.#window = Math.max(1, Math.min(this.#window + change, WINDOW_PARTS_MAX));
+    return { index, bytes: part.length };
+  }
+
+  /** Waits until at most `left` parts are in flight. */
+  async #awaitParts(left: number): Promise<void> {
+    for (const sent of this.#pending.splice(0, this.#pending.length - left)) {
+      const { index, bytes } = await sent;
+      await this.#awaitArchive(index, bytes);
+    }
   }
 
   /** Slows the upload to the archive's rate, because the log retains only so much for it. */
@@ -222,6 +248,7 @@ export class FileUpload implements FileSink {
 
   /** Makes the nodes use the file for this change, and drop the staging database. */
   async load(change: CatalogChange, deadlineMsMin: number): Promise<void> {
+    await this.#awaitParts(0);
     const file = { staging: this.#staging, sha256: this.#digest, bytes: this.#bytes };
     const batch = encodeCatalogChange({ ...change, ...file });
     const options = {
