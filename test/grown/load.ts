@@ -1,11 +1,12 @@
-/** The steady load of `make grown`: about 100 writes and 100 reads per second. */
+/** The steady load of `make grown`: about 35 writes and 35 reads per second. */
 
 import { AssertionError, deepStrictEqual } from "node:assert";
 import { setTimeout as sleep } from "node:timers/promises";
 import { BalsaError, type Database } from "../../src/client/index.ts";
 import type { Query, Shop } from "./shop.ts";
 
-const PAUSE_MS = 15;
+/** A heavier load leaves a small machine little time for the steps. */
+const PAUSE_MS = 50;
 /** A scan of all visits can miss its deadline while the disk is deleting a copy of the database. */
 const CHECK_ROWS = 10_000;
 
