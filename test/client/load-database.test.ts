@@ -1,16 +1,62 @@
+import { setImmediate } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
 import type { Client } from "../../src/client/client.ts";
 import { FileUpload } from "../../src/client/load-database.ts";
 import type { ResolvedCallOptions } from "../../src/client/options.ts";
 import { Statement } from "../../src/client/statement.ts";
 import { BalsaError } from "../../src/model/errors.ts";
+import { performance } from "../../src/std/timers.ts";
 
 const GIB = 2 ** 30;
 
 function uploadTo(client: object): FileUpload {
   const options = { deadlineMs: 1_000 } as ResolvedCallOptions;
-  return new FileUpload({ options: {}, ...client } as Client, options, "a", "x");
+  const upload = new FileUpload({ options: {}, ...client } as Client, options, "a", "x");
+  vi.spyOn(upload, "begin").mockResolvedValue();
+  vi.spyOn(upload, "drop").mockResolvedValue();
+  return upload;
 }
+
+/** Answers each part with the log index that `store` returns. */
+function storeParts(store: () => Promise<number>): void {
+  const run = vi.spyOn(Statement.prototype, "run");
+  run.mockImplementation(async () => ({ index: await store() }) as never);
+  onTestFinished(() => run.mockRestore());
+}
+
+async function uploadParts(upload: FileUpload, count: number, part = new Uint8Array(1)) {
+  for (let at = 0; at < count; at += 1) await upload.write(part, at, 0);
+  await upload.load({ verb: "create", name: "a" }, 0);
+}
+
+test.each([
+  ["fast", 16, 1],
+  ["slow", 1, 1_000],
+])("an upload over a %s link has at most %i parts in flight", async (_, expected, partMs) => {
+  let [nowMs, pending, most] = [0, 0, 0];
+  const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs);
+  onTestFinished(() => clock.mockRestore());
+  storeParts(async () => {
+    most = Math.max(most, ++pending);
+    await setImmediate();
+    nowMs += partMs;
+    return --pending;
+  });
+  await uploadParts(uploadTo({ write: async () => {} }), 100);
+  expect([most, pending]).toEqual([expected, 0]);
+});
+
+test.each([1, 20, 40])("a file of 40 parts is not loaded if part %i fails", async (failing) => {
+  let sent = 0;
+  storeParts(async () => {
+    const index = await setImmediate(++sent);
+    if (index >= failing) throw new Error(`part ${index}`);
+    return index;
+  });
+  const write = vi.fn();
+  await expect(uploadParts(uploadTo({ write }), 40)).rejects.toThrow(`part ${failing}`);
+  expect(write).not.toHaveBeenCalled();
+});
 
 test("a copy is refused if any node lacks twice its size", async () => {
   const node = (id: number, freeBytes: number) => ({
@@ -46,20 +92,13 @@ test.each([
   ["continues without an archive", new BalsaError("REFUSED", "no archive"), [1]],
 ])("an upload that is 1 GiB ahead %s", async (_, error, expected) => {
   let index = 0;
-  const run = vi.spyOn(Statement.prototype, "run");
-  run.mockImplementation(async () => ({ index: ++index }) as never);
-  onTestFinished(() => run.mockRestore());
+  storeParts(async () => ++index);
   const events: (number | string)[] = [];
   const archived = async (oldest: number) => {
     if (events.push(oldest) === 1) throw error;
   };
-  const upload = uploadTo({ archived });
+  const upload = uploadTo({ archived, write: async () => {} });
   const part = Object.defineProperty(new Uint8Array(1), "length", { value: GIB / 64 });
-  const write = async () => {
-    for (let at = 0; at < 66; at += 1) await upload.write(part, at, 0);
-  };
-  vi.spyOn(upload, "begin").mockResolvedValue();
-  vi.spyOn(upload, "drop").mockResolvedValue();
-  await write().catch(({ message }) => events.push(message));
+  await uploadParts(upload, 66, part).catch(({ message }) => events.push(message));
   expect(events).toEqual(expected);
 });

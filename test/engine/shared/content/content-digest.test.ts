@@ -47,6 +47,17 @@ test("the digest of known content is stable, because archives store it (incremen
   );
 });
 
+test.each([
+  ["invalid UTF-8", "CAST(x'61ff' AS TEXT)", "c2bb8e9040e0d2e7"],
+  ["a very large value", "zeroblob(17000000)", "2571f341bcdf11ed"],
+])("the digest is stable for a table with %s between ordinary rows", (_, value, digest) => {
+  const path = fileWith(
+    "CREATE TABLE u (v, unused AS (1)); CREATE INDEX by_v ON u (v DESC)",
+    `INSERT INTO u VALUES (-1), (9007199254740993), ('é'), (${value}), (0.5), ('z')`,
+  );
+  expect(digestOf(path).slice(0, 16)).toBe(digest);
+});
+
 test("page layout and Balsa's internal tables do not affect the content digest", () => {
   const plain = fileWith(...ROWS);
   const churned = fileWith(
