@@ -223,11 +223,26 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const writeOptions = foreignKeys
       ? options.writeOptions
       : withoutForeignKeys(options.writeOptions);
-    const { idleMs, totalMs } = options;
-    const locksRows = options.locking === "rows" || undefined;
-    const query = this.#query(NOTHING, options);
-    const request = { ...query, idleMs, totalMs, readOnly, batch, writeOptions, locksRows };
-    const terms = { ...termsOf(batch, options), request };
+    const { consistency, atLeast, maxStalenessMs } = this.#query(NOTHING, options);
+    // It has all fields, because adding one to a spread object is slow.
+    const request = {
+      kind: "begin",
+      session: 0,
+      sequence: 0,
+      acknowledgedThrough: 0,
+      follows: undefined,
+      timeoutMs: 0,
+      idleMs: options.idleMs,
+      totalMs: options.totalMs,
+      locksRows: options.locking === "rows" || undefined,
+      readOnly,
+      consistency,
+      atLeast,
+      maxStalenessMs,
+      writeOptions,
+      batch,
+    } as const;
+    const terms = Object.assign(termsOf(batch, options), { request });
     return this.#submit(new TransactionBeginCall(this, terms, replayed, events));
   }
 

@@ -423,7 +423,7 @@ export function toExecResult(
   const changes = results.reduce((sum, result) => sum + result.changes, 0);
   const last = results.at(-1) ?? { lastInsertRowid: integers === "bigint" ? 0n : 0 };
   const result: ExecResult = { changes, lastInsertRowid: 0, index, results };
-  return withRowid(result, "lastInsertRowid", last, (rowid) => rowid);
+  return withRowid(result, "lastInsertRowid", last);
 }
 
 /** Decodes a response into one result per statement. */

@@ -97,49 +97,52 @@ export abstract class Call implements Carried {
    * allows, and steps follow their transaction.
    */
   abstract readonly kind: "write" | "open-session" | "read" | "transaction" | "step";
-  readonly owner: CallOwner;
-  readonly startedAt: number;
-  readonly deadlineMs: number;
-  readonly signal: AbortSignal | undefined;
-  readonly writeOptions: WriteOptions | undefined;
-  readonly clientAddress: string | undefined;
-  readonly observed: ObservedCall | undefined;
-  readonly bytes: number;
-  deadline: number;
+
+  // The constructor assigns the fields, because V8 defines class fields very slowly once a process
+  // has used more than four subclasses.
+  declare readonly owner: CallOwner;
+  declare readonly startedAt: number;
+  declare readonly deadlineMs: number;
+  declare readonly signal: AbortSignal | undefined;
+  declare readonly writeOptions: WriteOptions | undefined;
+  declare readonly clientAddress: string | undefined;
+  declare readonly observed: ObservedCall | undefined;
+  declare readonly bytes: number;
+  declare deadline: number;
 
   /** ID of the call on its connection. */
-  id = 0;
-  connection: Carrier | null = null;
+  declare id: number;
+  declare connection: Carrier | null;
   /** Whether the node may have received the call. */
-  isSent = false;
+  declare isSent: boolean;
   /** Links in the list of pending calls. */
-  earlier: Call | null = null;
-  later: Call | null = null;
+  declare earlier: Call | null;
+  declare later: Call | null;
   /** The router's epoch at the time the call was sent. */
-  epoch = 0;
-  attempts = 0;
-  settled = false;
+  declare epoch: number;
+  declare attempts: number;
+  declare settled: boolean;
   /** Whether the outcome of an earlier attempt is unknown. */
-  uncertain = false;
+  declare uncertain: boolean;
   /** Why the last attempt failed. */
-  lastFailure: Failure | null = null;
+  declare lastFailure: Failure | null;
   /** When the call was first rejected with NO_SPACE. */
-  noSpaceAt: number | null = null;
+  declare noSpaceAt: number | null;
   /** Nodes that reported that they cannot serve the call. */
-  avoided: Set<string> | null = null;
+  declare avoided: Set<string> | null;
   /**
    * The cluster of the current attempt, against whose limits the call counts. See `currentLink`.
    */
-  link: { readonly shard: string | null } | null = null;
+  declare link: { readonly shard: string | null } | null;
   /** Whether the call stays on its link, even if its database moves. */
-  isPinned = false;
+  declare isPinned: boolean;
   /**
    * Whether the call repeats a part of a lost transaction. The limits on pending requests do not
    * refuse such a call.
    */
-  isReplay = false;
+  declare isReplay: boolean;
   /** Whether a read must be linearizable, regardless of the consistency that its caller chose. */
-  needsLatest = false;
+  declare needsLatest: boolean;
 
   constructor(owner: CallOwner, terms: CallTerms) {
     this.owner = owner;
@@ -151,6 +154,22 @@ export abstract class Call implements Carried {
     this.clientAddress = terms.clientAddress;
     this.observed = terms.observed;
     this.bytes = terms.bytes;
+    this.id = 0;
+    this.connection = null;
+    this.isSent = false;
+    this.earlier = null;
+    this.later = null;
+    this.epoch = 0;
+    this.attempts = 0;
+    this.settled = false;
+    this.uncertain = false;
+    this.lastFailure = null;
+    this.noSpaceAt = null;
+    this.avoided = null;
+    this.link = null;
+    this.isPinned = false;
+    this.isReplay = false;
+    this.needsLatest = false;
   }
 
   /** Builds the request for the current attempt. */
@@ -181,18 +200,18 @@ export abstract class Call implements Carried {
    * Whether the attempt goes to a shard, whose log indexes cannot be compared with those that the
    * client has seen.
    */
-  get #isOnShard(): boolean {
+  private get isOnShard(): boolean {
     return typeof this.link?.shard === "string";
   }
 
   /** Returns the consistency that the current attempt needs in order to provide the chosen one. */
   consistencyFor(chosen: Consistency): Consistency {
-    return this.needsLatest || (chosen === "session" && this.#isOnShard) ? "linearizable" : chosen;
+    return this.needsLatest || (chosen === "session" && this.isOnShard) ? "linearizable" : chosen;
   }
 
   /** Reports the log index of a response. */
   protected saw(index: number): void {
-    if (!this.#isOnShard) this.owner.saw(index);
+    if (!this.isOnShard) this.owner.saw(index);
   }
 
   /** Error message for a lost connection when the call cannot be retried. */

@@ -62,10 +62,13 @@ export function withRowid<T extends object>(
   target: T,
   key: string,
   result: Pick<StatementResult, "lastInsertRowid">,
-  convert: (rowid: Rowid) => Rowid,
+  convert = (rowid: Rowid): Rowid => rowid,
 ): T {
   const get = () => convert(result.lastInsertRowid);
-  if (!(inspect.custom in result)) return Object.assign(target, { [key]: get() });
+  if (!(inspect.custom in result)) {
+    (target as Record<string, Rowid>)[key] = get();
+    return target;
+  }
   const set = (value: unknown) => Object.defineProperty(target, key, { value, writable: true });
   return Object.defineProperties(target, {
     [key]: { get, set, enumerable: true, configurable: true },

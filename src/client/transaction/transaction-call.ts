@@ -6,7 +6,7 @@
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Consistency } from "../../model/statement.ts";
-import type { BeginRequest, ExecuteResponse, StepKind } from "../../wire/generated/messages.ts";
+import type { ExecuteResponse, StepKind } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { answerOf } from "../connection/answer.ts";
 import {
@@ -20,11 +20,8 @@ import { type Served, servedOf } from "../connection/served.ts";
 import { NumberedCall, WriteCall } from "../connection/write-call.ts";
 
 export interface BeginTerms extends CallTerms {
-  /** The request fields that are the same for every attempt. */
-  readonly request: Omit<
-    BeginRequest,
-    "session" | "sequence" | "acknowledgedThrough" | "follows" | "timeoutMs"
-  >;
+  /** The request's `timeoutMs` and its place in the session are set for each attempt. */
+  readonly request: Extract<RequestBody, { kind: "begin" }>;
 }
 
 export interface BeginEvents {
@@ -80,7 +77,6 @@ export class TransactionBeginCall extends NumberedCall {
     if (!this.#terms.request.readOnly) this.heldSince = now;
     return {
       ...this.#terms.request,
-      kind: "begin",
       consistency: this.consistencyFor(this.#terms.request.consistency),
       session: this.session?.id ?? 0,
       sequence: this.sequence,

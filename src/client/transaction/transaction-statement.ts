@@ -15,6 +15,7 @@ import type { CallMethod } from "../diagnostics.ts";
 import { routeOf } from "../sql-text.ts";
 import { iterateResult, type RowIterator } from "../statement.ts";
 import type { OpenCalls } from "./open-calls.ts";
+import { withRowid } from "./rowids.ts";
 
 type Execute = (
   method: CallMethod,
@@ -110,16 +111,8 @@ export class TransactionStatement<R = Row> {
   run<N>(...args: Given<N>): Promise<RunResult> {
     return this.#calls.track(async () => {
       const result = await this.#result("run", args);
-      // Copy the properties without reading them, because the transaction records whether its rowid
-      // is read.
-      const {
-        columns: _columns,
-        types: _types,
-        rows: _rows,
-        ...rest
-      } = Object.getOwnPropertyDescriptors(result);
-      const index = { value: 0, enumerable: true, writable: true, configurable: true };
-      return Object.defineProperties({}, { ...rest, index }) as RunResult;
+      const own: RunResult = { changes: result.changes, lastInsertRowid: 0, index: 0 };
+      return withRowid(own, "lastInsertRowid", result);
     });
   }
 

@@ -90,7 +90,7 @@ export class Transaction {
     const execute = (method: CallMethod, statement: StatementInput, shape: RowShape) => {
       const substitute = Transaction.substitutes.get(sql);
       if (substitute !== undefined) return substitute(this).then(() => emptyResult<Row>());
-      return this.#observe(method, [statement], () => this.#only(statement, shape));
+      return this.#observe(method, [statement], () => this.#only(method, statement, shape));
     };
     const { raw, integers } = options.call;
     return new TransactionStatement<R>(
@@ -248,7 +248,11 @@ export class Transaction {
     return observed.observe(() => run(observed));
   }
 
-  async #only(statement: StatementInput, shape: RowShape): Promise<StatementResult> {
+  async #only(
+    method: CallMethod,
+    statement: StatementInput,
+    shape: RowShape,
+  ): Promise<StatementResult> {
     this.#check();
     const savepoint = this.#savepoints.run(statement.sql);
     if (savepoint !== null) {
@@ -256,7 +260,8 @@ export class Transaction {
       return emptyResult();
     }
     const batch = encodeBatch([statement], this.#shared.client.requestLimits);
-    const [result] = await this.#run(batch, shape.mode !== "object", shape.integers);
+    const showsRowid = method !== "get" && method !== "all";
+    const [result] = await this.#run(batch, shape.mode !== "object", shape.integers, showsRowid);
     if (result === undefined) throw new BalsaError("PROTOCOL", "the response contains no result");
     return result;
   }
@@ -265,13 +270,14 @@ export class Transaction {
     batch: Uint8Array,
     raw = this.#shared.options.call.raw,
     integers = this.#shared.options.call.integers,
+    showsRowid = true,
   ): Promise<StatementResult[]> {
     this.#check();
     const send = (bytes: Uint8Array) => this.#step("run", bytes);
     const { tracked } = this.#shared.options;
     const { result, rowids } = await (tracked?.send(batch, send) ?? send(batch));
     const results = decodeBatchResult(result, integers, raw, tracked?.rowidBefore);
-    rowids?.watch(results, integers);
+    if (showsRowid) rowids?.watch(results, integers);
     return results;
   }
 

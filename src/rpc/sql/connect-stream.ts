@@ -372,8 +372,8 @@ export class ConnectStream implements QueryOwner {
     if (!this.#admit(id)) return;
     if (!request.readOnly && this.#isRefused(id, access.writeDenial(caller))) return;
     const { user, token } = caller;
-    this.#transactions.begin(id, {
-      ...request,
+    // The request is extended in place, because a spread is slow.
+    const call = Object.assign(request, {
       isReplay: isReplay(request.batch),
       batch: detached(request.batch),
       writeOptions: permittedOptions(request.writeOptions, caller),
@@ -381,6 +381,7 @@ export class ConnectStream implements QueryOwner {
       token,
       clientAddress,
     });
+    this.#transactions.begin(id, call);
   }
 
   #step(id: number, request: StepRequest): void {
