@@ -47,6 +47,7 @@ export interface ServiceSettings {
   readonly warmup: number;
   readonly window: number;
   readonly rounds: number;
+  readonly clusters: number;
   readonly mib: number;
   readonly withPostgres: boolean;
   readonly against: string | null;
@@ -78,7 +79,8 @@ Options of --metric service:
   --callers LIST     default 1,16,64
   --warmup 3         seconds of load before each workload, and twice as many at the start
   --window 1         seconds of a turn
-  --rounds 3         turns of each system; the median is printed
+  --rounds 3         turns of each cluster
+  --clusters 3       new clusters of each system; the median of all their turns is printed
   --mib 5120         size of the large database
   --against DIR      also measures another built checkout
   --no-postgres      leaves out PostgreSQL
@@ -107,6 +109,7 @@ export function settingsOf(args: readonly string[]): Settings {
       pairs: { type: "string", default: "5" },
       rounds: { type: "string" },
       conditions: { type: "string", default: Object.keys(CONDITIONS).join() },
+      clusters: { type: "string", default: "3" },
       workloads: { type: "string" },
       "no-postgres": { type: "boolean", default: false },
       json: { type: "string" },
@@ -141,6 +144,7 @@ export function settingsOf(args: readonly string[]): Settings {
       warmup: positive("warmup", values.warmup ?? "3"),
       window: positive("window", values.window ?? "1"),
       rounds: positive("rounds", values.rounds ?? "3"),
+      clusters: positive("clusters", values.clusters),
       mib: positive("mib", values.mib ?? "5120"),
       withPostgres: !values["no-postgres"],
       against: values.against || null,

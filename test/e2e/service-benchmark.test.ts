@@ -8,7 +8,7 @@ import { expect, test } from "vitest";
 import { WORKLOADS } from "../bench/service/comparisons.ts";
 import { runTestProgram } from "../support/test-program.ts";
 
-const QUICK = "--metric service --callers 2 --rounds 1 --window 0.02 --warmup 0.02";
+const QUICK = "--metric service --callers 2 --clusters 1 --rounds 1 --window 0.02 --warmup 0.02";
 const bench = (args: string) => runTestProgram("bench", `${QUICK} ${args}`.split(" "));
 
 test("the service benchmark runs and verifies every workload", async () => {

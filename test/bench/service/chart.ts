@@ -21,7 +21,7 @@ const LABELS: Record<Workload, string> = {
   heldHot: "… on ten hot accounts",
   rows: "Transfer with row locks",
   rowsHot: "… on ten hot accounts",
-  kysely: "… through Kysely",
+  kysely: "Transfer through Kysely",
   create: "Create a parent and its child, with row locks",
 };
 
@@ -108,11 +108,13 @@ function rowsOf({ results }: RecordedReport, labels: Partial<typeof LABELS>): Ch
   }));
 }
 
-export function chartOf({ base, leader, follower, tenants }: Recording): string {
-  const { versions, machine, date } = base;
+export function chartOf({ network, base, leader, follower, tenants }: Recording): string {
+  const { versions, machine, date } = network;
   const heading = (label: string): ChartRow => ({ label, bars: [] });
   const all = [
-    heading("A client in another process"),
+    heading("Over a network, 1 ms per round trip"),
+    ...rowsOf(network, LABELS),
+    heading("Over loopback"),
     ...rowsOf(base, LABELS),
     heading("An embedded leader, session reads"),
     ...rowsOf(leader, EMBEDDED_LABELS),
@@ -174,7 +176,12 @@ export function chartOf({ base, leader, follower, tenants }: Recording): string 
     ...rows,
     ...axes,
     text("note", MARGIN, bottom + 24, key),
-    text("note", MARGIN, bottom + 41, `${machine}; ${date}.`),
+    text(
+      "note",
+      MARGIN,
+      bottom + 41,
+      `${machine}; ${date}. The performance page names the machine of each other section.`,
+    ),
     "</svg>\n",
   ].join("\n");
 }

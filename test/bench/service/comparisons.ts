@@ -40,7 +40,7 @@ export const COMPARISONS = {
   page: same("page", "`page`", { 16: 1, 64: 1.5 }),
   ormInsert: same("ormInsert", "`ormInsert`", { 16: 1.1, 64: 2 }),
   insert: same("insert"),
-  read: same("read"),
+  read: same("read", "`read`", { 1: 0.3, 16: 1.2 }),
   batch: same("batch", "`batch`, against PL/pgSQL"),
   held: pair("held", "held", "interactive transfer"),
   rows: pair("rows", "held", "interactive transfer with row locks", { 1: 0.3, 16: 0.7, 64: 0.9 }),
@@ -92,7 +92,16 @@ export const CONDITIONS = {
 };
 export type Condition = keyof typeof CONDITIONS;
 
-const EMBEDDED_TARGETS: { readonly [name in Workload]?: Comparison["targets"] } = {
+type Targets = { readonly [name in Workload]?: Comparison["targets"] };
+
+const NETWORK_TARGETS: Targets = {
+  rows: { 1: 0.7, 16: 0.55, 64: 1 },
+  create: { 16: 0.6 },
+  read: { 1: 0.7, 16: 0.7, 64: 2 },
+  page: { 1: 0.65, 16: 0.6, 64: 1.1 },
+};
+
+const EMBEDDED_TARGETS: Targets = {
   read: { 1: 5 },
   page: { 1: 1.2, 16: 1.5 },
   insert: { 1: 0.5 },
@@ -110,5 +119,6 @@ export function defaultWorkloads(condition: Condition): readonly Workload[] {
 /** Returns null if the condition has no targets. */
 export function targetsOf(workload: Workload, condition: Condition): Comparison["targets"] | null {
   if (isEmbedded(condition)) return EMBEDDED_TARGETS[workload] ?? {};
+  if (condition === "network") return NETWORK_TARGETS[workload] ?? {};
   return condition === "base" ? COMPARISONS[workload].targets : null;
 }

@@ -9,7 +9,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { settingsOf } from "../settings.ts";
 import { WORKLOADS } from "./comparisons.ts";
 import { filesOf, readRecording, record } from "./recording.ts";
-import { BALSA, POSTGRES, type Report } from "./report.ts";
+import { BALSA, combine, POSTGRES, type Report } from "./report.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const FILES = filesOf(readRecording());
@@ -19,7 +19,7 @@ const FILES = filesOf(readRecording());
  * everything else.
  */
 const REPORT: Report = {
-  condition: "base",
+  condition: "network",
   versions: { [POSTGRES]: "99" },
   notes: [],
   errors: [],
@@ -47,7 +47,7 @@ test("recording one condition updates its table and the chart, and keeps the oth
   record(REPORT, "a test machine", root);
   expect(readRecording(root)).toEqual({
     ...readRecording(),
-    base: expect.objectContaining(REPORT),
+    network: expect.objectContaining(REPORT),
   });
   expect(read("docs/PERFORMANCE.md")).toContain("| `read` | 8 | 1,000 | 4,000 | 0.25 |");
 
@@ -75,6 +75,14 @@ test.for([
     for (const [path, text] of Object.entries(FILES)) expect(read(path)).toBe(text);
   },
 );
+
+test("the report of several clusters has the median of all their turns, and all their errors", () => {
+  const cluster = (rounds: number[], errors: string[] = []): Report => {
+    return { ...REPORT, errors, results: REPORT.results.map((result) => ({ ...result, rounds })) };
+  };
+  const { results, errors } = combine([cluster([9, 8]), cluster([5]), cluster([1, 2], ["failed"])]);
+  expect([results[0]?.perSecond, errors]).toEqual([5, ["failed"]]);
+});
 
 test.for(["--workloads=read", "--no-postgres"])("--record is refused with %s", (option) => {
   expect(() => settingsOf(["--record", option])).toThrow("--record");

@@ -1,5 +1,6 @@
 /** The results of the service benchmark, and their Markdown form. */
 
+import { median } from "../measure.ts";
 import {
   COMPARISONS,
   CONDITIONS,
@@ -58,6 +59,22 @@ export interface TenantReport extends Omit<RecordedReport, "condition" | "errors
 
 /** The contents of docs/benchmark.json. */
 export type Recording = Record<Condition, RecordedReport> & { readonly tenants: TenantReport };
+
+/** Combines the reports of several clusters under one condition. The notes are the first one's. */
+export function combine(reports: readonly Report[]): Report {
+  const first = reports[0] as Report;
+  const results = first.results.map((result, at) => {
+    // A trial that has failed lacks its last results.
+    const all = reports.flatMap((report) => report.results[at] ?? []);
+    const rounds = all.flatMap((one) => one.rounds);
+    const latency = (name: "p50Ms" | "p99Ms") => median(all.map((one) => one[name]));
+    const latencies = { p50Ms: latency("p50Ms"), p99Ms: latency("p99Ms") };
+    return { ...result, perSecond: median(rounds), ...latencies, rounds };
+  });
+  const notes = [...first.notes];
+  if (reports.length > 1) notes.unshift(`Medians of ${reports.length} clusters of each system.`);
+  return { ...first, notes, errors: reports.flatMap(({ errors }) => errors), results };
+}
 
 export function tenantTableOf({ results }: TenantReport): string[] {
   return linesOf(

@@ -11,7 +11,7 @@ import { Delay } from "./delay.ts";
 import { describeMachine, scratchDirectory } from "./machine.ts";
 import { findPostgres } from "./postgres.ts";
 import { record } from "./recording.ts";
-import { BALSA, markdownOf, POSTGRES, PREVIOUS, type Report } from "./report.ts";
+import { BALSA, combine, markdownOf, POSTGRES, PREVIOUS, type Report } from "./report.ts";
 import { System } from "./system-client.ts";
 import type { SystemSpec } from "./system-main.ts";
 import { Trial } from "./trial.ts";
@@ -30,7 +30,10 @@ export async function service(settings: ServiceSettings): Promise<void> {
   const reports: Report[] = [];
   console.log(`${machine}\n`);
   for (const condition of settings.conditions) {
-    const report = await measure(settings, condition, postgres);
+    const trials: Report[] = [];
+    while (trials.length < settings.clusters)
+      trials.push(await measure(settings, condition, postgres));
+    const report = combine(trials);
     reports.push(report);
     console.log(markdownOf(report));
     if (report.errors.length > 0) process.exitCode = 1;
