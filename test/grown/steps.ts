@@ -1,9 +1,12 @@
-/** The steps of `make grown`, in their order. Each one throws if its result is wrong. */
+/**
+ * The steps of `make grown`, in their order. Each one throws if its result is wrong. They share a
+ * thread with the load, so a slow synchronous call would count as a wait of its requests.
+ */
 
 import { deepStrictEqual } from "node:assert";
 import { randomBytes } from "node:crypto";
-import { mkdirSync, rmSync, writeFileSync } from "node:fs";
-import { open } from "node:fs/promises";
+import { mkdirSync, writeFileSync } from "node:fs";
+import { open, rm } from "node:fs/promises";
 import Sqlite from "better-sqlite3";
 import type { Database } from "../../src/client/index.ts";
 import { type Load, queryOf } from "./load.ts";
@@ -85,7 +88,7 @@ async function replaceNode({ site }: Scene): Promise<void> {
   await site.balsa("member", "remove", "--id", "1");
   site.setMembers([2, 3, 4]);
   await site.stop(1);
-  rmSync(site.path("node1"), { recursive: true });
+  await rm(site.path("node1"), { recursive: true });
 }
 
 async function restartNodes({ site }: Scene): Promise<void> {
@@ -118,7 +121,7 @@ async function exportFile(scene: Scene): Promise<void> {
   const [path, count] = [scene.site.path("export.db"), scene.load.acknowledged.length];
   await scene.site.balsa("export", path);
   await withFile(path, (query) => requireData(scene, query, count));
-  rmSync(path);
+  await rm(path);
 }
 
 /** Runs `balsa database` to create the database `copy`, which must have `count` of the writes. */
