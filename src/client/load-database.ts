@@ -89,6 +89,7 @@ const MARK_BYTES = 16 * MIB;
 const WINDOW_PARTS_MAX = 16;
 /** The window grows while parts are stored within this time, and shrinks otherwise. */
 const PART_MS_TARGET = 250;
+const PART_MS_MAX = 10_000;
 /** How long a node may take to measure its disk. */
 const MEASURE_MS = 200;
 /** A node's work on a copy extends the deadline of only this many attempts, since all may fail. */
@@ -136,6 +137,8 @@ export class FileUpload implements FileSink {
   /** A log index for every MARK_BYTES that may not be archived yet, or null without an archive. */
   #marks: number[] | null = [];
   hasFailed = false;
+  /** Called after each part that the cluster has stored. */
+  onStored = async (): Promise<void> => {};
   readonly #beganMs = performance.now();
   #writtenMs = 0;
   #keepalive: NodeJS.Timeout | undefined;
@@ -195,10 +198,11 @@ export class FileUpload implements FileSink {
     try {
       if (this.#stored.size === 0) await this.#prepare(bytes);
       const sent = this.#send(part, offset);
-      // `#awaitParts` reports the failure, unless the upload is dropped first.
+      // `awaitParts` reports the failure, unless the upload is dropped first.
       sent.catch(() => {});
       this.#pending.push(sent);
-      await this.#awaitParts(this.#window - 1);
+      const { isBusy } = this.#client.routes.linkOf(this.#options);
+      await this.awaitParts(isBusy ? 0 : this.#window - 1);
     } catch (error) {
       this.hasFailed = true;
       throw error;
@@ -215,11 +219,12 @@ export class FileUpload implements FileSink {
     return { index, bytes: part.length };
   }
 
-  /** Waits until at most `left` parts are in flight. */
-  async #awaitParts(left: number): Promise<void> {
+  /** Waits until at most `left` parts are in flight. @throws the error of a part */
+  async awaitParts(left = 0): Promise<void> {
     for (const sent of this.#pending.splice(0, this.#pending.length - left)) {
       const { index, bytes } = await sent;
       await this.#awaitArchive(index, bytes);
+      await this.onStored();
     }
   }
 
@@ -248,7 +253,7 @@ export class FileUpload implements FileSink {
 
   /** Makes the nodes use the file for this change, and drop the staging database. */
   async load(change: CatalogChange, deadlineMsMin: number): Promise<void> {
-    await this.#awaitParts(0);
+    await this.awaitParts();
     const file = { staging: this.#staging, sha256: this.#digest, bytes: this.#bytes };
     const batch = encodeCatalogChange({ ...change, ...file });
     const options = {
@@ -278,9 +283,11 @@ export class FileUpload implements FileSink {
   /** @returns the log index of the write */
   async #run(sql: string, ...args: (number | Uint8Array)[]): Promise<number> {
     const patienceMs = Math.min(Math.round(performance.now() - this.#beganMs), PATIENCE_MS_MAX);
+    // The link may have slowed down, so each part ahead of this write gets its own time.
+    const aheadMs = this.#pending.length * PART_MS_MAX;
     const { index } = await new Statement(this.#client, sql, {
       ...this.#options,
-      deadlineMs: Math.max(this.#options.deadlineMs, patienceMs),
+      deadlineMs: Math.max(this.#options.deadlineMs, patienceMs + aheadMs),
       writeOptions: { database: this.#staging },
     }).run(...args);
     this.#writtenMs = performance.now();

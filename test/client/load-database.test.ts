@@ -5,13 +5,16 @@ import { FileUpload } from "../../src/client/load-database.ts";
 import type { ResolvedCallOptions } from "../../src/client/options.ts";
 import { Statement } from "../../src/client/statement.ts";
 import { BalsaError } from "../../src/model/errors.ts";
+import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { performance } from "../../src/std/timers.ts";
+import { encodePlainResult } from "../../src/wire/result-codec.ts";
 
 const GIB = 2 ** 30;
 
-function uploadTo(client: object): FileUpload {
+function uploadTo(client: object, isBusy = false): FileUpload {
   const options = { deadlineMs: 1_000 } as ResolvedCallOptions;
-  const upload = new FileUpload({ options: {}, ...client } as Client, options, "a", "x");
+  const routes = { linkOf: (_: unknown) => ({ isBusy }) };
+  const upload = new FileUpload({ options: {}, routes, ...client } as Client, options, "a", "x");
   vi.spyOn(upload, "begin").mockResolvedValue();
   vi.spyOn(upload, "drop").mockResolvedValue();
   return upload;
@@ -30,20 +33,38 @@ async function uploadParts(upload: FileUpload, count: number, part = new Uint8Ar
 }
 
 test.each([
-  ["fast", 16, 1],
-  ["slow", 1, 1_000],
-])("an upload over a %s link has at most %i parts in flight", async (_, expected, partMs) => {
-  let [nowMs, pending, most] = [0, 0, 0];
-  const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs);
+  ["fast", 16, 1, false],
+  ["slow", 1, 1_000, false],
+  ["busy", 1, 1, true],
+])(
+  "an upload over a %s link has at most %i parts in flight",
+  async (_, expected, partMs, isBusy) => {
+    let [nowMs, pending, most] = [0, 0, 0];
+    const clock = vi.spyOn(performance, "now").mockImplementation(() => nowMs);
+    onTestFinished(() => clock.mockRestore());
+    storeParts(async () => {
+      most = Math.max(most, ++pending);
+      await setImmediate();
+      nowMs += partMs;
+      return --pending;
+    });
+    const upload = uploadTo({ write: async () => {} }, isBusy);
+    const onStored = vi.spyOn(upload, "onStored");
+    await uploadParts(upload, 100);
+    expect([most, pending]).toEqual([expected, 0]);
+    expect(onStored).toHaveBeenCalledTimes(100);
+  },
+);
+
+test("the deadline of a part grows with the number of parts ahead of it", async () => {
+  const clock = vi.spyOn(performance, "now").mockReturnValue(0);
   onTestFinished(() => clock.mockRestore());
-  storeParts(async () => {
-    most = Math.max(most, ++pending);
-    await setImmediate();
-    nowMs += partMs;
-    return --pending;
-  });
-  await uploadParts(uploadTo({ write: async () => {} }), 100);
-  expect([most, pending]).toEqual([expected, 0]);
+  const deadlines: number[] = [];
+  const write = async (_: Uint8Array, { deadlineMs }: ResolvedCallOptions) => {
+    return { index: deadlines.push(deadlineMs), result: encodePlainResult(1, null) };
+  };
+  await uploadParts(uploadTo({ write, requestLimits: DEFAULT_LIMITS }), 40);
+  expect([deadlines[0], deadlines[39]]).toEqual([1_000, 150_000]);
 });
 
 test.each([1, 20, 40])("a file of 40 parts is not loaded if part %i fails", async (failing) => {

@@ -83,6 +83,12 @@ export class ClusterLink implements RouterOwner {
     return null;
   }
 
+  /** Whether the pending calls use a quarter of a limit, so that bulk work should hold back. */
+  get isBusy(): boolean {
+    const { pendingRequests, pendingBytes } = this.#limits;
+    return 4 * this.pendingRequests >= pendingRequests || 4 * this.#bytes.total >= pendingBytes;
+  }
+
   /** Returns the connection for a call, or null if the call must be parked. */
   route(call: Call): Connection | null {
     const { router } = this;

@@ -92,9 +92,13 @@ export async function moveDatabase(
     await source.change(moveChange(name, { step: "freeze", ticket, pauseMs }));
     if (maxPauseMs === undefined) renewAtMs = performance.now() + RENEWAL_MS;
   };
-  const onProgress = async (progress: CopyProgress) => {
-    onCopyProgress?.(progress);
+  const renew = async () => {
     if (performance.now() >= renewAtMs) await freeze();
+  };
+  upload.onStored = renew;
+  const onProgress = (progress: CopyProgress) => {
+    onCopyProgress?.(progress);
+    return renew();
   };
   // The files of two nodes can differ in their layout, so the same node is read both times.
   let preferredNode: number | undefined;
@@ -102,6 +106,7 @@ export async function moveDatabase(
     const read = { database: name, bytes, preferredNode, onProgress };
     const options = { ...source.options, signal };
     preferredNode = await readFromCluster(source.client, read, options, upload);
+    await upload.awaitParts();
   };
   await source.change(moveChange(name, { step: "leave", ticket, route }));
   try {
