@@ -106,6 +106,13 @@ test("a fork reports its progress in bytes", async () => {
   expect(seen.at(-1)?.bytes).toBe(seen.at(-1)?.totalBytes);
 });
 
+test("a fork stays within its client's limit on pending bytes", async () => {
+  const small = cluster.connect({ limits: { pendingBytes: 400_000 }, deadlineMs: 60_000 });
+  await small.databases.create("forked", { from: "imported" });
+  expect(await valuesIn("forked")).toEqual([1, 2]);
+  await db.databases.drop("forked");
+});
+
 test("an export has one database, and warns if it was not named", async () => {
   const [one, main] = [join(home, "one.db"), join(home, "main.db")];
   expect(await run("export", one, "--database", "other")).toMatchObject({ code: 0 });

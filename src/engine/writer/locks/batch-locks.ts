@@ -36,7 +36,7 @@ export const BATCH_BYTES_MAX = 256 * 1024;
 /** A statement that names more rows of a table locks the table. */
 const ROWS_MAX = 100;
 const PLANS_MAX = 500;
-/** ORMs send these with ordinary queries. The shared lock on the database keeps the schema fixed. */
+/** ORMs send these with ordinary queries. The database's shared lock keeps the schema fixed. */
 const LOCK_FREE_PRAGMAS = /^(table_|index_|foreign_key_list$)|foreign_keys$/;
 
 /** A rowid that a transaction has been given. */
