@@ -285,3 +285,8 @@ export function isLost(error: unknown): boolean {
   const isUnreadable = syscall === "read" && (code === "EIO" || code === "EISDIR");
   return isUnreadable || [code, name].includes("InvalidObjectState");
 }
+
+/** Whether a top-level folder of a store is a cluster's archive. */
+export function isClusterId(folder: string): boolean {
+  return /^[0-9a-f]{32}$/.test(folder);
+}

@@ -374,6 +374,6 @@ function noCopy(
 function endsBeforeTarget(index: LogIndex, timeMs: number): BalsaError {
   const message =
     `the archive ends with entry ${index} (${formatTime(timeMs)}), before the restore target, so later writes could be ` +
-    "missing. To restore everything in the archive, use --latest, or openArchive() without at and index";
-  return new BalsaError("INVALID_ARGUMENT", message);
+    `missing. Try again in a minute, or if there were none, use --index ${index} (openArchive: index)`;
+  return new BalsaError("INVALID_ARGUMENT", message, { facts: { archiveEnd: `${index}` } });
 }

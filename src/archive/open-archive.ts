@@ -15,7 +15,7 @@ import type { ExtensionOptions } from "../model/extension.ts";
 import { checkNames } from "../model/option-names.ts";
 import { messageOf } from "../std/error-message.ts";
 import { nextTurn } from "../std/timers.ts";
-import { Archive } from "./archive.ts";
+import { Archive, isClusterId } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
 import { requireIntact, restoreDatabase } from "./restore.ts";
@@ -84,7 +84,7 @@ export async function listArchives(
   { credentials, archiveKey }: Pick<OpenArchiveOptions, "credentials" | "archiveKey">,
 ): Promise<Archive[]> {
   const store = openStore(url, credentials, archiveKey);
-  const clusters = (await store.folders()).filter((name) => /^[0-9a-f]{32}$/.test(name));
+  const clusters = (await store.folders()).filter(isClusterId);
   if (clusters.length > 0) return clusters.map((cluster) => new Archive(store, cluster));
   throw new BalsaError("INVALID_ARGUMENT", `${store.name} contains no cluster archive`);
 }

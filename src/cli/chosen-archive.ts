@@ -7,9 +7,10 @@ import { Option } from "commander";
 import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
 import { CliError, EXIT, failLocally } from "./result.ts";
+import type { ContextOptions } from "./saved-cluster.ts";
 
 /** The `--cluster` and `--archive-key` options as parsed by commander. */
-export interface ClusterOption {
+export interface ClusterOption extends Pick<ContextOptions, "savedArchive"> {
   readonly cluster?: string | undefined;
   readonly archiveKey?: string | undefined;
 }
@@ -22,9 +23,10 @@ export const URL_TEXT = "the archive, such as file:///mnt/backup (env: BALSA_ARC
 
 /** Lists the archives at a URL. @throws CliError if the URL is missing or cannot be read */
 export async function readArchives(
-  url: string | undefined = process.env["BALSA_ARCHIVE"],
-  { archiveKey }: ClusterOption,
+  given: string | undefined,
+  { archiveKey, savedArchive }: ClusterOption,
 ): Promise<Archive[]> {
+  const url = given ?? savedArchive ?? process.env["BALSA_ARCHIVE"];
   if (url === undefined) {
     const message =
       "no archive specified: pass its URL, such as file:///mnt/backup, or set BALSA_ARCHIVE";

@@ -15,6 +15,7 @@ import { isMain } from "../model/databases.ts";
 import {
   DAY_MS,
   databaseOption,
+  formatExtension,
   parseEndpoints,
   parseInteger,
   shellWord,
@@ -23,6 +24,7 @@ import {
   tlsOptions,
 } from "./options.ts";
 import { CliError, EXIT } from "./result.ts";
+import { contextOption } from "./saved-cluster.ts";
 
 export interface ConnectionOptions extends TlsFlags {
   readonly endpoints: readonly string[];
@@ -36,10 +38,11 @@ export interface ConnectionOptions extends TlsFlags {
 const DEFAULT_ENDPOINTS = ["127.0.0.1:4001", "127.0.0.1:4002", "127.0.0.1:4003"];
 
 /**
- * Adds `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits` describes what the deadline
- * applies to.
+ * Adds `--context`, `--url`, `--endpoints`, `--tls-…` and `--deadline-ms`. `limits` describes what
+ * the deadline applies to.
  */
 export function connectionOptions(command: Command, limits: string, deadlineMs: number): Command {
+  command.addOption(contextOption());
   command.addOption(
     new Option("--url <url>", "cluster to connect to: balsa://HOST:PORT,…?tls.ca=FILE").env(
       "BALSA_URL",
@@ -66,8 +69,13 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
  * Adds the `connectionOptions` and `--database`. Commands without this flag refuse a URL that names
  * a database. There is no environment variable, because those commands would ignore it.
  */
-export function databaseOptions(command: Command, limits: string, deadlineMs: number): Command {
-  return connectionOptions(command, limits, deadlineMs).addOption(databaseOption());
+export function databaseOptions(
+  command: Command,
+  limits: string,
+  deadlineMs: number,
+  text?: string,
+): Command {
+  return connectionOptions(command, limits, deadlineMs).addOption(databaseOption(text));
 }
 
 /**
@@ -115,17 +123,20 @@ function applyUrl(command: Command): void {
  * Reconstructs the connection flags for a suggested command, each with a leading space. A URL that
  * contains a token is replaced by the placeholder `URL`.
  */
-export function connectionFlags(command: Command): string {
+export function connectionFlags(
+  command: Command,
+  flags = /^--(context|url|endpoints|database|tls-|deadline-ms)/,
+): string {
   const given = command.parent?.args.map((word) => word.split("=")[0]) ?? [];
   const hasToken = command.opts<ConnectionOptions>().fromUrl?.token !== undefined;
   return command.options
-    .filter(
-      ({ long = "" }) =>
-        /^--(url|endpoints|database|tls-|deadline-ms)/.test(long) && given.includes(long),
-    )
+    .filter(({ long = "" }) => flags.test(long) && given.includes(long))
     .map((option) => {
-      const value = String(command.getOptionValue(option.attributeName()));
-      return ` ${option.long} ${option.long === "--url" && hasToken ? "URL" : shellWord(value)}`;
+      const value = command.getOptionValue(option.attributeName());
+      if (option.isBoolean()) return ` ${option.long}`;
+      const text =
+        option.long === "--extension" ? value.map(formatExtension).join(":") : `${value}`;
+      return ` ${option.long} ${option.long === "--url" && hasToken ? "URL" : shellWord(text)}`;
     })
     .join("");
 }

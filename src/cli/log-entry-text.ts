@@ -10,13 +10,9 @@ import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { recordReplacer } from "../wire/configuration-codec.ts";
 import type { LoggedStep } from "../wire/generated/messages.ts";
 import { decodeCommand, stepsOfPart } from "../wire/log-codec.ts";
+import { parametersText } from "../wire/parameters-text.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
 import { cellText, jsonText } from "./cell.ts";
-
-const BLOB_BYTES_SHOWN = 32;
-const TEXT_SHOWN = 200;
-
-type SqliteValue = null | bigint | number | string | Uint8Array;
 
 /** Formats an entry as text, with a trailing newline. */
 export function entryText(entry: Entry, onUndecodable = (): void => {}): string {
@@ -84,23 +80,8 @@ function statementsOf(steps: readonly LoggedStep[]): readonly BoundStatement[] {
 
 function statementText({ sql, args }: BoundStatement): string {
   const text = sql.trim().replaceAll(/\s*\n\s*/g, " ");
-  const values =
-    args.kind === "positional"
-      ? args.values.map((value, at): [string, SqliteValue] => [`?${at + 1}`, value])
-      : Object.entries(args.values).map(([name, value]): [string, SqliteValue] => [name, value]);
-  const shown = values.map(([name, value]) => `${name} = ${valueText(value)}`).join(", ");
+  const shown = cellText(parametersText(args));
   return `    ${cellText(text)}\n${shown === "" ? "" : `      ${shown}\n`}`;
-}
-
-function valueText(value: SqliteValue): string {
-  if (typeof value === "string") {
-    const cut = value.length > TEXT_SHOWN ? `… (${value.length} characters)` : "";
-    return `'${cellText(value.slice(0, TEXT_SHOWN).replaceAll("'", "''"))}'${cut}`;
-  }
-  if (value instanceof Uint8Array && value.length > BLOB_BYTES_SHOWN) {
-    return `${cellText(value.subarray(0, BLOB_BYTES_SHOWN))}… (${value.length} bytes)`;
-  }
-  return cellText(value);
 }
 
 function knownChange(payload: Uint8Array): ConfigurationChange {

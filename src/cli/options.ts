@@ -23,10 +23,8 @@ export function acceptOption(): Option {
   );
 }
 
-export function databaseOption(): Option {
-  return new Option("--database <name>", "database to use (default: main)").argParser(
-    parseDatabase,
-  );
+export function databaseOption(text = "database to use (default: main)"): Option {
+  return new Option("--database <name>", text).argParser(parseDatabase);
 }
 
 function parseDatabase(text: string): string {

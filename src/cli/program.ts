@@ -22,6 +22,7 @@ import {
   type Streams,
   startHint,
 } from "./result.ts";
+import { machinesText, useSavedCluster } from "./saved-cluster.ts";
 
 interface CommandFile {
   /** Adds the command's options and its action. */
@@ -38,6 +39,13 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     serve: ["start one node", () => import("./commands/serve.ts")],
     cert: ["create or renew TLS certificates", () => import("./commands/cert.ts")],
   },
+  "Deploy to machines:": {
+    init: ["prepare a production cluster", () => import("./commands/init.ts")],
+    install: ["set up this machine's node", () => import("./commands/install.ts")],
+    machine: ["add, replace or remove a machine", () => import("./commands/machine.ts")],
+    renew: ["renew the machines' certificates", () => import("./commands/renew.ts")],
+    rebuild: ["start a lost cluster from its archive", () => import("./commands/rebuild.ts")],
+  },
   "Use the database:": {
     shell: ["run SQL interactively", () => import("./commands/shell.ts")],
     sql: ["run one SQL statement or a script", () => import("./commands/sql.ts")],
@@ -50,7 +58,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     jobs: ["list, retry and cancel background jobs", () => import("./commands/jobs.ts")],
   },
   "Back up and restore:": {
-    archive: ["show and check a continuous backup", () => import("./commands/archive.ts")],
+    archive: ["show, search and check a continuous backup", () => import("./commands/archive.ts")],
     restore: ["restore any point in time from an archive", () => import("./commands/restore.ts")],
   },
   "Operate a cluster:": {
@@ -134,6 +142,11 @@ export async function runProgram(
     running = command;
     const flags = command.options.flatMap(({ long }) => long ?? []);
     for (const warning of variableWarnings(process.env, flags)) output.err(`warning: ${warning}\n`);
+    const { name, machines = [] } = useSavedCluster(command)?.record ?? {};
+    if (name !== undefined) {
+      output.err(`cluster ${name} (${machinesText(machines)})\n`);
+      isSilent = true;
+    }
     if (!isTerminal || command.opts()["endpoints"] === undefined) return;
     timer = setTimeout(() => void explainSilence(command.opts()), SILENCE_MS);
   });

@@ -165,6 +165,7 @@ async function empty(dir: string): Promise<void> {
   for (const name of namesIn(dir)) await rm(join(dir, name), { recursive: true, force: true });
 }
 
-function namesIn(dir: string): string[] {
+/** Lists a directory that may be a mount point. */
+export function namesIn(dir: string): string[] {
   return readdirSync(dir).filter((name) => name !== LOST_AND_FOUND);
 }

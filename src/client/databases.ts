@@ -137,7 +137,7 @@ export class Databases {
     options: CallOptions,
     read: (sink: FileSink, steps: ResolvedCallOptions) => Promise<void>,
   ): Promise<void> {
-    const { name, replace, from } = target;
+    const { name, replace, isReadOnly, from } = target;
     const kind = replace ? "onOwner" : "create";
     await databases.#run(kind, name, options, async (client, steps, assigned) => {
       // The leader checks this again, but only after the upload.
@@ -146,7 +146,7 @@ export class Databases {
       if (exists && !replace) throw databaseExists(name);
       if (!exists && replace && !existing.includes(SHARD_MARK)) throw noSuchDatabase(name);
       const identity = () => (replace ? target.identity?.() : assigned);
-      const load = { name, replace, from, placed: databases.#placed, identity };
+      const load = { name, replace, isReadOnly, from, placed: databases.#placed, identity };
       const isUntrusted = async () =>
         target.wasUntrusted?.() || (from !== undefined && databases.#isUntrusted(from, options));
       await loadDatabase(

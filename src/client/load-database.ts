@@ -52,6 +52,8 @@ export interface Load {
   readonly name: string;
   /** Whether the database exists, and gets the file's content instead of its own. */
   readonly replace: boolean;
+  /** Whether a new database refuses writes from the start. */
+  readonly isReadOnly?: boolean | undefined;
   /**
    * The database that the file is a copy of, if it is not `name`. Dropping that one also drops the
    * upload.
@@ -67,7 +69,7 @@ export interface Load {
 }
 
 export interface LoadTarget
-  extends Pick<Load, "name" | "replace" | "from">,
+  extends Pick<Load, "name" | "replace" | "isReadOnly" | "from">,
     Partial<Pick<Load, "identity">> {
   /**
    * Whether the database was untrusted at the point from which it is restored. It is called after
@@ -101,7 +103,7 @@ const PREPARATIONS_MAX = 3;
  */
 export async function loadDatabase(
   client: Client,
-  { name, replace, from = name, placed, identity, isUntrusted, read }: Load,
+  { name, replace, isReadOnly, from = name, placed, identity, isUntrusted, read }: Load,
   options: ResolvedCallOptions,
 ): Promise<void> {
   const upload = new FileUpload(client, options, from, randomBytes(8).toString("hex"), name);
@@ -110,7 +112,8 @@ export async function loadDatabase(
     await read(upload);
     const verb = replace ? "replace" : "create";
     const untrusted = (await isUntrusted()) || undefined;
-    await upload.load({ verb, name, placed, identity: identity(), untrusted }, PATIENCE_MS_MAX);
+    const limits = { untrusted, readOnly: isReadOnly || undefined };
+    await upload.load({ verb, name, placed, identity: identity(), ...limits }, PATIENCE_MS_MAX);
   } catch (error) {
     await upload.drop();
     throw error;

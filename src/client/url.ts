@@ -35,6 +35,8 @@ const PARAMETERS = [
   ...CONNECT_NAMES.filter((name) => !NOT_PARAMETERS.includes(name)),
 ];
 const HOW_TLS = "for TLS, add the parameter tls.ca=FILE with the CA certificate";
+/** Marks a TLS parameter that holds PEM text instead of a path. Base64url needs no escaping. */
+const INLINE = "base64:";
 
 type Options = { [name: string]: unknown };
 
@@ -130,11 +132,19 @@ function parseQuery(query: string): Options {
     if (text === "") throw badUrl(`has no value for the parameter "${name}"`);
     seen.add(name);
     const [option = "", member] = name.split(".");
-    const value = option === "tls" ? text : typed(text);
+    const value = option === "tls" ? decodePem(name, text) : typed(text);
     options[option] =
       member === undefined ? value : merge(options[option] ?? {}, { [member]: value });
   }
   return options;
+}
+
+/** Decodes PEM text that is in the URL itself. Anything else is returned unchanged. */
+function decodePem(name: string, text: string): string {
+  if (!text.startsWith(INLINE)) return text;
+  const pem = Buffer.from(text.slice(INLINE.length), "base64url").toString();
+  if (/-----END [A-Z ]+-----\s*$/.test(pem)) return pem;
+  throw badUrl(`has an incomplete value for the parameter "${name}": copy the whole URL`);
 }
 
 function checkParameter(name: string): void {
@@ -162,4 +172,10 @@ export function formatUrl(endpoints: readonly string[], tls?: ConnectOptions["tl
     return [`tls.${name}=${encodeURIComponent(path).replaceAll("%2F", "/")}`];
   });
   return `balsa://${endpoints.join(",")}${parameters.length > 0 ? "?" : ""}${parameters.join("&")}`;
+}
+
+/** Builds a URL that needs no file beside it. @param ca PEM text */
+export function formatAppUrl(endpoints: readonly string[], token: string, ca: string): string {
+  const inline = INLINE + Buffer.from(ca).toString("base64url");
+  return `balsa://:${token}@${endpoints.join(",")}?tls.ca=${inline}`;
 }

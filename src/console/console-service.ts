@@ -69,6 +69,16 @@ const SESSION = v.exactOptional(integer(1, Number.MAX_SAFE_INTEGER));
 const ROWS = integer(1, 10_000);
 /** The last moment that a Date can represent. */
 const TIME = integer(0, 8.64e15);
+const SEARCH = {
+  text: v.optional(STRING),
+  table: v.optional(STRING),
+  inDatabase: v.optional(STRING),
+  sinceMs: v.optional(TIME),
+  untilMs: v.optional(TIME),
+  parameters: v.optional(BOOLEAN),
+  before: v.optional(ID),
+};
+const WRITES_SHOWN = 50;
 const QUERY = { sql: STRING, consistency: v.optional(oneOf(CONSISTENCIES), "linearizable") };
 const SQL = { ...QUERY, maxRows: v.optional(ROWS, 1_000) };
 /**
@@ -204,6 +214,12 @@ function commonCalls(
       return { changed: await inSession(context, session, (db) => new Jobs(db)[action](id)) };
     },
     backups: ({ admin }) => backupsOf(admin),
+    "search-archive": async ({ admin, fields }) => {
+      const { inDatabase: database, ...query } = fields(SEARCH);
+      const page = await admin.searchArchive({ ...query, database, limit: WRITES_SHOWN });
+      const { writes, problems, continueBefore = null } = page;
+      return { writes: [...writes], problems: [...problems], continueBefore };
+    },
     "restore-command": async ({ admin, db, fields }) => ({
       command: await restoreCommand(admin, db.databaseName, fields({ atMs: TIME }).atMs),
     }),

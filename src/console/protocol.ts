@@ -88,6 +88,19 @@ export interface ConsoleCalls {
    * Requires the `admin` role.
    */
   "restore-command": { request: { atMs: number }; response: { command: string } };
+  /** Returns a page of `balsa archive search`, for all databases. Requires the `admin` role. */
+  "search-archive": {
+    request: {
+      text?: string | undefined;
+      table?: string | undefined;
+      inDatabase?: string | undefined;
+      sinceMs?: number | undefined;
+      untilMs?: number | undefined;
+      parameters?: boolean;
+      before?: number;
+    };
+    response: { writes: ConsoleWrite[]; problems: string[]; continueBefore: number | null };
+  };
 
   /** Only in `balsa cluster`; elsewhere the status is 404. Requires the `admin` role. */
   fault: { request: { node: number; action: FaultAction }; response: Playground };
@@ -430,6 +443,18 @@ export interface ConsoleJob {
 }
 
 // Backups
+
+/** See `ArchivedWrite` in cluster.proto. */
+export interface ConsoleWrite {
+  index: number;
+  timeMs: number;
+  database: string;
+  user: string;
+  sql: string;
+  parameters?: string | undefined;
+  changes?: number | undefined;
+  matches: number;
+}
 
 export type ConsoleBackups =
   /** No node was started with `--archive`. */

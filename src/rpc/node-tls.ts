@@ -99,7 +99,7 @@ export class NodeTls {
     const id = this.#id;
     const subject = `the certificate of node ${id}`;
     const copy = `copy node-${id}.pem and node-${id}.key over the node's files`;
-    const renew = `run balsa cert --renew, and ${copy}`;
+    const renew = `run balsa renew in the folder of balsa init; without one, run balsa cert --renew, and ${copy}`;
     const problems: Problem[] = [];
     if (timeFault !== null) {
       const fix = `check the node's clock; ${renew}`;

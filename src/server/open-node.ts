@@ -69,7 +69,7 @@ export interface RunningNode
   readonly engine: Pick<EngineSupervisor, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
   /** Null if no archive is configured. */
-  readonly archiver: Pick<Archiver, "state" | "archived" | "ranges"> | null;
+  readonly archiver: Pick<Archiver, "state" | "archived" | "ranges" | "search"> | null;
   /** Returns the HOST:PORT that this node uses to reach the given node, if it is known. */
   routeTo(id: NodeId): string | null;
   /** Called when the node halts after a fatal error. The process should then exit. */

@@ -105,6 +105,11 @@ export class TlsCredentials {
     return isSigned(certificate, [], certificatesIn(this.#pem.ca));
   }
 
+  /** The certificates of the trusted CAs, as PEM text. */
+  get authorities(): string {
+    return certificatesIn(this.#pem.ca).join("");
+  }
+
   /** The secure context for new connections. */
   get context(): SecureContext {
     return this.#context;

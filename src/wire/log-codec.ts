@@ -37,7 +37,8 @@ export function encodeCommand(command: Command): Buffer {
 }
 
 function versionOf({ untrusted, action }: Command): number {
-  const isMarked = untrusted ?? (action.kind === "catalog" && action.change?.untrusted);
+  const change = action.kind === "catalog" ? action.change : undefined;
+  const isMarked = untrusted ?? (change?.untrusted || change?.readOnly);
   const isChained = action.kind === "part" || partCountOf(action) > 0;
   return isMarked === true || isChained ? 7 : COMMAND_VERSION_BASE;
 }

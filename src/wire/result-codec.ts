@@ -407,6 +407,25 @@ export function lastValuesOf(result: Uint8Array): { rowid: Rowid | null; changes
   return { rowid, changes };
 }
 
+/** Returns the rows that the statements of an encoded BatchResult changed, if more than one. */
+export function bulkChangesOf(result: Uint8Array): number | undefined {
+  const reader = new MessageReader(result);
+  let changes = 0;
+  for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
+    if (tag !== BATCH_RESULT.results) {
+      reader.skip(tag);
+      continue;
+    }
+    const outer = reader.enter();
+    for (let field = reader.tag(); field !== 0; field = reader.tag()) {
+      if (field === STATEMENT_RESULT.changes) changes += Number(reader.int64());
+      else reader.skip(field);
+    }
+    reader.leave(outer);
+  }
+  return changes > 1 ? changes : undefined;
+}
+
 /** Separates the values of last_insert_rowid() from the rest of an encoded BatchResult. */
 export function splitRowids(result: Uint8Array): {
   /** The result without the rowids. */

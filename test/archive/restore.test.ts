@@ -89,7 +89,7 @@ describe("restore targets", () => {
     expect(await at(firstMs)).toMatchObject({ index: first, timeMs: firstMs });
     expect(await at(firstMs + 999)).toMatchObject({ index: first });
     expect(await at(firstMs + 1_000)).toMatchObject({ index: first + 1 });
-    await expect(at(firstMs + 3_000)).rejects.toThrow(/ends with entry 4 .* use --latest/);
+    await expect(at(firstMs + 3_000)).rejects.toThrow(/ends with entry 4 .* use --index 4/);
     await expect(at(firstMs - 86_400_000)).rejects.toThrow(
       /the archive begins later, with entry 1/,
     );

@@ -32,9 +32,11 @@ export class RunningCommand {
     argv: readonly string[],
     input: "pipe" | "ignore" = "ignore",
     { node, main } = { node: process.execPath, main: MAIN },
+    variables: NodeJS.ProcessEnv = {},
   ) {
     if (!existsSync(main)) throw new Error("dist/ is not built: npm run build");
-    this.child = spawn(node, [main, ...argv], { stdio: [input, "pipe", "pipe"] });
+    const env = { ...process.env, ...variables };
+    this.child = spawn(node, [main, ...argv], { stdio: [input, "pipe", "pipe"], env });
     this.child.stdout?.on("data", (chunk) => {
       this.out += chunk;
     });

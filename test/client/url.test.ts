@@ -2,7 +2,7 @@ import { inspect } from "node:util";
 import { expect, test } from "vitest";
 import { ClusterAdmin, type ConnectOptions, connect } from "../../src/client/index.ts";
 import { resolveConnectOptions } from "../../src/client/options.ts";
-import { formatUrl, toConnectOptions } from "../../src/client/url.ts";
+import { formatAppUrl, formatUrl, toConnectOptions } from "../../src/client/url.ts";
 import { createAuthority } from "../../src/tls/certificate.ts";
 import { createToken } from "../../src/tls/token.ts";
 
@@ -51,6 +51,13 @@ test("a formatted URL preserves special characters in file paths", () => {
     tls: { ca: "/a b/+&#%.pem", cert: "c", key: "k" },
   };
   expect(toConnectOptions(formatUrl(options.endpoints, options.tls))).toEqual(options);
+});
+
+test("a URL can contain the CA certificate, and is refused if that is cut short", () => {
+  const ca = "-----BEGIN CERTIFICATE-----\nab+/???>>>\n-----END CERTIFICATE-----\n";
+  const url = formatAppUrl(["a:1"], TOKEN, ca);
+  expect(toConnectOptions(url)).toEqual({ endpoints: ["a:1"], token: TOKEN, tls: { ca } });
+  expect(() => toConnectOptions(url.slice(0, -5))).toThrow("copy the whole URL");
 });
 
 test("explicit options override the URL unless they are undefined or empty", () => {

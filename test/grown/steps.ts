@@ -49,7 +49,7 @@ export const STEPS: Record<string, Step> = {
   restore: online(async (scene) => {
     const count = scene.load.acknowledged.length;
     await archive(scene);
-    await copy({ ...scene, count }, "restore", "main", "--latest", "--as", "copy");
+    await copy({ ...scene, count }, "rewind", "main", "--latest", "--as", "copy");
   }),
 };
 

@@ -334,6 +334,12 @@ describe("a change requested by an operator", () => {
     clock.advance(1);
   }
 
+  test("a node can be added before it starts, as a learner without a known disk", () => {
+    ask([{}], { beforeStart: true });
+    const added = { address: "h4:1", incarnation: null, awaitsVote: true };
+    expect(steps()).toEqual([{ kind: "addLearner", id: 4, record: added }]);
+  });
+
   test("C10: a new node is dialed, added once it responds, and reported as added when the change takes effect", () => {
     ask([{}]);
     expect(dialed.get(4)).toEqual(["h4:1"]);

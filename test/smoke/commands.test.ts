@@ -23,6 +23,7 @@ import {
   RunningCommand,
 } from "../cli/command.ts";
 import { balsa as inProcess } from "../cli/in-process.ts";
+import { InstalledCluster } from "../support/installed-cluster.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../support/rich-database.ts";
 
 let home = "";
@@ -165,7 +166,9 @@ describe("one cluster", () => {
     expect(await restoredRows("--index", `${before}`)).toEqual([1, 2]);
     expect(await restoredRows("--latest")).toEqual([]);
     const past = ["--archive", archive, "--index", `${before}`, "--as", "past"];
-    await succeeds("past: the database main as of entry", "database", "restore", "main", ...past);
+    await succeeds("past: the database main as of entry", "database", "rewind", "main", ...past);
+    await succeeds(/main .* 2 +DELETE FROM lost/, "archive", "search", "--table", "lost");
+    await succeeds(/INSERT INTO "lost"\("n"\) VALUES\(2\)/, "database", "rows", "past", "lost");
     await succeeds(/^n\n1\n2\n$/, "sql", "--database", "past", "SELECT n FROM lost");
     await succeeds("dropped database past\n", "database", "drop", "past", "--yes");
 
@@ -452,6 +455,40 @@ test("balsa shards adds a shard, moves a database there and back, and removes th
   expect((await balsa("shards", "resolve", "0", "use", "--url", a.url)).err).toContain(
     "no leftover copy",
   );
+});
+
+test("a cluster from balsa init starts, and the commands that maintain it work", async () => {
+  const site = await InstalledCluster.prepare();
+  onTestFinished(() => site.remove());
+  const succeeds = async (out: string, ...argv: string[]) =>
+    expect(await balsa(...argv)).toMatchObject({ code: 0, out: expect.stringContaining(out) });
+  const [first = "", second = "", third = ""] = [1, 2, 3].map((machine) => site.address(machine));
+  const context = ["--context", site.folder];
+  await succeeds(
+    "Keep a copy",
+    "init",
+    first,
+    "--archive",
+    `file://${site.archive}`,
+    "--dir",
+    site.folder,
+  );
+  await succeeds("start the node", "install", site.file(1), "--dir", site.dir(1));
+  site.start(1);
+  await succeeds(
+    "sudo balsa install",
+    "machine",
+    "add",
+    second,
+    ...context,
+    "--deadline-ms",
+    "60000",
+  );
+  await succeeds("Removed node 2", "machine", "replace", second, third, ...context);
+  await succeeds("Removed node 3", "machine", "remove", third, ...context);
+  await succeeds("sudo balsa install", "renew", ...context);
+  await site.kill(1);
+  await succeeds("restart your apps", "rebuild", first, ...context);
 });
 
 test("the tests in this file have run every command and subcommand", async () => {

@@ -16,10 +16,15 @@ import type { LocalStatus } from "../../ports/node-service.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
-import type { ArchiveRangesResponse } from "../../wire/generated/messages.ts";
-import { Archive } from "../archive.ts";
+import type {
+  ArchiveRangesResponse,
+  SearchArchiveRequest,
+  SearchArchiveResponse,
+} from "../../wire/generated/messages.ts";
+import { Archive, isClusterId } from "../archive.ts";
 import { readRanges } from "../coverage.ts";
 import { ArchiveKeyError } from "../encryption/archive-keys.ts";
+import { searchPage } from "../search.ts";
 import { ArchiveMonitor } from "./archive-monitor.ts";
 import { archiveProblems, forkMarkerText } from "./archive-problems.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -194,6 +199,21 @@ export class Archiver {
     } finally {
       this.#listing = null;
     }
+  }
+
+  /** Returns one page of matching writes. @throws BalsaError INVALID_ARGUMENT or UNAVAILABLE */
+  async search(request: SearchArchiveRequest): Promise<SearchArchiveResponse> {
+    const { store, status } = this.#parts;
+    const { clusterId = status().clusterId } = request;
+    if (clusterId === undefined) throw new BalsaError("UNAVAILABLE", NO_BASE);
+    if (!isClusterId(clusterId))
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        "a cluster's id has 32 digits; see balsa archive list",
+      );
+    return searchPage(new Archive(store, clusterId), request).catch((error) => {
+      throw new BalsaError("UNAVAILABLE", `the archive cannot be read: ${messageOf(error)}`);
+    });
   }
 
   #serveCalls(): void {

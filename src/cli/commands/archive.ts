@@ -32,9 +32,11 @@ import {
 } from "../chosen-archive.ts";
 import { archiveKeyOption, extensionOption } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
+import { contextOption } from "../saved-cluster.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatTable, right } from "../table.ts";
 import { defineDrill } from "./archive-drill.ts";
+import { defineSearch } from "./archive-search.ts";
 
 interface ArchiveOptions extends ClusterOption {
   readonly json?: boolean;
@@ -45,7 +47,7 @@ interface ArchiveOptions extends ClusterOption {
 type Url = string | undefined;
 
 export function define(archive: Command, output: Output, finish: Finish): void {
-  archive.description("show and check a continuous backup (balsa serve --archive)");
+  archive.description("show, search and check a continuous backup (balsa serve --archive)");
   const add = (
     name: string,
     description: string,
@@ -55,6 +57,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
       .command(name)
       .description(description)
       .argument("[url]", URL_TEXT)
+      .addOption(contextOption())
       .addOption(clusterOption())
       .addOption(archiveKeyOption())
       .action(async (url: Url, options) => finish(await run(url, options, output)));
@@ -65,6 +68,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
     "--json",
     json,
   );
+  defineSearch(archive.command("search"), output);
   defineDrill(archive.command("drill"), output, finish);
   add("verify", "read all objects and apply the log, to find exactly what can be restored", verify)
     .option("--scratch <dir>", "directory with space for one copy of the database", tmpdir())

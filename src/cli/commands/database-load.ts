@@ -1,58 +1,39 @@
 /**
  * Loads one database into a running cluster: from a file for `balsa database import`, from the
- * archive for `restore`, or from another database for `create --from`.
+ * archive for `rewind`, or from another database for `create --from`.
  */
 
 import { statSync } from "node:fs";
 import { mkdtemp, open, readdir, rename, rm } from "node:fs/promises";
 import { hostname, tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
-import { type Command, Option } from "commander";
-import { type AcceptedRisks, requireIntact } from "../../archive/restore.ts";
+import type { Command } from "commander";
 import { Databases } from "../../client/databases.ts";
 import type { FileSink, LoadTarget } from "../../client/load-database.ts";
 import { requestAutoVacuum, vacuumInto } from "../../engine/shared/content/whole-file.ts";
-import { extractDatabase } from "../../engine/shared/copies/export-database.ts";
 import { copySeed } from "../../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
-import { Catalog, catalogPath } from "../../engine/shared/tables/catalog.ts";
-import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
-import { checkDatabaseName, MAIN } from "../../model/databases.ts";
+import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
-import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
-import { type ConnectionOptions, withAdmin, withDatabases } from "../connection-options.ts";
+import { type ConnectionOptions, withDatabases } from "../connection-options.ts";
 import { requireLocalSpace } from "../files.ts";
-import { archiveKeyOption, extensionOption } from "../options.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
+import { extensionOption } from "../options.ts";
+import type { Output } from "../result.ts";
 import { checkImport } from "../seed-directories.ts";
 import { withInterrupt } from "../shutdown.ts";
-import {
-  acceptForkOption,
-  otherEngineOption,
-  reportRestore,
-  restoreFiles,
-  type TargetOptions,
-  targetOf,
-  targetOptions,
-} from "./restore.ts";
 
-interface LoadOptions extends ConnectionOptions {
+export interface LoadOptions extends ConnectionOptions {
   readonly extension?: readonly ExtensionOptions[];
   readonly replace?: boolean;
   readonly yes?: boolean;
 }
 
-interface RestoreOptions extends LoadOptions, TargetOptions, ClusterOption, AcceptedRisks {
-  readonly archive?: string;
-  readonly as?: string;
-}
-
 const PART_BYTES = 256 * 1024;
 const ALL_OR_NOTHING = "the database has either all of the file or none of it";
-const ELSEWHERE = "free up space, or set TMPDIR to a directory on a larger disk";
+export const ELSEWHERE = "free up space, or set TMPDIR to a directory on a larger disk";
 
 export function fork(
   name: string,
@@ -80,85 +61,6 @@ export function defineImport(command: Command, output: Output): void {
     .option("--yes", "do not ask")
     .addOption(extensionOption())
     .action((name, file, options) => importFile(name, file, options, output));
-}
-
-export function defineRestore(command: Command, output: Output): void {
-  targetOptions(command.argument("<name>", "database to restore"))
-    .option("--as <name>", "create a new database with this name")
-    .addOption(
-      new Option("--replace", "replace the database's content instead, after asking").conflicts(
-        "as",
-      ),
-    )
-    .option("--yes", "do not ask")
-    .addOption(
-      new Option(
-        "--archive <url>",
-        "the archive; by default, the one that the cluster writes to",
-      ).env("BALSA_ARCHIVE"),
-    )
-    .addOption(clusterOption())
-    .addOption(archiveKeyOption())
-    .addOption(extensionOption())
-    .addOption(otherEngineOption())
-    .addOption(acceptForkOption())
-    .action((name, options) => restore(name, options, output));
-}
-
-async function restore(name: string, options: RestoreOptions, output: Output): Promise<void> {
-  const target = targetOf(options);
-  const { as: to = name, replace = false } = options;
-  for (const one of [name, to]) checkDatabaseName(one);
-  if (options.as === undefined && !replace)
-    throw new CliError(EXIT.usage, "specify either --as NAME for a new database, or --replace");
-  if (replace && options.yes !== true)
-    await confirm(`this discards all later writes to the database ${name}`, name, output);
-  const cluster =
-    options.cluster ?? (await withAdmin(options, (admin) => admin.leader())).clusterId;
-  const url = options.archive ?? (await archiveOfCluster(options, output));
-  const archive = await chooseArchive(url, { ...options, cluster });
-  const extensions = readExtensions(options.extension ?? []).map(learnNames);
-  let [identity, isUntrusted]: [string | undefined, boolean] = [undefined, false];
-  const into = {
-    name: to,
-    replace,
-    from: name,
-    identity: () => identity,
-    wasUntrusted: () => isUntrusted,
-  };
-  const restored = await load(into, options, output, async (path, signal, sink) => {
-    const beforeFetch = async (sizes: ReadonlyMap<string, number>) => {
-      const total = [...sizes.values()].reduce((sum, bytes) => sum + bytes, 0);
-      await requireLocalSpace(dirname(path), total, ELSEWHERE);
-      await sink.expect(sizes.get(name) ?? 0);
-    };
-    const task = { ...options, archive, target, extensions, database: name, beforeFetch };
-    const result = await withFileWorker({ dir: dirname(path), extensions, signal }, (worker) =>
-      restoreFiles({ ...task, worker }, path, output, signal),
-    );
-    requireIntact(result);
-    withDatabaseFile(catalogPath(path), {}, (file) => {
-      const catalog = new Catalog(file);
-      [identity, isUntrusted] = [
-        catalog.identityOf(name),
-        catalog.limits.stored(name).untrusted === true,
-      ];
-    });
-    extractDatabase(path, name);
-    return result;
-  });
-  reportRestore(`${to}: the database ${name}`, restored, {}, output);
-}
-
-/** Returns the URL of the leader's archive. @throws CliError if it has none */
-function archiveOfCluster(options: ConnectionOptions, output: Output): Promise<string> {
-  return withAdmin(options, async (admin) => {
-    const { id, archive } = await admin.leader();
-    if (archive === undefined)
-      throw new CliError(EXIT.usage, "the cluster has no archive: specify one with --archive URL");
-    output.err(`using the archive of node ${id}; --archive URL selects another location\n`);
-    return (await admin.archiveRanges(id)).url;
-  });
 }
 
 /** Creates or replaces a database from an SQLite file, after the checks of `balsa import`. */
@@ -200,7 +102,7 @@ async function importFile(
  * Calls `write` to make a temporary file, and uploads it. A wrong name is reported before `write`
  * is called.
  */
-function load<T>(
+export function load<T>(
   target: LoadTarget,
   options: LoadOptions,
   output: Output,

@@ -1,4 +1,4 @@
-/** `balsa database`: creates, lists, drops and restores the named databases of a cluster. */
+/** `balsa database`: creates, lists, drops and rewinds the named databases of a cluster. */
 
 import type { Command } from "commander";
 import { Databases } from "../../client/databases.ts";
@@ -13,9 +13,11 @@ import {
 } from "../connection-options.ts";
 import { DAY_MS } from "../options.ts";
 import type { Output } from "../result.ts";
+import { dumpSelected } from "../shell/dump.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
-import { defineImport, defineRestore, fork } from "./database-load.ts";
+import { defineImport, fork } from "./database-load.ts";
+import { defineRewind } from "./database-rewind.ts";
 import { defineToken } from "./database-token.ts";
 
 interface CreateOptions extends ConnectionOptions {
@@ -35,7 +37,7 @@ interface DropOptions extends ConnectionOptions {
 
 export function define(databases: Command, output: Output): void {
   databases.description(
-    "create, import, list, limit, drop, repair and restore named databases (docs/guides/databases.md)",
+    "create, import, list, limit, drop, repair and rewind named databases (docs/guides/databases.md)",
   );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
@@ -72,7 +74,14 @@ export function define(databases: Command, output: Output): void {
         `database ${name} is in service on the leader; other nodes repair their copies from there\n`,
       );
     });
-  defineRestore(add("restore", "restore one database to a point in time from the archive"), output);
+  defineRewind(add("rewind", "get an earlier state of a database from the archive"), output);
+  add("rows", "print rows as INSERT statements, to copy them with balsa shell")
+    .argument("<name>", "database to read, such as a rewound copy")
+    .argument("<table>", "table to read")
+    .option("--where <condition>", "only the rows for which this SQL expression is true", "1")
+    .action((name, table, options) =>
+      withDatabases(options, (db) => dumpSelected(db.database(name), output, table, options.where)),
+    );
   defineLimit(add("limit", "show or change the limits of a database, or their defaults"), output);
   defineToken(databases, output);
 }

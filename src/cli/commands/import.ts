@@ -6,10 +6,10 @@ import type { Command } from "commander";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { MAIN_ID } from "../../model/databases.ts";
-import type { ExtensionOptions } from "../../model/extension.ts";
+import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { extensionOption, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { checkImport, requireEmpty, seedDirectories } from "../seed-directories.ts";
+import { checkImport, requireEmpty, type Seed, seedDirectories } from "../seed-directories.ts";
 
 interface ImportOptions {
   /** Data directories by node id. */
@@ -46,10 +46,19 @@ async function importFile(
   if (!existsSync(file)) throw new CliError(EXIT.failed, `the file ${file} does not exist`);
   requireEmpty(places);
   const path = resolve(file);
-  const check = (copy: string) => checkImport(path, copy, extensions, output);
-  const seed = { databases: [{ id: MAIN_ID, file: path, settings: null }], ...BEGIN, check };
+  const seed = fileSeed(path, extensions, output);
   const digest = await seedDirectories(places, async () => seed, output);
   for (const [id, dir] of places)
     output.out(`${dir}: node ${id} will start with the contents of ${file}\n`);
   output.out(`SHA-256 ${digest}\n`);
+}
+
+/** Returns the seed of a cluster whose only database is this file. */
+export function fileSeed(
+  file: string,
+  extensions: readonly KnownExtension[],
+  output: Output,
+): Seed {
+  const check = (copy: string) => checkImport(file, copy, extensions, output);
+  return { databases: [{ id: MAIN_ID, file, settings: null }], ...BEGIN, check };
 }

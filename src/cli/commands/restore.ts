@@ -35,6 +35,7 @@ import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_SETTINGS } from "../../model/settings.ts";
 import { invariant } from "../../std/invariant.ts";
+import { sleep } from "../../std/timers.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
 import {
@@ -46,10 +47,12 @@ import {
   parseTime,
 } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import { contextOption } from "../saved-cluster.ts";
 import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt } from "../shutdown.ts";
 
 export interface TargetOptions {
+  readonly before?: number;
   readonly at?: number;
   readonly index?: number;
   readonly latest?: boolean;
@@ -73,6 +76,11 @@ interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
  * newer.
  */
 const INDEXES_SKIPPED = 1_000_000_000;
+/** The nodes upload every ten seconds by default. */
+const UPLOAD_WAIT_MS = 15_000;
+const POLL_MS = 500;
+/** An older target is beyond the archive because the cluster has stopped, or is idle. */
+const RECENT_MS = 3_600_000;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -94,6 +102,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
       (name: string, earlier: string[] = []) => [...earlier, name],
     )
     .option("--plan", "only show what would be read")
+    .addOption(contextOption())
     .addOption(clusterOption())
     .addOption(archiveKeyOption())
     .addOption(extensionOption())
@@ -114,6 +123,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
 /** Adds the options that `targetOf` reads. */
 export function targetOptions(command: Command): Command {
   return command
+    .option(
+      "--before <n>",
+      "everything before this write of balsa archive search",
+      parseInteger(2, Number.MAX_SAFE_INTEGER),
+    )
     .option(
       "--at <time>",
       "everything committed up to this time, such as 2026-12-18T14:05:00Z",
@@ -151,16 +165,46 @@ function withVariable(
 }
 
 /** Returns the point to restore to. @throws CliError unless exactly one was given */
-export function targetOf({ at, index, latest }: TargetOptions): RestoreTarget {
-  const given = [at, index, latest].filter((one) => one !== undefined);
+export function targetOf({ before, at, index, latest }: TargetOptions): RestoreTarget {
+  const given = [before, at, index, latest].filter((one) => one !== undefined);
   if (given.length !== 1) {
     throw new CliError(
       EXIT.usage,
-      "specify the point to restore to: --at TIME, --index N or --latest",
+      "specify the point to restore to: --before N, --at TIME, --index N or --latest",
     );
   }
+  if (before !== undefined) return { kind: "index", index: before - 1 };
   if (at !== undefined) return { kind: "time", timeMs: at };
   return index === undefined ? { kind: "latest" } : { kind: "index", index };
+}
+
+/**
+ * Waits briefly if the target is beyond the archive, because the nodes upload only every few
+ * seconds. Any error is left for the restore to report.
+ *
+ * @param completeAtMs a time up to which the archive is known to have all writes
+ */
+export async function waitForTarget(
+  archive: Archive,
+  target: RestoreTarget,
+  output: Output,
+  completeAtMs: number | null = null,
+): Promise<RestoreTarget> {
+  if (target.kind === "latest") return target;
+  const ageMs = target.kind === "time" ? Date.now() - target.timeMs : 0;
+  const mayArrive = completeAtMs === null && ageMs >= 0 && ageMs < RECENT_MS;
+  for (const endMs = performance.now() + UPLOAD_WAIT_MS; ; await sleep(POLL_MS)) {
+    const end: string | undefined = await planRestore(archive, target).then(
+      () => undefined,
+      (error) => error.facts?.archiveEnd,
+    );
+    if (end === undefined) return target;
+    // The cluster was idle between its last entry and the target.
+    if (target.kind === "time" && target.timeMs <= (completeAtMs ?? 0))
+      return { kind: "index", index: Number(end) };
+    if (!mayArrive || performance.now() > endMs) return target;
+    output.progress({ step: "waiting for the archive" });
+  }
 }
 
 async function restore(
@@ -169,11 +213,12 @@ async function restore(
   options: RestoreOptions,
   output: Output,
 ): Promise<ExitCode> {
-  const target = targetOf(options);
+  const wanted = targetOf(options);
   const { node: places, extension = [] } = options;
   if (places !== undefined) requireEmpty(places);
   const archive = await chooseArchive(url, options);
   const extensions = readExtensions(extension).map(learnNames);
+  const target = await waitForTarget(archive, wanted, output);
   if (options.plan === true) {
     return showPlan(await planRestore(archive, target).catch(failLocally), options, output);
   }

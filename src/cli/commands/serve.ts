@@ -49,7 +49,7 @@ import {
   PROGRAM,
 } from "../result.ts";
 import { onInputEnd, onStopSignals } from "../shutdown.ts";
-import { prepareDirectory } from "../start-checks.ts";
+import { prepareDirectory, storedIdentity } from "../start-checks.ts";
 
 type IntegerOption = readonly [what: string, byDefault: number, min: number, max: number];
 type Tuning = { readonly [name in keyof NodeOptions]?: IntegerOption };
@@ -127,6 +127,7 @@ interface ServeOptions
   /** Not required with `join`. */
   readonly peers?: ReadonlyMap<number, string>;
   readonly join?: boolean;
+  readonly requireSeed?: boolean;
   readonly advertise?: string;
   readonly insecure?: boolean;
   readonly allowedHosts?: readonly string[];
@@ -158,6 +159,10 @@ export function define(command: Command, output: Output, finish: Finish): void {
   const peers = "all initial members of a new cluster: 1=HOST:PORT,2=HOST:PORT,…";
   add("--peers <list>", peers, "BALSA_PEERS", parsePeers);
   command.option("--join", "instead of --peers: wait for balsa member add");
+  command.option(
+    "--require-seed",
+    "form a new cluster only from a directory that import or restore has filled, and otherwise join the --peers (env: BALSA_REQUIRE_SEED=1)",
+  );
   const advertise =
     "address for clients and other nodes (default: --listen, or this node's entry in --peers)";
   add("--advertise <host:port>", advertise, "BALSA_ADVERTISE", parseHostPort);
@@ -356,11 +361,12 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     "procedures",
     "watchProcedures",
   ];
+  const requiresSeed = options.requireSeed ?? isEnvTrue("BALSA_REQUIRE_SEED");
   return {
     id: options.id,
     dir: options.dir,
     peers: options.peers ?? new Map(),
-    join: options.join === true,
+    join: options.join === true || (requiresSeed && !storedIdentity(options.dir)?.seed),
     readLease: options.readLease !== "off",
     extensions: readExtensions(options.extension ?? []),
     limits: pick(Object.keys(LIMITS), limitOption),

@@ -41,8 +41,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
 
 async function showStatus(options: StatusOptions, output: Output, command: Command) {
   const found = await withDatabase(options, (db) => db.status());
-  const isDefault = command.getOptionValueSource("endpoints") === "default";
-  const status = isDefault ? withoutUnusedPorts(found) : found;
+  const isGuess = /^(default|config)$/.test(`${command.getOptionValueSource("endpoints")}`);
+  const status = isGuess ? withoutUnusedPorts(found) : found;
   const isAnswered = status.nodes.some((node) => node.status !== null);
   output.out(options.json === true ? formatJson(status) : formatNodes(status.nodes));
   if (isAnswered && options.json !== true) {
@@ -56,8 +56,8 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
 }
 
 /**
- * Drops unreachable default endpoints that do not belong to a member, since the defaults are only a
- * guess.
+ * Drops unreachable endpoints that do not belong to a member, since the defaults are only a guess,
+ * and a saved cluster may have changed.
  */
 function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
   const members = cluster.nodes.flatMap(({ status }) => status?.members ?? []);
@@ -81,7 +81,7 @@ function reportNoAnswer(
   for (const { message } of refusals) output.error(message);
   const tlsHint =
     options.tlsCa === undefined
-      ? "\nOn a node's machine, load its environment first: set -a; . /etc/balsa/node.env"
+      ? "\nOn a machine from balsa install, use sudo and add --context /etc/balsa"
       : undefined;
   const hint = refusals.length > 0 ? tlsHint : startHint(command);
   output.error(

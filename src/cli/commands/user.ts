@@ -2,7 +2,9 @@
 
 import { type Command, Option } from "commander";
 import type { Role, UserStatus } from "../../client/index.ts";
+import { formatAppUrl } from "../../client/url.ts";
 import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
+import { TlsCredentials } from "../../tls/credentials.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -11,6 +13,7 @@ import { formatTable } from "../table.ts";
 interface TokenOptions extends ConnectionOptions {
   readonly days?: number;
   readonly remove?: string;
+  readonly printUrl?: boolean;
 }
 
 const HELP = `
@@ -26,8 +29,14 @@ export function define(user: Command, output: Output): void {
   add("add", "add a user, or change an existing user's role")
     .argument("<name>", "letters, digits, dots, dashes and underscores")
     .addOption(new Option("--role <role>", "what the user may do").choices(ROLES).default("write"))
-    .action(async (name: string, options: ConnectionOptions & { readonly role: Role }) => {
+    .addOption(printUrlOption())
+    .action(async (name: string, options: TokenOptions & { readonly role: Role }) => {
+      if (options.printUrl === true) readAuthority(options);
       await withAdmin(options, (admin) => admin.addUser(name, options.role));
+      if (options.printUrl === true) {
+        output.err(`user ${name} has the role ${options.role}\n`);
+        return createToken(name, options, output);
+      }
       output.out(`user ${name} has the role ${options.role}\n`);
       output.err(`create a token with: balsa user token ${name}\n`);
     });
@@ -44,6 +53,7 @@ export function define(user: Command, output: Output): void {
   add("token", "create an API token and print it once, or remove a token")
     .argument("<name>", "the user")
     .option("--days <n>", "days until the token expires (default: never)", parseInteger(1, 36_500))
+    .addOption(printUrlOption().conflicts("remove"))
     .option("--remove <id>", "remove this token; balsa user list shows its id")
     .action(async (name: string, options: TokenOptions) => {
       if (options.remove === undefined) await createToken(name, options, output);
@@ -59,7 +69,26 @@ export function define(user: Command, output: Output): void {
 
 async function createToken(name: string, options: TokenOptions, output: Output): Promise<void> {
   const expires = expiryAfter(options.days);
-  printToken(await withAdmin(options, (admin) => admin.addToken(name, expires)), output);
+  if (options.printUrl !== true)
+    return printToken(await withAdmin(options, (admin) => admin.addToken(name, expires)), output);
+  const ca = readAuthority(options);
+  const url = await withAdmin(options, async (admin) => {
+    const endpoints = (await admin.leader()).members.flatMap(({ address }) => address ?? []);
+    return formatAppUrl(endpoints, await admin.addToken(name, expires), ca);
+  });
+  output.out(`${url}\n`);
+  output.err("keep it secret: it contains a token, and cannot be shown again\n");
+}
+
+function printUrlOption(): Option {
+  const text = "print an app's connection URL, with a new token and the CA certificate";
+  return new Option("--print-url", text);
+}
+
+/** Returns only the certificates of `--tls-ca`, in case its file also has a key. */
+function readAuthority({ tlsCa }: ConnectionOptions): string {
+  if (tlsCa !== undefined) return new TlsCredentials({ ca: tlsCa }).authorities;
+  throw new CliError(EXIT.usage, "--print-url needs a cluster with TLS: use --context or --tls-ca");
 }
 
 export function expiryAfter(days: number | undefined): Date | undefined {

@@ -29,11 +29,34 @@ const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"
  * Prints the database as SQL, or just the table named by `only`.
  * @throws CliError for virtual tables, or if the dump takes too long
  */
-export async function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
+export function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
+  return inSnapshot(db, (tx) => dump(tx, output, only ?? null));
+}
+
+/**
+ * Prints some rows of a table as a transaction of inserts. They name their columns, so they also
+ * fit a table that has gained some.
+ */
+export function dumpSelected(
+  db: Database,
+  output: Output,
+  table: string,
+  where: string,
+): Promise<void> {
+  return inSnapshot(db, async (tx) => {
+    await readSchema(tx, table);
+    // A dump that fails has no COMMIT, so it is not mistaken for a complete one.
+    output.out("BEGIN TRANSACTION;\n");
+    await dumpRows(tx, table, output, where);
+    output.out("COMMIT;\n");
+  });
+}
+
+async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void>): Promise<void> {
   // Printing a page can take long, and a dump blocks nobody, so only the nodes' limits apply.
   const options = { readOnly: true, idleMs: DAY_MS, totalMs: DAY_MS };
   try {
-    await db.transaction((tx) => dump(tx, output, only ?? null), options);
+    await db.transaction(print, options);
   } catch (error) {
     if (!(error instanceof BalsaError && TOO_SLOW.includes(error.code))) throw error;
     const advice = "Use balsa export, which copies databases of any size";
@@ -112,7 +135,12 @@ function literalOf(value: Buffer | string): string {
     : `CAST(X'${value.toString("hex")}' AS TEXT)`;
 }
 
-async function dumpRows(tx: Transaction, table: string, output: Output): Promise<void> {
+async function dumpRows(
+  tx: Transaction,
+  table: string,
+  output: Output,
+  where?: string,
+): Promise<void> {
   const columns = await tx
     .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
     .all(table);
@@ -127,13 +155,14 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
     .map(quoteName)
     .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
   const key = await rowidOf(tx, table, names);
-  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)}`;
+  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)} WHERE (${where ?? 1}\n)`;
+  const into = quoteName(table) + (where === undefined ? "" : `(${names.map(quoteName)})`);
   const order = key === null ? "" : `ORDER BY ${key}`;
   let last: Value = null;
   let size = PAGE_ROWS;
   for (let count = 0; ; ) {
     // OFFSET rescans all earlier rows, so use it only for tables without a rowid.
-    const [after, offset]: [string, Value] = last === null ? ["", count] : [`WHERE ${key} > ?2`, 0];
+    const [after, offset]: [string, Value] = last === null ? ["", count] : [`AND ${key} > ?2`, 0];
     const text = `${select} ${after} ${order} LIMIT ${size} OFFSET ?1`;
     const page = tx.prepare(text).raw();
     let rows: PageRow[];
@@ -146,7 +175,7 @@ async function dumpRows(tx: Transaction, table: string, output: Output): Promise
       continue;
     }
     const insert = ([, ...row]: PageRow) =>
-      `INSERT INTO ${quoteName(table)} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
+      `INSERT INTO ${into} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
     output.out(rows.map(insert).join(""));
     last = rows.at(-1)?.[0] ?? null;
     count += rows.length;

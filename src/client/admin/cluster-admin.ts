@@ -27,6 +27,8 @@ import type {
   CheckResultResponse,
   MemberStatus,
   MemberStep,
+  SearchArchiveRequest,
+  SearchArchiveResponse,
   SlowStatement,
   UserToken,
 } from "../../wire/generated/messages.ts";
@@ -62,6 +64,11 @@ export interface MemberChange {
    * If set, the change is rejected unless the cluster's `configurationIndex` still has this value.
    */
   readonly expected?: number | undefined;
+  /**
+   * Adds nodes without waiting for them to respond. Each joins once it is started with an empty
+   * directory and with the members in `--peers`. Default false.
+   */
+  readonly beforeStart?: boolean | undefined;
 }
 
 const STEP_KINDS = MEMBER_STEP_KIND_VALUES.filter((kind) => kind !== null);
@@ -204,7 +211,7 @@ export class ClusterAdmin {
    * @example
    * await admin.changeMembers({ steps: [{ kind: "add", id: 4, address: "db-4:4001" }] });
    */
-  async changeMembers({ steps, expected }: MemberChange): Promise<number> {
+  async changeMembers({ steps, expected, beforeStart }: MemberChange): Promise<number> {
     const wire: MemberStep[] = steps.map(({ kind, id, address = "", learner = false }) => {
       if (!STEP_KINDS.includes(kind)) {
         const message = `unknown step kind "${kind}": use one of ${STEP_KINDS.join(", ")}`;
@@ -212,8 +219,8 @@ export class ClusterAdmin {
       }
       return { kind, id, address, learner };
     });
-    const request = { steps: wire, expected };
-    const added = wire.filter(({ kind }) => kind === "add");
+    const request = { steps: wire, expected, beforeStart };
+    const added = wire.filter(({ kind }) => kind === "add" && beforeStart !== true);
     const removed = wire.filter(({ kind }) => kind === "remove").map(({ id }) => id);
     const leader = added.length + removed.length === 0 ? null : await this.leader();
     const ids = leader?.members.map(({ id }) => id) ?? [];
@@ -478,6 +485,50 @@ export class ClusterAdmin {
    */
   async archiveRanges(id: number): Promise<ArchiveRangesResponse> {
     return this.#call(await this.#routeTo(id), CLUSTER_METHODS.archiveRanges, {}, this.#deadlineMs);
+  }
+
+  /**
+   * Waits until the archive can restore a database with every write so far.
+   * @internal
+   */
+  async flushArchive(database?: string): Promise<void> {
+    const { commitIndex: index } = await this.leader();
+    await this.#ask(CLUSTER_METHODS.archive, { index, database });
+  }
+
+  /**
+   * Returns one page of `balsa archive search`. The first page covers the latest writes too.
+   * @internal
+   */
+  async searchArchive(request: SearchArchiveRequest): Promise<SearchArchiveResponse> {
+    const { nodes, leader } = await this.status();
+    const problems: string[] = [];
+    const archiving = nodes.flatMap(({ status }) => (status?.archive === undefined ? [] : status));
+    if (request.before === undefined && archiving.length > 0) {
+      const flushed = leader === null ? Promise.reject(noLeader(nodes)) : this.flushArchive();
+      await flushed.catch((error) =>
+        problems.push(`the latest writes may be missing: ${error.message}`),
+      );
+    }
+    // A search takes time that the leader needs for writes.
+    const candidates = archiving.length > 0 ? archiving : [await this.leader()];
+    candidates.sort(
+      (one, other) => Number(one.id === leader?.id) - Number(other.id === leader?.id),
+    );
+    for (let at = 0; ; at += 1) {
+      const route = routeTo(nodes, candidates[at] as NodeStatus);
+      try {
+        const page = await this.#call(
+          route,
+          CLUSTER_METHODS.searchArchive,
+          request,
+          this.#deadlineMs,
+        );
+        return { ...page, problems: [...problems, ...page.problems] };
+      } catch (error) {
+        if (Object(error).code !== "UNAVAILABLE" || at + 1 === candidates.length) throw error;
+      }
+    }
   }
 
   /**

@@ -402,7 +402,8 @@ export class Membership {
     if (denial !== null) return this.#resolve(pending, denial);
     for (const { kind, id } of call.steps) {
       const view = kind === "add" ? peers.view(id) : null;
-      if (kind === "add" && view === null) return;
+      // A node that starts later is admitted like a learner that has lost its disk.
+      if (kind === "add" && view === null && call.beforeStart !== true) return;
       if (view === null || this.#isOutside(view)) continue;
       const own = this.#parts.identity().clusterId;
       if (view.clusterId === own && view.phase === "formed") continue;

@@ -85,6 +85,7 @@ const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.slowStatements.path,
   CLUSTER_METHODS.activity.path,
   CLUSTER_METHODS.cancelActivity.path,
+  CLUSTER_METHODS.searchArchive.path,
 ]);
 
 export interface Caller extends Sender {

@@ -19,6 +19,8 @@ import type {
   ArchiveRangesResponse,
   ChangeMembersRequest,
   Problem,
+  SearchArchiveRequest,
+  SearchArchiveResponse,
   UsersResponse,
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
@@ -48,6 +50,7 @@ export interface ServedArchiver {
   archived(index: number, timeoutMs: number, database?: string): Promise<void>;
   /** Lists the archive, and returns the periods that can be restored. */
   ranges(): Promise<ArchiveRangesResponse>;
+  search(request: SearchArchiveRequest): Promise<SearchArchiveResponse>;
 }
 
 export interface ClusterServiceParts {
@@ -119,21 +122,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     cancelActivity: unary(CLUSTER_METHODS.cancelActivity, ({ id }, call, { done }) => {
       done(cancelActivity(node, id, access.callerOf(call), access.audit));
     }),
-    archive: unary(CLUSTER_METHODS.archive, (request, call, { done, failed }) => {
-      if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
-      const { index, timeoutMs, database = MAIN } = withTimeout(request, call);
-      const own = access.callerOf(call).database;
-      // Every error describes the archive's problems.
-      const isHidden = own !== undefined;
-      archiver.archived(index, timeoutMs, own ?? checkDatabaseName(database)).then(
-        () => done({}),
-        (why) => failed(isHidden ? withoutDetails(asFailure(why)) : why),
-      );
-    }),
-    archiveRanges: unary(CLUSTER_METHODS.archiveRanges, (_request, _call, { done, failed }) => {
-      if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
-      archiver.ranges().then(done, failed);
-    }),
+    ...archiveCalls(parts),
     vacuum: (_call: UnaryCall, callback: UnaryCallback) => {
       node.vacuum({
         done: (before, after, skipped) =>
@@ -144,6 +133,34 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     transferLeadership: unary(CLUSTER_METHODS.transferLeadership, (request, call, sink) => {
       const done = (leader: number) => sink.done({ leader });
       node.transferLeadership(withTimeout(request, call), { done, failed: sink.failed });
+    }),
+  };
+}
+
+/** The calls about the continuous backup. */
+function archiveCalls({ archiver, access }: ClusterServiceParts): UntypedServiceImplementation {
+  const served = () => {
+    if (archiver === null) throw new BalsaError("REFUSED", NO_ARCHIVE);
+    return archiver;
+  };
+  return {
+    archive: unary(CLUSTER_METHODS.archive, (request, call, { done, failed }) => {
+      const { index, timeoutMs, database = MAIN } = withTimeout(request, call);
+      const tenant = access.callerOf(call).database;
+      // Every error describes the archive's problems.
+      const isHidden = tenant !== undefined;
+      served()
+        .archived(index, timeoutMs, tenant ?? checkDatabaseName(database))
+        .then(
+          () => done({}),
+          (why) => failed(isHidden ? withoutDetails(asFailure(why)) : why),
+        );
+    }),
+    archiveRanges: unary(CLUSTER_METHODS.archiveRanges, (_request, _call, { done, failed }) => {
+      served().ranges().then(done, failed);
+    }),
+    searchArchive: unary(CLUSTER_METHODS.searchArchive, (request, _call, { done, failed }) => {
+      served().search(request).then(done, failed);
     }),
   };
 }

@@ -109,7 +109,8 @@ export class AllDatabases {
   }
 
   #report(error: unknown, database: string | null): void {
-    if (codeOf(error) === "NO_SUCH_DATABASE") return;
+    // A loop keeps trying a read-only database, such as a rewound copy, until it is enabled.
+    if (codeOf(error) === "NO_SUCH_DATABASE" || Object(error).facts?.limit === "readOnly") return;
     if (this.#stop.signal.aborted && /^(CANCELLED|CLOSED)$/.test(codeOf(error))) return;
     const isAboutJob = Object(error).facts?.job !== undefined;
     if (isOutage(error) && !isAboutJob) {

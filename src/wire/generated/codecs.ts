@@ -942,6 +942,8 @@ function ChangeMembersRequest$encode(m,w,q){
     w.uint32(16).uint64(m.expected)
   if(m.timeoutMs)
     w.uint32(24).uint32(m.timeoutMs)
+  if(m.beforeStart!==undefined)
+    w.uint32(32).bool(m.beforeStart)
   return w
 }
 function ChangeMembersRequest$decode(r,l,e,n){
@@ -958,7 +960,7 @@ function ChangeMembersRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={steps:[],expected:undefined,timeoutMs:0}
+  m={steps:[],expected:undefined,timeoutMs:0,beforeStart:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -974,6 +976,10 @@ function ChangeMembersRequest$decode(r,l,e,n){
       }
       case 24:{
         m.timeoutMs=r.uint32()
+        break
+      }
+      case 32:{
+        m.beforeStart=r.bool()
         break
       }
       default:
@@ -1925,6 +1931,248 @@ function ArchiveRangesResponse$decode(r,l,e,n){
         if(!(m.problems&&m.problems.length))
           m.problems=[]
         m.problems.push(r.string())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SearchArchiveRequestCodec: Codec<messages.SearchArchiveRequest> = new Codec(SearchArchiveRequest$encode, SearchArchiveRequest$decode);
+function SearchArchiveRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.text!==undefined)
+    w.uint32(10).string(m.text)
+  if(m.table!==undefined)
+    w.uint32(18).string(m.table)
+  if(m.database!==undefined)
+    w.uint32(26).string(m.database)
+  if(m.sinceMs!==undefined)
+    w.uint32(32).uint64(m.sinceMs)
+  if(m.untilMs!==undefined)
+    w.uint32(40).uint64(m.untilMs)
+  if(m.before!==undefined)
+    w.uint32(48).uint64(m.before)
+  if(m.parameters!==undefined)
+    w.uint32(56).bool(m.parameters)
+  if(m.limit)
+    w.uint32(64).uint32(m.limit)
+  if(m.clusterId!==undefined)
+    w.uint32(74).string(m.clusterId)
+  return w
+}
+function SearchArchiveRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={text:undefined,table:undefined,database:undefined,sinceMs:undefined,untilMs:undefined,before:undefined,parameters:undefined,limit:0,clusterId:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.text=r.string()
+        break
+      }
+      case 18:{
+        m.table=r.string()
+        break
+      }
+      case 26:{
+        m.database=r.string()
+        break
+      }
+      case 32:{
+        m.sinceMs=r.uint64()
+        break
+      }
+      case 40:{
+        m.untilMs=r.uint64()
+        break
+      }
+      case 48:{
+        m.before=r.uint64()
+        break
+      }
+      case 56:{
+        m.parameters=r.bool()
+        break
+      }
+      case 64:{
+        m.limit=r.uint32()
+        break
+      }
+      case 74:{
+        m.clusterId=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const SearchArchiveResponseCodec: Codec<messages.SearchArchiveResponse> = new Codec(SearchArchiveResponse$encode, SearchArchiveResponse$decode);
+function SearchArchiveResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.writes!=null&&m.writes.length){
+    for(var i=0;i<m.writes.length;++i)
+      ArchivedWrite$encode(m.writes[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  if(m.continueBefore!==undefined)
+    w.uint32(16).uint64(m.continueBefore)
+  if(m.problems!=null&&m.problems.length){
+    for(var i=0;i<m.problems.length;++i)
+      w.uint32(26).string(m.problems[i])
+  }
+  return w
+}
+function SearchArchiveResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={writes:[],continueBefore:undefined,problems:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.writes&&m.writes.length))
+          m.writes=[]
+        m.writes.push(ArchivedWrite$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 16:{
+        m.continueBefore=r.uint64()
+        break
+      }
+      case 26:{
+        if(!(m.problems&&m.problems.length))
+          m.problems=[]
+        m.problems.push(r.string())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ArchivedWriteCodec: Codec<messages.ArchivedWrite> = new Codec(ArchivedWrite$encode, ArchivedWrite$decode);
+function ArchivedWrite$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.timeMs)
+    w.uint32(16).uint64(m.timeMs)
+  if(m.database)
+    w.uint32(26).string(m.database)
+  if(m.user)
+    w.uint32(34).string(m.user)
+  if(m.sql)
+    w.uint32(42).string(m.sql)
+  if(m.parameters!==undefined)
+    w.uint32(50).string(m.parameters)
+  if(m.changes!==undefined)
+    w.uint32(56).uint64(m.changes)
+  if(m.matches)
+    w.uint32(64).uint32(m.matches)
+  return w
+}
+function ArchivedWrite$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,timeMs:0,database:"",user:"",sql:"",parameters:undefined,changes:undefined,matches:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 26:{
+        m.database=r.string()
+        break
+      }
+      case 34:{
+        m.user=r.string()
+        break
+      }
+      case 42:{
+        m.sql=r.string()
+        break
+      }
+      case 50:{
+        m.parameters=r.string()
+        break
+      }
+      case 56:{
+        m.changes=r.uint64()
+        break
+      }
+      case 64:{
+        m.matches=r.uint32()
         break
       }
       default:
@@ -3205,6 +3453,8 @@ function BatchAction$encode(m,w,q){
     for(var i=0;i<m.failed.length;++i)
       FailedStatement$encode(m.failed[i],w.uint32(18).fork(),q+1).ldelim()
   }
+  if(m.changes!==undefined)
+    w.uint32(24).uint64(m.changes)
   return w
 }
 function BatchAction$decode(r,l,e,n){
@@ -3221,7 +3471,7 @@ function BatchAction$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={batch:NO_BYTES,failed:[]}
+  m={batch:NO_BYTES,failed:[],changes:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3233,6 +3483,10 @@ function BatchAction$decode(r,l,e,n){
         if(!(m.failed&&m.failed.length))
           m.failed=[]
         m.failed.push(FailedStatement$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 24:{
+        m.changes=r.uint64()
         break
       }
       default:
@@ -3687,6 +3941,8 @@ function LoggedStep$encode(m,w,q){
     w.uint32(40).uint64(m.timeMs)
   if(m.values!==undefined)
     ValuesAfterError$encode(m.values,w.uint32(50).fork(),q+1).ldelim()
+  if(m.changes!==undefined)
+    w.uint32(56).uint64(m.changes)
   return w
 }
 function LoggedStep$decode(r,l,e,n){
@@ -3703,7 +3959,7 @@ function LoggedStep$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={kind:"run",batch:NO_BYTES,statement:0,failed:"",timeMs:0,values:undefined}
+  m={kind:"run",batch:NO_BYTES,statement:0,failed:"",timeMs:0,values:undefined,changes:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3729,6 +3985,10 @@ function LoggedStep$decode(r,l,e,n){
       }
       case 50:{
         m.values=ValuesAfterError$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 56:{
+        m.changes=r.uint64()
         break
       }
       default:
@@ -3943,6 +4203,8 @@ function CatalogChange$encode(m,w,q){
     w.uint32(128).bool(m.untrusted)
   if(m.bytes!==undefined)
     w.uint32(136).uint64(m.bytes)
+  if(m.readOnly!==undefined)
+    w.uint32(144).bool(m.readOnly)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3959,7 +4221,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:"",staging:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined}
+  m={verb:"create",name:"",staging:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined,readOnly:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4001,6 +4263,10 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 128:{
         m.untrusted=r.bool()
+        break
+      }
+      case 144:{
+        m.readOnly=r.bool()
         break
       }
       default:

@@ -210,6 +210,8 @@ export interface ChangeMembersRequest {
   readonly expected?: number | undefined;
   /** 0 selects the default of 10,000 */
   readonly timeoutMs: number;
+  /** add nodes without waiting for them to respond; each is admitted once it starts */
+  readonly beforeStart?: boolean | undefined;
 }
 
 export interface ChangeMembersResponse {
@@ -316,6 +318,51 @@ export interface ArchiveRangesResponse {
   readonly ranges: readonly RestorableRange[];
   /** descriptions of gaps, damaged objects and forks */
   readonly problems: readonly string[];
+}
+
+/** Times are Unix milliseconds. */
+export interface SearchArchiveRequest {
+  /** part of the SQL; case, white space and quotes around names are ignored */
+  readonly text?: string | undefined;
+  /** a name that the statement contains */
+  readonly table?: string | undefined;
+  /** absent for all databases */
+  readonly database?: string | undefined;
+  readonly sinceMs?: number | undefined;
+  readonly untilMs?: number | undefined;
+  /** the previous response's continue_before */
+  readonly before?: number | undefined;
+  /** whether to search and return the parameters too */
+  readonly parameters?: boolean | undefined;
+  /** at most 1,000 writes, which 0 also selects */
+  readonly limit: number;
+  /** the id of an earlier cluster in the same archive */
+  readonly clusterId?: string | undefined;
+}
+
+export interface SearchArchiveResponse {
+  readonly writes: readonly ArchivedWrite[];
+  /** set if older entries have not been searched yet */
+  readonly continueBefore?: number | undefined;
+  /** descriptions of the entries that could not be searched */
+  readonly problems: readonly string[];
+}
+
+/** A write or transaction that has a matching statement. */
+export interface ArchivedWrite {
+  /** the log entry that committed it */
+  readonly index: number;
+  readonly timeMs: number;
+  readonly database: string;
+  /** empty if the connection did not need credentials */
+  readonly user: string;
+  /** the matching statement that changed the most rows, or else the first; may be cut */
+  readonly sql: string;
+  readonly parameters?: string | undefined;
+  /** the rows changed by the request that has this statement, if more than one */
+  readonly changes?: number | undefined;
+  /** the number of matching statements */
+  readonly matches: number;
 }
 
 /** A period that can be restored. Times are Unix milliseconds. */
@@ -524,6 +571,8 @@ export interface BatchAction {
   readonly batch: Uint8Array;
   /** the statements that failed on the leader, if the batch continues on error */
   readonly failed: readonly FailedStatement[];
+  /** the rows that it changed, if more than one; only for display */
+  readonly changes?: number | undefined;
 }
 
 /** Creates or drops a named database. Ids are random, so a file that is left over is never mistaken for a new database's. */
@@ -600,6 +649,8 @@ export interface LoggedStep {
   readonly timeMs: number;
   /** set if SQLite failed the step */
   readonly values?: ValuesAfterError | undefined;
+  /** the rows that a RUN step changed, if more than one; only for display */
+  readonly changes?: number | undefined;
 }
 
 /** The values that an SQLite error leaves in a transaction. Other nodes take them instead of executing the failed statement, which may have chosen random rowids. A value is unset if the transaction has not produced one. */
@@ -647,6 +698,8 @@ export interface CatalogChange {
   readonly limits?: string | undefined;
   /** with create or replace: the file is a copy of an untrusted database */
   readonly untrusted?: boolean | undefined;
+  /** with create: the database gets this limit from the start */
+  readonly readOnly?: boolean | undefined;
 }
 
 /** One step of moving a database to another cluster (docs/decisions/databases.md#shards). */

@@ -130,6 +130,14 @@ export const CLUSTER_METHODS = {
     request: codecs.ArchiveRangesRequestCodec,
     response: codecs.ArchiveRangesResponseCodec,
   },
+  /** Finds writes in the continuous backup, newest first. */
+  searchArchive: {
+    path: "/balsa.v1.Cluster/SearchArchive",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.SearchArchiveRequestCodec,
+    response: codecs.SearchArchiveResponseCodec,
+  },
 } as const;
 
 export const SQL_METHODS = {

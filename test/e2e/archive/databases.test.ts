@@ -170,7 +170,7 @@ test("an untrusted database that has been dropped is restored as untrusted", asy
   expect(
     await run("database", "restore", "hostile", "--index", `${index}`, "--as", "hostile"),
   ).toMatchObject({ code: 0 });
-  expect(await db.databases.limits("hostile")).toEqual({ untrusted: true });
+  expect(await db.databases.limits("hostile")).toEqual({ readOnly: true, untrusted: true });
   await db.databases.drop("hostile");
 });
 

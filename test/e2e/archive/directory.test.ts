@@ -109,7 +109,7 @@ test("a restore explains what to do when the target is missing or outside the ar
   });
   expect(await run("--index", "999999999")).toMatchObject({
     code: 2,
-    err: expect.stringContaining("use --latest"),
+    err: expect.stringContaining("if there were none, use --index"),
   });
   expect(existsSync(join(home, "no.db"))).toBe(false);
   expect(await balsa("archive", "status", "file:///does/not/exist")).toMatchObject({

@@ -63,6 +63,7 @@ describe("the console of a secured node", () => {
     expect((await as.write.call("sql", write)).results).toMatchObject([{ changes: 1 }]);
     await expect(as.write.call("transfer", { to: 0 })).rejects.toMatchObject(DENIED);
     await expect(as.write.call("backups", {})).rejects.toMatchObject(DENIED);
+    await expect(as.write.call("search-archive", {})).rejects.toMatchObject(DENIED);
     const { leader } = await as.admin.call("transfer", { to: 0 });
     await expect.poll(async () => (await as.read.call("cluster", {})).leader?.id).toBe(leader);
   });

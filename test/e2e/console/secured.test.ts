@@ -144,6 +144,19 @@ describe("the console of a secured node", { tags: ["chromium-headless-shell"] },
     expect(await jobs.get(1)).toMatchObject({ state: "waiting" });
   });
 
+  test("the Backups page finds a write, and shows its parameters only on request", async () => {
+    const { index } = await db.sql`UPDATE city SET name = name WHERE name <> ${"Atlantis"}`.run();
+    await signIn("admin");
+    await visit(page, "Backups");
+    await page.getByLabel("SQL", { exact: true }).fill("update city");
+    await press(page, "Search");
+    await shows(page, "Find a write", `balsa database rewind main --before ${index}`);
+    expect(await page.getByText("Atlantis").count()).toBe(0);
+    await page.getByLabel("With parameters").check();
+    await press(page, "Search");
+    await shows(page, "Find a write", "'Atlantis'");
+  });
+
   test("the restore command for a chosen moment works, and other moments are refused", async () => {
     await signIn("admin");
     await visit(page, "Backups");

@@ -29,9 +29,7 @@ test("systemd accepts the unit without warnings, but warns about a misspelled se
 
 test("the unit has write access to the archive directory used in the documentation", () => {
   const writable = [...readFileSync(UNIT, "utf8").matchAll(/^ReadWritePaths=-?(.*)$/gm)];
-  for (const page of ["docs/guides/three-machines.md", "docs/operating/reference.md"]) {
-    const text = readFileSync(new URL(`../../../${page}`, import.meta.url), "utf8");
-    const used = [...text.matchAll(/(?:--archive |BALSA_ARCHIVE=)file:\/\/(\/[\w/]+)/g)];
-    expect([...new Set(used.map(([, path]) => path))]).toEqual(writable.map(([, path]) => path));
-  }
+  const page = new URL("../../../docs/operating/reference.md", import.meta.url);
+  const used = [...readFileSync(page, "utf8").matchAll(/--archive file:\/\/(\/[\w/]+)/g)];
+  expect([...new Set(used.map(([, path]) => path))]).toEqual(writable.map(([, path]) => path));
 });

@@ -1,6 +1,6 @@
 /**
- * The Backups page: the restorable periods, and the command for a chosen moment. It restores
- * nothing itself.
+ * The Backups page: the restorable periods, a search for writes, and the command for a chosen
+ * moment. It restores nothing itself.
  */
 
 import { useState } from "preact/hooks";
@@ -11,6 +11,7 @@ import { Copy } from "../ui/action.tsx";
 import { formatCount, formatDate, formatDuration } from "../ui/format.ts";
 import { Icon } from "../ui/icon.tsx";
 import { Await, Card, DataTable, Empty, Notice, PageTitle, Stat } from "../ui/layout.tsx";
+import { ArchiveSearch } from "./archive-search.tsx";
 
 type Archive = Extract<ConsoleBackups, { kind: "archive" }>;
 type Span = Pick<Archive, "ranges"> & { fromMs: number; toMs: number };
@@ -73,6 +74,7 @@ function ArchiveView({ url, ranges, lagMs, problems }: Archive) {
               {lagMs === 0 ? "Up to date" : `${formatDuration(lagMs)} behind`}
             </Stat>
           </dl>
+          <ArchiveSearch />
           <Restore ranges={ranges} fromMs={fromMs} toMs={toMs} />
         </>
       )}
@@ -143,7 +145,9 @@ function Restore({ ranges, fromMs, toMs }: Span) {
                 <pre>{command}</pre>
                 <div class="row">
                   <span class="muted">
-                    Run this in a terminal. It does not change the running cluster.
+                    Run this in the folder of <code>balsa init</code>, or add the nodes'{" "}
+                    <code>--archive-key</code> and <code>--extension</code>. It writes a file, and
+                    does not change the running cluster.
                   </span>
                   <Copy text={command} />
                 </div>

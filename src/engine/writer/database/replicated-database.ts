@@ -51,7 +51,7 @@ import {
   isCall,
   type ProcedureCall,
 } from "../../../wire/procedure-codec.ts";
-import { NOT_APPLIED, SETTING_DONE } from "../../../wire/result-codec.ts";
+import { bulkChangesOf, NOT_APPLIED, SETTING_DONE } from "../../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../../wire/statement-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import { checkRequest, UNBOUNDED } from "../../shared/statement/request-limits.ts";
@@ -415,7 +415,8 @@ export class ReplicatedDatabase {
     }
     if (!wrote) return { kind: "answer", result, index: 0 };
     if (this.connection.sessions.isOvertaken(context)) return this.#discardOvertaken();
-    const action: LoggedAction = { kind: "batch", batch: loggedBatch(batch, executed), failed };
+    const [logged, changes] = [loggedBatch(batch, executed), bulkChangesOf(result)];
+    const action: LoggedAction = { kind: "batch", batch: logged, failed, changes };
     return this.#propose(this.#executedCommand(context, digest, action), result);
   }
 

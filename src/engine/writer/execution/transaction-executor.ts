@@ -24,7 +24,7 @@ import type {
   WriteContext,
 } from "../../../wire/generated/messages.ts";
 import type { ProcedureCall } from "../../../wire/procedure-codec.ts";
-import { BatchResultWriter } from "../../../wire/result-codec.ts";
+import { BatchResultWriter, bulkChangesOf } from "../../../wire/result-codec.ts";
 import {
   type BoundBatch,
   decodeBatch,
@@ -750,7 +750,8 @@ export class TransactionExecutor {
   #note(open: Open, step: LoggedStep, outcome: Done): void {
     if (outcome.wrote) {
       open.wrote = true;
-      return this.#keep(open, step, outcome.digest);
+      const changes = open.isLogged ? bulkChangesOf(outcome.result) : undefined;
+      return this.#keep(open, changes === undefined ? step : { ...step, changes }, outcome.digest);
     }
     if (outcome.guarded) this.#keep(open, { ...step, batch: EMPTY }, 0);
   }

@@ -201,6 +201,8 @@ export class Ownership {
       // Any other change to a name aborts its moves. A new database does not inherit the tokens of
       // an arriving copy.
       if (change?.verb === "create") tokens.replaceAll(name, []);
+      if (change?.verb === "create" && change.readOnly === true)
+        this.#parts.catalog.limits.set(name, { readOnly: true });
       if (change?.verb === "drop") this.#dropUploads(name);
       else if (change?.untrusted === true) this.#parts.catalog.limits.distrust(name);
       return this.#removeAll(name);

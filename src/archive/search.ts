@@ -1,0 +1,262 @@
+/**
+ * Finds writes in the archived log by their SQL, table, database and time. It reads backwards, so a
+ * recent write costs the same in any archive.
+ */
+
+import { databaseNameOf, isStagingName } from "../model/databases.ts";
+import { foldCase, nameAt, splitStatements, tokenize } from "../model/tokenizer.ts";
+import type { Entry, LogIndex } from "../raft/entry.ts";
+import { nextTurn, performance } from "../std/timers.ts";
+import type {
+  ArchivedWrite,
+  Command,
+  LoggedStep,
+  SearchArchiveRequest,
+  SearchArchiveResponse,
+} from "../wire/generated/messages.ts";
+import { commitTimeOf, decodeCommand, partCountOf, stepsOfPart } from "../wire/log-codec.ts";
+import { parametersText } from "../wire/parameters-text.ts";
+import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
+import type { Archive, StoredLog } from "./archive.ts";
+import { listCopies } from "./coverage.ts";
+import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
+import { readUsableLog } from "./log-reader.ts";
+
+export interface WriteQuery extends Omit<SearchArchiveRequest, "limit" | "clusterId"> {
+  /** Only later entries are searched. */
+  readonly after?: LogIndex;
+}
+
+export type SearchEvent =
+  | { readonly kind: "write"; readonly write: ArchivedWrite }
+  /** The archive lacks these entries, so they were not searched. */
+  | { readonly kind: "gap"; readonly first: LogIndex; readonly last: LogIndex }
+  /** A later search can continue with this value of `before`. */
+  | { readonly kind: "position"; readonly before: LogIndex };
+
+/** The text of a write that has replaced a database's content. */
+export const REPLACED_SQL = "-- replaces the content of the database";
+const DROPPED_SQL = "-- drops the database";
+
+const WRITES_MAX = 1_000;
+const TEXT_SHOWN = 2_000;
+const READ_AHEAD = 16;
+const READ_AHEAD_BYTES = 8 * 1024 * 1024;
+/** A node searches on its main thread, which must also send heartbeats. */
+const TURN_MS = 5;
+/** How long one page may take, which is well within a request's usual deadline. */
+const PAGE_MS = 2_000;
+
+/** Returns the newest matching writes. A page may be empty although `continueBefore` is set. */
+export async function searchPage(
+  archive: Archive,
+  request: SearchArchiveRequest,
+): Promise<SearchArchiveResponse> {
+  const [writes, problems]: [ArchivedWrite[], string[]] = [[], []];
+  const limit = Math.min(request.limit || WRITES_MAX, WRITES_MAX);
+  let endMs: number | undefined;
+  for await (const event of findWrites(archive, request)) {
+    endMs ??= performance.now() + PAGE_MS;
+    if (event.kind === "write") writes.push(event.write);
+    else if (event.kind === "gap")
+      problems.push(`entries ${event.first} to ${event.last} are missing, and were not searched`);
+    else if (writes.length >= limit || performance.now() > endMs)
+      return { writes, problems, continueBefore: event.before };
+  }
+  return { writes, problems };
+}
+
+/** Yields the matching writes, newest first. @throws a store error */
+export async function* findWrites(
+  archive: Archive,
+  query: WriteQuery,
+): AsyncGenerator<SearchEvent> {
+  const { after = 0, sinceMs = 0, untilMs = Number.POSITIVE_INFINITY } = query;
+  const matcher = new StatementMatcher(query);
+  const { manifests } = await listCopies(archive);
+  if (manifests.length === 0) throw new Error(`it has no copy of cluster ${archive.cluster} yet`);
+  const later = manifests.find((copy) => copy.timeMs > untilMs);
+  let before = Math.min(query.before ?? Infinity, (later?.index ?? Infinity) + 1);
+  /** The write whose statements are being read, and how many of its parts are still to come. */
+  let open: { readonly found: WriteMatch; parts: number } | null = null;
+  let turnEndMs = 0;
+  const bases = manifests.map(({ index }) => index);
+  const gap = (below: LogIndex, above: LogIndex): SearchEvent[] => {
+    const [first, last] = [Math.max(below, after) + 1, above - 1];
+    return first > last ? [] : [{ kind: "gap", first, last }];
+  };
+  for await (const entries of readBackwards(archive, bases, before)) {
+    for (const { index, kind, payload } of entries) {
+      if (index >= before) continue;
+      if (index < before - 1 && before !== Infinity) {
+        yield* gap(index, before);
+        open = null;
+      }
+      if (index <= after && open === null) return;
+      before = index;
+      if (open !== null) {
+        open.found.add(stepsOf(stepsOfPart(payload)));
+        open.parts -= 1;
+      } else if (kind === "command") {
+        const command = decodeCommand(payload);
+        const timeMs = commitTimeOf(command);
+        if (timeMs > 0 && timeMs < sinceMs) return;
+        const found = timeMs <= untilMs ? matcher.begin(index, command) : null;
+        open = found && { found, parts: partCountOf(command.action) };
+      }
+      const write = open?.parts === 0 ? open.found.write : null;
+      if (open?.parts === 0) open = null;
+      if (write !== null) yield { kind: "write", write };
+      const isTurnOver = performance.now() > turnEndMs;
+      if (open === null && (write !== null || isTurnOver)) yield { kind: "position", before };
+      if (!isTurnOver) continue;
+      await nextTurn();
+      turnEndMs = performance.now() + TURN_MS;
+    }
+  }
+  if (before !== Infinity) yield* gap(bases[0] ?? 0, before);
+}
+
+/**
+ * Yields the entries of each log object in reverse, beginning with the newest object. Objects may
+ * overlap. A store lists only forwards, so this lists the log between two base copies at a time.
+ */
+async function* readBackwards(
+  archive: Archive,
+  bases: readonly LogIndex[],
+  before: LogIndex,
+): AsyncGenerator<Entry[]> {
+  const starts = [0, ...bases];
+  for (const [at, start] of [...starts.entries()].reverse()) {
+    if (start >= before + LOG_OBJECT_ENTRIES_MAX) continue;
+    const ranges: StoredLog[] = [];
+    for await (const range of archive.logs(start)) {
+      if (range.last > (starts[at + 1] ?? Infinity)) break;
+      if (range.first < before) ranges.push(range);
+    }
+    while (ranges.length > 0) {
+      const next: StoredLog[] = [];
+      for (
+        let bytes = 0;
+        ranges.length > 0 && next.length < READ_AHEAD && bytes < READ_AHEAD_BYTES;
+      ) {
+        next.push(...ranges.splice(-1));
+        bytes += next.at(-1)?.bytes ?? 0;
+      }
+      const objects = await Promise.all(next.map((one) => readUsableLog(archive, new Map(), one)));
+      for (const object of objects) if (object !== null) yield object.entries().reverse();
+    }
+  }
+}
+
+/** Statements that were sent together, and the rows that they changed if the log has that. */
+interface SentStatements {
+  readonly statements: readonly BoundStatement[];
+  readonly changes: number | undefined;
+}
+
+function sentOf(batch: Uint8Array, changes: number | undefined): SentStatements {
+  const { statements, script } = decodeBatch(batch);
+  if (!script) return { statements, changes };
+  const split = (one: BoundStatement) =>
+    splitStatements(one.sql).map(({ text }) => ({ ...one, sql: text }));
+  return { statements: statements.flatMap(split), changes };
+}
+
+function stepsOf(steps: readonly LoggedStep[]): SentStatements[] {
+  return steps.flatMap(({ kind, batch, failed, changes }) =>
+    kind === "run" && batch.length > 0 && failed === "" ? sentOf(batch, changes) : [],
+  );
+}
+
+/** Collects the matching statements of one write, which are added from its last step to its first. */
+class WriteMatch {
+  /** Null while no statement has matched. */
+  write: ArchivedWrite | null = null;
+  readonly #matcher: StatementMatcher;
+  readonly #head: Pick<ArchivedWrite, "index" | "timeMs" | "database" | "user">;
+
+  constructor(
+    matcher: StatementMatcher,
+    head: Pick<ArchivedWrite, "index" | "timeMs" | "database" | "user">,
+  ) {
+    this.#matcher = matcher;
+    this.#head = head;
+  }
+
+  add(sent: readonly SentStatements[]): this {
+    for (const { statements, changes } of sent.toReversed()) {
+      const matching = statements.filter((one) => this.#matcher.matches(one));
+      const [first] = matching;
+      if (first === undefined) continue;
+      const matches = (this.write?.matches ?? 0) + matching.length;
+      // The statement that changed the most rows is the likeliest mistake.
+      if (this.write !== null && (this.write.changes ?? 0) > (changes ?? 0))
+        this.write = { ...this.write, matches };
+      else this.write = { ...this.#head, ...this.#matcher.show(first), changes, matches };
+    }
+    return this;
+  }
+}
+
+const NO_ARGS = { args: { kind: "positional", values: [] }, wanted: "all" } as const;
+
+class StatementMatcher {
+  readonly #query: WriteQuery;
+  readonly #text: string;
+  readonly #table: string | null;
+
+  constructor(query: WriteQuery) {
+    this.#query = query;
+    this.#text = normalize(query.text ?? "");
+    this.#table = query.table === undefined ? null : foldCase(query.table);
+  }
+
+  /** Returns null unless the command changes the data of a database that is searched. */
+  begin(index: LogIndex, command: Command): WriteMatch | null {
+    const { action, user } = command;
+    const change = action.kind === "catalog" ? action.change : undefined;
+    const database = change?.name ?? databaseNameOf(command);
+    if (isStagingName(database) || database !== (this.#query.database ?? database)) return null;
+    const found = new WriteMatch(this, { index, timeMs: commitTimeOf(command), database, user });
+    if (action.kind === "transaction") return found.add(stepsOf(action.steps));
+    if (action.kind === "batch") {
+      const { statements, changes } = sentOf(action.batch, action.changes);
+      const ran = statements.filter((_, at) => !action.failed.some((one) => one.index === at));
+      return found.add([{ statements: ran, changes }]);
+    }
+    if (change?.verb !== "drop" && change?.verb !== "replace") return null;
+    const sql = change.verb === "drop" ? DROPPED_SQL : REPLACED_SQL;
+    return found.add([{ statements: [{ ...NO_ARGS, sql }], changes: undefined }]);
+  }
+
+  matches({ sql, args }: BoundStatement): boolean {
+    const table = this.#table;
+    if (table !== null && sql !== DROPPED_SQL && sql !== REPLACED_SQL) {
+      if (!foldCase(sql).includes(table)) return false;
+      if (!tokenize(sql).some((token) => nameAt(sql, token) === table)) return false;
+    }
+    if (this.#text === "" || normalize(sql).includes(this.#text)) return true;
+    return this.#query.parameters === true && normalize(parametersText(args)).includes(this.#text);
+  }
+
+  show({ sql, args }: BoundStatement): Pick<ArchivedWrite, "sql" | "parameters"> {
+    const parameters = this.#query.parameters === true ? cut(parametersText(args)) : "";
+    return { sql: cut(sql.trim()), parameters: parameters || undefined };
+  }
+}
+
+/** ORMs differ in case, white space and the quotes around names. */
+function normalize(text: string): string {
+  return text
+    .toLowerCase()
+    .replace(/["`[\]]/g, "")
+    .replace(/\s+/g, " ")
+    .trim();
+}
+
+function cut(text: string): string {
+  return text.length > TEXT_SHOWN
+    ? `${text.slice(0, TEXT_SHOWN).replace(/[\uD800-\uDBFF]$/, "")}…`
+    : text;
+}

@@ -1,0 +1,122 @@
+/** `balsa archive search`: finds writes in the archive, to rewind a database to just before one. */
+
+import { type Command, InvalidArgumentError } from "commander";
+import { formatTime } from "../../archive/coverage.ts";
+import { searchPage } from "../../archive/search.ts";
+import type {
+  ArchivedWrite,
+  SearchArchiveRequest,
+  SearchArchiveResponse,
+} from "../../wire/generated/messages.ts";
+import { cellText } from "../cell.ts";
+import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
+import {
+  type ConnectionOptions,
+  connectionFlags,
+  databaseOptions,
+  withAdmin,
+} from "../connection-options.ts";
+import { archiveKeyOption, DAY_MS, parseInteger, parseTime, shellWord } from "../options.ts";
+import { failLocally, type Output, PROGRAM } from "../result.ts";
+import { formatTable, right } from "../table.ts";
+
+interface SearchOptions extends ConnectionOptions, ClusterOption {
+  readonly table?: string;
+  readonly since?: number;
+  readonly until?: number;
+  readonly limit: number;
+  readonly parameters?: boolean;
+  readonly archive?: string;
+  readonly json?: boolean;
+}
+
+type Search = (request: SearchArchiveRequest) => Promise<SearchArchiveResponse>;
+
+const SQL_SHOWN = 160;
+const UNITS_MS: { readonly [unit: string]: number } = { s: 1e3, m: 6e4, h: 36e5, d: DAY_MS };
+const COLUMNS = [right("WRITE"), "TIME", "DATABASE", "USER", right("ROWS"), "SQL"];
+const HELP_END = `
+Example: balsa archive search delete --table orders --since 2h
+ROWS is shown if a request changed more than one row; it excludes triggers and cascades.`;
+
+export function defineSearch(command: Command, output: Output): void {
+  command
+    .description("find writes by their SQL, table, database and time, newest first")
+    .argument("[text]", "part of the SQL; case, white space and quotes around names are ignored")
+    .option("--table <name>", "only statements that name this table")
+    .option("--since <time>", "a time, or an age such as 10m, 2h or 7d (default: 1d)", parseMoment)
+    .option("--until <time>", "a time, or an age", parseMoment)
+    .option("--limit <n>", "maximum number of writes", parseInteger(1, 1_000_000), 20)
+    .option("--parameters", "also search and show the parameters, which may be personal data")
+    .option("--json", "print one JSON object for each write")
+    .option("--archive <url>", "read this archive, instead of asking the cluster")
+    .addOption(clusterOption())
+    .addOption(archiveKeyOption())
+    .addHelpText("after", HELP_END);
+  databaseOptions(command, "for each request", 60_000, "only this database (default: all)").action(
+    async (text: string | undefined, options: SearchOptions) => {
+      const run = (search: Search) => showWrites(search, text, command, output);
+      if (command.getOptionValueSource("archive") !== "cli")
+        return withAdmin(options, (admin) => run((request) => admin.searchArchive(request)));
+      const archive = await chooseArchive(options.archive, options);
+      await run((request) => searchPage(archive, request).catch(failLocally));
+    },
+  );
+}
+
+function parseMoment(text: string): number {
+  const [, count, unit = ""] = /^(\d{1,6})([smhd])$/.exec(text) ?? [];
+  if (count !== undefined) return Math.max(1, Date.now() - Number(count) * (UNITS_MS[unit] ?? 0));
+  if (/^\d{4}-/.test(text)) return parseTime(text);
+  throw new InvalidArgumentError(
+    "Expected an age such as 2h, or a time such as 2026-12-18T14:05Z.",
+  );
+}
+
+async function showWrites(
+  search: Search,
+  text: string | undefined,
+  command: Command,
+  output: Output,
+) {
+  const options = command.opts<SearchOptions>();
+  const { table, database, parameters, cluster: clusterId, until: untilMs } = options;
+  const sinceMs = options.since ?? Math.max(1, (untilMs ?? Date.now()) - DAY_MS);
+  const query = { text, table, database, parameters, clusterId, sinceMs, untilMs };
+  const writes: ArchivedWrite[] = [];
+  let before: number | undefined;
+  do {
+    const page = await search({ ...query, before, limit: options.limit - writes.length });
+    for (const problem of page.problems) output.err(`warning: ${problem}\n`);
+    writes.push(...page.writes);
+    before = page.continueBefore;
+    output.progress({ step: `searching before write ${before}` });
+  } while (before !== undefined && writes.length < options.limit);
+  if (options.json === true) {
+    for (const { timeMs, ...write } of writes)
+      output.out(`${JSON.stringify({ time: formatTime(timeMs), ...write })}\n`);
+    return;
+  }
+  const [newest] = writes;
+  if (newest === undefined)
+    return output.err(`no write matches since ${formatTime(sinceMs)}; --since goes further back\n`);
+  output.out(formatTable(COLUMNS, writes.flatMap(rowsOf)));
+  if (before !== undefined) output.err("older writes may match too; see --limit and --until\n");
+  output.err(`To get a copy of the database as it was just before the first of these, run:\n`);
+  output.err(`  ${rewindCommand(newest, command)}\n`);
+}
+
+function rowsOf(write: ArchivedWrite): string[][] {
+  const { index, timeMs, database, user, changes, matches, parameters } = write;
+  const sql = cellText(write.sql.replace(/\s+/g, " "));
+  const shown = sql.length > SQL_SHOWN ? `${sql.slice(0, SQL_SHOWN)}…` : sql;
+  const more = matches > 1 ? `  (and ${matches - 1} more)` : "";
+  const row = [`${index}`, formatTime(timeMs), database, user || "-", `${changes ?? ""}`];
+  const rows = [[...row, shown + more]];
+  return parameters === undefined ? rows : [...rows, [...row.map(() => ""), cellText(parameters)]];
+}
+
+function rewindCommand({ database, index }: ArchivedWrite, command: Command): string {
+  const flags = connectionFlags(command, /^--(context|url|endpoints|tls-|archive|cluster)/);
+  return `${PROGRAM} database rewind ${shellWord(database)} --before ${index}${flags}`;
+}

@@ -1,0 +1,240 @@
+/**
+ * `balsa database rewind`: loads an earlier state of one database from the archive into the running
+ * cluster, beside the database or in its place.
+ */
+
+import { dirname } from "node:path";
+import { type Command, Option } from "commander";
+import type { Archive } from "../../archive/archive.ts";
+import { formatTime, type RestoreTarget } from "../../archive/coverage.ts";
+import { type AcceptedRisks, type Restored, requireIntact } from "../../archive/restore.ts";
+import { findWrites, REPLACED_SQL } from "../../archive/search.ts";
+import { extractDatabase } from "../../engine/shared/copies/export-database.ts";
+import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import { Catalog, catalogPath } from "../../engine/shared/tables/catalog.ts";
+import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
+import { checkDatabaseName } from "../../model/databases.ts";
+import { BalsaError } from "../../model/errors.ts";
+import type { ArchivedWrite } from "../../wire/generated/messages.ts";
+import { cellText } from "../cell.ts";
+import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
+import { confirm } from "../confirm.ts";
+import { connectionFlags, withAdmin } from "../connection-options.ts";
+import { requireLocalSpace } from "../files.ts";
+import { archiveKeyOption, extensionOption } from "../options.ts";
+import { CliError, EXIT, type Output, PROGRAM } from "../result.ts";
+import { ELSEWHERE, type LoadOptions, load } from "./database-load.ts";
+import {
+  acceptForkOption,
+  otherEngineOption,
+  reportRestore,
+  restoreFiles,
+  type TargetOptions,
+  targetOf,
+  targetOptions,
+  waitForTarget,
+} from "./restore.ts";
+
+interface RewindOptions extends LoadOptions, TargetOptions, ClusterOption, AcceptedRisks {
+  readonly archive?: string;
+  readonly as?: string;
+}
+
+const NAME_LENGTH_MAX = 63;
+const SQL_SHOWN = 160;
+const CONNECTION_FLAGS = /^--(context|url|endpoints|tls-)/;
+const UNDO_FLAGS = /^--(context|url|endpoints|tls-|archive|extension|allow-other-engine)/;
+
+export function defineRewind(command: Command, output: Output): void {
+  targetOptions(command.alias("restore").argument("<name>", "database to rewind"))
+    .option("--as <name>", "name of the read-only copy (default: NAME-before-N or NAME-rewound)")
+    .addOption(
+      new Option("--replace", "replace the database's content instead, after asking").conflicts(
+        "as",
+      ),
+    )
+    .option("--yes", "do not ask")
+    .addOption(
+      new Option(
+        "--archive <url>",
+        "the archive; by default, the one that the cluster writes to",
+      ).env("BALSA_ARCHIVE"),
+    )
+    .addOption(clusterOption())
+    .addOption(archiveKeyOption())
+    .addOption(extensionOption())
+    .addOption(otherEngineOption())
+    .addOption(acceptForkOption())
+    .action((name) => rewind(name, command, output));
+}
+
+async function rewind(name: string, command: Command, output: Output): Promise<void> {
+  const options = command.opts<RewindOptions>();
+  const wanted = targetOf(options);
+  const { replace = false, before } = options;
+  const suffix = before === undefined ? "-rewound" : `-before-${before}`;
+  const { as: to = replace ? name : name.slice(0, NAME_LENGTH_MAX - suffix.length) + suffix } =
+    options;
+  for (const one of [name, to]) checkDatabaseName(one);
+  const { clusterId = "" } = await withAdmin(options, (admin) => admin.leader());
+  const url = options.archive ?? (await archiveOfCluster(options, output));
+  const archive = await chooseArchive(url, { ...options, cluster: options.cluster ?? clusterId });
+  const isOwn = archive.cluster === clusterId;
+  const flushed = isOwn ? await flush(name, options, output) : null;
+  const target = await waitForTarget(archive, wanted, output, flushed);
+  const laterWrites = (point: RestoreTarget) => countLater(archive, name, point, output);
+  if (replace) {
+    const question = questionOf(name, flushed === null ? null : await laterWrites(target));
+    if (options.yes === true) output.err(`${question}\n`);
+    else await confirm(question, name, output);
+  }
+  const restored = await loadPast({ archive, target, name, to }, options, output);
+  reportRestore(`${to}: the database ${name}`, restored, {}, output);
+  if (!replace) {
+    const flags = connectionFlags(command, CONNECTION_FLAGS);
+    return output.out(
+      `${name} is unchanged. The copy is read-only, so its jobs and schedules do not run.\n` +
+        `To query it: ${PROGRAM} shell --database ${to}${flags}\n` +
+        `To enable it: ${PROGRAM} database limit ${to} --read-only off${flags}\n` +
+        `To delete it: ${PROGRAM} database drop ${to}${flags}\n`,
+    );
+  }
+  output.out(`${name} was replaced\n`);
+  if (flushed === null || (await flush(name, options, output)) === null) return;
+  // More writes have arrived since the question. The newest replacement is this command's.
+  const { replacement } = await laterWrites({ kind: "index", index: restored.index });
+  if (replacement === null) return;
+  const undo = `${PROGRAM} database rewind ${name} --before ${replacement.index} --replace`;
+  output.out(
+    `That discarded ${writesText(replacement.earlier)}. To undo it: ${undo}${connectionFlags(command, UNDO_FLAGS)}\n`,
+  );
+}
+
+/**
+ * Makes the cluster archive all writes so far, and waits as long as the archive works.
+ * @returns a time up to which it has all writes, or null if it is not current
+ */
+async function flush(name: string, options: RewindOptions, output: Output): Promise<number | null> {
+  const timeMs = Date.now();
+  for (;;) {
+    output.progress({ step: "waiting for the archive" });
+    try {
+      await withAdmin(options, (admin) => admin.flushArchive(name));
+      return timeMs;
+    } catch (error) {
+      if (!(error instanceof BalsaError)) throw error;
+      if (error.facts["archive"] === "behind") continue;
+      output.err(`warning: the latest writes are not archived: ${error.message}\n`);
+      return null;
+    }
+  }
+}
+
+interface LaterWrites {
+  readonly count: number;
+  readonly oldest: ArchivedWrite | null;
+  /** Whether the archive has all of them. */
+  readonly isComplete: boolean;
+  /** The newest replacement of the database, and the number of writes before it. */
+  readonly replacement: { readonly index: number; readonly earlier: number } | null;
+}
+
+/** Counts the database's writes after a point. */
+async function countLater(
+  archive: Archive,
+  database: string,
+  point: RestoreTarget,
+  output: Output,
+): Promise<LaterWrites> {
+  let [count, isComplete] = [0, true];
+  let oldest: ArchivedWrite | null = null;
+  let newest: { readonly index: number; readonly count: number } | null = null;
+  const after = point.kind === "index" ? point.index : 0;
+  const sinceMs = point.kind === "time" ? point.timeMs + 1 : 0;
+  output.progress({ step: "counting the later writes" });
+  const events = point.kind === "latest" ? [] : findWrites(archive, { database, after, sinceMs });
+  for await (const event of events) {
+    if (event.kind === "gap") isComplete = false;
+    if (event.kind !== "write") continue;
+    [count, oldest] = [count + 1, event.write];
+    if (oldest.sql === REPLACED_SQL) newest ??= { index: oldest.index, count };
+  }
+  const replacement = newest && { index: newest.index, earlier: count - newest.count };
+  return { count, oldest, isComplete, replacement };
+}
+
+/** @param later null if the archive is not the cluster's, or is not current */
+function questionOf(name: string, later: LaterWrites | null): string {
+  if (later === null)
+    return `this discards all later writes to the database ${name}, and this archive cannot undo that`;
+  const { count, oldest, isComplete } = later;
+  const first =
+    oldest === null
+      ? ""
+      : `. The first is write ${oldest.index} at ${formatTime(oldest.timeMs)}: ${cellText(oldest.sql.slice(0, SQL_SHOWN))}`;
+  return `this discards ${isComplete ? "" : "at least "}${writesText(count)} to the database ${name}, and any until it has finished${first}`;
+}
+
+function writesText(count: number): string {
+  return `${count} later ${count === 1 ? "write" : "writes"}`;
+}
+
+interface Rewind {
+  readonly archive: Archive;
+  readonly target: RestoreTarget;
+  readonly name: string;
+  /** The database that gets the content. */
+  readonly to: string;
+}
+
+function loadPast(
+  { archive, target, name, to }: Rewind,
+  options: RewindOptions,
+  output: Output,
+): Promise<Restored> {
+  const { replace = false } = options;
+  const extensions = readExtensions(options.extension ?? []).map(learnNames);
+  let [identity, isUntrusted]: [string | undefined, boolean] = [undefined, false];
+  const into = {
+    name: to,
+    replace,
+    isReadOnly: !replace,
+    from: name,
+    identity: () => identity,
+    wasUntrusted: () => isUntrusted,
+  };
+  return load(into, options, output, async (path, signal, sink) => {
+    const beforeFetch = async (sizes: ReadonlyMap<string, number>) => {
+      const total = [...sizes.values()].reduce((sum, bytes) => sum + bytes, 0);
+      await requireLocalSpace(dirname(path), total, ELSEWHERE);
+      await sink.expect(sizes.get(name) ?? 0);
+    };
+    const task = { ...options, archive, target, extensions, database: name, beforeFetch };
+    const result = await withFileWorker({ dir: dirname(path), extensions, signal }, (worker) =>
+      restoreFiles({ ...task, worker }, path, output, signal),
+    );
+    requireIntact(result);
+    withDatabaseFile(catalogPath(path), {}, (file) => {
+      const catalog = new Catalog(file);
+      [identity, isUntrusted] = [
+        catalog.identityOf(name),
+        catalog.limits.stored(name).untrusted === true,
+      ];
+    });
+    extractDatabase(path, name);
+    return result;
+  });
+}
+
+/** Returns the URL of the leader's archive. @throws CliError if it has none */
+function archiveOfCluster(options: RewindOptions, output: Output): Promise<string> {
+  return withAdmin(options, async (admin) => {
+    const { id, archive } = await admin.leader();
+    if (archive === undefined)
+      throw new CliError(EXIT.usage, "the cluster has no archive: specify one with --archive URL");
+    output.err(`using the archive of node ${id}; --archive URL selects another location\n`);
+    return (await admin.archiveRanges(id)).url;
+  });
+}

@@ -1,0 +1,151 @@
+/** `balsa init`: creates the folder of a new cluster, with one file for each of its machines. */
+
+import { randomBytes } from "node:crypto";
+import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { basename, dirname, join, relative, resolve } from "node:path";
+import type { Command } from "commander";
+import { copySeed } from "../../engine/shared/copies/import-database.ts";
+import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
+import { createPrivateFile, fileSize, PRIVATE_DIRECTORY } from "../../std/files.ts";
+import {
+  ADMIN_CERTIFICATE,
+  credentialsOption,
+  installText,
+  issueAdmin,
+  parseArchive,
+  parseMachines,
+  SEED_FILE,
+  saveCluster,
+  saveCredentials,
+  writePrivateFile,
+} from "../deploy/cluster-folder.ts";
+import { renameDurably, requireLocalSpace } from "../files.ts";
+import { extensionOption, shellWord } from "../options.ts";
+import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import { type ClusterRecord, SAVED_FILES, SAVED_FORMAT } from "../saved-cluster.ts";
+import { checkImport } from "../seed-directories.ts";
+import { checkInterrupt, withInterrupt } from "../shutdown.ts";
+
+interface InitOptions {
+  readonly dir: string;
+  readonly archive: string;
+  readonly archiveCredentials?: string;
+  readonly from?: string;
+  readonly extension?: readonly ExtensionOptions[];
+}
+
+export function define(command: Command, output: Output): void {
+  command
+    .description("prepare a production cluster: write one file for each machine")
+    .argument("<machines...>", "host names, usually three; the default port is 4001", parseMachines)
+    .requiredOption(
+      "--archive <url>",
+      "an empty location for the encrypted backup: s3://BUCKET/PREFIX?region=REGION, or file:///DIR that all machines share",
+      parseArchive,
+    )
+    .addOption(credentialsOption())
+    .option("--from <file>", "SQLite file with the first data (default: an empty database)")
+    .addOption(extensionOption())
+    .option("--dir <folder>", "new folder for the files, which names the cluster", "production")
+    .addHelpText("after", "\nExample: balsa init db-1 db-2 db-3 --archive s3://backups/shop")
+    .action((addresses, options) => init(addresses, options, output).catch(failLocally));
+}
+
+async function init(addresses: string[], options: InitOptions, output: Output): Promise<void> {
+  const dir = resolve(options.dir);
+  requireNew(dir);
+  const machines = addresses.map((address, at) => ({ id: at + 1, address }));
+  if (machines.length < 3)
+    output.err("warning: only a cluster of three or more machines survives the loss of one\n");
+  mkdirSync(dirname(dir), { recursive: true });
+  // The folder appears only when it is complete.
+  const part = mkdtempSync(`${dir}.part-`);
+  const create = async (signal: AbortSignal) => {
+    await writePrivateFile(join(part, ".gitignore"), "*\n");
+    if (options.archiveCredentials !== undefined)
+      await saveCredentials(part, options.archiveCredentials);
+    const extensions = await saveExtensions(part, options.extension ?? []);
+    await saveSeed(part, machines.length, options, output, signal);
+    const key = `${randomBytes(32).toString("hex")}\n`;
+    await writePrivateFile(join(part, SAVED_FILES.archiveKey), key);
+    mkdirSync(join(part, SAVED_FILES.certificates), PRIVATE_DIRECTORY);
+    await issueAdmin(part);
+    const record: ClusterRecord = {
+      format: SAVED_FORMAT,
+      id: randomBytes(16).toString("hex"),
+      name: basename(dir),
+      writtenAtMs: 0,
+      machines,
+      nextId: machines.length + 1,
+      archive: options.archive,
+      extensions,
+      founding: { kind: "file" },
+      certificate: ADMIN_CERTIFICATE,
+    };
+    await saveCluster(part, null, record, machines);
+    await checkInterrupt(signal);
+    await renameDurably(part, dir);
+  };
+  await withInterrupt("no folder was created", create, async () =>
+    rmSync(part, { recursive: true, force: true }),
+  );
+  const folder = shellWord(relative(".", dir));
+  output.out(
+    `Keep a copy of ${folder} away from the machines and the archive, for example in a password manager.\n` +
+      `Without its ${SAVED_FILES.archiveKey} no backup can be read, and without ${SAVED_FILES.certificates}/ca.key no machine can be added.\n` +
+      "Anyone who has the folder, or a machine's file, can read and change all data.\n\n" +
+      installText(dir, machines),
+  );
+}
+
+function requireNew(dir: string): void {
+  if (existsSync(SAVED_FILES.record) || existsSync(join(dir, SAVED_FILES.record))) {
+    const existing = existsSync(SAVED_FILES.record) ? resolve(".") : dir;
+    const message =
+      `${existing} already has a cluster's keys, which are never replaced. balsa renew writes its ` +
+      "machines' files again. For another cluster, run balsa init outside that folder, with another --dir";
+    throw new CliError(EXIT.failed, message);
+  }
+  if (existsSync(dir))
+    throw new CliError(EXIT.failed, `${dir} already exists: name a new folder with --dir`);
+}
+
+async function saveExtensions(
+  dir: string,
+  given: readonly ExtensionOptions[],
+): Promise<ExtensionOptions[]> {
+  const saved: ExtensionOptions[] = [];
+  for (const { path, entry, deterministic } of readExtensions(given)) {
+    // SQLite derives the entry point from the file's name.
+    const own = `extensions/${basename(path)}`;
+    mkdirSync(join(dir, "extensions"), { recursive: true, mode: PRIVATE_DIRECTORY });
+    await writePrivateFile(join(dir, own), readFileSync(path));
+    saved.push({ path: own, deterministic, ...(entry === null ? {} : { entry }) });
+  }
+  return saved;
+}
+
+/** An empty cluster gets a seed too, because only a seeded node may form a cluster. */
+async function saveSeed(
+  dir: string,
+  copies: number,
+  { from, extension = [] }: InitOptions,
+  output: Output,
+  signal: AbortSignal,
+): Promise<void> {
+  const seed = join(dir, SEED_FILE);
+  if (from === undefined) {
+    createPrivateFile(seed);
+    withDatabaseFile(seed, {}, (file) => file.exec("CREATE TABLE t (a); DROP TABLE t; VACUUM"));
+    return;
+  }
+  await requireLocalSpace(dir, (copies + 1) * fileSize(from), "choose another --dir");
+  const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
+  await copySeed(from, [seed], show, signal);
+  // The extensions are built for the machines, which check the file again.
+  if (extension.length > 0 && process.platform !== "linux") return;
+  checkImport(from, seed, readExtensions(extension).map(learnNames), output);
+}

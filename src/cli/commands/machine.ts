@@ -1,0 +1,101 @@
+/** `balsa machine`: adds, replaces and removes the machines of a cluster from `balsa init`. */
+
+import type { Command } from "commander";
+import type { MemberChange } from "../../client/index.ts";
+import {
+  type FolderOptions,
+  folderOf,
+  folderOptions,
+  installText,
+  parseMachine,
+  saveCluster,
+  withFolderAdmin,
+  withMembers,
+} from "../deploy/cluster-folder.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
+import { type Machine, machinesText } from "../saved-cluster.ts";
+
+/** The addresses of the machines to add and to remove. */
+interface MachineChange {
+  readonly add: string | null;
+  readonly remove: string | null;
+}
+
+export function define(machine: Command, output: Output): void {
+  machine.description("add, replace or remove a machine of a cluster from balsa init");
+  const add = (name: string, description: string) =>
+    folderOptions(machine.command(name).description(description));
+  add("add", "write the file for one more machine, which joins when it is installed")
+    .argument("<machine>", "its host name", parseMachine)
+    .action((address, options) => change({ add: address, remove: null }, options, output));
+  add("replace", "remove a dead machine, and write the file for its replacement")
+    .argument("<dead>", "host name of the dead machine", parseMachine)
+    .argument("<new>", "host name of its replacement, which may be the same", parseMachine)
+    .action((remove, address, options) => change({ add: address, remove }, options, output));
+  add("remove", "remove a machine from the cluster")
+    .argument("<machine>", "its host name", parseMachine)
+    .action((remove, options) => change({ add: null, remove }, options, output));
+}
+
+/** The members come from the cluster, so a repeated or interrupted command changes them once. */
+function change(wanted: MachineChange, options: FolderOptions, output: Output): Promise<void> {
+  const saved = folderOf(options);
+  return withFolderAdmin(saved, options, async (admin) => {
+    const { members, configurationIndex: expected } = await admin.leader();
+    const before = withMembers(saved.record, members);
+    const memberAt = (address: string | null) => {
+      const machine = before.machines.find((one) => one.address === address);
+      const member = members.find(({ id }) => id === machine?.id);
+      return machine && member && { ...member, ...machine };
+    };
+    const [present, old] = [memberAt(wanted.add), memberAt(wanted.remove)];
+    // An earlier run has added this machine, and it has not been installed yet.
+    const isPending = present?.awaitsVote === true && !present.connected;
+    const removed = isPending && old?.id === present.id ? undefined : old;
+    const names = `the machines are ${machinesText(before.machines)}`;
+    if (wanted.remove !== null && old === undefined && !isPending)
+      throw new CliError(EXIT.failed, `${wanted.remove} is not in the cluster; ${names}`);
+    if (wanted.add !== null && removed?.connected === true) {
+      const message =
+        `${machinesText([removed])} is running, so it was not replaced. To move it, use balsa machine ` +
+        "add, wait until the cluster is healthy, and then use balsa machine remove";
+      throw new CliError(EXIT.failed, message);
+    }
+    if (present !== undefined && !isPending && present.id !== removed?.id)
+      throw new CliError(EXIT.failed, `${wanted.add} is already in the cluster; ${names}`);
+    if (removed?.connected === true) requireOthersReady(removed, members);
+
+    const isNew = wanted.add !== null && !isPending;
+    const added = isNew ? [{ id: before.nextId, address: wanted.add }] : [];
+    const steps: MemberChange["steps"] = [
+      ...(removed === undefined ? [] : [{ kind: "remove", id: removed.id } as const]),
+      ...added.map((machine) => ({ kind: "add", ...machine }) as const),
+    ];
+    if (steps.length > 0) await admin.changeMembers({ steps, expected, beforeStart: true });
+    const kept = before.machines.filter(({ id }) => id !== removed?.id);
+    const record = withMembers(before, [...kept, ...added]);
+    const toInstall = record.machines.filter(({ address }) => address === wanted.add);
+    await saveCluster(saved.dir, saved.record, record, toInstall);
+    if (removed !== undefined) {
+      const stop = "If it is running or comes back, run there: sudo systemctl disable --now balsa";
+      output.out(`Removed node ${removed.id} on ${machinesText([removed])}. ${stop}\n`);
+    }
+    const hosts = record.machines.map(({ address }) => address).join(",");
+    output.out(`Running apps follow the change. Update the hosts in their URL to ${hosts}\n`);
+    if (toInstall.length > 0) output.out(`\n${installText(saved.dir, toInstall)}`);
+  });
+}
+
+/** Keeps a mistyped name from removing a good copy of the data while another one is missing. */
+function requireOthersReady(
+  removed: Machine,
+  members: readonly { id: number; connected: boolean; awaitsVote: boolean }[],
+): void {
+  const other = members.find((one) => one.id !== removed.id && (!one.connected || one.awaitsVote));
+  if (other === undefined) return;
+  const state = other.connected ? "is still copying the data" : "is not";
+  const message =
+    `${machinesText([removed])} is running, and node ${other.id} ${state}. Remove that node or wait for it first; ` +
+    "see balsa status";
+  throw new CliError(EXIT.failed, message);
+}

@@ -1,0 +1,60 @@
+/** `balsa rebuild`: writes the files for machines that start a lost cluster from its archive. */
+
+import type { Command } from "commander";
+import {
+  type FolderOptions,
+  folderOf,
+  folderOptions,
+  installText,
+  issueAdmin,
+  parseMachines,
+  saveCluster,
+  withFolderAdmin,
+} from "../deploy/cluster-folder.ts";
+import { parseTime } from "../options.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
+import type { Founding } from "../saved-cluster.ts";
+
+interface RebuildOptions extends FolderOptions {
+  readonly at?: number;
+  readonly cluster?: string;
+}
+
+export function define(command: Command, output: Output): void {
+  folderOptions(command)
+    .description("start a lost cluster again from its archive, on empty machines")
+    .argument("<machines...>", "host names, which may be the old ones", parseMachines)
+    .option(
+      "--at <time>",
+      "only what was committed up to this time, such as 2026-12-18T14:05:00Z (default: everything)",
+      parseTime,
+    )
+    .option("--cluster <id>", "archived cluster to start from (default: the newest)")
+    .action((addresses, options) => rebuild(addresses, options, output));
+}
+
+async function rebuild(addresses: string[], options: RebuildOptions, output: Output) {
+  const saved = folderOf(options);
+  const { dir, record: before } = saved;
+  await issueAdmin(dir);
+  const { nodes } = await withFolderAdmin(saved, options, (admin) => admin.status());
+  const running = nodes.filter(({ status }) => status?.clusterId !== undefined);
+  if (running.length > 0) {
+    const message =
+      `the cluster is still running on ${running.map(({ endpoint }) => endpoint).join(", ")}. To undo a mistake, use ` +
+      "balsa database rewind, and for a dead machine balsa machine replace. To give up these nodes and the writes " +
+      "that are not archived yet, first run on each: sudo systemctl disable --now balsa";
+    throw new CliError(EXIT.failed, message);
+  }
+  const founding: Founding = {
+    kind: "archive",
+    target: options.at === undefined ? { kind: "latest" } : { kind: "time", timeMs: options.at },
+    cluster: options.cluster ?? null,
+    requestedAtMs: Date.now(),
+  };
+  // With new ids, `install` cannot mistake a machine's earlier data for the rebuilt data.
+  const machines = addresses.map((address, at) => ({ id: before.nextId + at, address }));
+  const nextId = before.nextId + machines.length;
+  await saveCluster(dir, before, { ...before, machines, nextId, founding }, machines);
+  output.out(`${installText(dir, machines)}Then restart your apps.\n`);
+}

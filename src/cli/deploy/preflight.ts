@@ -1,0 +1,191 @@
+/** The checks of `balsa install`. Each throws a `CliError` that says what to change. */
+
+import { spawnSync } from "node:child_process";
+import { lookup } from "node:dns/promises";
+import { existsSync, statfsSync } from "node:fs";
+import { get } from "node:https";
+import { networkInterfaces } from "node:os";
+import { dirname } from "node:path";
+import { openStore } from "../../archive/open-store.ts";
+import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
+import { demandLocalDisk } from "../../server/local-disk.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
+import { type Machine, machinesText, SAVED_FILES } from "../saved-cluster.ts";
+import { namesIn } from "../seed-directories.ts";
+import { storedIdentity } from "../start-checks.ts";
+import { archiveDirectory, type Installation, programPaths, USER } from "./installation.ts";
+import type { MachineSettings } from "./machine-file.ts";
+
+const PROBE_MS = 2_000;
+/** Less than this may be the resolution and the delay of a response. */
+const SKEW_MS_MAX = 10_000;
+const TMPFS = 0x0102_1994;
+/** The directories that the unit hides from the node. */
+const HIDDEN = /^\/(home|root|run\/user|tmp|var\/tmp)(\/|$)/;
+
+function refuse(message: string): never {
+  throw new CliError(EXIT.failed, message);
+}
+
+export function checkNodeVersion(version = process.versions.node): void {
+  const [major = 0, minor = 0] = version.split(".").map(Number);
+  if (major > 22 || (major === 22 && minor >= 12) || (major === 20 && minor >= 19)) return;
+  refuse(`this is Node ${version}: install Node 22.12 or later, and then the package again`);
+}
+
+/** Checks that systemd can run this program with this archive. */
+export function checkService({ record }: MachineSettings): void {
+  if (!existsSync("/run/systemd/system"))
+    refuse(
+      "systemd is not running here: use --dir DIR, and start the node with your own supervisor",
+    );
+  const program = programPaths().find((path) => HIDDEN.test(path));
+  if (program !== undefined) {
+    refuse(
+      `the node's user cannot run ${program}: install Node for all users, not with nvm, and ` +
+        "then the package with sudo npm install --global",
+    );
+  }
+  const archive = archiveDirectory(record.archive);
+  if (archive !== null && HIDDEN.test(archive))
+    refuse(`the node cannot reach ${archive}: choose another place with balsa renew --archive URL`);
+}
+
+/**
+ * Checks that the file belongs to whatever is on this machine already.
+ *
+ * @returns whether the node has data
+ */
+export function checkOwnership(
+  { machine, record }: MachineSettings,
+  { configDir, dataDir, installed, environment, isService }: Installation,
+): boolean {
+  const stop = isService ? "run sudo systemctl disable --now balsa" : "stop that node";
+  if (installed === null ? environment !== null : installed.record.id !== record.id) {
+    refuse(
+      `${configDir} belongs to another cluster, or was set up by hand. Check that this is the right ` +
+        `machine. To reuse it, ${stop}, and move ${configDir} and ${dataDir} away`,
+    );
+  }
+  const hasData = existsSync(dataDir) && namesIn(dataDir).length > 0;
+  // A node sets a damaged log aside, so its installed record still identifies it.
+  const id =
+    storedIdentity(dataDir)?.nodeId ?? Number(installed?.record.certificate.replace("node-", ""));
+  if (hasData && id !== machine.id) {
+    const owner = Number.isNaN(id) ? "files that are not a node's" : `the data of node ${id}`;
+    refuse(
+      `${dataDir} has ${owner}, but this file is for node ${machine.id} on ${machinesText([machine])}. Check that this ` +
+        `is the right machine. If the data is no longer needed, ${stop}, and move it out of ${dataDir}`,
+    );
+  }
+  if (installed !== null && installed.record.writtenAtMs > record.writtenAtMs)
+    refuse("a newer file has been installed here: use the current one, which balsa renew writes");
+  return hasData;
+}
+
+export function nearestExisting(path: string): string {
+  return existsSync(path) ? path : nearestExisting(dirname(path));
+}
+
+export function checkFileSystem({ dataDir, isService }: Installation): void {
+  const dir = nearestExisting(dataDir);
+  demandLocalDisk(dir);
+  if (isService && statfsSync(dir).type === TMPFS)
+    refuse(`${dir} is in memory (tmpfs), and is lost at a reboot: mount a disk at ${dataDir}`);
+}
+
+/**
+ * Checks that the machines' names resolve, and that the file is not another machine's. A dead
+ * machine may have lost its name, so that is only a warning once the node has data.
+ *
+ * @returns the host to listen on
+ */
+export async function checkNames(
+  { machine, record }: MachineSettings,
+  hasData: boolean,
+  output: Output,
+): Promise<string> {
+  const interfaces = Object.values(networkInterfaces()).flatMap((all) => all ?? []);
+  const isOwn = (ip: string) => isLoopback(ip) || interfaces.some(({ address }) => address === ip);
+  const found = await Promise.all(
+    record.machines.map(async (one) => {
+      const all = await lookup(parseAddress(one.address).host, { all: true }).catch(() => []);
+      const ips = all.map(({ address }) => address);
+      return { ...one, ips, isHere: ips.some(isOwn) };
+    }),
+  );
+  const own = found.find(({ id }) => id === machine.id);
+  const here = found.filter(({ isHere }) => isHere);
+  const name = machinesText([machine]);
+  if (own?.isHere !== true && here.length > 0)
+    refuse(`this file is for ${name}, but this machine is ${machinesText(here)}`);
+  const unknown = found.filter(({ ips }) => ips.length === 0);
+  if (unknown.length > 0) {
+    const message = `this machine cannot resolve ${machinesText(unknown)}: add it to DNS or to /etc/hosts`;
+    if (!hasData) refuse(message);
+    output.err(`warning: ${message}\n`);
+  } else if (own?.isHere !== true) {
+    output.err(`warning: ${name} is ${own?.ips[0]}, which must be forwarded to this machine\n`);
+  }
+  const usesIpv6 = found.some(({ ips }) => ips.length > 0 && ips.every((ip) => ip.includes(":")));
+  return usesIpv6 ? "[::]" : "0.0.0.0";
+}
+
+/** Returns the time on a node's clock, or null unless a node of this CA runs at the address. */
+export function clockOfNode(address: string, { files }: MachineSettings): Promise<number | null> {
+  const ca = Buffer.from(files[`${SAVED_FILES.certificates}/ca.pem`] ?? "", "base64");
+  const signal = AbortSignal.timeout(PROBE_MS);
+  return new Promise((resolve) => {
+    get(`https://${address}/livez`, { ca, signal, agent: false }, (response) => {
+      response.destroy();
+      resolve(Date.parse(response.headers.date ?? "") || Date.now());
+    }).on("error", () => resolve(null));
+  });
+}
+
+export function peersOf({ machine, record }: MachineSettings): Machine[] {
+  return record.machines.filter(({ id }) => id !== machine.id);
+}
+
+/** Compares this machine's clock with the file's date and with the nodes that are running. */
+export async function checkClock(settings: MachineSettings, output: Output): Promise<void> {
+  const fix = "correct the wrong clock, for example with: sudo timedatectl set-ntp true";
+  const seconds = (ms: number) => `${Math.round(Math.abs(ms) / 1_000)} s`;
+  const aheadMs = settings.record.writtenAtMs - Date.now();
+  if (aheadMs > 6 * SKEW_MS_MAX)
+    refuse(
+      `this machine's clock is ${seconds(aheadMs)} behind the one that wrote the file: ${fix}`,
+    );
+  const compare = async (peer: Machine) => {
+    const skewMs = ((await clockOfNode(peer.address, settings)) ?? Date.now()) - Date.now();
+    if (Math.abs(skewMs) <= SKEW_MS_MAX) return;
+    refuse(`the clocks here and on ${machinesText([peer])} differ by ${seconds(skewMs)}: ${fix}`);
+  };
+  await Promise.all(peersOf(settings).map(compare));
+  const query = ["show", "--property=NTPSynchronized", "--value"];
+  if (spawnSync("timedatectl", query, { encoding: "utf8", timeout: PROBE_MS }).stdout === "no\n")
+    output.err("warning: the clock is not synchronized; run: sudo timedatectl set-ntp true\n");
+}
+
+/** Lists the archive and, if `mayWrite`, stores, reads and removes an object. */
+export async function checkArchive(
+  { machine, record }: MachineSettings,
+  mayWrite: boolean,
+): Promise<void> {
+  const store = openStore(record.archive);
+  const key = `install-check-${machine.id}`;
+  try {
+    await store.folders();
+    if (!mayWrite) return;
+    await store.put(key, Buffer.from(key));
+    await store.get(key);
+    await store.remove(key);
+  } catch (error) {
+    const advice =
+      archiveDirectory(record.archive) === null
+        ? "To give the machines credentials or another location, use balsa renew --archive-credentials FILE or --archive URL"
+        : `All machines must share that directory, and its owner must be the user ${USER}, with one uid everywhere`;
+    refuse(`this machine cannot use the archive ${store.name}: ${messageOf(error)}\n${advice}`);
+  }
+}

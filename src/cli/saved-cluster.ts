@@ -1,0 +1,167 @@
+/**
+ * The record that `balsa init` and `balsa install` leave in a folder, from which commands take a
+ * cluster's addresses, credentials and archive (docs/decisions/operations.md#saved-clusters).
+ */
+
+import { existsSync, readFileSync, statSync } from "node:fs";
+import { join, resolve } from "node:path";
+import { type Command, Option } from "commander";
+import type { RestoreTarget } from "../archive/coverage.ts";
+import type { ExtensionOptions } from "../model/extension.ts";
+import { certificateOf } from "../tls/certificate-files.ts";
+import { shellWord } from "./options.ts";
+import { CliError, EXIT } from "./result.ts";
+
+export const SAVED_FILES = {
+  record: "balsa-cluster.json",
+  certificates: "certs",
+  archiveKey: "archive.key",
+  archiveCredentials: "archive-credentials",
+} as const;
+
+export const SAVED_FORMAT = 1;
+
+export interface Machine {
+  readonly id: number;
+  /** HOST:PORT. */
+  readonly address: string;
+}
+
+/** Where the data of a cluster that has not formed yet comes from. */
+export type Founding =
+  | { readonly kind: "file" }
+  | {
+      readonly kind: "archive";
+      readonly target: RestoreTarget;
+      /** The id of the archived cluster, or null for the newest one that has the target. */
+      readonly cluster: string | null;
+      /** If the archive has later writes, a cluster has run since, and this rebuild is outdated. */
+      readonly requestedAtMs: number;
+    };
+
+export interface ClusterRecord {
+  readonly format: number;
+  /** Identifies one run of `balsa init`. Unlike the cluster's id, it survives a rebuild. */
+  readonly id: string;
+  readonly name: string;
+  /** When the record was written, by the clock of the machine that has the CA. */
+  readonly writtenAtMs: number;
+  readonly machines: readonly Machine[];
+  /** Ids are never reused, because that would make old certificates valid again. */
+  readonly nextId: number;
+  readonly archive: string;
+  /** The paths are relative to the folder. */
+  readonly extensions: readonly ExtensionOptions[];
+  /** Null once the cluster has been seen running. */
+  readonly founding: Founding | null;
+  /** The name of the certificate that commands present, such as `client-admin`. */
+  readonly certificate: string;
+}
+
+export interface SavedCluster {
+  /** An absolute path. */
+  readonly dir: string;
+  readonly record: ClusterRecord;
+}
+
+/** The options that `useSavedCluster` sets. */
+export interface ContextOptions {
+  readonly context?: string;
+  readonly saved?: SavedCluster;
+  /** The archive to read if the command names none. */
+  readonly savedArchive?: string | undefined;
+}
+
+/** There is no environment variable, which could send a command to production unnoticed. */
+export function contextOption(): Option {
+  const text = "use the cluster in this folder of balsa init (default: the current folder, if any)";
+  return new Option("--context <folder>", text);
+}
+
+/** Returns null if the folder has no record. @throws CliError if it must not be used */
+export function readSavedCluster(folder: string): SavedCluster | null {
+  const dir = resolve(folder);
+  const path = join(dir, SAVED_FILES.record);
+  if (!existsSync(path)) return null;
+  // The record names native code to load, so one that came with a download is not trusted.
+  if ((statSync(path).mode & 0o027) !== 0) {
+    const fix = `if the folder is yours, run: chmod -R go= ${shellWord(dir)}`;
+    throw new CliError(EXIT.failed, `other users have access to ${path}; ${fix}`);
+  }
+  return { dir, record: parseRecord(readFileSync(path, "utf8"), path) };
+}
+
+function parseRecord(text: string, path: string): ClusterRecord {
+  try {
+    const record: ClusterRecord = JSON.parse(text);
+    if (record.format === SAVED_FORMAT) return record;
+  } catch (error) {
+    throw new CliError(EXIT.failed, `${path} is damaged: get it back from your copy`, error);
+  }
+  throw new CliError(EXIT.failed, `${path} is from another version of Balsa: use that version`);
+}
+
+export function savedTls({ dir, record }: SavedCluster) {
+  return certificateOf(join(dir, SAVED_FILES.certificates), record.certificate);
+}
+
+export function savedExtensions({ dir, record }: SavedCluster): ExtensionOptions[] {
+  return record.extensions.map((one) => ({ ...one, path: join(dir, one.path) }));
+}
+
+/** Formats machines for a message, without the default port. */
+export function machinesText(machines: readonly Machine[]): string {
+  return machines.map(({ address }) => address.replace(/:4001$/, "")).join(", ");
+}
+
+/**
+ * Fills a command's options from the folder in `--context`, or from the current folder unless a
+ * flag or variable gives the endpoints. Flags override the folder, and variables do so only without
+ * `--context`.
+ *
+ * @returns the cluster, or null if the command does not use one
+ */
+export function useSavedCluster(command: Command): SavedCluster | null {
+  const has = (name: string) => command.options.some((one) => one.attributeName() === name);
+  if (!has("context")) return null;
+  const { context } = command.opts<ContextOptions>();
+  const isGiven = (name: string) => {
+    const source = command.getOptionValueSource(name);
+    return source === "cli" || (source === "env" && context === undefined);
+  };
+  if (isGiven("url") || isGiven("endpoints")) {
+    if (context === undefined) return null;
+    throw new CliError(EXIT.usage, "--context cannot be combined with --url or --endpoints");
+  }
+  const saved = readSavedCluster(context ?? ".");
+  if (saved === null) {
+    if (context === undefined) return null;
+    const message = `${resolve(context)} is not a folder of balsa init, or this user cannot read it`;
+    throw new CliError(EXIT.usage, message);
+  }
+  const { dir, record } = saved;
+  const { ca, cert, key } = savedTls(saved);
+  const variable = context === undefined ? process.env["BALSA_ARCHIVE"] : undefined;
+  const values = {
+    url: undefined,
+    endpoints: record.machines.map(({ address }) => address),
+    tlsCa: ca,
+    // A user who sets a token expects to have only that token's role.
+    ...(process.env["BALSA_TOKEN"] ? {} : { tlsCert: cert, tlsKey: key }),
+    archive: record.archive,
+    archiveKey: join(dir, SAVED_FILES.archiveKey),
+    extension: savedExtensions(saved),
+  };
+  const named = isGiven("archive") ? command.getOptionValue("archive") : variable;
+  const archive: string = command.args.find((arg) => /^s3:/.test(arg)) ?? named ?? record.archive;
+  for (const [name, value] of Object.entries(values))
+    if (has(name) && !isGiven(name)) command.setOptionValueWithSource(name, value, "config");
+  command.setOptionValue("saved", saved).setOptionValue("savedArchive", variable ?? record.archive);
+  const credentials = join(dir, SAVED_FILES.archiveCredentials);
+  const bucketOf = (url: string) => /^s3:\/\/[^/?]*/.exec(url)?.[0];
+  if (bucketOf(archive) === bucketOf(record.archive) && existsSync(credentials)) {
+    for (const name of ["AWS_PROFILE", "AWS_ACCESS_KEY_ID"]) delete process.env[name];
+    process.env["AWS_SHARED_CREDENTIALS_FILE"] = credentials;
+  }
+  return saved;
+}

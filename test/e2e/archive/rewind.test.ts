@@ -1,0 +1,187 @@
+/** Tests `balsa archive search` and `balsa database rewind` on one node with an archive. */
+
+import { mkdirSync, mkdtempSync, readdirSync, renameSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { Jobs } from "../../../src/toolkit/jobs/index.ts";
+import { balsa } from "../../cli/in-process.ts";
+
+const home = mkdtempSync(join(tmpdir(), "balsa-rewind-"));
+const archive = join(home, "backup");
+let cluster: TestCluster;
+let db: Database;
+
+const run = (...argv: string[]) => balsa(...argv, "--endpoints", cluster.endpoints.join());
+const count = async (name: string) =>
+  (await db.database(name).sql`SELECT count(*) AS n FROM orders`.get())?.["n"];
+
+async function search(...argv: string[]) {
+  const { code, out, err } = await run("archive", "search", "--json", ...argv);
+  expect({ code, err }).toEqual({ code: 0, err: "" });
+  return out.split("\n").flatMap((line) => (line === "" ? [] : JSON.parse(line)));
+}
+
+async function createShop(name: string): Promise<Database> {
+  await db.databases.create(name);
+  const shop = db.database(name);
+  await shop.exec("CREATE TABLE orders (note); INSERT INTO orders VALUES (1), (2), (3)");
+  return shop;
+}
+
+beforeAll(async () => {
+  mkdirSync(archive);
+  const args = ["--archive", `file://${archive}`];
+  cluster = await TestCluster.start({ nodes: 1, args, directConnections: true });
+  db = cluster.connect({ deadlineMs: 60_000 });
+  await db.archived((await db.exec("CREATE TABLE orders (note)")).index);
+});
+
+afterAll(async () => {
+  await cluster?.stop();
+  removeDirectory(home);
+});
+
+test("a search finds the latest writes by text, table, database and time", async () => {
+  const shop = await createShop("found");
+  await shop.exec("CREATE TABLE orders_old (note); DELETE FROM orders_old");
+  const { index } = await shop.prepare('delete\n from "Orders" where note <> ?').run("secret");
+  await db.prepare("DELETE FROM orders").run();
+  const [newest, write, ...others] = await search("DELETE FROM orders");
+  expect([newest.database, others.length]).toEqual(["main", 1]);
+  expect(write).toMatchObject({ index, database: "found", changes: 3, matches: 1 });
+  expect(JSON.stringify(write)).not.toContain("secret");
+  expect(await search("delete", "--table", "ORDERS", "--database", "found")).toEqual([write]);
+  expect(await search("secret")).toEqual([]);
+  expect(await search("secret", "--parameters")).toEqual([
+    { ...write, parameters: "?1 = 'secret'" },
+  ]);
+  const moment = ["--since", write.time, "--until", write.time];
+  expect(await search("note <>", ...moment)).toEqual([write]);
+  const beside = (ms: number) => new Date(Date.parse(write.time) + ms).toISOString();
+  expect(await search("note <>", "--since", beside(1))).toEqual([]);
+  expect(await search("note <>", "--until", beside(-1))).toEqual([]);
+  expect(await search("delete", "--limit", "2")).toEqual([newest, write]);
+  expect(await search("delete", "--limit", "2", "--archive", `file://${archive}`)).toEqual([
+    newest,
+    write,
+  ]);
+});
+
+test("a search returns each write once across pages, and reports what the archive lacks", async () => {
+  const shop = await createShop("paged");
+  const indexes: number[] = [];
+  for (let round = 0; round < 3; round += 1) {
+    const insert = () => shop.sql`INSERT INTO orders VALUES ('page')`.run();
+    indexes.push(
+      ...(await Promise.all(Array.from({ length: 400 }, insert))).map((one) => one.index),
+    );
+    await db.archived(shop.seenIndex);
+  }
+  const found = await search("'page'", "--limit", "5000");
+  expect(found.map(({ index }) => index)).toEqual(indexes.toReversed());
+  const names = readdirSync(archive, { recursive: true, encoding: "utf8" });
+  const holdsFirst = (name: string) => {
+    const [, last, first] = /\/log\/.*\/(\d+)-(\d+)-/.exec(name) ?? [];
+    return Number(first) <= (indexes[0] ?? 0) && (indexes[0] ?? 0) <= Number(last);
+  };
+  const path = join(archive, names.find(holdsFirst) ?? "");
+  await cluster.nodes[0]?.stop();
+  renameSync(path, join(home, "away"));
+  const { err } = await balsa(
+    "archive",
+    "search",
+    "'page'",
+    "--limit",
+    "5000",
+    "--archive",
+    `file://${archive}`,
+  );
+  renameSync(join(home, "away"), path);
+  await cluster.nodes[0]?.start();
+  expect(err).toMatch(/entries \d+ to \d+ are missing, and were not searched/);
+});
+
+test("a statement in a large transaction is found, and a rewind undoes all of that transaction", async () => {
+  const shop = await createShop("large");
+  await shop.transaction(async (tx) => {
+    await tx.sql`DELETE FROM orders`.run();
+    for (let row = 0; row < 8; row += 1)
+      await tx.sql`INSERT INTO orders VALUES (${"x".repeat(600_000)})`.run();
+  });
+  const [write, ...others] = await search("delete", "--database", "large");
+  expect([write.changes, others]).toEqual([3, []]);
+  expect(
+    await run("database", "rewind", "large", "--before", `${write.index}`, "--replace", "--yes"),
+  ).toMatchObject({
+    code: 0,
+    out: expect.stringContaining("That discarded 1 later write."),
+  });
+  expect(await count("large")).toBe(3);
+});
+
+test("a replacement says how many writes it discards, and the command that it prints undoes it", async () => {
+  const shop = await createShop("undone");
+  const { index } = await shop.sql`DELETE FROM orders`.run();
+  await shop.sql`INSERT INTO orders VALUES ('later')`.run();
+  await db.sql`INSERT INTO orders VALUES ('another database')`.run();
+  const rewind = ["database", "rewind", "undone", "--before", `${index}`, "--replace"];
+  expect(await run(...rewind)).toMatchObject({
+    code: 2,
+    err: expect.stringMatching(/discards 2 later writes .* DELETE FROM orders/),
+  });
+  const { out } = await run(...rewind, "--yes");
+  expect(await count("undone")).toBe(3);
+  const [, undo = ""] =
+    /discarded 2 later writes\. To undo it: (?:npx )?balsa (.*)/.exec(out) ?? [];
+  expect(await balsa(...undo.split(" "), "--yes")).toMatchObject({ code: 0 });
+  expect(await shop.sql`SELECT note FROM orders`).toEqual([{ note: "later" }]);
+});
+
+test("a dropped database is found and rewound", async () => {
+  await createShop("dropped");
+  await db.databases.drop("dropped");
+  const [{ index }] = await search("drop", "--database", "dropped");
+  expect(await run("database", "rewind", "dropped", "--before", `${index}`)).toMatchObject({
+    code: 0,
+  });
+  expect(await count(`dropped-before-${index}`)).toBe(3);
+});
+
+test("a rewind or restore to a moment that is not archived yet waits for the archive", async () => {
+  const shop = await createShop("recent");
+  await shop.sql`INSERT INTO orders VALUES (4)`.run();
+  const at = ["--at", new Date().toISOString()];
+  expect(await run("database", "rewind", "recent", ...at)).toMatchObject({ code: 0 });
+  expect(await count("recent-rewound")).toBe(4);
+  const { index } = await shop.sql`INSERT INTO orders VALUES (5)`.run();
+  const restored = balsa(
+    "restore",
+    `file://${archive}`,
+    join(home, "recent.db"),
+    "--index",
+    `${index}`,
+  );
+  expect(await restored).toMatchObject({ code: 0 });
+});
+
+test("workers and schedules skip a rewound copy until it is enabled", async () => {
+  const shop = await createShop("shop-a");
+  await new Jobs(shop).add("mail", null);
+  expect(await run("database", "rewind", "shop-a", "--latest")).toMatchObject({ code: 0 });
+  const [ran, errors]: [string[], unknown[]] = [[], []];
+  const onError = (error: unknown) => void errors.push(error);
+  const jobs = new Jobs(db, { databases: { prefix: "shop-" }, onError });
+  onTestFinished(() => jobs.stop());
+  for (const name of ["mail", "tick"])
+    jobs.work(name, {}, (job) => void ran.push(`${name} ${job.database}`));
+  jobs.schedule("tick", "* * * * * *");
+  await expect.poll(() => ran.filter((one) => one === "tick shop-a").length).toBeGreaterThan(1);
+  expect([new Set(ran), errors]).toEqual([new Set(["mail shop-a", "tick shop-a"]), []]);
+  await run("database", "limit", "shop-a-rewound", "--read-only", "off");
+  const enabled = expect.arrayContaining(["mail shop-a-rewound", "tick shop-a-rewound"]);
+  await expect.poll(() => ran, { timeout: 90_000 }).toEqual(enabled);
+});
