@@ -169,7 +169,7 @@ function stepsOf(steps: readonly LoggedStep[]): SentStatements[] {
   );
 }
 
-/** Collects the matching statements of one write, which are added from its last step to its first. */
+/** Collects the matching statements of one write, from its last step to its first. */
 class WriteMatch {
   /** Null while no statement has matched. */
   write: ArchivedWrite | null = null;

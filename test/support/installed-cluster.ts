@@ -1,4 +1,4 @@
-/** Sets up a cluster with `balsa init` and `balsa install --dir`, on loopback and without systemd. */
+/** A cluster from `balsa init` and `balsa install --dir`, on loopback and without systemd. */
 
 import { execFile } from "node:child_process";
 import { mkdirSync, mkdtempSync, readFileSync, realpathSync } from "node:fs";

@@ -174,7 +174,8 @@ function questionOf(name: string, later: LaterWrites | null): string {
     oldest === null
       ? ""
       : `. The first is write ${oldest.index} at ${formatTime(oldest.timeMs)}: ${cellText(oldest.sql.slice(0, SQL_SHOWN))}`;
-  return `this discards ${isComplete ? "" : "at least "}${writesText(count)} to the database ${name}, and any until it has finished${first}`;
+  const writes = `${isComplete ? "" : "at least "}${writesText(count)}`;
+  return `this discards ${writes} to the database ${name}, and any until it has finished${first}`;
 }
 
 function writesText(count: number): string {

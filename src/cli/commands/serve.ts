@@ -161,7 +161,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
   command.option("--join", "instead of --peers: wait for balsa member add");
   command.option(
     "--require-seed",
-    "form a new cluster only from a directory that import or restore has filled, and otherwise join the --peers (env: BALSA_REQUIRE_SEED=1)",
+    "join the --peers, unless import or restore has filled the directory for a new cluster (env: BALSA_REQUIRE_SEED=1)",
   );
   const advertise =
     "address for clients and other nodes (default: --listen, or this node's entry in --peers)";
