@@ -7,7 +7,7 @@ ifndef MAKE_TERMOUT
 export NO_COLOR := 1
 endif
 
-.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown demo demo-restore demo-shards demo-tiles compat cluster clean
+.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown production demo demo-restore demo-shards demo-tiles compat cluster clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.
 IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8")).packages; \
@@ -61,6 +61,9 @@ bench: build ## measure a cluster on this machine: METRIC=write for one figure
 
 grown: build ## migrate, import, replace nodes, back up and restore 3 GB under load: SIZE=300MB, ONLY=index,damage for some steps
 	@npm run --silent grown -- $(if $(SIZE),--size $(SIZE)) $(if $(ONLY),--only $(ONLY))
+
+production: build ## follow the production guide on machines with systemd, as root: ARGS=--manual only boots them
+	@npm run --silent production -- $(ARGS)
 
 compat: build ## run applications and other languages' clients: ONLY=Prisma for one, SUITES=DIR adds other projects' test suites
 	@npm run --silent compat -- "$(SUITES)" $(if $(ONLY),"$(ONLY)")

@@ -18,7 +18,7 @@ import { commitTimeOf, decodeCommand, partCountOf, stepsOfPart } from "../wire/l
 import { parametersText } from "../wire/parameters-text.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
 import type { Archive, StoredLog } from "./archive.ts";
-import { listCopies } from "./coverage.ts";
+import { listCopies, timeOfCopy } from "./coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
 import { readUsableLog } from "./log-reader.ts";
 
@@ -31,6 +31,8 @@ export type SearchEvent =
   | { readonly kind: "write"; readonly write: ArchivedWrite }
   /** The archive lacks these entries, so they were not searched. */
   | { readonly kind: "gap"; readonly first: LogIndex; readonly last: LogIndex }
+  /** The search has reached the oldest copy of this cluster. */
+  | { readonly kind: "beginning"; readonly timeMs: number }
   /** A later search can continue with this value of `before`. */
   | { readonly kind: "position"; readonly before: LogIndex };
 
@@ -58,6 +60,7 @@ export async function searchPage(
   for await (const event of findWrites(archive, request)) {
     endMs ??= performance.now() + PAGE_MS;
     if (event.kind === "write") writes.push(event.write);
+    else if (event.kind === "beginning") return { writes, problems, beginsMs: event.timeMs };
     else if (event.kind === "gap")
       problems.push(`entries ${event.first} to ${event.last} are missing, and were not searched`);
     else if (writes.length >= limit || performance.now() > endMs)
@@ -74,7 +77,8 @@ export async function* findWrites(
   const { after = 0, sinceMs = 0, untilMs = Number.POSITIVE_INFINITY } = query;
   const matcher = new StatementMatcher(query);
   const { manifests } = await listCopies(archive);
-  if (manifests.length === 0) throw new Error(`it has no copy of cluster ${archive.cluster} yet`);
+  const [oldest] = manifests;
+  if (oldest === undefined) throw new Error(`it has no copy of cluster ${archive.cluster} yet`);
   const later = manifests.find((copy) => copy.timeMs > untilMs);
   let before = Math.min(query.before ?? Infinity, (later?.index ?? Infinity) + 1);
   /** The write whose statements are being read, and how many of its parts are still to come. */
@@ -115,6 +119,7 @@ export async function* findWrites(
     }
   }
   if (before !== Infinity) yield* gap(bases[0] ?? 0, before);
+  yield { kind: "beginning", timeMs: timeOfCopy(oldest) };
 }
 
 /**

@@ -19,6 +19,9 @@ export function clusterOption(): Option {
   return new Option("--cluster <id>", "cluster to read, if the archive contains several");
 }
 
+export const EARLIER_CLUSTERS =
+  "For the time before a rebuild, pass --cluster with an id from balsa archive list";
+
 export const URL_TEXT = "the archive, such as file:///mnt/backup (env: BALSA_ARCHIVE)";
 
 /** Lists the archives at a URL. @throws CliError if the URL is missing or cannot be read */

@@ -37,6 +37,8 @@ export type Founding =
       readonly cluster: string | null;
       /** If the archive has later writes, a cluster has run since, and this rebuild is outdated. */
       readonly requestedAtMs: number;
+      /** The addresses of the lost cluster, which may only have been unreachable. */
+      readonly former: readonly string[];
     };
 
 export interface ClusterRecord {
@@ -107,6 +109,12 @@ export function savedTls({ dir, record }: SavedCluster) {
 
 export function savedExtensions({ dir, record }: SavedCluster): ExtensionOptions[] {
   return record.extensions.map((one) => ({ ...one, path: join(dir, one.path) }));
+}
+
+/** Returns every address at which the cluster may be running. */
+export function possibleAddresses({ machines, founding }: ClusterRecord): string[] {
+  const former = founding?.kind === "archive" ? founding.former : [];
+  return [...new Set([...machines.map(({ address }) => address), ...former])];
 }
 
 /** Formats machines for a message, without the default port. */

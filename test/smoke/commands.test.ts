@@ -168,7 +168,7 @@ describe("one cluster", () => {
     const past = ["--archive", archive, "--index", `${before}`, "--as", "past"];
     await succeeds("past: the database main as of entry", "database", "rewind", "main", ...past);
     await succeeds(/main .* 2 +DELETE FROM lost/, "archive", "search", "--table", "lost");
-    await succeeds(/INSERT INTO "lost"\("n"\) VALUES\(2\)/, "database", "rows", "past", "lost");
+    await succeeds(/INSERT INTO "lost"\(.*"n"\) VALUES\(.*2\)/, "database", "rows", "past", "lost");
     await succeeds(/^n\n1\n2\n$/, "sql", "--database", "past", "SELECT n FROM lost");
     await succeeds("dropped database past\n", "database", "drop", "past", "--yes");
 
@@ -488,7 +488,7 @@ test("a cluster from balsa init starts, and the commands that maintain it work",
   await succeeds("Removed node 3", "machine", "remove", third, ...context);
   await succeeds("sudo balsa install", "renew", ...context);
   await site.kill(1);
-  await succeeds("restart your apps", "rebuild", first, ...context);
+  await succeeds("restart your apps", "rebuild", first, "--yes", ...context);
 });
 
 test("the tests in this file have run every command and subcommand", async () => {

@@ -9,7 +9,12 @@ import type {
   SearchArchiveResponse,
 } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
-import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
+import {
+  type ClusterOption,
+  chooseArchive,
+  clusterOption,
+  EARLIER_CLUSTERS,
+} from "../chosen-archive.ts";
 import {
   type ConnectionOptions,
   connectionFlags,
@@ -84,12 +89,12 @@ async function showWrites(
   const sinceMs = options.since ?? Math.max(1, (untilMs ?? Date.now()) - DAY_MS);
   const query = { text, table, database, parameters, clusterId, sinceMs, untilMs };
   const writes: ArchivedWrite[] = [];
-  let before: number | undefined;
+  let [before, beginsMs]: (number | undefined)[] = [];
   do {
     const page = await search({ ...query, before, limit: options.limit - writes.length });
     for (const problem of page.problems) output.err(`warning: ${problem}\n`);
     writes.push(...page.writes);
-    before = page.continueBefore;
+    [before, beginsMs] = [page.continueBefore, page.beginsMs];
     output.progress({ step: `searching before write ${before}` });
   } while (before !== undefined && writes.length < options.limit);
   if (options.json === true) {
@@ -98,11 +103,19 @@ async function showWrites(
     return;
   }
   const [newest] = writes;
-  if (newest === undefined)
-    return output.err(`no write matches since ${formatTime(sinceMs)}; --since goes further back\n`);
+  if (newest === undefined) {
+    const why =
+      beginsMs === undefined
+        ? `${formatTime(sinceMs)}; --since goes further back`
+        : `${formatTime(beginsMs)}, where this cluster's archive begins. ${EARLIER_CLUSTERS}`;
+    return output.err(`no write matches since ${why}\n`);
+  }
   output.out(formatTable(COLUMNS, writes.flatMap(rowsOf)));
   if (before !== undefined) output.err("older writes may match too; see --limit and --until\n");
-  output.err(`To get a copy of the database as it was just before the first of these, run:\n`);
+  const which = writes.length > 1 ? " (if the mistake has several writes, use the oldest)" : "";
+  output.err(
+    `To get a copy of the database as it was just before write ${newest.index}${which}:\n`,
+  );
   output.err(`  ${rewindCommand(newest, command)}\n`);
 }
 

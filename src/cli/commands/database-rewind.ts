@@ -19,7 +19,12 @@ import { checkDatabaseName } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
-import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
+import {
+  type ClusterOption,
+  chooseArchive,
+  clusterOption,
+  EARLIER_CLUSTERS,
+} from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
 import { connectionFlags, withAdmin } from "../connection-options.ts";
 import { requireLocalSpace } from "../files.ts";
@@ -90,7 +95,10 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
     if (options.yes === true) output.err(`${question}\n`);
     else await confirm(question, name, output);
   }
-  const restored = await loadPast({ archive, target, name, to }, options, output);
+  const restored = await loadPast({ archive, target, name, to }, options, output).catch((error) => {
+    if (!/the archive begins later/.test(error.message)) throw error;
+    throw new CliError(EXIT.usage, `${error.message}. ${EARLIER_CLUSTERS}`);
+  });
   reportRestore(`${to}: the database ${name}`, restored, {}, output);
   if (!replace) {
     const flags = connectionFlags(command, CONNECTION_FLAGS);

@@ -6,6 +6,7 @@ import { chmod, chown, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import type { Command } from "commander";
+import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
@@ -13,7 +14,7 @@ import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
 import { sleep } from "../../std/timers.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
-import { type FirstStart, planFirstStart, statusAsNode } from "../deploy/first-start.ts";
+import { type FirstStart, markMove, planFirstStart, statusAsNode } from "../deploy/first-start.ts";
 import {
   type Account,
   archiveDirectory,
@@ -41,6 +42,7 @@ import {
   checkNodeVersion,
   checkOwnership,
   checkService,
+  checkShared,
   clockOfNode,
   nearestExisting,
   peersOf,
@@ -128,6 +130,7 @@ class Installer {
     try {
       const firstStart = await this.#checkStaged(staged, hasData);
       const status = firstStart === null ? EXIT.ok : await this.#seed(firstStart);
+      if (hasData) await this.#leaveArchive();
       const needsRestart = await this.#configure(variables);
       await this.#start(needsRestart, `${variables["BALSA_LISTEN"]}`);
       return status;
@@ -206,15 +209,34 @@ class Installer {
     const firstStart = await asAccount(this.#account, async () => {
       await checkArchive(file, !dryRun).catch((error: Error) => {
         // An outage of the archive must not keep a running node from getting a new certificate.
-        if (!hasData || place.installed?.record.archive !== file.record.archive) throw error;
+        if (!hasData || this.#changesArchive) throw error;
         output.err(`warning: ${error.message}\n`);
       });
-      return hasData
-        ? null
-        : planFirstStart({ file, staged, dataDir: place.dataDir, risks, output });
+      if (hasData) return null;
+      await checkShared(file);
+      return planFirstStart({ file, staged, dataDir: place.dataDir, risks, output });
     });
     output.out("checked Node, the port, the disk, the names, the clock and the archive\n");
     return firstStart;
+  }
+
+  /** Whether the file has another location or other credentials than the installed one. */
+  get #changesArchive(): boolean {
+    const [{ record, files }, { installed, configDir }] = [this.#file, this.#place];
+    const path = join(configDir, SAVED_FILES.archiveCredentials);
+    const credentials = existsSync(path) ? readFileSync(path, "base64") : undefined;
+    return (
+      installed?.record.archive !== record.archive ||
+      credentials !== files[SAVED_FILES.archiveCredentials]
+    );
+  }
+
+  async #leaveArchive(): Promise<void> {
+    const [from, to] = [this.#place.installed?.record.archive, this.#file.record.archive];
+    if (from === undefined || openStore(from).name === openStore(to).name) return;
+    const warn = (error: Error) => this.#output.err(`warning: that has failed: ${error.message}\n`);
+    const mark = () => asAccount(this.#account, () => markMove(from, to)).catch(warn);
+    await this.#step(`mark ${openStore(from).name} as a former archive`, mark);
   }
 
   async #seed({ text, seed }: FirstStart): Promise<ExitCode> {

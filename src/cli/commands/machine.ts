@@ -9,6 +9,7 @@ import {
   installText,
   parseMachine,
   saveCluster,
+  UPDATE_COPY,
   withFolderAdmin,
   withMembers,
 } from "../deploy/cluster-folder.ts";
@@ -81,7 +82,9 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
       output.out(`Removed node ${removed.id} on ${machinesText([removed])}. ${stop}\n`);
     }
     const hosts = record.machines.map(({ address }) => address).join(",");
-    output.out(`Running apps follow the change. Update the hosts in their URL to ${hosts}\n`);
+    output.out(
+      `Running apps follow the change. Update the hosts in their URL to ${hosts}\n${UPDATE_COPY}`,
+    );
     if (toInstall.length > 0) output.out(`\n${installText(saved.dir, toInstall)}`);
   });
 }

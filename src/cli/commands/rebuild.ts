@@ -1,6 +1,7 @@
 /** `balsa rebuild`: writes the files for machines that start a lost cluster from its archive. */
 
 import type { Command } from "commander";
+import { confirm } from "../confirm.ts";
 import {
   type FolderOptions,
   folderOf,
@@ -9,16 +10,20 @@ import {
   issueAdmin,
   parseMachines,
   saveCluster,
+  UPDATE_COPY,
   withFolderAdmin,
 } from "../deploy/cluster-folder.ts";
 import { parseTime } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import type { Founding } from "../saved-cluster.ts";
+import { type Founding, machinesText, possibleAddresses } from "../saved-cluster.ts";
 
 interface RebuildOptions extends FolderOptions {
   readonly at?: number;
   readonly cluster?: string;
+  readonly yes?: boolean;
 }
+
+const ID_STEP = 100;
 
 export function define(command: Command, output: Output): void {
   folderOptions(command)
@@ -30,6 +35,7 @@ export function define(command: Command, output: Output): void {
       parseTime,
     )
     .option("--cluster <id>", "archived cluster to start from (default: the newest)")
+    .option("--yes", "do not ask")
     .action((addresses, options) => rebuild(addresses, options, output));
 }
 
@@ -46,15 +52,23 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
       "that are not archived yet, first run on each: sudo systemctl disable --now balsa";
     throw new CliError(EXIT.failed, message);
   }
+  if (options.yes !== true) {
+    const question =
+      `no node responds on ${machinesText(before.machines)}. If they are only unreachable from here, a rebuild ` +
+      "starts a second cluster. Continue only if they are gone for good";
+    await confirm(question, before.name, output);
+  }
   const founding: Founding = {
     kind: "archive",
     target: options.at === undefined ? { kind: "latest" } : { kind: "time", timeMs: options.at },
     cluster: options.cluster ?? null,
     requestedAtMs: Date.now(),
+    former: possibleAddresses(before),
   };
-  // With new ids, `install` cannot mistake a machine's earlier data for the rebuilt data.
-  const machines = addresses.map((address, at) => ({ id: before.nextId + at, address }));
-  const nextId = before.nextId + machines.length;
+  // New ids keep the old nodes out. This folder may be a copy that lacks the latest of them.
+  const firstId = Math.ceil(before.nextId / ID_STEP) * ID_STEP + 1;
+  const machines = addresses.map((address, at) => ({ id: firstId + at, address }));
+  const nextId = firstId + machines.length;
   await saveCluster(dir, before, { ...before, machines, nextId, founding }, machines);
-  output.out(`${installText(dir, machines)}Then restart your apps.\n`);
+  output.out(`${installText(dir, machines)}Then restart your apps. ${UPDATE_COPY}`);
 }

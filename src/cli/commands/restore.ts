@@ -202,6 +202,8 @@ export async function waitForTarget(
     // The cluster was idle between its last entry and the target.
     if (target.kind === "time" && target.timeMs <= (completeAtMs ?? 0))
       return { kind: "index", index: Number(end) };
+    if (target.kind === "index" && completeAtMs !== null)
+      throw new CliError(EXIT.usage, `the cluster's last write is ${end}: check the number`);
     if (!mayArrive || performance.now() > endMs) return target;
     output.progress({ step: "waiting for the archive" });
   }

@@ -30,16 +30,7 @@ export function define(user: Command, output: Output): void {
     .argument("<name>", "letters, digits, dots, dashes and underscores")
     .addOption(new Option("--role <role>", "what the user may do").choices(ROLES).default("write"))
     .addOption(printUrlOption())
-    .action(async (name: string, options: TokenOptions & { readonly role: Role }) => {
-      if (options.printUrl === true) readAuthority(options);
-      await withAdmin(options, (admin) => admin.addUser(name, options.role));
-      if (options.printUrl === true) {
-        output.err(`user ${name} has the role ${options.role}\n`);
-        return createToken(name, options, output);
-      }
-      output.out(`user ${name} has the role ${options.role}\n`);
-      output.err(`create a token with: balsa user token ${name}\n`);
-    });
+    .action((name: string, _options, command: Command) => addUser(name, command, output));
   add("remove", "remove a user and their tokens, and close their connections")
     .argument("<name>", "the user")
     .action(async (name: string, options: ConnectionOptions) => {
@@ -65,6 +56,24 @@ export function define(user: Command, output: Output): void {
       const users = await withAdmin(options, (admin) => admin.users());
       output.out(options.json === true ? `${JSON.stringify(users, null, 2)}\n` : format(users));
     });
+}
+
+async function addUser(name: string, command: Command, output: Output): Promise<void> {
+  const options = command.opts<TokenOptions & { readonly role: Role }>();
+  if (options.printUrl === true) readAuthority(options);
+  const role = await withAdmin(options, async (admin) => {
+    const isDefault = command.getOptionValueSource("role") === "default";
+    const existing = isDefault ? (await admin.users()).find((user) => user.name === name) : null;
+    if (!existing) await admin.addUser(name, options.role);
+    return existing?.role ?? options.role;
+  });
+  const text = `user ${name} has the role ${role}\n`;
+  if (options.printUrl === true) {
+    output.err(text);
+    return createToken(name, options, output);
+  }
+  output.out(text);
+  output.err(`create a token with: balsa user token ${name}\n`);
 }
 
 async function createToken(name: string, options: TokenOptions, output: Output): Promise<void> {

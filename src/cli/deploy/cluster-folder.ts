@@ -1,5 +1,6 @@
 /** Changes the folder of `balsa init`, which holds a cluster's CA and a file for each machine. */
 
+import { X509Certificate } from "node:crypto";
 import { chmodSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { join, relative } from "node:path";
 import { type Command, InvalidArgumentError, Option } from "commander";
@@ -8,7 +9,8 @@ import type { ClusterAdmin, MemberStatus } from "../../client/index.ts";
 import { toAddress } from "../../client/options.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_FILE, syncPath } from "../../std/files.ts";
-import { writeCertificates } from "../../tls/certificate-files.ts";
+import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
+import { hostsOf } from "../../tls/identity.ts";
 import { withAdmin } from "../connection-options.ts";
 import { renameDurably } from "../files.ts";
 import { DAY_MS, parseInteger, shellWord } from "../options.ts";
@@ -18,6 +20,7 @@ import {
   type ContextOptions,
   contextOption,
   type Machine,
+  possibleAddresses,
   SAVED_FILES,
   type SavedCluster,
   savedTls,
@@ -64,7 +67,7 @@ export function withFolderAdmin<T>(
   run: (admin: ClusterAdmin) => Promise<T>,
 ): Promise<T> {
   const { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved);
-  const endpoints = saved.record.machines.map(({ address }) => address);
+  const endpoints = possibleAddresses(saved.record);
   return withAdmin({ endpoints, deadlineMs, tlsCa, tlsCert, tlsKey }, run);
 }
 
@@ -140,8 +143,14 @@ export function issueAdmin(dir: string): Promise<void> {
 }
 
 async function issue(folder: string, machines: readonly Machine[], clients: string[] = []) {
-  const nodes = new Map(machines.map(({ id, address }) => [id, [parseAddress(address).host]]));
   const dir = join(folder, SAVED_FILES.certificates);
+  // `balsa cert` may have added names, such as a load balancer's.
+  const hostsFor = ({ id, address }: Machine) => {
+    const { cert } = certificateOf(dir, `node-${id}`);
+    const earlier = existsSync(cert) ? hostsOf(new X509Certificate(readFileSync(cert))) : [];
+    return [parseAddress(address).host, ...earlier];
+  };
+  const nodes = new Map(machines.map((machine) => [machine.id, hostsFor(machine)]));
   for (const { path } of await writeCertificates({ dir, nodes, clients, days: CERTIFICATE_DAYS })) {
     chmodSync(path, PRIVATE_FILE);
     for (const file of [path, path.replace(/pem$/, "key")]) await syncPath(file);
@@ -198,6 +207,8 @@ function fileNameOf({ address }: Machine): string {
     .replace(/[[\]]/g, "")
     .replaceAll(":", "-")}.balsa`;
 }
+
+export const UPDATE_COPY = "Update your safe copy of the folder.\n";
 
 /** Tells the user what to do with the machines' files. */
 export function installText(dir: string, machines: readonly Machine[]): string {

@@ -8,6 +8,7 @@ import { Archive, isClusterId } from "../../archive/archive.ts";
 import { formatTime, readRanges } from "../../archive/coverage.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
+import { ObjectMissing } from "../../archive/store.ts";
 import type { ClusterStatus } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
@@ -19,6 +20,7 @@ import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
 import {
   type Founding,
   machinesText,
+  possibleAddresses,
   SAVED_FILES,
   type SavedCluster,
   savedExtensions,
@@ -44,6 +46,7 @@ interface FirstStartParts {
   readonly output: Output;
 }
 
+const MOVED = "moved-to";
 const REBUILD = "If all machines are lost, run balsa rebuild in the folder of balsa init";
 
 /** Asks the given nodes and their members, with a node's own certificate. */
@@ -91,6 +94,12 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     return { text: "start a new cluster", seed };
   }
 
+  if (await hasMoved(record.archive)) {
+    const message =
+      `the cluster has moved its backup away from ${store.name}, so the folder is an old copy. Run ` +
+      `balsa renew --archive URL with the new location. To use the old one anyway, delete its object "${MOVED}"`;
+    throw new CliError(EXIT.failed, message);
+  }
   const periods = await periodsOf(archives);
   const newest = periods.at(-1);
   if (newest !== undefined && newest.toMs > founding.requestedAtMs)
@@ -109,8 +118,8 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
 
 /** @throws CliError if a cluster is running that has no place for this node */
 async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster): Promise<boolean> {
-  const { id } = file.machine;
-  const endpoints = peersOf(file).map(({ address }) => address);
+  const { id, address: ownAddress } = file.machine;
+  const endpoints = possibleAddresses(file.record).filter((address) => address !== ownAddress);
   if (endpoints.length === 0) return false;
   const { nodes } = await statusAsNode(staged, endpoints);
   const formed = nodes.flatMap(({ status }) => (status?.members.length ? status : []));
@@ -128,8 +137,25 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
   if (refusing.length === 0) return false;
   const message =
     `a cluster without node ${id} is running on ${refusing.map(({ endpoint }) => endpoint).join(", ")}. ` +
-    "To join it, get a new file with balsa machine add. For a rebuild, stop the old nodes first";
+    "To join it, get a new file with balsa machine add. For a rebuild, stop the old nodes first; " +
+    "to cancel one, run balsa renew";
   throw new CliError(EXIT.failed, message);
+}
+
+/** Keeps an old copy of the folder from rebuilding the cluster from an abandoned archive. */
+export async function markMove(from: string, to: string): Promise<void> {
+  await openStore(to).remove(MOVED);
+  await openStore(from).put(MOVED, Buffer.from(`${to}\n`));
+}
+
+async function hasMoved(url: string): Promise<boolean> {
+  try {
+    await openStore(url).get(MOVED);
+    return true;
+  } catch (error) {
+    if (error instanceof ObjectMissing) return false;
+    throw error;
+  }
 }
 
 /** The time for which one cluster's archive has data. */

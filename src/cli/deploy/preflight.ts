@@ -5,13 +5,13 @@ import { lookup } from "node:dns/promises";
 import { existsSync, statfsSync } from "node:fs";
 import { get } from "node:https";
 import { networkInterfaces } from "node:os";
-import { dirname } from "node:path";
+import { dirname, join } from "node:path";
 import { openStore } from "../../archive/open-store.ts";
 import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
 import { demandLocalDisk } from "../../server/local-disk.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { type Machine, machinesText, SAVED_FILES } from "../saved-cluster.ts";
+import { type ClusterRecord, type Machine, machinesText, SAVED_FILES } from "../saved-cluster.ts";
 import { namesIn } from "../seed-directories.ts";
 import { storedIdentity } from "../start-checks.ts";
 import { archiveDirectory, type Installation, programPaths, USER } from "./installation.ts";
@@ -79,6 +79,16 @@ export function checkOwnership(
         `is the right machine. If the data is no longer needed, ${stop}, and move it out of ${dataDir}`,
     );
   }
+  const rebuildOf = ({ founding }: ClusterRecord) =>
+    founding?.kind === "archive" && founding.requestedAtMs;
+  if (
+    hasData &&
+    rebuildOf(record) &&
+    (installed === null || rebuildOf(installed.record) !== rebuildOf(record))
+  )
+    refuse(
+      `${dataDir} has data that is not from this rebuild. To replace it, ${stop}, and move it out`,
+    );
   if (installed !== null && installed.record.writtenAtMs > record.writtenAtMs)
     refuse("a newer file has been installed here: use the current one, which balsa renew writes");
   return hasData;
@@ -168,19 +178,36 @@ export async function checkClock(settings: MachineSettings, output: Output): Pro
     output.err("warning: the clock is not synchronized; run: sudo timedatectl set-ntp true\n");
 }
 
-/** Lists the archive and, if `mayWrite`, stores, reads and removes an object. */
+function markerOf({ id }: Machine): string {
+  return `installed-node-${id}`;
+}
+
+/** Checks that a directory has a marker from the running machines, so it is not a local one. */
+export async function checkShared(settings: MachineSettings): Promise<void> {
+  const dir = archiveDirectory(settings.record.archive);
+  const peers = peersOf(settings);
+  if (dir === null || peers.some((peer) => existsSync(join(dir, markerOf(peer))))) return;
+  const clocks = await Promise.all(peers.map(({ address }) => clockOfNode(address, settings)));
+  const running = peers.filter((_, at) => clocks[at] !== null);
+  if (running.length > 0)
+    refuse(
+      `${dir} is not the directory that ${machinesText(running)} uses: mount one network file system on all machines`,
+    );
+}
+
+/** Lists the archive and, if `mayWrite`, stores an object, which stays in a directory. */
 export async function checkArchive(
   { machine, record }: MachineSettings,
   mayWrite: boolean,
 ): Promise<void> {
   const store = openStore(record.archive);
-  const key = `install-check-${machine.id}`;
+  const key = markerOf(machine);
   try {
     await store.folders();
     if (!mayWrite) return;
     await store.put(key, Buffer.from(key));
     await store.get(key);
-    await store.remove(key);
+    if (archiveDirectory(record.archive) === null) await store.remove(key);
   } catch (error) {
     const advice =
       archiveDirectory(record.archive) === null

@@ -2,7 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
-import { nameOf, placedStatements, quoteName, tokenize } from "../../model/tokenizer.ts";
+import { nameOf, placedStatements, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { DAY_MS } from "../options.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
@@ -34,21 +34,41 @@ export function dumpDatabase(db: Database, output: Output, only?: string): Promi
 }
 
 /**
- * Prints some rows of a table as a transaction of inserts. They name their columns, so they also
- * fit a table that has gained some.
+ * Prints some rows of a table as a transaction of inserts, which fails if one of the rows exists.
+ * They name their columns, so they also fit a table that has gained some.
+ *
+ * @throws CliError if the condition has a parameter or matches no row, or the table is virtual
  */
-export function dumpSelected(
+export async function dumpSelected(
   db: Database,
   output: Output,
   table: string,
   where: string,
 ): Promise<void> {
-  return inSnapshot(db, async (tx) => {
-    await readSchema(tx, table);
+  if (tokenize(where).some(({ kind }) => kind === "parameter")) {
+    const advice = "write its value, which balsa archive search --parameters shows";
+    throw new CliError(EXIT.usage, `the condition has a parameter: ${advice}`);
+  }
+  await inSnapshot(db, async (tx) => {
+    const { sql } = (await readSchema(tx, table)).find(({ type }) => type === "table") ?? {};
+    if (sql === undefined || /^CREATE VIRTUAL/i.test(sql)) {
+      const advice = "copy the rows of the table that it is built from, or rewind with --replace";
+      throw new CliError(EXIT.failed, `${table} is a view or a virtual table: ${advice}`);
+    }
+    const keys = await tx.prepare("SELECT 1 FROM pragma_table_info(?) WHERE pk").all(table);
+    // Only then, because OR ABORT also overrides the conflict clauses in triggers.
+    const hasClause = tokenize(sql).some((token) => wordOf(sql, token) === "conflict");
+    const selection = {
+      where,
+      verb: hasClause ? "INSERT OR ABORT" : "INSERT",
+      withRowid: keys.length === 0,
+    };
     // A dump that fails has no COMMIT, so it is not mistaken for a complete one.
-    output.out("BEGIN TRANSACTION;\n");
-    await dumpRows(tx, table, output, where);
+    output.out("BEGIN TRANSACTION;\nPRAGMA defer_foreign_keys=ON;\n");
+    const count = await dumpRows(tx, table, output, selection);
+    if (count === 0) throw new CliError(EXIT.failed, `no row of ${table} matches`);
     output.out("COMMIT;\n");
+    output.err(`rows selected: ${count}\n`);
   });
 }
 
@@ -135,16 +155,27 @@ function literalOf(value: Buffer | string): string {
     : `CAST(X'${value.toString("hex")}' AS TEXT)`;
 }
 
+interface Selection {
+  readonly where: string;
+  readonly verb: string;
+  /** Whether to insert the rowid too, because nothing else identifies a row. */
+  readonly withRowid: boolean;
+}
+
+/** @returns the number of rows */
 async function dumpRows(
   tx: Transaction,
   table: string,
   output: Output,
-  where?: string,
-): Promise<void> {
+  selection?: Selection,
+): Promise<number> {
+  const { where = "1", verb = "INSERT", withRowid = false } = selection ?? {};
   const columns = await tx
     .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
     .all(table);
   const names = columns.map(({ name }) => name);
+  const key = await rowidOf(tx, table, names);
+  if (withRowid && key !== null) names.unshift(key);
   // An imported file may store its text as UTF-16.
   const encoding = (await tx.prepare("PRAGMA encoding").get())?.["encoding"];
   const inUtf8 = (value: Buffer | string) => {
@@ -154,9 +185,8 @@ async function dumpRows(
   const values = names
     .map(quoteName)
     .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
-  const key = await rowidOf(tx, table, names);
-  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)} WHERE (${where ?? 1}\n)`;
-  const into = quoteName(table) + (where === undefined ? "" : `(${names.map(quoteName)})`);
+  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)} WHERE (${where}\n)`;
+  const into = quoteName(table) + (selection === undefined ? "" : `(${names.map(quoteName)})`);
   const order = key === null ? "" : `ORDER BY ${key}`;
   let last: Value = null;
   let size = PAGE_ROWS;
@@ -175,11 +205,11 @@ async function dumpRows(
       continue;
     }
     const insert = ([, ...row]: PageRow) =>
-      `INSERT INTO ${into} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
+      `${verb} INTO ${into} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
     output.out(rows.map(insert).join(""));
     last = rows.at(-1)?.[0] ?? null;
     count += rows.length;
-    if (rows.length < size) return;
+    if (rows.length < size) return count;
   }
 }
 

@@ -2053,6 +2053,8 @@ function SearchArchiveResponse$encode(m,w,q){
     for(var i=0;i<m.problems.length;++i)
       w.uint32(26).string(m.problems[i])
   }
+  if(m.beginsMs!==undefined)
+    w.uint32(32).uint64(m.beginsMs)
   return w
 }
 function SearchArchiveResponse$decode(r,l,e,n){
@@ -2069,7 +2071,7 @@ function SearchArchiveResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={writes:[],continueBefore:undefined,problems:[]}
+  m={writes:[],continueBefore:undefined,problems:[],beginsMs:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2087,6 +2089,10 @@ function SearchArchiveResponse$decode(r,l,e,n){
         if(!(m.problems&&m.problems.length))
           m.problems=[]
         m.problems.push(r.string())
+        break
+      }
+      case 32:{
+        m.beginsMs=r.uint64()
         break
       }
       default:

@@ -346,6 +346,8 @@ export interface SearchArchiveResponse {
   readonly continueBefore?: number | undefined;
   /** descriptions of the entries that could not be searched */
   readonly problems: readonly string[];
+  /** set if the search has reached the beginning of the cluster's archive */
+  readonly beginsMs?: number | undefined;
 }
 
 /** A write or transaction that has a matching statement. */

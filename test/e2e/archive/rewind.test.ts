@@ -8,6 +8,7 @@ import type { Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
+import { RunningCommand } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-rewind-"));
@@ -56,6 +57,9 @@ test("a search finds the latest writes by text, table, database and time", async
   expect(JSON.stringify(write)).not.toContain("secret");
   expect(await search("delete", "--table", "ORDERS", "--database", "found")).toEqual([write]);
   expect(await search("secret")).toEqual([]);
+  expect((await run("archive", "search", "secret")).err).toContain(
+    "where this cluster's archive begins",
+  );
   expect(await search("secret", "--parameters")).toEqual([
     { ...write, parameters: "?1 = 'secret'" },
   ]);
@@ -166,6 +170,35 @@ test("a rewind or restore to a moment that is not archived yet waits for the arc
     `${index}`,
   );
   expect(await restored).toMatchObject({ code: 0 });
+});
+
+test("rows are copied back exactly once, or not at all", async () => {
+  const shop = await createShop("rows");
+  await shop.exec(`CREATE TABLE setting (name PRIMARY KEY ON CONFLICT REPLACE, value);
+    CREATE TABLE part (id INTEGER PRIMARY KEY, parent REFERENCES part);
+    CREATE VIRTUAL TABLE words USING fts5(text);
+    INSERT INTO setting VALUES ('a', 'old'); INSERT INTO part VALUES (2, NULL), (1, 2)`);
+  await run("database", "rewind", "rows", "--latest", "--as", "past");
+  await shop.exec(
+    "DELETE FROM orders WHERE note < 3; UPDATE setting SET value = 'new'; DELETE FROM part",
+  );
+  const copy = async (table: string, where = "1") => {
+    const rows = await run("database", "rows", "past", table, "--where", where);
+    const shell = new RunningCommand(["shell", "--database", "rows", "--url", cluster.url], "pipe");
+    shell.child.stdin?.end(rows.out);
+    await shell.ended;
+    return rows.err + shell.err;
+  };
+  expect(await copy("orders", "note < ?")).toContain("the condition has a parameter");
+  expect(await copy("orders", "note < 0")).toContain("no row of orders matches");
+  expect(await copy("words")).toContain("is a view or a virtual table");
+  expect(await copy("orders", "note < 3")).toBe("rows selected: 2\n");
+  expect(await copy("orders", "note < 3")).toContain("UNIQUE constraint failed");
+  expect(await count("rows")).toBe(3);
+  expect(await copy("setting")).toContain("UNIQUE constraint failed");
+  expect(await shop.sql`SELECT value FROM setting`).toEqual([{ value: "new" }]);
+  expect(await copy("part")).toBe("rows selected: 2\n");
+  expect(await shop.sql`SELECT * FROM part`).toHaveLength(2);
 });
 
 test("workers and schedules skip a rewound copy until it is enabled", async () => {

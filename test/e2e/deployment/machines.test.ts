@@ -19,8 +19,10 @@ import { join } from "node:path";
 import { connect as connectTls } from "node:tls";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
-import { connect } from "../../../src/client/index.ts";
+import { saveCluster } from "../../../src/cli/deploy/cluster-folder.ts";
+import { ClusterAdmin, connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { certificateOf } from "../../../src/tls/certificate-files.ts";
 import { compileExtension } from "../../support/extension.ts";
 import { blocksOf } from "../../support/guide-blocks.ts";
 import { InstalledCluster } from "../../support/installed-cluster.ts";
@@ -111,7 +113,14 @@ test("install changes nothing in a dry run, or if a check fails", async () => {
 });
 
 test("the installed machines form a cluster, for which an app needs only one URL", async () => {
-  await site.bringUp(1, 2, 3);
+  expect(await site.install(1)).toMatchObject({ code: 0 });
+  await site.start(1).prints(/listening/);
+  await site.run("mv backup mounted && mkdir backup", site.home);
+  expect(await site.install(2)).toMatchObject(refused(/is not the directory that .* uses/));
+  await site.run("rm -r backup && mv mounted backup", site.home);
+  await site.bringUp(2, 3);
+  await site.run("balsa user add report --role read");
+  expect(await site.run("balsa user add report")).toContain("has the role read");
   url = (await site.run("balsa user add shop --role write --print-url")).trim();
   expect(url).toMatch(/^balsa:\/\/:[\w:@.,?=-]+$/);
   expect(await query("SELECT times(count(*)) / times(1) FROM orders")).toBe(30);
@@ -172,7 +181,7 @@ test("the runbook for deleted rows works as printed", async () => {
     /(\d+) .* main +shop +19 +DELETE FROM orders/.exec(await site.run(search)) ?? [];
   expect(steps).toHaveLength(3);
   for (const step of steps) {
-    await site.run(step.replaceAll("812", `${write}`).replace(/drop .*|--replace/, "$& --yes"));
+    await site.run(step.replaceAll("812", `${write}`).replace("--replace", "$& --yes"));
     if (step !== steps[0]) expect(await query(all)).toBe(before);
   }
   await site.run(
@@ -233,7 +242,9 @@ test("renewed certificates are served without a restart, and an older file is th
       });
     });
   const before = await served(1);
-  await site.run("balsa renew");
+  await site.run("balsa cert --replace --nodes 1=db.example.com && balsa renew");
+  const names = new X509Certificate(readFileSync(join(site.folder, "certs/node-1.pem")));
+  expect(names.checkHost("db.example.com")).toBeDefined();
   for (const machine of [1, 3, 4]) {
     expect(await site.install(machine)).toMatchObject({
       code: 0,
@@ -249,6 +260,28 @@ test("renewed certificates are served without a restart, and an older file is th
   expect(await query("SELECT count(*) FROM orders")).toBe(31);
 });
 
+test("a rebuild that only could not reach the cluster installs nothing, and renew cancels it", async () => {
+  const rebuild = `balsa rebuild ${site.address(6)}`;
+  await site.run("mv certs real && balsa cert --client admin");
+  expect(await site.shell(rebuild)).toMatchObject(refused(/starts a second cluster/));
+  await site.run(`${rebuild} --yes && rm -r certs && mv real certs`);
+  // Another CA has hidden the cluster, so the file is written again with the real one.
+  const record = join(site.folder, "balsa-cluster.json");
+  const { machines, ...saved } = JSON.parse(readFileSync(record, "utf8"));
+  const [file] = await saveCluster(site.folder, null, { machines, ...saved }, machines);
+  expect(await site.install(6, file)).toMatchObject(
+    refused(/a cluster without node 101 is running/),
+  );
+  await site.run("balsa renew");
+  await site.healthy();
+  expect([1, 3, 4, 6].map((machine) => existsSync(site.file(machine)))).toEqual([
+    true,
+    true,
+    true,
+    false,
+  ]);
+});
+
 test("neither empty disks nor old files found a new cluster over the archive", async () => {
   expect(await site.shell(`balsa rebuild ${site.address(1)}`)).toMatchObject(
     refused(/still running/),
@@ -257,12 +290,17 @@ test("neither empty disks nor old files found a new cluster over the archive", a
   await site.kill(1, 3, 4);
   for (const machine of [1, 3, 4]) removeDirectory(join(site.dir(machine), "data"));
   for (const machine of [1, 3, 4]) site.start(machine);
-  const waiting = async () => {
-    const { nodes } = JSON.parse((await site.shell("balsa status --json")).out);
-    return nodes.map((node: { unavailableReason?: string }) => node.unavailableReason);
-  };
-  const joining = expect.stringContaining("waiting to be added to a cluster");
-  await expect.poll(waiting, { timeout: 90_000 }).toEqual([joining, joining, joining]);
+  const { ca, cert, key } = certificateOf(join(site.folder, "certs"), "client-admin");
+  const admin = new ClusterAdmin({
+    endpoints: [1, 3, 4].map((one) => site.address(one)),
+    tls: { ca, cert, key },
+  });
+  onTestFinished(() => admin.close());
+  // A node that would form a cluster lists its founding members.
+  const joining = { status: { role: "blank", members: [] } };
+  await expect
+    .poll(() => admin.status(), { timeout: 90_000 })
+    .toMatchObject({ nodes: [joining, joining, joining] });
   await site.kill(1, 3, 4);
   for (const machine of [1, 3, 4]) removeDirectory(site.dir(machine));
   expect(await site.install(1, old(1))).toMatchObject(
@@ -273,7 +311,9 @@ test("neither empty disks nor old files found a new cluster over the archive", a
 
 test("the cluster is rebuilt from the folder and the archive, each time from the latest data", async () => {
   for (const count of [32, 33]) {
-    await site.run(`balsa rebuild ${[1, 2, 3].map((machine) => site.address(machine)).join(" ")}`);
+    await site.run(
+      `balsa rebuild ${[1, 2, 3].map((machine) => site.address(machine)).join(" ")} --yes`,
+    );
     await site.bringUp(1, 2, 3);
     expect(await query("SELECT count(*) FROM orders")).toBe(count);
     await query("INSERT INTO orders (day) VALUES (0) RETURNING id");
@@ -284,6 +324,19 @@ test("the cluster is rebuilt from the folder and the archive, each time from the
       refused(/the archive has writes from .* after balsa rebuild/),
     );
   }
+});
+
+test("an old copy of the folder does not rebuild from an archive that the cluster has left", async () => {
+  await site.run(`balsa rebuild ${site.address(1)} --yes && cp -a . ../copy && mkdir ../new`);
+  await site.bringUp(1);
+  await site.run(`balsa renew --archive file://${site.home}/missing`);
+  expect(await site.install(1)).toMatchObject(refused(/cannot use the archive/));
+  await site.run(`balsa renew --archive file://${site.home}/new`);
+  expect(await site.install(1)).toMatchObject({ code: 0, out: expect.stringContaining("restart") });
+  await site.kill(1);
+  await site.run(`balsa rebuild ${site.address(2)} --yes --context ../copy`);
+  const file = site.file(2).replace("production", "copy");
+  expect(await site.install(2, file)).toMatchObject(refused(/has moved its backup away/));
 });
 
 test("no message or log contains a secret", () => {

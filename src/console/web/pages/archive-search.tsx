@@ -55,7 +55,9 @@ export function ArchiveSearch() {
               ))}
               {writes.length === 0 ? (
                 <Empty icon="backups" title="No write matches">
-                  {before === null ? "The search is complete." : "Older writes are still unread."}
+                  {before === null
+                    ? "Writes before a rebuild are not searched."
+                    : "Older writes are still unread."}
                 </Empty>
               ) : (
                 <DataTable columns={["Time", "Database", "User", "#Rows", "Statement"]}>
