@@ -72,7 +72,9 @@ export function archiveProblems(
   if (lagMs >= intervalMs + BEHIND_MS) {
     const message = `a write on node ${node} has been waiting to be archived for ${Math.round(lagMs / 1_000)} s`;
     const fix =
-      "fix any other archive problems; if there are none, the store is hanging or too slow";
+      situation.kind === "needsCopy"
+        ? "wait for the base copy, which takes minutes for each GB; balsa status shows its progress"
+        : "fix any other archive problems; if there are none, the store is hanging or too slow";
     found.push(problem("ARCHIVE_BEHIND", message, fix));
   }
   return found;

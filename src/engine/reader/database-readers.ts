@@ -62,6 +62,7 @@ export class DatabaseReaders implements ReaderEngine {
   /** The database of the latest query. */
   #name = MAIN;
   #request: "read" | "token" = "read";
+  #cacheBytesMax = 0;
 
   /** @param options `path` is that of main.db */
   constructor(options: DatabaseReadersOptions) {
@@ -72,7 +73,8 @@ export class DatabaseReaders implements ReaderEngine {
   }
 
   get cacheBytes(): number {
-    return this.#files.bytes;
+    this.#cacheBytesMax = Math.max(this.#cacheBytesMax, this.#files.bytes);
+    return this.#cacheBytesMax;
   }
 
   get #current(): ReadExecutor {

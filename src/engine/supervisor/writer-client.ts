@@ -108,8 +108,10 @@ export class WriterClient implements Writer {
   #checkTimer: { cancel(): void } | null = null;
   /** True if there have been commits since the last checkpoint. */
   #dirty = false;
-  /** The memory of the open named databases, which does not count against a request. */
+  /** The memory of the open named databases. */
   #cacheBytes = 0;
+  /** Its peak does not count against a request, because the allocator keeps what SQLite frees. */
+  #cacheBytesMax = 0;
   #keptWals = 0;
   /**
    * The process's CPU time at the first and the latest poke since its last response, or null if
@@ -305,7 +307,8 @@ export class WriterClient implements Writer {
       this.interrupt(NO_JOB);
     }
     // A request may only be waiting behind a repair.
-    if (this.#isExecuting && applying[0] === 0) this.#events.memoryUsed(bytes - this.#cacheBytes);
+    if (this.#isExecuting && applying[0] === 0)
+      this.#events.memoryUsed(bytes - this.#cacheBytesMax);
     if (index !== 0) this.#events.applying?.(index, applying[2]);
     const excess = this.#applyLimit.check(applying, latestMs, bytes);
     if (excess === null) return;
@@ -341,6 +344,7 @@ export class WriterClient implements Writer {
       case FROM_WRITER.namedUsage: {
         const usage = decodeJson<NamedUsage>(payload);
         this.#cacheBytes = usage.memoryBytes;
+        this.#cacheBytesMax = Math.max(this.#cacheBytesMax, usage.memoryBytes);
         this.#keptWals = usage.keptWals;
         return this.#events.namedUsage?.(usage);
       }

@@ -31,7 +31,12 @@ function openWriter() {
     set.run("term", term);
     database.exec("COMMIT");
   };
+  let cacheBytes = [];
   return {
+    namedUsage() {
+      const memoryBytes = cacheBytes.shift();
+      return memoryBytes && { diskBytes: 0, memoryBytes, keptWals: 0, pinned: [] };
+    },
     state: {
       appliedIndex: get("applied"),
       appliedTerm: get("term"),
@@ -42,6 +47,9 @@ function openWriter() {
       const { batch } = job.action;
       const text = Buffer.from(batch).toString();
       if (text === "crash") process.abort();
+      if (text === "-- open and close many databases") cacheBytes = [2 ** 40, 1];
+      if (text === "count unsent reports")
+        return { kind: "answer", result: Buffer.from(`${cacheBytes.length}`), index: 0 };
       if (text === "fault") throw Object.assign(new Error("disk full"), { code: "SQLITE_FULL" });
       if (text === "") {
         const { session, sequence, acknowledgedThrough, timeMs, seed } = job;

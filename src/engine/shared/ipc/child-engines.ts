@@ -133,7 +133,10 @@ export interface ResultChunk {
 export interface ReaderEngine {
   /** The last log entry in the snapshot of the most recently started query. */
   readonly appliedIndex: number;
-  /** The estimated memory of the open named databases, which does not count against a query. */
+  /**
+   * The estimated peak memory of the open named databases, which does not count against a query.
+   * The allocator keeps that memory after they are closed.
+   */
   readonly cacheBytes?: number;
   /** @param database defaults to main */
   start(statement: Uint8Array, database?: string, token?: string, isTenant?: boolean): ResultChunk;
