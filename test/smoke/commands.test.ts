@@ -168,7 +168,8 @@ describe("one cluster", () => {
     const past = ["--archive", archive, "--index", `${before}`, "--as", "past"];
     await succeeds("past: the database main as of entry", "database", "rewind", "main", ...past);
     await succeeds(/main .* 2 +DELETE FROM lost/, "archive", "search", "--table", "lost");
-    await succeeds(/INSERT INTO "lost"\(.*"n"\) VALUES\(.*2\)/, "database", "rows", "past", "lost");
+    const rows = ["database", "rows", "past", "lost", "--allow-duplicates"];
+    await succeeds('INSERT INTO "lost"("n") VALUES(2)', ...rows);
     await succeeds(/^n\n1\n2\n$/, "sql", "--database", "past", "SELECT n FROM lost");
     await succeeds("dropped database past\n", "database", "drop", "past", "--yes");
 

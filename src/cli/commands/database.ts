@@ -79,9 +79,11 @@ export function define(databases: Command, output: Output): void {
     .argument("<name>", "database to read, such as a rewound copy")
     .argument("<table>", "table to read")
     .option("--where <condition>", "only the rows for which this SQL expression is true", "1")
-    .action((name, table, options) =>
-      withDatabases(options, (db) => dumpSelected(db.database(name), output, table, options.where)),
-    );
+    .option("--allow-duplicates", "accept a table without a key")
+    .action((name, table, options) => {
+      const rows = { where: options.where, allowsDuplicates: options.allowDuplicates === true };
+      return withDatabases(options, (db) => dumpSelected(db.database(name), output, table, rows));
+    });
   defineLimit(add("limit", "show or change the limits of a database, or their defaults"), output);
   defineToken(databases, output);
 }

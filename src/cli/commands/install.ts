@@ -14,7 +14,13 @@ import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
 import { sleep } from "../../std/timers.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
-import { type FirstStart, markMove, planFirstStart, statusAsNode } from "../deploy/first-start.ts";
+import {
+  type FirstStart,
+  markMove,
+  planFirstStart,
+  requireCurrent,
+  statusAsNode,
+} from "../deploy/first-start.ts";
 import {
   type Account,
   archiveDirectory,
@@ -118,7 +124,7 @@ class Installer {
     output.out(`node ${machine.id} of ${record.name}, on ${machinesText([machine])}\n`);
     if (place.isService) checkService(file);
     const hasData = checkOwnership(file, place);
-    checkFileSystem(place);
+    checkFileSystem(file, place);
     const variables = ownVariables(file, place, await checkNames(file, hasData, output));
     await checkClock(file, output);
     await this.#checkPort(`${variables["BALSA_LISTEN"]}`, hasData);
@@ -212,7 +218,10 @@ class Installer {
         if (!hasData || this.#changesArchive) throw error;
         output.err(`warning: ${error.message}\n`);
       });
-      if (hasData) return null;
+      if (hasData) {
+        if (this.#changesArchive) await requireCurrent(file.record.archive);
+        return null;
+      }
       await checkShared(file);
       return planFirstStart({ file, staged, dataDir: place.dataDir, risks, output });
     });
@@ -233,7 +242,7 @@ class Installer {
 
   async #leaveArchive(): Promise<void> {
     const [from, to] = [this.#place.installed?.record.archive, this.#file.record.archive];
-    if (from === undefined || openStore(from).name === openStore(to).name) return;
+    if (from === undefined || from === to) return;
     const warn = (error: Error) => this.#output.err(`warning: that has failed: ${error.message}\n`);
     const mark = () => asAccount(this.#account, () => markMove(from, to)).catch(warn);
     await this.#step(`mark ${openStore(from).name} as a former archive`, mark);

@@ -28,7 +28,7 @@ import {
 } from "../saved-cluster.ts";
 import { seedDirectories } from "../seed-directories.ts";
 import type { MachineFile } from "./machine-file.ts";
-import { nearestExisting, peersOf } from "./preflight.ts";
+import { installedAddresses, nearestExisting, peersOf } from "./preflight.ts";
 
 export interface FirstStart {
   /** Completes the sentence "the node will …". */
@@ -94,20 +94,18 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     return { text: "start a new cluster", seed };
   }
 
-  if (await hasMoved(record.archive)) {
-    const message =
-      `the cluster has moved its backup away from ${store.name}, so the folder is an old copy. Run ` +
-      `balsa renew --archive URL with the new location. To use the old one anyway, delete its object "${MOVED}"`;
-    throw new CliError(EXIT.failed, message);
-  }
+  await requireCurrent(record.archive);
   const periods = await periodsOf(archives);
   const newest = periods.at(-1);
   if (newest !== undefined && newest.toMs > founding.requestedAtMs)
     throw outdated(
       `the archive has writes from ${formatTime(newest.toMs)}, after balsa rebuild ran`,
     );
-  const { archive } = choosePeriod(periods, founding, store.name);
-  const task = { ...risks, archive, target: founding.target, extensions };
+  const { archive, toMs } = choosePeriod(periods, founding, store.name);
+  // The cluster is gone, so nothing more will be archived.
+  const isAfterEnd = founding.target.kind === "time" && founding.target.timeMs > toMs;
+  const target = isAfterEnd ? ({ kind: "latest" } as const) : founding.target;
+  const task = { ...risks, archive, target, extensions };
   const seed = async () => {
     const restored = await restoreCluster(task, places, output);
     reportRestore("rebuilt the data", restored, {}, output);
@@ -119,13 +117,18 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
 /** @throws CliError if a cluster is running that has no place for this node */
 async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster): Promise<boolean> {
   const { id, address: ownAddress } = file.machine;
-  const endpoints = possibleAddresses(file.record).filter((address) => address !== ownAddress);
+  const { record } = file;
+  // The folder of a rebuild may be an old copy, which does not know the latest machines.
+  const others =
+    record.founding?.kind === "archive" ? await installedAddresses(record.archive) : [];
+  const all = new Set([...possibleAddresses(record), ...others]);
+  const endpoints = [...all].filter((address) => address !== ownAddress);
   if (endpoints.length === 0) return false;
   const { nodes } = await statusAsNode(staged, endpoints);
   const formed = nodes.flatMap(({ status }) => (status?.members.length ? status : []));
   const own = formed.flatMap(({ members }) => members.filter((member) => member.id === id));
   if (own.some(({ connected }) => connected)) {
-    const message = `node ${id} is already running on another machine; to add this one, use balsa machine add`;
+    const message = `node ${id} is already running on another machine, in a cluster that is not lost; see balsa machine add`;
     throw new CliError(EXIT.failed, message);
   }
   if (own.length > 0) return true;
@@ -142,20 +145,26 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
   throw new CliError(EXIT.failed, message);
 }
 
-/** Keeps an old copy of the folder from rebuilding the cluster from an abandoned archive. */
+/** Keeps an old copy of the folder from using an archive that the cluster has left. */
 export async function markMove(from: string, to: string): Promise<void> {
-  await openStore(to).remove(MOVED);
   await openStore(from).put(MOVED, Buffer.from(`${to}\n`));
+  // Both URLs may name the same place.
+  await openStore(to).remove(MOVED);
 }
 
-async function hasMoved(url: string): Promise<boolean> {
+/** @throws CliError if `markMove` has marked the archive */
+export async function requireCurrent(url: string): Promise<void> {
+  const store = openStore(url);
   try {
-    await openStore(url).get(MOVED);
-    return true;
+    await store.get(MOVED);
   } catch (error) {
-    if (error instanceof ObjectMissing) return false;
+    if (error instanceof ObjectMissing) return;
     throw error;
   }
+  const message =
+    `the cluster has moved its backup away from ${store.name}, so the folder is an old copy. Run ` +
+    `balsa renew --archive URL with the new location. To use the old one anyway, delete its object "${MOVED}"`;
+  throw new CliError(EXIT.failed, message);
 }
 
 /** The time for which one cluster's archive has data. */

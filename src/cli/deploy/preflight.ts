@@ -2,11 +2,12 @@
 
 import { spawnSync } from "node:child_process";
 import { lookup } from "node:dns/promises";
-import { existsSync, statfsSync } from "node:fs";
+import { existsSync, statfsSync, statSync } from "node:fs";
 import { get } from "node:https";
 import { networkInterfaces } from "node:os";
 import { dirname, join } from "node:path";
 import { openStore } from "../../archive/open-store.ts";
+import { isAddress } from "../../client/options.ts";
 import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
 import { demandLocalDisk } from "../../server/local-disk.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -98,9 +99,18 @@ export function nearestExisting(path: string): string {
   return existsSync(path) ? path : nearestExisting(dirname(path));
 }
 
-export function checkFileSystem({ dataDir, isService }: Installation): void {
+export function checkFileSystem(
+  { record }: MachineSettings,
+  { dataDir, isService }: Installation,
+): void {
   const dir = nearestExisting(dataDir);
   demandLocalDisk(dir);
+  const archive = archiveDirectory(record.archive);
+  const deviceOf = (path: string) => statSync(path, { throwIfNoEntry: false })?.dev;
+  if (isService && archive !== null && deviceOf(archive) === deviceOf(dir))
+    refuse(
+      `${archive} is on the same disk as the data, and would be lost with it: mount a network file system there`,
+    );
   if (isService && statfsSync(dir).type === TMPFS)
     refuse(`${dir} is in memory (tmpfs), and is lost at a reboot: mount a disk at ${dataDir}`);
 }
@@ -178,8 +188,19 @@ export async function checkClock(settings: MachineSettings, output: Output): Pro
     output.err("warning: the clock is not synchronized; run: sudo timedatectl set-ntp true\n");
 }
 
-function markerOf({ id }: Machine): string {
-  return `installed-node-${id}`;
+/** Each installed machine leaves an object with its address in this folder of the archive. */
+const MARKERS = "machines/";
+
+function markerOf({ address }: Machine): string {
+  return MARKERS + encodeURIComponent(address);
+}
+
+/** Returns the addresses of all machines that have been installed with this archive. */
+export async function installedAddresses(archive: string): Promise<string[]> {
+  const addresses: string[] = [];
+  for await (const { key } of openStore(archive).list(MARKERS))
+    addresses.push(decodeURIComponent(key.slice(MARKERS.length)));
+  return addresses.filter(isAddress);
 }
 
 /** Checks that a directory has a marker from the running machines, so it is not a local one. */
@@ -195,7 +216,7 @@ export async function checkShared(settings: MachineSettings): Promise<void> {
     );
 }
 
-/** Lists the archive and, if `mayWrite`, stores an object, which stays in a directory. */
+/** Lists the archive and, if `mayWrite`, writes and deletes an object, and leaves a marker. */
 export async function checkArchive(
   { machine, record }: MachineSettings,
   mayWrite: boolean,
@@ -205,9 +226,10 @@ export async function checkArchive(
   try {
     await store.folders();
     if (!mayWrite) return;
-    await store.put(key, Buffer.from(key));
+    await store.put(key, Buffer.from(key), true);
     await store.get(key);
-    if (archiveDirectory(record.archive) === null) await store.remove(key);
+    await store.remove(key);
+    await store.put(key, Buffer.from(key), true);
   } catch (error) {
     const advice =
       archiveDirectory(record.archive) === null

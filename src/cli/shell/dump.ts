@@ -22,6 +22,9 @@ type PageRow = [key: Value, ...values: (Buffer | string)[]];
 /** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
 
+const FIND_KEY = `SELECT 1 FROM pragma_table_info(?1) WHERE pk
+  UNION ALL SELECT 1 FROM pragma_index_list(?1) WHERE "unique" AND NOT partial`;
+
 /** The errors of a dump that takes longer than the nodes allow. */
 const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
 
@@ -37,13 +40,14 @@ export function dumpDatabase(db: Database, output: Output, only?: string): Promi
  * Prints some rows of a table as a transaction of inserts, which fails if one of the rows exists.
  * They name their columns, so they also fit a table that has gained some.
  *
- * @throws CliError if the condition has a parameter or matches no row, or the table is virtual
+ * @throws CliError if the condition has a parameter or matches no row, or the table is virtual or
+ *   has no key
  */
 export async function dumpSelected(
   db: Database,
   output: Output,
   table: string,
-  where: string,
+  { where, allowsDuplicates }: { readonly where: string; readonly allowsDuplicates: boolean },
 ): Promise<void> {
   if (tokenize(where).some(({ kind }) => kind === "parameter")) {
     const advice = "write its value, which balsa archive search --parameters shows";
@@ -55,14 +59,17 @@ export async function dumpSelected(
       const advice = "copy the rows of the table that it is built from, or rewind with --replace";
       throw new CliError(EXIT.failed, `${table} is a view or a virtual table: ${advice}`);
     }
-    const keys = await tx.prepare("SELECT 1 FROM pragma_table_info(?) WHERE pk").all(table);
+    if (!allowsDuplicates && (await tx.prepare(FIND_KEY).get(table)) === undefined) {
+      const advice =
+        "check that the condition selects only missing rows, and pass --allow-duplicates";
+      throw new CliError(
+        EXIT.failed,
+        `${table} has no key, so rows that exist would be doubled: ${advice}`,
+      );
+    }
     // Only then, because OR ABORT also overrides the conflict clauses in triggers.
     const hasClause = tokenize(sql).some((token) => wordOf(sql, token) === "conflict");
-    const selection = {
-      where,
-      verb: hasClause ? "INSERT OR ABORT" : "INSERT",
-      withRowid: keys.length === 0,
-    };
+    const selection = { where, verb: hasClause ? "INSERT OR ABORT" : "INSERT" };
     // A dump that fails has no COMMIT, so it is not mistaken for a complete one.
     output.out("BEGIN TRANSACTION;\nPRAGMA defer_foreign_keys=ON;\n");
     const count = await dumpRows(tx, table, output, selection);
@@ -158,8 +165,6 @@ function literalOf(value: Buffer | string): string {
 interface Selection {
   readonly where: string;
   readonly verb: string;
-  /** Whether to insert the rowid too, because nothing else identifies a row. */
-  readonly withRowid: boolean;
 }
 
 /** @returns the number of rows */
@@ -169,13 +174,12 @@ async function dumpRows(
   output: Output,
   selection?: Selection,
 ): Promise<number> {
-  const { where = "1", verb = "INSERT", withRowid = false } = selection ?? {};
+  const { where = "1", verb = "INSERT" } = selection ?? {};
   const columns = await tx
     .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
     .all(table);
   const names = columns.map(({ name }) => name);
   const key = await rowidOf(tx, table, names);
-  if (withRowid && key !== null) names.unshift(key);
   // An imported file may store its text as UTF-16.
   const encoding = (await tx.prepare("PRAGMA encoding").get())?.["encoding"];
   const inUtf8 = (value: Buffer | string) => {
@@ -219,7 +223,8 @@ async function rowidOf(
   table: string,
   columns: readonly string[],
 ): Promise<string | null> {
-  const text = "SELECT 1 FROM pragma_table_list WHERE schema = 'main' AND name = ? AND wr = 0";
+  const text =
+    "SELECT 1 FROM pragma_table_list WHERE schema = 'main' AND name = ? COLLATE NOCASE AND wr = 0";
   if ((await tx.prepare(text).get(table)) === undefined) return null;
   const taken = columns.map((name) => name.toLowerCase());
   return ["rowid", "_rowid_", "oid"].find((name) => !taken.includes(name)) ?? null;

@@ -133,7 +133,7 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   const count = `${working} of ${voters} voters are healthy, ${needed} are needed`;
   const fix =
     working === voters
-      ? "add a third node with balsa member add"
+      ? "add a third node with balsa member add, or balsa machine add"
       : "fix the other problems, and do not stop any healthy node until then";
   const effect =
     working + unknown < needed ? "writes may fail" : "writes may stop if one more node fails";

@@ -182,22 +182,23 @@ test("rows are copied back exactly once, or not at all", async () => {
   await shop.exec(
     "DELETE FROM orders WHERE note < 3; UPDATE setting SET value = 'new'; DELETE FROM part",
   );
-  const copy = async (table: string, where = "1") => {
-    const rows = await run("database", "rows", "past", table, "--where", where);
+  const copy = async (table: string, where = "1", ...flags: string[]) => {
+    const rows = await run("database", "rows", "past", table, "--where", where, ...flags);
     const shell = new RunningCommand(["shell", "--database", "rows", "--url", cluster.url], "pipe");
     shell.child.stdin?.end(rows.out);
     await shell.ended;
     return rows.err + shell.err;
   };
   expect(await copy("orders", "note < ?")).toContain("the condition has a parameter");
-  expect(await copy("orders", "note < 0")).toContain("no row of orders matches");
+  expect(await copy("part", "id < 0")).toContain("no row of part matches");
   expect(await copy("words")).toContain("is a view or a virtual table");
-  expect(await copy("orders", "note < 3")).toBe("rows selected: 2\n");
-  expect(await copy("orders", "note < 3")).toContain("UNIQUE constraint failed");
+  expect(await copy("ORDERS", "note < 3")).toContain("has no key");
+  expect(await copy("orders", "note < 3", "--allow-duplicates")).toBe("rows selected: 2\n");
   expect(await count("rows")).toBe(3);
   expect(await copy("setting")).toContain("UNIQUE constraint failed");
   expect(await shop.sql`SELECT value FROM setting`).toEqual([{ value: "new" }]);
-  expect(await copy("part")).toBe("rows selected: 2\n");
+  expect(await copy("PART")).toBe("rows selected: 2\n");
+  expect(await copy("part")).toContain("UNIQUE constraint failed");
   expect(await shop.sql`SELECT * FROM part`).toHaveLength(2);
 });
 

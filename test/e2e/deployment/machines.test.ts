@@ -326,17 +326,25 @@ test("the cluster is rebuilt from the folder and the archive, each time from the
   }
 });
 
-test("an old copy of the folder does not rebuild from an archive that the cluster has left", async () => {
-  await site.run(`balsa rebuild ${site.address(1)} --yes && cp -a . ../copy && mkdir ../new`);
-  await site.bringUp(1);
-  await site.run(`balsa renew --archive file://${site.home}/missing`);
-  expect(await site.install(1)).toMatchObject(refused(/cannot use the archive/));
-  await site.run(`balsa renew --archive file://${site.home}/new`);
-  expect(await site.install(1)).toMatchObject({ code: 0, out: expect.stringContaining("restart") });
-  await site.kill(1);
+test("an old copy of the folder starts no second cluster, and uses no abandoned archive", async () => {
+  const fromCopy = (machine: number) =>
+    site.install(machine, site.file(machine).replace("production", "copy"));
+  await site.run("cp -a . ../copy && mkdir ../new");
+  await site.run(`balsa rebuild ${site.address(6)} --yes --at 2100-01-01T00:00Z`);
+  await site.bringUp(6);
   await site.run(`balsa rebuild ${site.address(2)} --yes --context ../copy`);
-  const file = site.file(2).replace("production", "copy");
-  expect(await site.install(2, file)).toMatchObject(refused(/has moved its backup away/));
+  expect(await fromCopy(2)).toMatchObject(refused(/is already running on another machine/));
+  await site.run(`balsa renew --archive file://${site.archive}/`);
+  expect(await site.install(6)).toMatchObject({ code: 0 });
+  expect(existsSync(join(site.archive, "moved-to"))).toBe(false);
+  await site.run(`balsa renew --archive file://${site.home}/missing`);
+  expect(await site.install(6)).toMatchObject(refused(/cannot use the archive/));
+  await site.run(`balsa renew --archive file://${site.home}/new`);
+  expect(await site.install(6)).toMatchObject({ code: 0, out: expect.stringContaining("restart") });
+  await site.run(`balsa renew --archive file://${site.archive}`);
+  expect(await site.install(6)).toMatchObject(refused(/has moved its backup away/));
+  await site.kill(6);
+  expect(await fromCopy(2)).toMatchObject(refused(/has moved its backup away/));
 });
 
 test("no message or log contains a secret", () => {
