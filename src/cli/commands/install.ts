@@ -18,7 +18,7 @@ import {
   type FirstStart,
   markMove,
   planFirstStart,
-  requireCurrent,
+  requireOwnArchive,
   statusAsNode,
 } from "../deploy/first-start.ts";
 import {
@@ -218,10 +218,8 @@ class Installer {
         if (!hasData || this.#changesArchive) throw error;
         output.err(`warning: ${error.message}\n`);
       });
-      if (hasData) {
-        if (this.#changesArchive) await requireCurrent(file.record.archive);
-        return null;
-      }
+      if (!hasData || this.#changesArchive) await requireOwnArchive(staged);
+      if (hasData) return null;
       await checkShared(file);
       return planFirstStart({ file, staged, dataDir: place.dataDir, risks, output });
     });

@@ -42,6 +42,8 @@ export function define(command: Command, output: Output): void {
 async function rebuild(addresses: string[], options: RebuildOptions, output: Output) {
   const saved = folderOf(options);
   const { dir, record: before } = saved;
+  if ((options.at ?? 0) > Date.now())
+    throw new CliError(EXIT.usage, "--at is in the future: check its date and time zone");
   await issueAdmin(dir);
   const { nodes } = await withFolderAdmin(saved, options, (admin) => admin.status());
   const running = nodes.filter(({ status }) => status?.clusterId !== undefined);

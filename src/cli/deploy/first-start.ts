@@ -5,7 +5,7 @@
 
 import { join, resolve } from "node:path";
 import { Archive, isClusterId } from "../../archive/archive.ts";
-import { formatTime, readRanges } from "../../archive/coverage.ts";
+import { formatTime, listCopies, readRanges } from "../../archive/coverage.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { ObjectMissing } from "../../archive/store.ts";
@@ -94,7 +94,6 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     return { text: "start a new cluster", seed };
   }
 
-  await requireCurrent(record.archive);
   const periods = await periodsOf(archives);
   const newest = periods.at(-1);
   if (newest !== undefined && newest.toMs > founding.requestedAtMs)
@@ -152,9 +151,12 @@ export async function markMove(from: string, to: string): Promise<void> {
   await openStore(to).remove(MOVED);
 }
 
-/** @throws CliError if `markMove` has marked the archive */
-export async function requireCurrent(url: string): Promise<void> {
-  const store = openStore(url);
+/** @throws CliError if `markMove` has marked the archive; BalsaError if it has another key */
+export async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
+  const encrypted = openStore(record.archive, undefined, join(dir, SAVED_FILES.archiveKey));
+  const [cluster] = (await encrypted.folders()).filter(isClusterId);
+  if (cluster !== undefined) await listCopies(new Archive(encrypted, cluster));
+  const store = openStore(record.archive);
   try {
     await store.get(MOVED);
   } catch (error) {

@@ -22,8 +22,12 @@ type PageRow = [key: Value, ...values: (Buffer | string)[]];
 /** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
 
-const FIND_KEY = `SELECT 1 FROM pragma_table_info(?1) WHERE pk
-  UNION ALL SELECT 1 FROM pragma_index_list(?1) WHERE "unique" AND NOT partial`;
+/** Returns, for each key of a table, a condition for the rows that it does not identify. */
+const FIND_KEYS = `WITH columns(key, name) AS (
+  SELECT '', name FROM pragma_table_info(?1) WHERE pk
+  UNION ALL SELECT list.name, info.name FROM pragma_index_list(?1) AS list, pragma_index_info(list.name) AS info
+  WHERE "unique" AND NOT partial)
+SELECT group_concat(iif(name IS NULL, '1', format('"%w" IS NULL', name)), ' OR ') AS hasNull FROM columns GROUP BY key`;
 
 /** The errors of a dump that takes longer than the nodes allow. */
 const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
@@ -59,12 +63,12 @@ export async function dumpSelected(
       const advice = "copy the rows of the table that it is built from, or rewind with --replace";
       throw new CliError(EXIT.failed, `${table} is a view or a virtual table: ${advice}`);
     }
-    if (!allowsDuplicates && (await tx.prepare(FIND_KEY).get(table)) === undefined) {
+    if (!allowsDuplicates && (await hasRowWithoutKey(tx, table, where))) {
       const advice =
         "check that the condition selects only missing rows, and pass --allow-duplicates";
       throw new CliError(
         EXIT.failed,
-        `${table} has no key, so rows that exist would be doubled: ${advice}`,
+        `${table} has no key for these rows, so those that exist would be doubled: ${advice}`,
       );
     }
     // Only then, because OR ABORT also overrides the conflict clauses in triggers.
@@ -77,6 +81,13 @@ export async function dumpSelected(
     output.out("COMMIT;\n");
     output.err(`rows selected: ${count}\n`);
   });
+}
+
+async function hasRowWithoutKey(tx: Transaction, table: string, where: string): Promise<boolean> {
+  const keys = await tx.prepare<{ hasNull: string }>(FIND_KEYS).all(table);
+  const conditions = [where, ...keys.map(({ hasNull }) => hasNull)].map((one) => `(${one}\n)`);
+  const text = `SELECT 1 FROM ${quoteName(table)} WHERE ${conditions.join(" AND ")}`;
+  return (await tx.prepare(text).get()) !== undefined;
 }
 
 async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void>): Promise<void> {

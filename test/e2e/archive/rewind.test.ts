@@ -177,10 +177,10 @@ test("rows are copied back exactly once, or not at all", async () => {
   await shop.exec(`CREATE TABLE setting (name PRIMARY KEY ON CONFLICT REPLACE, value);
     CREATE TABLE part (id INTEGER PRIMARY KEY, parent REFERENCES part);
     CREATE VIRTUAL TABLE words USING fts5(text);
-    INSERT INTO setting VALUES ('a', 'old'); INSERT INTO part VALUES (2, NULL), (1, 2)`);
+    INSERT INTO setting VALUES ('a', 'old'), (NULL, 'null'); INSERT INTO part VALUES (2, NULL), (1, 2)`);
   await run("database", "rewind", "rows", "--latest", "--as", "past");
   await shop.exec(
-    "DELETE FROM orders WHERE note < 3; UPDATE setting SET value = 'new'; DELETE FROM part",
+    "DELETE FROM orders WHERE note < 3; UPDATE setting SET value = 'new' WHERE name = 'a'; DELETE FROM part",
   );
   const copy = async (table: string, where = "1", ...flags: string[]) => {
     const rows = await run("database", "rows", "past", table, "--where", where, ...flags);
@@ -195,8 +195,9 @@ test("rows are copied back exactly once, or not at all", async () => {
   expect(await copy("ORDERS", "note < 3")).toContain("has no key");
   expect(await copy("orders", "note < 3", "--allow-duplicates")).toBe("rows selected: 2\n");
   expect(await count("rows")).toBe(3);
-  expect(await copy("setting")).toContain("UNIQUE constraint failed");
-  expect(await shop.sql`SELECT value FROM setting`).toEqual([{ value: "new" }]);
+  expect(await copy("setting")).toContain("has no key");
+  expect(await copy("setting", "name = 'a'")).toContain("UNIQUE constraint failed");
+  expect(await shop.sql`SELECT value FROM setting WHERE name = 'a'`).toEqual([{ value: "new" }]);
   expect(await copy("PART")).toBe("rows selected: 2\n");
   expect(await copy("part")).toContain("UNIQUE constraint failed");
   expect(await shop.sql`SELECT * FROM part`).toHaveLength(2);

@@ -330,7 +330,7 @@ test("an old copy of the folder starts no second cluster, and uses no abandoned 
   const fromCopy = (machine: number) =>
     site.install(machine, site.file(machine).replace("production", "copy"));
   await site.run("cp -a . ../copy && mkdir ../new");
-  await site.run(`balsa rebuild ${site.address(6)} --yes --at 2100-01-01T00:00Z`);
+  await site.run(`balsa rebuild ${site.address(6)} --yes --at ${new Date().toISOString()}`);
   await site.bringUp(6);
   await site.run(`balsa rebuild ${site.address(2)} --yes --context ../copy`);
   expect(await fromCopy(2)).toMatchObject(refused(/is already running on another machine/));
@@ -343,6 +343,10 @@ test("an old copy of the folder starts no second cluster, and uses no abandoned 
   expect(await site.install(6)).toMatchObject({ code: 0, out: expect.stringContaining("restart") });
   await site.run(`balsa renew --archive file://${site.archive}`);
   expect(await site.install(6)).toMatchObject(refused(/has moved its backup away/));
+  await site.run(`balsa machine add ${site.address(5)}`);
+  expect(await site.install(5, site.file(5), `--dir ${site.home}/added`)).toMatchObject(
+    refused(/has moved its backup away/),
+  );
   await site.kill(6);
   expect(await fromCopy(2)).toMatchObject(refused(/has moved its backup away/));
 });

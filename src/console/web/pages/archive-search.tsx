@@ -30,7 +30,12 @@ export function ArchiveSearch() {
   return (
     <Card title="Find a write">
       <form class="row padded" onSubmit={search}>
-        <input class="field" name="text" placeholder="Part of the SQL" aria-label="SQL" />
+        <input
+          class="field"
+          name="text"
+          placeholder="Part of the SQL"
+          aria-label="Part of the SQL"
+        />
         <input class="field" name="table" placeholder="Table" aria-label="Table" />
         <input class="field" name="database" placeholder="Any database" aria-label="In database" />
         <label class="row">
