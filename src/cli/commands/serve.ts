@@ -127,7 +127,7 @@ interface ServeOptions
   /** Not required with `join`. */
   readonly peers?: ReadonlyMap<number, string>;
   readonly join?: boolean;
-  readonly requireSeed?: boolean;
+  readonly joinIfEmpty?: boolean;
   readonly advertise?: string;
   readonly insecure?: boolean;
   readonly allowedHosts?: readonly string[];
@@ -160,8 +160,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
   add("--peers <list>", peers, "BALSA_PEERS", parsePeers);
   command.option("--join", "instead of --peers: wait for balsa member add");
   command.option(
-    "--require-seed",
-    "join the --peers, unless import or restore has filled the directory for a new cluster (env: BALSA_REQUIRE_SEED=1)",
+    "--join-if-empty",
+    "join the --peers, unless import or restore has filled the directory for a new cluster (env: BALSA_JOIN_IF_EMPTY=1)",
   );
   const advertise =
     "address for clients and other nodes (default: --listen, or this node's entry in --peers)";
@@ -361,12 +361,12 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     "procedures",
     "watchProcedures",
   ];
-  const requiresSeed = options.requireSeed ?? isEnvTrue("BALSA_REQUIRE_SEED");
+  const joinsIfEmpty = options.joinIfEmpty ?? isEnvTrue("BALSA_JOIN_IF_EMPTY");
   return {
     id: options.id,
     dir: options.dir,
     peers: options.peers ?? new Map(),
-    join: options.join === true || (requiresSeed && !storedIdentity(options.dir)?.seed),
+    join: options.join === true || (joinsIfEmpty && !storedIdentity(options.dir)?.seed),
     readLease: options.readLease !== "off",
     extensions: readExtensions(options.extension ?? []),
     limits: pick(Object.keys(LIMITS), limitOption),

@@ -76,7 +76,7 @@ export function ownVariables(
     BALSA_DIR: dataDir,
     BALSA_LISTEN: listen?.endsWith(`:${port}`) ? listen : `${anyHost}:${port}`,
     BALSA_PEERS: record.machines.map(({ id, address }) => `${id}=${address}`).join(","),
-    BALSA_REQUIRE_SEED: "1",
+    BALSA_JOIN_IF_EMPTY: "1",
     BALSA_TLS_CA: ca,
     BALSA_TLS_CERT: cert,
     BALSA_TLS_KEY: key,
