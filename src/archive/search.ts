@@ -99,7 +99,7 @@ export async function* findWrites(
       if (index <= after && open === null) return;
       before = index;
       if (open !== null) {
-        open.found.add(stepsOf(stepsOfPart(payload)));
+        open.found.addSteps(stepsOfPart(payload));
         open.parts -= 1;
       } else if (kind === "command") {
         const command = decodeCommand(payload);
@@ -168,18 +168,14 @@ function sentOf(batch: Uint8Array, changes: number | undefined): SentStatements 
   return { statements: statements.flatMap(split), changes };
 }
 
-function stepsOf(steps: readonly LoggedStep[]): SentStatements[] {
-  return steps.flatMap(({ kind, batch, failed, changes }) =>
-    kind === "run" && batch.length > 0 && failed === "" ? sentOf(batch, changes) : [],
-  );
-}
-
 /** Collects the matching statements of one write, from its last step to its first. */
 class WriteMatch {
   /** Null while no statement has matched. */
   write: ArchivedWrite | null = null;
   readonly #matcher: StatementMatcher;
   readonly #head: Pick<ArchivedWrite, "index" | "timeMs" | "database" | "user">;
+  /** How each savepoint around the current step has ended. */
+  readonly #endings: LoggedStep["kind"][] = [];
 
   constructor(
     matcher: StatementMatcher,
@@ -189,17 +185,26 @@ class WriteMatch {
     this.#head = head;
   }
 
-  add(sent: readonly SentStatements[]): this {
-    for (const { statements, changes } of sent.toReversed()) {
-      const matching = statements.filter((one) => this.#matcher.matches(one));
-      const [first] = matching;
-      if (first === undefined) continue;
-      const matches = (this.write?.matches ?? 0) + matching.length;
-      // The statement that changed the most rows is the likeliest mistake.
-      if (this.write !== null && (this.write.changes ?? 0) > (changes ?? 0))
-        this.write = { ...this.write, matches };
-      else this.write = { ...this.#head, ...this.#matcher.show(first), changes, matches };
+  /** Adds the steps of a transaction that have taken effect. */
+  addSteps(steps: readonly LoggedStep[]): this {
+    for (const { kind, batch, failed, changes } of steps.toReversed()) {
+      if (kind === "savepoint") this.#endings.pop();
+      else if (kind !== "run") this.#endings.push(kind);
+      else if (batch.length > 0 && failed === "" && !this.#endings.includes("rollbackTo"))
+        this.add(sentOf(batch, changes));
     }
+    return this;
+  }
+
+  add({ statements, changes }: SentStatements): this {
+    const matching = statements.filter((one) => this.#matcher.matches(one));
+    const [first] = matching;
+    if (first === undefined) return this;
+    const matches = (this.write?.matches ?? 0) + matching.length;
+    // The statement that changed the most rows is the likeliest mistake.
+    if (this.write !== null && (this.write.changes ?? 0) > (changes ?? 0))
+      this.write = { ...this.write, matches };
+    else this.write = { ...this.#head, ...this.#matcher.show(first), changes, matches };
     return this;
   }
 }
@@ -224,15 +229,15 @@ class StatementMatcher {
     const database = change?.name ?? databaseNameOf(command);
     if (isStagingName(database) || database !== (this.#query.database ?? database)) return null;
     const found = new WriteMatch(this, { index, timeMs: commitTimeOf(command), database, user });
-    if (action.kind === "transaction") return found.add(stepsOf(action.steps));
+    if (action.kind === "transaction") return found.addSteps(action.steps);
     if (action.kind === "batch") {
       const { statements, changes } = sentOf(action.batch, action.changes);
       const ran = statements.filter((_, at) => !action.failed.some((one) => one.index === at));
-      return found.add([{ statements: ran, changes }]);
+      return found.add({ statements: ran, changes });
     }
     if (change?.verb !== "drop" && change?.verb !== "replace") return null;
     const sql = change.verb === "drop" ? DROPPED_SQL : REPLACED_SQL;
-    return found.add([{ statements: [{ ...NO_ARGS, sql }], changes: undefined }]);
+    return found.add({ statements: [{ ...NO_ARGS, sql }], changes: undefined });
   }
 
   matches({ sql, args }: BoundStatement): boolean {

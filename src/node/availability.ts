@@ -50,12 +50,12 @@ export class Availability {
   }
 
   /** Sets a source's reason, or clears it with null. */
-  set(source: Source, reason: string | null): void {
+  set(source: Source, reason: string | null, logLevel: "info" | "error" = "error"): void {
     if (reason === (this.#reasons.get(source) ?? null)) return;
     if (reason === null) this.#reasons.delete(source);
     else {
       this.#reasons.set(source, reason);
-      this.#logger.error(
+      this.#logger[logLevel](
         {},
         source === "withdrawn" ? `this node has stopped voting and serving: ${reason}` : reason,
       );

@@ -346,7 +346,7 @@ describe("forming a cluster", () => {
         clock.advance(3_000);
         expect(phases()).toEqual(["blank", "blank", "blank"]);
         expect(first.unavailable).toMatch(message);
-        expect(odd.unavailable).toMatch(/all founding nodes were prepared by balsa import/);
+        expect(odd.unavailable).toMatch(/all founding nodes the same data/);
         // The node stays blank even if a peer proposes a cluster.
         const request = { clusterId: "c".repeat(32), phase: "forming", members: MEMBERS } as const;
         odd.formation.form(1, request);
@@ -360,7 +360,7 @@ describe("forming a cluster", () => {
       clock.advance(3_000);
       stop(3);
       const late = start(3, seeded(3));
-      expect(late.unavailable).toMatch(/prepared by balsa import.*empty directory/);
+      expect(late.unavailable).toMatch(/balsa restore or balsa import.*empty directory.*rewind/);
       const clusterId = peers.get(1)!.identity.clusterId!;
       const admission = { incarnation: "3", votesFrom: 5 };
       late.formation.form(1, { clusterId, phase: "formed", members: MEMBERS, admission });

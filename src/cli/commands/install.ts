@@ -17,6 +17,7 @@ import { TlsCredentials } from "../../tls/credentials.ts";
 import {
   type FirstStart,
   markMove,
+  movedPeers,
   planFirstStart,
   requireOwnArchive,
   statusAsNode,
@@ -219,6 +220,8 @@ class Installer {
         output.err(`warning: ${error.message}\n`);
       });
       if (!hasData || this.#changesArchive) await requireOwnArchive(staged);
+      const former = this.#formerArchive;
+      if (hasData && former !== null) await checkShared(file, await movedPeers(former, file));
       if (hasData) return null;
       await checkShared(file);
       return planFirstStart({ file, staged, dataDir: place.dataDir, risks, output });
@@ -238,11 +241,17 @@ class Installer {
     );
   }
 
+  /** The installed location of the archive, if the file has another. */
+  get #formerArchive(): string | null {
+    const installed = this.#place.installed?.record.archive ?? null;
+    return installed === this.#file.record.archive ? null : installed;
+  }
+
   async #leaveArchive(): Promise<void> {
-    const [from, to] = [this.#place.installed?.record.archive, this.#file.record.archive];
-    if (from === undefined || from === to) return;
+    const from = this.#formerArchive;
+    if (from === null) return;
     const warn = (error: Error) => this.#output.err(`warning: that has failed: ${error.message}\n`);
-    const mark = () => asAccount(this.#account, () => markMove(from, to)).catch(warn);
+    const mark = () => asAccount(this.#account, () => markMove(from, this.#file)).catch(warn);
     await this.#step(`mark ${openStore(from).name} as a former archive`, mark);
   }
 

@@ -19,6 +19,7 @@ import { requireLocalSpace } from "../files.ts";
 import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
 import {
   type Founding,
+  type Machine,
   machinesText,
   possibleAddresses,
   SAVED_FILES,
@@ -145,10 +146,20 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
 }
 
 /** Keeps an old copy of the folder from using an archive that the cluster has left. */
-export async function markMove(from: string, to: string): Promise<void> {
-  await openStore(from).put(MOVED, Buffer.from(`${to}\n`));
+export async function markMove(from: string, { machine, record }: MachineFile): Promise<void> {
+  await openStore(from).put(MOVED, Buffer.from(`${record.archive}\n${machine.address}\n`));
   // Both URLs may name the same place.
-  await openStore(to).remove(MOVED);
+  await openStore(record.archive).remove(MOVED);
+}
+
+/** Returns the peer that has last moved from this archive to the one in the file, if any. */
+export async function movedPeers(from: string, file: MachineFile): Promise<Machine[]> {
+  // The former archive may be gone.
+  const mark = await openStore(from)
+    .get(MOVED)
+    .catch(() => []);
+  const text = Buffer.from(mark).toString();
+  return peersOf(file).filter(({ address }) => text === `${file.record.archive}\n${address}\n`);
 }
 
 /** @throws CliError if `markMove` has marked the archive; BalsaError if it has another key */

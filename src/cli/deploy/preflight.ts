@@ -203,10 +203,12 @@ export async function installedAddresses(archive: string): Promise<string[]> {
   return addresses.filter(isAddress);
 }
 
-/** Checks that a directory has a marker from the running machines, so it is not a local one. */
-export async function checkShared(settings: MachineSettings): Promise<void> {
+/** Checks that a directory has a marker from those of these peers that run, so it is not local. */
+export async function checkShared(
+  settings: MachineSettings,
+  peers = peersOf(settings),
+): Promise<void> {
   const dir = archiveDirectory(settings.record.archive);
-  const peers = peersOf(settings);
   if (dir === null || peers.some((peer) => existsSync(join(dir, markerOf(peer))))) return;
   const clocks = await Promise.all(peers.map(({ address }) => clockOfNode(address, settings)));
   const running = peers.filter((_, at) => clocks[at] !== null);

@@ -29,6 +29,10 @@ const FIND_KEYS = `WITH columns(key, name) AS (
   WHERE "unique" AND NOT partial)
 SELECT group_concat(iif(name IS NULL, '1', format('"%w" IS NULL', name)), ' OR ') AS hasNull FROM columns GROUP BY key`;
 
+/** Returns a row if the table has an INTEGER PRIMARY KEY, the only kind that needs no index. */
+const FIND_ROWID_ALIAS = `SELECT 1 FROM pragma_table_info(?1)
+WHERE pk AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')`;
+
 /** The errors of a dump that takes longer than the nodes allow. */
 const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
 
@@ -42,7 +46,8 @@ export function dumpDatabase(db: Database, output: Output, only?: string): Promi
 
 /**
  * Prints some rows of a table as a transaction of inserts, which fails if one of the rows exists.
- * They name their columns, so they also fit a table that has gained some.
+ * They name their columns, so they also fit a table that has gained some. A row keeps its implicit
+ * rowid, to which a full-text index may refer, unless another row has taken it.
  *
  * @throws CliError if the condition has a parameter or matches no row, or the table is virtual or
  *   has no key
@@ -201,7 +206,11 @@ async function dumpRows(
     .map(quoteName)
     .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
   const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)} WHERE (${where}\n)`;
-  const into = quoteName(table) + (selection === undefined ? "" : `(${names.map(quoteName)})`);
+  const keepsRowid = selection && key && !(await tx.prepare(FIND_ROWID_ALIAS).get(table));
+  const targets = [...(keepsRowid ? [key] : []), ...names.map(quoteName)];
+  const into = quoteName(table) + (selection === undefined ? "" : `(${targets})`);
+  const ifFree = (rowid: Value) =>
+    `nullif(${rowid},(SELECT ${key} FROM ${quoteName(table)} WHERE ${key}=${rowid})),`;
   const order = key === null ? "" : `ORDER BY ${key}`;
   let last: Value = null;
   let size = PAGE_ROWS;
@@ -219,8 +228,8 @@ async function dumpRows(
       size = Math.ceil(size / 2);
       continue;
     }
-    const insert = ([, ...row]: PageRow) =>
-      `${verb} INTO ${into} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
+    const insert = ([rowid, ...row]: PageRow) =>
+      `${verb} INTO ${into} VALUES(${keepsRowid ? ifFree(rowid) : ""}${row.map(inUtf8).map(literalOf).join()});\n`;
     output.out(rows.map(insert).join(""));
     last = rows.at(-1)?.[0] ?? null;
     count += rows.length;

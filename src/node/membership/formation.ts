@@ -25,7 +25,7 @@ export interface FormationParts {
   /** Called once, when this node has entered the `formed` phase and Raft can start. */
   formed(): void;
   /** Sets the reason why this node cannot participate in the cluster. Pass null to clear it. */
-  setUnavailable(reason: string | null): void;
+  setUnavailable(reason: string | null, logLevel?: "info"): void;
   readonly log: Pick<Log, "distrust">;
 }
 
@@ -162,14 +162,16 @@ export class Formation {
     // per peer.
     if (phase === "blank" && peer.phase === "formed" && seed !== null) {
       this.#parts.setUnavailable(
-        "this node's directory was prepared by balsa import, but the other nodes belong to the existing cluster " +
-          `${peer.clusterId}: an imported file can only seed a new cluster. To join this one, start with an empty directory`,
+        "this node's directory was prepared by balsa restore or balsa import, which can only start a new cluster, but " +
+          `the other nodes belong to cluster ${peer.clusterId}. To join it, start with an empty directory. ` +
+          "To bring back earlier data while the cluster runs, use balsa database rewind",
       );
     } else if (phase === "blank" && peer.phase === "formed") {
       this.#parts.setUnavailable(
         `this node's directory is empty, and the other nodes belong to the existing cluster ${peer.clusterId}: waiting ` +
           "for the leader to admit this node, which is automatic for an existing member and otherwise requires " +
           "balsa member add. With TLS, this node must also know a current member, from --peers or balsa member vouch",
+        "info",
       );
     } else if (
       phase === "lost" &&
@@ -194,7 +196,7 @@ export class Formation {
     } else if (this.#mayForm && peer.phase !== "formed" && peer.seed !== seed) {
       this.#parts.setUnavailable(
         `${sender} starts from ${describeSeed(peer.seed)}, but this node starts from ${describeSeed(seed)}: a cluster ` +
-          "forms only if all founding nodes were prepared by balsa import from the same file, or none were. Stop the node " +
+          "forms only if balsa import or balsa restore has given all founding nodes the same data, or none. Stop the node " +
           "that differs, empty its directory, and prepare it like the others",
       );
     }

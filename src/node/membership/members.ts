@@ -67,7 +67,7 @@ export class Members {
           this.identity = next;
           done();
         }),
-      setUnavailable: (reason) => availability.set("formation", reason),
+      setUnavailable: (reason, logLevel) => availability.set("formation", reason, logLevel),
     });
     this.membership = new Membership({
       ...view,

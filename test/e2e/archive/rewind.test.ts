@@ -109,6 +109,22 @@ test("a search returns each write once across pages, and reports what the archiv
   expect(err).toMatch(/entries \d+ to \d+ are missing, and were not searched/);
 });
 
+test("a search skips the statements that a savepoint has undone", async () => {
+  const shop = await createShop("nested");
+  await shop.transaction(async (tx) => {
+    await tx.transaction((kept) => kept.exec("DELETE FROM orders WHERE note = 1"));
+    const undone = tx.transaction(async (outer) => {
+      await outer.transaction((inner) => inner.exec("DELETE FROM orders"));
+      throw new Error("undo");
+    });
+    await expect(undone).rejects.toThrow("undo");
+    await tx.exec("DELETE FROM orders WHERE note = 2");
+  });
+  expect(await search("delete", "--database", "nested")).toMatchObject([
+    { matches: 2, sql: expect.stringContaining("WHERE") },
+  ]);
+});
+
 test("a statement in a large transaction is found, and a rewind undoes all of that transaction", async () => {
   const shop = await createShop("large");
   await shop.transaction(async (tx) => {
@@ -194,7 +210,11 @@ test("rows are copied back exactly once, or not at all", async () => {
   expect(await copy("words")).toContain("is a view or a virtual table");
   expect(await copy("ORDERS", "note < 3")).toContain("has no key");
   expect(await copy("orders", "note < 3", "--allow-duplicates")).toBe("rows selected: 2\n");
-  expect(await count("rows")).toBe(3);
+  const rowids = () => shop.prepare("SELECT rowid, note FROM orders").raw().all();
+  expect(await rowids()).toEqual([1, 2, 3].map((id) => [id, id]));
+  await shop.exec("UPDATE orders SET note = 0 WHERE note = 2");
+  await copy("orders", "note = 2", "--allow-duplicates");
+  expect((await rowids()).flat()).toEqual([1, 1, 2, 0, 3, 3, 4, 2]);
   expect(await copy("setting")).toContain("has no key");
   expect(await copy("setting", "name = 'a'")).toContain("UNIQUE constraint failed");
   expect(await shop.sql`SELECT value FROM setting WHERE name = 'a'`).toEqual([{ value: "new" }]);

@@ -22,6 +22,7 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { saveCluster } from "../../../src/cli/deploy/cluster-folder.ts";
 import { ClusterAdmin, connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
 import { certificateOf } from "../../../src/tls/certificate-files.ts";
 import { compileExtension } from "../../support/extension.ts";
 import { blocksOf } from "../../support/guide-blocks.ts";
@@ -260,8 +261,28 @@ test("renewed certificates are served without a restart, and an older file is th
   expect(await query("SELECT count(*) FROM orders")).toBe(31);
 });
 
+test("a new archive must be the same directory on all machines, and have no other backup", async () => {
+  const moveTo = (name: string) => site.run(`balsa renew --archive file://${site.home}/${name}`);
+  await site.run("mkdir local && cp -a 1/config config-1", site.home);
+  await moveTo("local");
+  expect(await site.install(1)).toMatchObject({ code: 0 });
+  await site.run("rm -r local && mkdir local", site.home);
+  expect(await site.install(3)).toMatchObject(refused(/is not the directory that .* uses/));
+  await site.run("rm -r backup/moved-to 1/config && mv config-1 1/config", site.home);
+
+  await site.run("mkdir foreign", site.home);
+  const args = ["--archive", `file://${site.home}/foreign`];
+  await using other = await TestCluster.start({ nodes: 1, args });
+  const db = other.connect({ deadlineMs: 60_000 });
+  await db.archived((await db.exec("CREATE TABLE other (a)")).index);
+  await moveTo("foreign");
+  expect(await site.install(3)).toMatchObject(refused(/encrypted/));
+  await moveTo("backup");
+});
+
 test("a rebuild that only could not reach the cluster installs nothing, and renew cancels it", async () => {
   const rebuild = `balsa rebuild ${site.address(6)}`;
+  expect(await site.shell(`${rebuild} --at 2999-01-01T00:00Z`)).toMatchObject(refused(/future/));
   await site.run("mv certs real && balsa cert --client admin");
   expect(await site.shell(rebuild)).toMatchObject(refused(/starts a second cluster/));
   await site.run(`${rebuild} --yes && rm -r certs && mv real certs`);
