@@ -3,6 +3,7 @@
  * (docs/decisions/clients.md#packages).
  */
 
+import { createHash } from "node:crypto";
 import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 
@@ -18,7 +19,12 @@ const SERVER_ONLY = [
 const DOCSTRING_LINE = /^ *\/?\*.*/gm;
 const IMPORT = /^(?:(?:import|export|\}) (?:.* )?from |import )"([^"]+)"|\bimport\("([^"]+)"\)/gm;
 
-type Exports = Record<string, { readonly types: string; readonly default: string }>;
+interface Target {
+  readonly types: string;
+  readonly default: string;
+}
+
+export type Exports = Record<string, Target & { readonly require?: Target }>;
 
 export function clientExports(all: Exports): Exports {
   return Object.fromEntries(Object.entries(all).filter(([name]) => !SERVER_ONLY.includes(name)));
@@ -50,14 +56,17 @@ export function reachableFrom(roots: readonly string[]): {
 }
 
 /**
- * Makes each chunk of the client export what its first copy in the process has exported. A chunk's
- * name has its hash.
+ * Makes each file of the client export what its first copy in the process has exported. An adapter
+ * is not shared, because it must extend the classes of its own copy of the ORM.
  */
-export function shareChunks(all: Exports): void {
+export function shareModules(all: Exports, peers: readonly string[]): void {
   const { files } = reachableFrom(Object.values(clientExports(all)).map((entry) => entry.default));
-  for (const file of files) {
-    if (dirname(file) !== "dist/chunks") continue;
+  const isAdapter = (file: string) =>
+    peers.some((peer) => reachableFrom([file]).packages.has(peer));
+  for (const file of [...files].filter((one) => !isAdapter(one))) {
     const text = readFileSync(file, "utf8");
+    // The text names the chunks that it imports, and their names have their hashes.
+    const key = `balsa/${file}/${createHash("sha256").update(text).digest("hex").slice(0, 16)}`;
     if (text.includes("function packageFile("))
       throw new Error(`${file} locates its package, so it cannot be shared`);
     const imported = new Set(
@@ -67,9 +76,9 @@ export function shareChunks(all: Exports): void {
         .match(/[\w$]+(?=,|\s+\}| from)/g),
     );
     const shared = text.replace(/^export \{([^}]+)\}/m, (statement, list: string) => {
-      const exported = list.replace(/ as \w+|\s/g, "").split(",");
-      const names = `{${exported.filter((name) => !imported.has(name))}}`;
-      return `(${names} = globalThis[Symbol.for("balsa/${file}")] ??= ${names}); ${statement}`;
+      const exported = new Set(list.replace(/ as [^,\s]+|\s/g, "").split(","));
+      const names = `{${[...exported].filter((name) => !imported.has(name))}}`;
+      return `(${names} = globalThis[Symbol.for("${key}")] ??= ${names}); ${statement}`;
     });
     writeFileSync(file, shared);
   }

@@ -3,11 +3,11 @@
  * docs/decisions/nodes.md#footprint.
  */
 
-import { readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { build, type Metafile, type Plugin } from "esbuild";
+import { build, type Metafile, type Plugin, transformSync } from "esbuild";
 import { hooksBinary } from "../engine/shared/sqlite/hooks-binary.ts";
-import { shareChunks, shareTypes } from "./client-files.ts";
+import { type Exports, shareModules, shareTypes } from "./client-files.ts";
 
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
 
@@ -35,6 +35,12 @@ const GROUPS = [
     "testing/node-preload",
   ],
   ["engine/shared/ipc/watchdog-thread"],
+];
+
+/** What a node reads apart from its programs. */
+const NODE_FILES = [
+  ...["package.json", "proto/balsa", "dist/console/web"],
+  ...["dist/hooks", "src/engine/shared/sqlite/hooks.c"],
 ];
 
 /** The dependencies that are needed at every start. All others are loaded from node_modules. */
@@ -143,9 +149,33 @@ function writeLicenses(bundles: readonly Metafile[], outdir: string): void {
   writeFileSync(join(outdir, "licenses.txt"), notices.join(`\n${"-".repeat(80)}\n\n`));
 }
 
+/**
+ * Writes an adapter again for an ORM that has separate classes in CommonJS. It loads the same
+ * chunks, with `require`.
+ */
+function writeCommonJs(all: Exports): void {
+  for (const { require: target, types, default: path } of Object.values(all)) {
+    if (target === undefined) continue;
+    const options = { format: "cjs", platform: "node" } as const;
+    writeFileSync(target.default, transformSync(readFileSync(path, "utf8"), options).code);
+    copyFileSync(types, target.types);
+  }
+}
+
+/** Next.js and Nitro deploy only the files to which they find such a literal reference. */
+function listNodeFiles(): void {
+  const entries = GROUPS.flat().filter((name) => !EXPORTED.includes(name));
+  const programs = entries.filter((name) => !/^(cli|testing)\//.test(name));
+  const paths = [...programs.map((name) => `dist/${name}.js`), ...NODE_FILES];
+  const urls = paths.map((path) => `new URL("../../${path}", import.meta.url)`);
+  appendFileSync("dist/embedded/index.js", `() => { ${urls.join("; ")} };\n`);
+}
+
 const groups = GROUPS.map((entries) => buildGroup(entries));
 writeLicenses(await Promise.all([...groups, buildGroup(["cli/program-main"], serveOnly)]), "dist");
-shareChunks(manifest.exports);
+shareModules(manifest.exports, Object.keys(manifest.peerDependencies));
 shareTypes();
+writeCommonJs(manifest.exports);
+listNodeFiles();
 await buildConsole();
 hooksBinary();

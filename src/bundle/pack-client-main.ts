@@ -28,6 +28,7 @@ const manifest = {
   name: "balsa-client",
   description: "The client of Balsa, a replicated SQLite for Node services",
   ...{ version, license, type, engines, keywords, peerDependencies, peerDependenciesMeta },
+  ...{ types: whole.types, typesVersions: whole.typesVersions },
   exports: { ...exports, "./package.json": "./package.json" },
   dependencies: Object.fromEntries(
     Object.entries(whole.dependencies).filter(([name]) => packages.has(name)),
@@ -37,7 +38,8 @@ const manifest = {
 const cwd = mkdtempSync(join(tmpdir(), "balsa-client-"));
 try {
   const maps = [...files].filter((file) => file.endsWith(".js")).map((file) => `${file}.map`);
-  for (const file of [...files, ...maps, "dist/licenses.txt", "LICENSE"])
+  const commonJs = Object.values(exports).flatMap((entry) => Object.values(entry.require ?? {}));
+  for (const file of [...files, ...maps, ...commonJs, "dist/licenses.txt", "LICENSE"])
     cpSync(file, join(cwd, file));
   writeFileSync(join(cwd, "package.json"), JSON.stringify(manifest, null, 2));
   writeFileSync(join(cwd, "README.md"), README);

@@ -4,7 +4,9 @@
  */
 
 import type { ConnectionKeys, ConnectionState } from "../model/connection.ts";
+import { pragmaSwitchOf, readsPragma } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
+import { LEGACY_ALTER } from "../model/pragma.ts";
 import { lastValuesOf, type Rowid } from "../wire/result-codec.ts";
 import { withConnection } from "../wire/statement-codec.ts";
 import { type CallKind, CallOrder } from "./call-order.ts";
@@ -19,6 +21,7 @@ interface History {
   isRowidKnown: boolean;
   changes: number | null;
   defersNext: boolean;
+  isLegacyAlter: boolean;
   /** Call counters. */
   started: number;
   running: number;
@@ -55,6 +58,7 @@ export class ConnectionTracker {
       isRowidKnown: rowid !== null,
       changes,
       defersNext: false,
+      isLegacyAlter: false,
       started: 0,
       running: 0,
       writing: 0,
@@ -133,6 +137,18 @@ export class ConnectionTracker {
     this.#history.defersNext = isOn;
   }
 
+  get isLegacyAlter(): boolean {
+    return this.#history.isLegacyAlter;
+  }
+
+  /** Call this just before sending a statement. Returns the text to send in its place. */
+  trackLegacyAlter(sql: string): string {
+    const history = this.#history;
+    history.isLegacyAlter = pragmaSwitchOf(sql, LEGACY_ALTER) ?? history.isLegacyAlter;
+    const isShown = history.isLegacyAlter && readsPragma(sql, LEGACY_ALTER);
+    return isShown ? `SELECT 1 AS ${LEGACY_ALTER}` : sql;
+  }
+
   /**
    * Runs a request or a transaction in order with the connection's other calls.
    *
@@ -143,7 +159,9 @@ export class ConnectionTracker {
   async track<T>(kind: CallKind, run: (call: TrackedCall) => Promise<T>): Promise<T> {
     const history = this.#history;
     const isWrite = kind === "write" || kind === "transaction";
-    const call = new TrackedCall(this.state, history.rowid);
+    // The pragma can change within a transaction, but a request may still have to wait.
+    const pragmas = kind === "transaction" ? history : { isLegacyAlter: history.isLegacyAlter };
+    const call = new TrackedCall(this.state, history.rowid, pragmas);
     const wasIdle = history.running === 0;
     const number = ++history.started;
     history.defersNext = false;
@@ -178,10 +196,12 @@ export class TrackedCall {
   changes: number | null = null;
   keys: ConnectionKeys;
   readonly #state: ConnectionState;
+  readonly #pragmas: Pick<History, "isLegacyAlter">;
   #rowid: Rowid | StepRowids | null = null;
 
-  constructor(state: ConnectionState, rowidBefore: Rowid) {
+  constructor(state: ConnectionState, rowidBefore: Rowid, pragmas: Pick<History, "isLegacyAlter">) {
     this.#state = state;
+    this.#pragmas = pragmas;
     this.keys = state.keys;
     this.rowidBefore = rowidBefore;
   }
@@ -194,7 +214,8 @@ export class TrackedCall {
 
   /** Adds the state from before the call to an encoded statement or batch. */
   encode(bytes: Uint8Array, kind: "statement" | "batch"): Uint8Array {
-    return withConnection(bytes, kind, { ...this.#state, keys: this.keys });
+    const { isLegacyAlter } = this.#pragmas;
+    return withConnection(bytes, kind, { ...this.#state, keys: this.keys, isLegacyAlter });
   }
 
   /**

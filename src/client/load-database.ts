@@ -344,7 +344,7 @@ export async function readFromCluster(
   client: Client,
   { database, bytes: expectedBytes, preferredNode, onProgress }: ClusterRead,
   options: ResolvedCallOptions,
-  sink: FileSink,
+  sink: Pick<FileSink, "hasFailed" | "write">,
 ): Promise<number> {
   const { deadlineMs, signal = new AbortController().signal } = options;
   const { tls, clusterId } = client.options;

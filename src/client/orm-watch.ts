@@ -32,6 +32,17 @@ export type RowSource = (
   args: readonly BindValue[],
 ) => Promise<object[]>;
 
+/**
+ * How `watch` passes a source to its adapter. It is kept here because a bundler may include an
+ * adapter twice, and all copies share this module.
+ */
+export const watching = {
+  /** Set while Drizzle starts a watched query, which it does synchronously. */
+  current: null as RowSource | null,
+  /** By the syntax tree of a Kysely query. */
+  sources: new WeakMap<object, RowSource>(),
+};
+
 /** @param execute executes the ORM's query with the rows from `source` */
 export function watchOrmQuery<T>(
   execute: (source: RowSource) => PromiseLike<T>,

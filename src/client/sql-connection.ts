@@ -9,7 +9,7 @@
 
 import { throwWithCaller } from "../model/caller-stack.ts";
 import type { ConnectionState } from "../model/connection.ts";
-import { type Control, controlOf, writableSchemaOf } from "../model/control-statement.ts";
+import { type Control, controlOf, pragmaSwitchOf } from "../model/control-statement.ts";
 import { isMain } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { emptyResult, type StatementResult } from "../model/result.ts";
@@ -114,6 +114,11 @@ export class SqlConnection {
   /** See ConnectionTracker. */
   get defersNext(): boolean {
     return this.#tracker.defersNext;
+  }
+
+  /** Whether `PRAGMA legacy_alter_table` is on, which `state` does not include. */
+  get isLegacyAlter(): boolean {
+    return this.#tracker.isLegacyAlter;
   }
 
   /** Whether a transaction is open and can still commit. */
@@ -249,7 +254,7 @@ export class SqlConnection {
       await control.catch(throwWithCaller);
       return { ...emptyResult<R>(), lastInsertRowid: this.#tracker.rowid };
     }
-    this.#isSchemaWritable = writableSchemaOf(sql) ?? this.#isSchemaWritable;
+    this.#isSchemaWritable = pragmaSwitchOf(sql, "writable_schema") ?? this.#isSchemaWritable;
     // The cluster forgets the pragma after each transaction, so it is sent again with each edit.
     const isEdit = this.#isSchemaWritable && SCHEMA_EDIT.test(sql);
     const run = (on: Database | Transaction) => {
@@ -261,7 +266,7 @@ export class SqlConnection {
           raw ? { ...edit, rows: edit.rows.map(Object.values) } : edit,
         );
       }
-      const statement = on.prepare(sql);
+      const statement = on.prepare(this.#tracker.trackLegacyAlter(sql));
       return (raw ? statement.raw() : statement).query(args) as Promise<object>;
     };
     const open = this.#transaction();

@@ -3,7 +3,8 @@
  * any node. The node decides what the statement is allowed to do.
  */
 
-import { writableSchemaOf } from "../model/control-statement.ts";
+import { pragmaSwitchOf } from "../model/control-statement.ts";
+import { LEGACY_ALTER } from "../model/pragma.ts";
 import { tokenize } from "../model/tokenizer.ts";
 
 /**
@@ -21,6 +22,9 @@ const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
   ...["USER_VERSION", "APPLICATION_ID", "FOREIGN_KEYS", "DEFER_FOREIGN_KEYS", "RECURSIVE_TRIGGERS"],
 ]);
 
+/** Pragmas that only the writer can turn on. */
+const WRITER_SWITCHES = ["writable_schema", LEGACY_ALTER];
+
 /** Fast path, because most statements are queries. */
 const SELECT = /^\s*select\b/i;
 
@@ -28,8 +32,10 @@ export function routeOf(sql: string): StatementRoute {
   if (SELECT.test(sql)) return "read";
   const tokens = topLevelTokens(sql);
   let verb = tokens[0];
-  if (verb === "PRAGMA")
-    return isWritingPragma(tokens) || writableSchemaOf(sql) === true ? "write" : "read";
+  if (verb === "PRAGMA") {
+    const isWrite = WRITER_SWITCHES.some((name) => pragmaSwitchOf(sql, name) === true);
+    return isWrite || isWritingPragma(tokens) ? "write" : "read";
+  }
   if (verb === "WITH") verb = verbAfterCommonTables(tokens);
   if (verb === undefined || !WRITES.has(verb)) return "read";
   return tokens.includes("RETURNING") ? "returning" : "write";

@@ -9,10 +9,11 @@ import { trackedBy } from "../client/options.ts";
 import { SqlConnection } from "../client/sql-connection.ts";
 import { routeOf } from "../client/sql-text.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
-import type { ConnectionState } from "../model/connection.ts";
-import { controlOf, readsKeys, ScriptKeys } from "../model/control-statement.ts";
+import { type ConnectionState, legacyAlterLeft } from "../model/connection.ts";
+import { controlOf, pragmaSwitchOf, readsPragma, ScriptKeys } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
+import { LEGACY_ALTER } from "../model/pragma.ts";
 import { splitStatements } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
 import {
@@ -103,7 +104,8 @@ export class SqlStream {
 
   /** Whether the stream holds nothing but its `state` and stored SQL. */
   get hasOnlyTexts(): boolean {
-    return !this.#connection.acceptsRollback && !this.#connection.defersNext;
+    const { acceptsRollback, defersNext, isLegacyAlter } = this.#connection;
+    return !acceptsRollback && !defersNext && !isLegacyAlter;
   }
 
   get isInTransaction(): boolean {
@@ -141,6 +143,8 @@ export class SqlStream {
     switch (request.type) {
       case "execute": {
         const { statement } = request;
+        // The client's next statement would run on another stream, without the pragma.
+        if (this.isClosing && pragmaSwitchOf(statement.sql, LEGACY_ALTER)) throw legacyAlterLeft();
         const result = await this.#query(statement);
         return `,"result":${keep(encodeResult(result, statement))}`;
       }
@@ -241,7 +245,7 @@ export class SqlStream {
    * stream, so that callers can save and restore it.
    */
   async #withUsersKeys(sql: string, result: Result): Promise<Result> {
-    if (!readsKeys(sql) || this.state.keys !== "unknown") return result;
+    if (!readsPragma(sql, "foreign_keys") || this.state.keys !== "unknown") return result;
     const { db, user } = this.#parts;
     const pragma = `PRAGMA libsql_foreign_keys('${user.replaceAll("'", "''")}')`;
     const [isOn] =
@@ -320,7 +324,8 @@ export class SqlStream {
     if (sql === "SELECT 1" && !wantsRows) return [DONE];
     const mayCombine = isAutocommit && !this.#connection.defersNext;
     const whole = mayCombine ? completeTransaction(steps, outcomes.length, outcomes) : null;
-    if (whole?.statements.every((one) => !readsKeys(one.sql))) return this.#runTransaction(whole);
+    if (whole?.statements.every((one) => !readsPragma(one.sql, "foreign_keys")))
+      return this.#runTransaction(whole);
     const last = steps.at(-1) as Step;
     const isRestored =
       last !== next && last.condition === null && controlOf(last.statement.sql).kind === "keys";

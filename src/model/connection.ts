@@ -22,6 +22,8 @@ export interface ConnectionState {
   /** The value of changes() before the request or transaction. */
   readonly changes: number | null;
   readonly keys: ConnectionKeys;
+  /** The value of `PRAGMA legacy_alter_table`. Default false. */
+  readonly isLegacyAlter?: boolean;
 }
 
 const INSTEAD = {
@@ -33,5 +35,12 @@ export function unknownValue(name: keyof typeof INSTEAD): BalsaError {
   const message =
     `${name}() has no value here, because the statement that set it used another connection, or ran concurrently ` +
     `with other statements, or failed: send both in one transaction, batch or script, or ${INSTEAD[name]}`;
+  return new BalsaError("REFUSED", message);
+}
+
+export function legacyAlterLeft(): BalsaError {
+  const message =
+    "PRAGMA legacy_alter_table would not last beyond this request: send it in one script with the " +
+    "statements that need it, and set it back at the end";
   return new BalsaError("REFUSED", message);
 }

@@ -48,20 +48,18 @@ export function controlOf(sql: string): Control {
   };
 }
 
-/** Whether the statement is `PRAGMA foreign_keys` without a value. */
-export function readsKeys(sql: string): boolean {
+/** Whether the statement is this pragma without a value. */
+export function readsPragma(sql: string, name: string): boolean {
   const statement = candidateOf(sql);
   const pragma = statement && pragmaOf(statement);
-  return pragma?.name === "foreign_keys" && pragma.value === null;
+  return pragma?.name === name && pragma.value === null;
 }
 
-/** Returns whether `PRAGMA writable_schema = …` turns it on, or null for any other statement. */
-export function writableSchemaOf(sql: string): boolean | null {
+/** Returns whether the statement turns this pragma on, or null unless it sets it. */
+export function pragmaSwitchOf(sql: string, name: string): boolean | null {
   const statement = candidateOf(sql);
   const pragma = statement && pragmaOf(statement);
-  return pragma?.name === "writable_schema" && pragma.value !== null
-    ? switchValueOf(pragma) === "on"
-    : null;
+  return pragma?.name === name && pragma.value !== null ? switchValueOf(pragma) === "on" : null;
 }
 
 /**

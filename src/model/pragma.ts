@@ -16,6 +16,8 @@ export interface Pragma {
   readonly isNumber: boolean;
 }
 
+export const LEGACY_ALTER = "legacy_alter_table";
+
 /**
  * Parses the tokens after the word PRAGMA.
  * @throws SqlError for a syntax error, with the same message as SQLite

@@ -147,7 +147,7 @@ export function encodeBoundBatch({ statements, script, onError, connection }: Bo
 export function withConnection(
   bytes: Uint8Array,
   kind: "statement" | "batch",
-  { rowid, changes, keys }: ConnectionState,
+  { rowid, changes, keys, isLegacyAlter }: ConnectionState,
 ): Buffer {
   writer.start();
   const begin = writer.beginMessage((kind === "batch" ? BATCH : STATEMENT).connection);
@@ -155,6 +155,7 @@ export function withConnection(
   if (changes !== null) writer.uint32(CONNECTION_STATE.changes).int64(changes);
   if (keys !== "default")
     writer.uint32(CONNECTION_STATE.keys).uint32(CONNECTION_KEYS.indexOf(keys));
+  if (isLegacyAlter === true) writer.uint32(CONNECTION_STATE.legacyAlterTable).bool(true);
   writer.endMessage(begin);
   return Buffer.concat([bytes, writer.finish()]);
 }
@@ -188,14 +189,16 @@ export function readConnection(reader: MessageReader): ConnectionState {
   let rowid: bigint | null = null;
   let changes: number | null = null;
   let keys: ConnectionState["keys"] = "default";
+  let isLegacyAlter = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === CONNECTION_STATE.lastInsertRowid) rowid = BigInt(reader.int64());
     else if (tag === CONNECTION_STATE.changes) changes = Number(reader.int64());
     else if (tag === CONNECTION_STATE.keys) {
       keys = CONNECTION_KEYS[reader.uint64()] ?? unknownValue("Keys");
-    } else reader.skip(tag);
+    } else if (tag === CONNECTION_STATE.legacyAlterTable) isLegacyAlter = reader.uint64() !== 0;
+    else reader.skip(tag);
   }
-  return { rowid, changes, keys };
+  return isLegacyAlter ? { rowid, changes, keys, isLegacyAlter } : { rowid, changes, keys };
 }
 
 /** @throws BalsaError PROTOCOL, INVALID_ARGUMENT or LIMIT_EXCEEDED */

@@ -44,8 +44,8 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
 
 /**
  * Installs packages into build/packages/NAME, unless another process already has. Install scripts
- * are disabled, so nothing is downloaded from elsewhere. Anything missing, such as a peer
- * dependency, is resolved from this project's node_modules.
+ * are disabled, so nothing is downloaded from elsewhere. Anything missing, such as an optional
+ * peer, is resolved from this project's node_modules.
  *
  * @param names packages with versions. This project's better-sqlite3 is used unless it is listed.
  *   `sqlite3` is compiled.
@@ -83,7 +83,7 @@ async function installOnce(dir: string, names: readonly string[]): Promise<void>
   const stamp = join(dir, "installed.txt");
   if (existsSync(stamp) && readFileSync(stamp, "utf8") === names.join("\n")) return;
   writeFileSync(join(dir, "package.json"), '{ "private": true, "type": "module" }');
-  await installPackages(dir, ["--ignore-scripts", "--legacy-peer-deps", ...names]);
+  await installPackages(dir, ["--ignore-scripts", ...names]);
   const has = (wanted: string) => names.some((each) => each.startsWith(`${wanted}@`));
   // A version that is installed as another package's dependency has no binary.
   const unbuilt = [

@@ -69,11 +69,11 @@ export function withoutDetails(why: Failure): Failure {
 export function redactStatus(status: StatusResponse): StatusResponse {
   const { id, role, term, leader, leaderAddress, address, clusterId, members, caller } = status;
   const { lastIndex, commitIndex, appliedIndex, configurationIndex, lagMs } = status;
-  const { version, engineVersion, ownEngineVersion, proceduresVersion } = status;
+  const { version, engineVersion, ownEngineVersion, proceduresVersion, extensions } = status;
   return {
     ...{ id, role, term, leader, leaderAddress, address, clusterId, members, caller },
     ...{ lastIndex, commitIndex, appliedIndex, configurationIndex, lagMs },
-    ...{ version, engineVersion, ownEngineVersion, proceduresVersion },
+    ...{ version, engineVersion, ownEngineVersion, proceduresVersion, extensions },
     ...{ databaseBytes: 0, pid: 0, settings: [], problems: [] },
     unavailableReason: status.unavailableReason === undefined ? undefined : HIDDEN,
   };

@@ -15,6 +15,7 @@ import { messageOf } from "../../std/error-message.ts";
 import { log, refused } from "./messages.ts";
 import { type LocalDatabaseFile, readLocalFile, writePlaceholder } from "./placeholder.ts";
 import { checkTimeZone } from "./statements.ts";
+import { endWaiting } from "./unused.ts";
 
 export interface Redirection {
   readonly path: string;
@@ -122,6 +123,7 @@ function pathOf(name: string): string | null {
 
 function redirectionOf(path: string, options: ConnectOptions): Redirection {
   unrefConnections();
+  endWaiting();
   let prepared: LocalDatabaseFile | null = null;
   const prepare = async (db: Database, mayCreate: boolean) => {
     if (prepared !== null) {
@@ -181,7 +183,8 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
         log(`warning: ${path} comes from ${file.earlierPath}, and opens the same database`);
   }
   if (schema === null) {
-    if (hadFile)
+    // Some installers begin by creating an empty file.
+    if (hadFile && file.kind !== "empty")
       throw refused(
         `${path} exists, but the cluster has no database ${name}: correct BALSA_URL or BALSA_FILES. ` +
           `To start empty, run balsa database create ${name}`,

@@ -11,6 +11,8 @@ import type { FileRoutes } from "./files.ts";
 import { log } from "./messages.ts";
 
 const ADDON = /sqlite|libsql|sqlcipher|turso|query_engine/i;
+/** Any other addon that can open a database has the file's header, or links to the library. */
+const SIGNATURES = ["SQLite format 3", "sqlite3_open"];
 /** The exports of these addons that take a file name as their first argument. */
 const OPENERS = ["Database", "DatabaseSync", "databaseOpen"];
 /** SQLite in WebAssembly, whose callers write the file themselves. */
@@ -25,9 +27,7 @@ export function warnAboutModule(path: string): void {
   if (folder === undefined) return;
   const { name, version } = JSON.parse(readFileSync(`${folder}/package.json`, "utf8"));
   if (TESTED.test(`${name} ${version}`)) return;
-  log(
-    `warning: ${name} ${version} is untested, so check that its files are redirected, and that a failed COMMIT is reported`,
-  );
+  log(`warning: ${name} ${version} is untested, so check that its files are redirected`);
 }
 
 function warnUnguarded(driver: string): void {
@@ -41,7 +41,7 @@ export function guardDrivers(routes: FileRoutes): void {
   process.dlopen = (module: { exports?: object }, path, ...flags) => {
     dlopen(module, path, ...flags);
     const owner = /.*node_modules[\\/]((?:@[^\\/]+[\\/])?[^\\/]+)/.exec(path)?.[1];
-    if (ADDON.test(`${owner} ${basename(path)}`))
+    if (ADDON.test(`${owner} ${basename(path)}`) || containsSqlite(path))
       guard(module.exports ?? {}, owner ?? path, routes);
   };
   // An import of a built-in module cannot be observed, so it is loaded now, without its warning.
@@ -52,6 +52,11 @@ export function guardDrivers(routes: FileRoutes): void {
   if (builtIn === undefined) return;
   guard(builtIn, "node:sqlite", routes);
   syncBuiltinESMExports();
+}
+
+function containsSqlite(addon: string): boolean {
+  const binary = readFileSync(addon);
+  return SIGNATURES.some((text) => binary.includes(text));
 }
 
 function guard(exports: object, driver: string, routes: FileRoutes): void {

@@ -13,6 +13,7 @@ import { FileRoutes } from "./files.ts";
 import { guardDrivers, warnAboutModule } from "./guards.ts";
 import { redirectBetterSqlite3, reportFailedCommits } from "./knex.ts";
 import { redirectingSqlite3 } from "./sqlite3.ts";
+import { expectRedirection } from "./unused.ts";
 
 /**
  * The parts of Node's CommonJS loader that its types omit. ES modules also load CommonJS packages
@@ -24,7 +25,10 @@ interface Loader {
 }
 
 const SQLITE3 = "/sqlite3/lib/sqlite3.js";
-const KNEX_DIALECTS = "/knex/lib/dialects";
+const KNEX_DIALECT = "/knex/lib/dialects/better-sqlite3/index.js";
+/** Knex 0.95 has moved this file. */
+const KNEX_TRANSACTION = /\/knex\/lib\/(execution\/)?transaction\.js$/;
+const BY_NAME = /(?<!\S)(--import|--require|-r)[=\s]+"?balsa(-client)?\/register"?(?!\S)/g;
 
 for (const warning of variableWarnings(process.env))
   process.emitWarning(warning, { type: "BalsaWarning", code: "BALSA_UNKNOWN_VARIABLE" });
@@ -45,10 +49,8 @@ loader.prototype.load = function (path) {
     return void Object.assign(this, { exports, filename: path, loaded: true });
   }
   loadFile.call(this, path);
-  if (file.endsWith(`${KNEX_DIALECTS}/better-sqlite3/index.js`))
-    redirectBetterSqlite3(this.exports.prototype, routes);
-  if (file.endsWith(`${KNEX_DIALECTS}/sqlite3/execution/sqlite-transaction.js`))
-    reportFailedCommits(this.exports.prototype);
+  if (file.endsWith(KNEX_DIALECT)) redirectBetterSqlite3(this.exports.prototype, routes);
+  if (KNEX_TRANSACTION.test(file)) reportFailedCommits(this.exports.prototype);
 };
 
 /** The driver for an application whose optional dependency `sqlite3` is not installed. */
@@ -69,6 +71,10 @@ loader._load = function (request, ...rest) {
 
 guardDrivers(routes);
 
-// A process that is started with `spawn` does not inherit the flags of its parent.
-const [flag, inherited = ""] = [`--import=${import.meta.url}`, process.env["NODE_OPTIONS"]];
-if (!inherited.includes(flag)) process.env["NODE_OPTIONS"] = `${inherited} ${flag}`.trim();
+if (process.env["BALSA_URL"]) expectRedirection();
+
+// A process that is started with `spawn` does not inherit the flags of its parent, and cannot
+// resolve the package's name from another directory.
+const flag = `--import=${import.meta.url}`;
+const inherited = (process.env["NODE_OPTIONS"] ?? "").replace(BY_NAME, "").replace(flag, "");
+process.env["NODE_OPTIONS"] = `${inherited.trim()} ${flag}`.trim();

@@ -32,7 +32,10 @@ interface Dialect {
 }
 
 interface KnexTransaction {
-  readonly client: { query(connection: unknown, sql: string): Promise<unknown> };
+  readonly client: {
+    readonly dialect: string;
+    query(connection: unknown, sql: string): Promise<unknown>;
+  };
   /** Rejects the promise of the whole transaction, which releases its connection. */
   _rejecter(error: unknown): void;
   isCompleted(): boolean;
@@ -46,7 +49,8 @@ interface KnexTransaction {
 export function reportFailedCommits(prototype: KnexTransaction): void {
   const { commit } = prototype;
   prototype.commit = function (connection, value) {
-    if (this.isCompleted()) return commit.call(this, connection, value);
+    if (this.isCompleted() || !/sqlite|libsql/.test(this.client.dialect))
+      return commit.call(this, connection, value);
     const committed = commitOrFail.call(this, connection, value);
     // The application may not await its commit, and must not crash because of that.
     committed.catch((error: Error) =>

@@ -4139,6 +4139,8 @@ function ConnectionState$encode(m,w,q){
     w.uint32(16).int64(m.changes)
   if(m.keys!=="default")
     w.uint32(24).uint32(tags.CONNECTION_STATE_KEYS_VALUES.indexOf(m.keys))
+  if(m.legacyAlterTable!==undefined)
+    w.uint32(32).bool(m.legacyAlterTable)
   return w
 }
 function ConnectionState$decode(r,l,e,n){
@@ -4155,7 +4157,7 @@ function ConnectionState$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={lastInsertRowid:undefined,changes:undefined,keys:"default"}
+  m={lastInsertRowid:undefined,changes:undefined,keys:"default",legacyAlterTable:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4169,6 +4171,10 @@ function ConnectionState$decode(r,l,e,n){
       }
       case 24:{
         m.keys=tags.CONNECTION_STATE_KEYS_VALUES[r.uint64()]??unknownValue("ConnectionStateKeys")
+        break
+      }
+      case 32:{
+        m.legacyAlterTable=r.bool()
         break
       }
       default:

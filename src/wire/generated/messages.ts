@@ -679,6 +679,8 @@ export interface WireConnectionState {
   readonly lastInsertRowid?: number | bigint | undefined;
   readonly changes?: number | bigint | undefined;
   readonly keys: ConnectionStateKeys;
+  /** the value of that pragma */
+  readonly legacyAlterTable?: boolean | undefined;
 }
 
 export interface CatalogChange {

@@ -279,3 +279,9 @@ export const PAIRS: readonly Pair[] = [
       onLibsql(`http://${endpoint}${database ? `/db/${database}/` : ""}`),
   },
 ];
+
+/** Installs versions that no adapter supports, and returns their `node_modules`. */
+export async function oldOrms(): Promise<string> {
+  const names = ["drizzle-orm@0.44.7", "knex@0.21.21", "kysely@0.27.6", "typeorm@0.3.28"];
+  return join(await cachedPackages("old-orms", names), "node_modules");
+}

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClusterAdmin } from "../../../src/client/index.ts";
 import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { originals } from "./drivers.ts";
+import { oldOrms, originals } from "./drivers.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
 const KNEX = `import knex from "knex";
@@ -101,9 +101,11 @@ test.for(DIALECTS)(
   },
 );
 
-test.for([...DIALECTS, "libSQL"])(
+test.for([...DIALECTS, "libSQL", "sqlite3 in version 0.21"])(
   "a failed COMMIT reaches the caller of Knex on %s, which can then continue",
   async (client) => {
+    if (client.endsWith("0.21"))
+      symlinkSync(join(await oldOrms(), "knex"), join(cwd, "node_modules/knex"));
     // Like Lucid, this dialect extends that of sqlite3.
     const onLibsql = `class extends (await import("knex/lib/dialects/sqlite3/index.js")).default {
     async acquireRawConnection() { return new (await import("libsql")).default("http://${cluster.endpoints[0]}"); }
@@ -113,7 +115,7 @@ test.for([...DIALECTS, "libSQL"])(
     }
   }`;
     const result = await run(`${KNEX}
-    const k = open(${client === "libSQL" ? onLibsql : `"${client}"`});
+    const k = open(${client === "libSQL" ? onLibsql : `"${client.split(" ")[0]}"`});
     await k.raw("PRAGMA foreign_keys = ON");
     await k.raw("CREATE TABLE t (id INTEGER PRIMARY KEY, n INT REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
     const unawaited = (trx) => void trx("t").insert({ n: 9 }).then(() => void trx.commit());
@@ -205,16 +207,38 @@ test("a process or a worker that escapes the preload cannot write to the file", 
   expect([result.out, hasData("app.db")]).toEqual(["SQLITE_NOTADB\nSQLITE_NOTADB", false]);
 });
 
-test("an application does not start empty if its URL names a wrong database, or none", async () => {
+test("an installation can begin with an empty file, and then needs its own database", async () => {
   const source = `import sqlite3 from "sqlite3"; new sqlite3.Database("app.db").exec("CREATE TABLE IF NOT EXISTS t (n)");`;
   const logOf = async (path: string) => (await run(source, { BALSA_URL: cluster.url + path })).log;
   writeFileSync(join(cwd, "app.db"), "");
-  expect(await logOf("/typo")).toMatch("the cluster has no database typo");
   expect(await logOf("")).toMatch("end BALSA_URL with /DATABASE");
-  await cluster.connect().databases.create(name);
-  expect(await run(source)).toMatchObject({ ok: true });
-  expect(await logOf("/main")).toMatch(`belongs to the database ${name}, not main`);
+  expect(await run(source)).toMatchObject({ ok: true, log: expect.stringContaining("created") });
+  expect(await logOf("/typo")).toMatch(`belongs to the database ${name}, not typo`);
+  await cluster.connect().databases.drop(name);
+  expect(await logOf(`/${name}`)).toMatch(`the cluster has no database ${name}`);
   expect(await cluster.connect().databases.list()).not.toContain("typo");
+});
+
+test("the preload warns unless some process has redirected a file, also from another directory", async () => {
+  const child = `require(${JSON.stringify(sqlite3Dir)}).cached.Database(${JSON.stringify(join(cwd, "app.db"))}).close()`;
+  const spawning = (code: string) => `import { execFileSync } from "node:child_process";
+    execFileSync(process.execPath, ["-e", ${JSON.stringify(code)}], { cwd: "/" });`;
+  const variables = { NODE_OPTIONS: "--import balsa/register" };
+  const idle = await run(spawning("0"), variables);
+  expect([idle.ok, idle.log.match(/no file has been redirected/g)?.length]).toEqual([true, 1]);
+  const { ok, log } = await run(spawning(child), variables);
+  expect([ok, log]).toEqual([true, expect.not.stringContaining("warning")]);
+});
+
+test("an addon with an unknown name is noticed if it contains SQLite", async () => {
+  cpSync(join(sqlite3Dir, "build/Release/node_sqlite3.node"), join(cwd, "store.node"));
+  const source = `const module = { exports: {} };
+    process.dlopen(module, process.cwd() + "/store.node");
+    new module.exports.Database("app.db");`;
+  expect(await run(source)).toMatchObject({
+    ok: false,
+    log: expect.stringContaining("store.node, which cannot be redirected"),
+  });
 });
 
 test("a placeholder can move, but is refused as a copy, beside a WAL, and after the application has replaced it", async () => {

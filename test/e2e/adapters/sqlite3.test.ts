@@ -3,11 +3,14 @@
  * on a file.
  */
 
+import { readdirSync } from "node:fs";
 import { join } from "node:path";
+import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import sqlite3, { type Database } from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { clear } from "../../compat/clear.ts";
+import { compileExtension } from "../../support/extension.ts";
 import { originals } from "./drivers.ts";
 
 /** Creates a callback that records its label, its error and its results. */
@@ -229,7 +232,6 @@ test("unregistered file names and file-only features fail with an actionable err
   });
   const db = new sqlite3.Database("app.db");
   for (const call of [
-    () => db.backup(),
     () => db.interrupt(),
     () => db.on("change", () => {}),
     () => db.configure("limit"),
@@ -239,4 +241,33 @@ test("unregistered file names and file-only features fail with an actionable err
   expect(await new Promise((resolve) => db.loadExtension("x", resolve).close())).toMatchObject({
     code: "REFUSED",
   });
+});
+
+test("backup() writes a plain copy that has the earlier writes, and reports a failure later", async () => {
+  const db = new sqlite3.Database("app.db");
+  await new Promise((resolve) => db.exec(SETUP, resolve));
+  const path = join(cluster.dir, "copy.db");
+  const backup = db.run("INSERT INTO t (name) VALUES ('d')").backup(path).step(-1).finish();
+  const failing = db.backup(join(cluster.dir, "missing/copy.db"));
+  const error = new Promise((resolve) => failing.step(5, resolve));
+  await new Promise((resolve) => db.close(resolve));
+  const copy = new Sqlite(path);
+  const pageCount = copy.pragma("page_count", { simple: true });
+  expect(backup).toMatchObject({ completed: true, failed: false, idle: true, pageCount });
+  expect(copy.prepare("SELECT group_concat(name) FROM t").pluck().get()).toBe("a,b,c,d");
+  expect(copy.prepare("SELECT DISTINCT tbl_name FROM sqlite_schema").pluck().all()).toEqual(["t"]);
+  copy.close();
+  expect(readdirSync(cluster.dir).filter((name) => name.startsWith("copy"))).toEqual(["copy.db"]);
+  expect([await error, failing.failed]).toMatchObject([{ code: "ENOENT" }, true]);
+});
+
+test("loadExtension() accepts an extension that the nodes have loaded", async () => {
+  const args = ["--extension", compileExtension(cluster.dir, "example")];
+  await using own = await TestCluster.start({ nodes: 1, args });
+  sqlite3.useCluster("extended.db", own.url);
+  const db = new sqlite3.Database("extended.db");
+  const load = (path: string) => new Promise((resolve) => db.loadExtension(path, resolve));
+  expect([await load("/usr/lib/example.so"), await load("./example")]).toEqual([null, null]);
+  expect(await load("exam.so")).toMatchObject({ code: "REFUSED" });
+  await new Promise((resolve) => db.close(resolve));
 });

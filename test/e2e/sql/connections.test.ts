@@ -33,6 +33,13 @@ const REBUILD = [
   "ALTER TABLE new_post RENAME TO post",
 ];
 const DELETE = "DELETE FROM post WHERE id = 1";
+const [LEGACY, CURRENT] = ["PRAGMA legacy_alter_table = ON", "PRAGMA legacy_alter_table = OFF"];
+const DEFINITIONS = "SELECT sql FROM sqlite_schema WHERE name IN ('item', 'titles') ORDER BY name";
+/** Shows which definitions follow a renamed table. */
+const RENAMES = [
+  ...["CREATE VIEW titles AS SELECT title FROM post", "ALTER TABLE post RENAME TO old_post"],
+  ...[DEFINITIONS, "DROP VIEW titles", "ALTER TABLE old_post RENAME TO post"],
+];
 const VALUES = "SELECT last_insert_rowid(), changes()";
 const NO_VALUE = /has no value here/;
 
@@ -124,6 +131,10 @@ const withValues = (...statements: string[]) => statements.flatMap((text) => [te
 
 const SCENARIOS: { [name: string]: readonly string[] } = {
   "a rebuild": [OFF, ...REBUILD, ON, "SELECT * FROM item", DELETE],
+  "renames with legacy_alter_table": [
+    ...[LEGACY, "PRAGMA legacy_alter_table", ...RENAMES, OFF, ...RENAMES, ON],
+    ...[CURRENT, "PRAGMA legacy_alter_table", ...RENAMES],
+  ],
   "writes with foreign keys off": [
     ...[OFF, "PRAGMA foreign_keys", "INSERT INTO item VALUES (3, 2), (4, 9)", DELETE],
     ...["UPDATE post SET id = 5", "REPLACE INTO post VALUES (6, 'b')", "SELECT * FROM item"],
@@ -178,6 +189,10 @@ const WITH_TRANSACTIONS: { [name: string]: readonly string[] } = {
     ON,
     "PRAGMA foreign_keys",
     "COMMIT",
+  ],
+  "legacy_alter_table in and around transactions": [
+    ...[OFF, LEGACY, "BEGIN", ...RENAMES, CURRENT, ...RENAMES, LEGACY, "COMMIT"],
+    ...[...RENAMES, ON, "BEGIN", ...RENAMES, "COMMIT", CURRENT],
   ],
   "the pragma in a transaction": ["BEGIN", OFF, DELETE, "COMMIT", "PRAGMA foreign_keys"],
   "deferred keys": [
@@ -492,4 +507,20 @@ describe("the order of calls that are not awaited", () => {
     const [, values] = await Promise.all([insert, stream(), kysely.deleteFrom("seen").execute()]);
     expect(values).toEqual(["a"]);
   });
+});
+
+it("without a connection, legacy_alter_table applies within a script that sets it back", async () => {
+  const rename = [OFF, LEGACY, "ALTER TABLE post RENAME TO old_post", CURRENT];
+  await expect(db.prepare(LEGACY).run()).rejects.toThrow("set it back");
+  await expect(db.exec(rename.slice(0, -1).join(";"))).rejects.toThrow("set it back");
+  await expect(createClient({ url: urlOf(0) }).execute(LEGACY)).rejects.toThrow("set it back");
+  await expect(db.exec(rename.join(";"))).rejects.toThrow("more rows of item have no parent");
+  const refill = [
+    "CREATE TABLE post (id INTEGER PRIMARY KEY); INSERT INTO post SELECT id FROM old_post",
+    "DROP TABLE old_post",
+  ];
+  await db.exec([...rename, ...refill].join(";"));
+  expect(await db.prepare(DEFINITIONS).pluck().get()).toContain("REFERENCES post ");
+  expect(await items()).toBe(2);
+  await cluster.assertIdentical();
 });

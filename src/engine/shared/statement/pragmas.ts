@@ -6,7 +6,7 @@
  */
 
 import { BalsaError } from "../../../model/errors.ts";
-import { CHECK_ORPHANS, type Pragma, switchValueOf } from "../../../model/pragma.ts";
+import { CHECK_ORPHANS, LEGACY_ALTER, type Pragma, switchValueOf } from "../../../model/pragma.ts";
 import {
   ALLOW_WRITABLE_SCHEMA,
   DEFAULT_SETTINGS,
@@ -66,11 +66,13 @@ const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = 
   ),
   ...accepting(
     ["off", "0", "false", "no"],
-    `case_sensitive_like count_changes full_column_names ignore_check_constraints legacy_alter_table query_only
+    `case_sensitive_like count_changes full_column_names ignore_check_constraints query_only
     reverse_unordered_selects secure_delete`,
   ),
   // schema-editor.ts tracks this value.
   writable_schema: ["off", "0", "false", "no", "reset", "on", "1", "true", "yes"],
+  // legacy-alter.ts tracks this value.
+  [LEGACY_ALTER]: ["off", "0", "false", "no", "on", "1", "true", "yes"],
   ...accepting(["on", "1", "true", "yes"], "short_column_names trusted_schema"),
   [CHECK_ORPHANS]: null,
   locking_mode: ["normal"],
@@ -98,7 +100,7 @@ const PRAGMA_ADVICE: { readonly [name: string]: string } = {
   locking_mode: "reads and writes do not block each other",
   ignore_check_constraints: "drop the CHECK, or create a table without it and copy the rows",
   writable_schema: "its values are ON, OFF and RESET",
-  legacy_alter_table: "ALTER TABLE works as in current SQLite",
+  [LEGACY_ALTER]: "its values are ON and OFF",
 };
 
 /** @throws BalsaError REFUSED, suggesting an alternative, if the pragma is not on an allowlist */
@@ -173,7 +175,8 @@ export function readerPragmaText(pragma: Pragma): string {
   // A client's connection can write, unlike the reader's own.
   if (name === "query_only") return "SELECT 0 AS query_only";
   // A reader accepts only statements that have columns.
-  if (name === "case_sensitive_like" || name === "shrink_memory")
+  const setsLegacyAlter = name === LEGACY_ALTER && value !== null;
+  if (name === "case_sensitive_like" || name === "shrink_memory" || setsLegacyAlter)
     return `SELECT 0 AS ${name} WHERE 0`;
   if (!isSwitch(name)) return text;
   const field = SWITCHES[name];

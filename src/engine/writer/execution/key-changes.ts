@@ -38,6 +38,8 @@ const FILLED_KEYS = `
 export class KeyChanges {
   readonly dropped = new Set<string>();
   hasChangedSchema = false;
+  /** Whether keys may still name a table that has been renamed, as with `legacy_alter_table`. */
+  renamesOrphan = false;
   readonly #database: Database;
   readonly #bySchema = new Suspects();
   readonly #byWrites = new Suspects();
@@ -76,7 +78,10 @@ export class KeyChanges {
         if (newName === undefined) {
           this.dropped.add(name);
           this.#bySchema.parents.add(name);
-        } else if (newName !== name) this.#renamed.push([name, newName]);
+        } else if (newName !== name) {
+          this.#renamed.push([name, newName]);
+          if (this.renamesOrphan) this.#bySchema.parents.add(name);
+        }
       }
       if (filled === null) return;
       for (const [table, count] of this.#filledKeys())

@@ -89,6 +89,7 @@ import {
   showsKeys,
   type WithCommitted,
 } from "./foreign-keys.ts";
+import { isLegacyRename, markLegacyAlters, withLegacyAlter } from "./legacy-alter.ts";
 import {
   editsSchema,
   InvalidSchemaEdit,
@@ -353,6 +354,7 @@ export class RequestExecutor {
       });
       if (transaction?.isProcedure === true && steps.some(hasSchemaVerb))
         throw changesSchemaInProcedure();
+      steps = markLegacyAlters(steps, batch.connection);
       if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
       const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
       if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
@@ -436,7 +438,7 @@ export class RequestExecutor {
     const script = new ScriptKeys();
     return steps.map((step, statementIndex) => {
       script.note(controlOf(step.text));
-      if (!dependsOnKeys(step.classified)) return step;
+      if (!dependsOnKeys(step.classified) && !isLegacyRename(step)) return step;
       if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
       if (!script.isOff && !this.keys.areOn) {
         throw clusterWide(
@@ -590,6 +592,10 @@ export class RequestExecutor {
     if (editsSchema(step.classified.shape)) return this.#editSchema(step, progress);
     const change = columnChangeOf(step.classified.shape);
     if (change !== null) return this.#changeColumn(change, progress);
+    if (step.isLegacyAlter === true) {
+      if (isLegacyRename(step)) this.#validator?.beforeLegacyRename(progress);
+      return withLegacyAlter(this.#database, () => this.#runStatement(step, progress));
+    }
     const table = droppedTable(step.classified.shape);
     if (table === null) return this.#runStatement(step, progress);
     progress.changedSchema = true;

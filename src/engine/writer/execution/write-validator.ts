@@ -119,6 +119,14 @@ export class WriteValidator {
     };
   }
 
+  /** Such a statement leaves the REFERENCES clauses unchanged only if foreign keys are off. */
+  beforeLegacyRename(progress: RequestProgress): void {
+    const { keys } = this.#parts;
+    if (progress.keys === "off" && keys.areOn) throw keysNeededOff();
+    if (keys.forbidsActions(progress.keys, this.user)) throw actionForbidden();
+    if (!keys.areOn) keys.changes.renamesOrphan = true;
+  }
+
   /** Call this after the last statement of a request or step that writes. */
   afterWrite(facts: SchemaFacts, { localRows }: RequestProgress): void {
     refuseOverShadowTable(facts);

@@ -28,6 +28,8 @@ export interface RequestStep {
    * that affects this step.
    */
   readonly keys?: ConnectionKeys;
+  /** Set for an ALTER TABLE under `PRAGMA legacy_alter_table = ON`. */
+  readonly isLegacyAlter?: boolean;
 }
 
 export const NO_ARGS: BoundArgs = { kind: "positional", values: [] };

@@ -1,39 +1,17 @@
 /**
  * Entry point "balsa/drizzle": a driver for Drizzle ORM.
  *
- * Drizzle's own classes build the queries and map the rows.
- * This file executes the queries and implements transactions and batches.
+ * Drizzle's own classes build the queries and map the rows. This file implements transactions and
+ * batches, executor.ts sends the queries, and versions.ts hides how Drizzle 0.45 and 1.0 differ.
  */
 
-import {
-  createTableRelationsHelpers,
-  DefaultLogger,
-  type DrizzleConfig,
-  DrizzleQueryError,
-  type ExtractTablesWithRelations,
-  extractTablesRelationalConfig,
-  type Logger,
-  NoopLogger,
-  type RelationalSchemaConfig,
-  type TablesRelationalConfig,
-} from "drizzle-orm";
+import type * as orm from "drizzle-orm";
 import type { BatchItem, BatchResponse } from "drizzle-orm/batch";
-import { NoopCache } from "drizzle-orm/cache/core";
-import type { PreparedQuery } from "drizzle-orm/session";
-import {
-  BaseSQLiteDatabase,
-  SQLiteAsyncDialect,
-  SQLiteSession,
-  SQLiteTransaction,
-  type SQLiteTransactionConfig,
-} from "drizzle-orm/sqlite-core";
-import { type RemoteCallback, RemotePreparedQuery } from "drizzle-orm/sqlite-proxy";
+import type * as core from "drizzle-orm/sqlite-core";
 import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
 import { ConnectionTracker } from "../../../client/connection-tracker.ts";
 import type {
-  BatchStatementResult,
   Database,
-  Row,
   RunResult,
   Transaction,
   TransactionOptions,
@@ -44,26 +22,52 @@ import {
   notWatchable,
   type OrmWatchOptions,
   type OrmWatchResult,
-  type RowSource,
   watchOrmQuery,
 } from "../../../client/orm-watch.ts";
-import { inTransaction, setForeignKeys } from "../../../client/sql-connection.ts";
+import { inTransaction } from "../../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../../client/to-database.ts";
-import { withRowid } from "../../../client/transaction/rowids.ts";
-import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
+import { type Executor, executorOf, resultOf, withSource } from "./executor.ts";
+import { loggerOf, type Prepared, queryError, type Settings, version } from "./versions.ts";
 
+/** The schema in Drizzle 0.45, and the relations in 1.0. */
 type Tables = Record<string, unknown>;
 
+/**
+ * Selects a type by the installed version. The other one may not exist, which `skipLibCheck`
+ * ignores.
+ */
+type ByVersion<Old, New> = "defineRelations" extends keyof typeof orm ? New : Old;
+
+type NoTables = ByVersion<Record<string, never>, Record<never, never>>;
+
+const BaseDatabase: new <T extends Tables>(
+  ...args: unknown[]
+) => ByVersion<
+  core.BaseSQLiteDatabase<"async", RunResult, T>,
+  // @ts-expect-error See `ByVersion`.
+  core.SQLiteAsyncDatabase<"async", RunResult, T>
+> = version.Database;
+
+const BaseTransaction: new <T extends Tables>(
+  ...args: unknown[]
+) => ByVersion<
+  core.SQLiteTransaction<"async", RunResult, T, orm.ExtractTablesWithRelations<T>>,
+  // @ts-expect-error See `ByVersion`.
+  core.SQLiteAsyncTransaction<"async", RunResult, T>
+> = version.Transaction;
+
 /** Options for `drizzle`, the same as for Drizzle's other drivers except for `cache`. */
-export type DrizzleOptions<T extends Tables> = Omit<DrizzleConfig<T>, "cache">;
+export type DrizzleOptions<T extends Tables> = Omit<orm.DrizzleConfig<T>, "cache">;
 
 /**
  * Options for a Drizzle transaction. A `behavior` of "immediate" or "exclusive" locks the database,
  * even if the client locks rows.
  */
-export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTransactionConfig {}
+export interface DrizzleTransactionOptions
+  extends TransactionOptions,
+    core.SQLiteTransactionConfig {}
 
 /**
  * The transaction object passed to the callback of `transaction`.
@@ -76,25 +80,22 @@ export interface DrizzleTransactionOptions extends TransactionOptions, SQLiteTra
  *   if (changes > 1) tx.rollback(); // throws TransactionRollbackError
  * });
  */
-export class DrizzleTransaction<T extends Tables = Record<string, never>> extends SQLiteTransaction<
-  "async",
-  RunResult,
-  T,
-  ExtractTablesWithRelations<T>
-> {}
+export class DrizzleTransaction<T extends Tables = NoTables> extends BaseTransaction<T> {}
 
 /** A Drizzle database backed by a Balsa cluster, as returned by `drizzle`. */
-export class DrizzleDatabase<T extends Tables = Record<string, never>> extends BaseSQLiteDatabase<
-  "async",
-  RunResult,
-  T
-> {
+export class DrizzleDatabase<T extends Tables = NoTables> extends BaseDatabase<T> {
   /** The underlying Balsa client. */
   readonly $client: Database;
-  readonly #session: Session<T>;
+  readonly #session: Session;
 
   /** Use `drizzle` to create an instance. @internal */
-  constructor(client: Database, parts: Parts<T>) {
+  constructor(client: Database, options: DrizzleOptions<T>) {
+    const parts: Parts = {
+      ...version.configure(options),
+      logger: loggerOf(options),
+      tracker: new ConnectionTracker(),
+      toRow: client.integers === "bigint" ? (row) => row : withNumbers,
+    };
     // Drizzle's column mappers expect numbers: a timestamp, for example, cannot be a bigint.
     const session = new Session(
       client.with({ raw: false, integers: "auto", ...trackedBy(parts.tracker) }),
@@ -161,7 +162,7 @@ export class DrizzleDatabase<T extends Tables = Record<string, never>> extends B
  * const orm = drizzle(process.env.DATABASE_URL, { schema });
  * const acme = drizzle({ client: db.database("acme"), schema });
  */
-export function drizzle<T extends Tables = Record<string, never>>(
+export function drizzle<T extends Tables = NoTables>(
   database:
     | DatabaseOrUrl
     | (DrizzleOptions<T> & ({ client: Database } | { connection: string | undefined })),
@@ -178,36 +179,9 @@ export function drizzle<T extends Tables = Record<string, never>>(
     }
   }
   const db = toDatabase(database, 'drizzle("balsa://127.0.0.1:4001", { schema })');
-  checkNames("drizzle", options, ["schema", "logger", "casing"]);
-  const { schema, logger = false, casing } = options;
-  return new DrizzleDatabase<T>(db, {
-    dialect: new SQLiteAsyncDialect(casing === undefined ? {} : { casing }),
-    schema: schema && relationsOf(schema),
-    logger: typeof logger === "object" ? logger : logger ? new DefaultLogger() : new NoopLogger(),
-    tracker: new ConnectionTracker(),
-    toRow: db.integers === "bigint" ? (row) => row : withNumbers,
-  });
+  checkNames("drizzle", options, version.optionNames);
+  return new DrizzleDatabase<T>(db, options);
 }
-
-/** Analyzing a schema would be most of the cost of an instance. */
-const analyzed = new WeakMap<Tables, unknown>();
-
-function relationsOf<T extends Tables>(schema: T): Parts<T>["schema"] {
-  if (!analyzed.has(schema)) {
-    const { tables, tableNamesMap } = extractTablesRelationalConfig(
-      schema,
-      createTableRelationsHelpers,
-    );
-    analyzed.set(schema, { fullSchema: schema, schema: tables, tableNamesMap });
-  }
-  return analyzed.get(schema) as Parts<T>["schema"];
-}
-
-/**
- * The source of rows while a watched query is being prepared, which Drizzle does synchronously in
- * `then`.
- */
-let watched: RowSource | null = null;
 
 /**
  * Yields the result of a query, and a new result whenever it changes; see `Statement.watch`.
@@ -229,20 +203,11 @@ export function watch<Q extends PromiseLike<unknown>>(
   options: OrmWatchOptions = {},
 ): AsyncIterableIterator<OrmWatchResult<Awaited<Q>>> {
   if (typeof query?.then !== "function") throw notWatchable();
-  return watchOrmQuery((source) => {
-    watched = source;
-    try {
-      return query.then((rows) => rows) as PromiseLike<Awaited<Q>>;
-    } finally {
-      watched = null;
-    }
-  }, options);
+  const start = () => query.then((rows) => rows) as PromiseLike<Awaited<Q>>;
+  return watchOrmQuery((source) => withSource(source, start), options);
 }
 
-interface Parts<T extends Tables> {
-  readonly dialect: SQLiteAsyncDialect;
-  readonly schema: RelationalSchemaConfig<ExtractTablesWithRelations<T>> | undefined;
-  readonly logger: Logger;
+interface Parts extends Settings {
   /** Shared by all queries, because Drizzle uses a single connection with SQLite. */
   readonly tracker: ConnectionTracker;
   /**
@@ -253,53 +218,31 @@ interface Parts<T extends Tables> {
 
 /** A Drizzle query builder, with a method that Drizzle's type declarations omit. */
 interface Preparable {
-  _prepare(): PreparedQuery;
+  _prepare(): Prepared;
 }
 
-type Prepare = SQLiteSession<"async", RunResult, Tables, TablesRelationalConfig>["prepareQuery"];
-
 /** Executes Drizzle's queries, either directly on the database or in a transaction. */
-class Session<T extends Tables> extends SQLiteSession<
-  "async",
-  RunResult,
-  T,
-  ExtractTablesWithRelations<T>
-> {
+class Session extends version.Session {
   readonly #on: Database | Transaction;
-  readonly #parts: Parts<T>;
+  readonly #parts: Parts;
+  readonly #execute: Executor;
 
-  constructor(on: Database | Transaction, parts: Parts<T>) {
-    super(parts.dialect);
+  constructor(on: Database | Transaction, parts: Parts) {
+    super(parts.dialect, "async");
     this.#on = on;
     this.#parts = parts;
+    this.#execute = executorOf(on, parts);
   }
 
-  override prepareQuery(
-    ...[query, fields, method, isArrayMode, mapper, metadata, cache]: Parameters<Prepare>
-  ) {
-    const isMapped = fields !== undefined || mapper !== undefined;
-    const source = watched;
-    // A logger may execute queries of its own.
-    watched = null;
-    return new Query(
-      createExecutor(this.#on, this.#parts, isMapped, source),
-      query,
-      this.#parts.logger,
-      new NoopCache(),
-      metadata,
-      cache,
-      fields,
-      method,
-      isArrayMode,
-      mapper,
-    );
+  prepareQuery(...args: unknown[]): Prepared {
+    return version.prepare(this.#execute, this.#parts, args);
   }
 
-  override transaction<R>(
+  transaction<T extends Tables, R>(
     run: (tx: DrizzleTransaction<T>) => Promise<R>,
     { behavior = "deferred", ...own }: DrizzleTransactionOptions = {},
   ): Promise<R> {
-    const isImmediate = behavior !== "deferred" && "close" in this.#on;
+    const isImmediate = ["immediate", "exclusive"].includes(behavior) && "close" in this.#on;
     const options = isImmediate ? { ...own, locking: own.locking ?? "database" } : own;
     const { dialect, schema } = this.#parts;
     const inside = (tx: Transaction): Promise<R> => {
@@ -320,97 +263,22 @@ class Session<T extends Tables> extends SQLiteSession<
   }
 
   /** Executes a batch. Only called on the top-level session, never in a transaction. */
-  async batch(queries: readonly PreparedQuery[]): Promise<unknown[]> {
-    const client = this.#on as Database;
+  async batch(queries: readonly Prepared[]): Promise<unknown[]> {
+    const [client, parts] = [this.#on as Database, this.#parts];
     const statements = queries.map((query) => query.getQuery());
-    for (const { sql, params } of statements) this.#parts.logger.logQuery(sql, params);
+    for (const { sql, params } of statements) parts.logger.logQuery(sql, params);
     const args = statements.map(({ sql, params }) => ({ sql, args: params.map(toParameter) }));
     try {
       const results = await client
         .batch<Value[]>(args.map(inTransaction), { raw: true, integers: "auto" })
         .catch(throwAsSqliteError);
-      for (const { rows } of results) rows.forEach(this.#parts.toRow);
-      return results.map((result, at) => resultOf(queries[at] as PreparedQuery, result));
+      return results.map((result, at) =>
+        version.fromBatch(queries[at] as Prepared, (shape) => resultOf(result, shape, parts)),
+      );
     } catch (error) {
       const { statementIndex = 0 } = error as { readonly statementIndex?: number };
       const { sql, params } = statements[statementIndex] ?? { sql: "", params: [] };
-      return throwWithCode(new DrizzleQueryError(sql, params, error as Error));
+      throw queryError(sql, parts.paramsInErrors ? params : undefined, error);
     }
   }
-}
-
-/**
- * Drizzle's prepared query for async drivers, extended so that errors carry the same `code` as with
- * better-sqlite3.
- */
-class Query extends RemotePreparedQuery {
-  /** Every execution passes through this method, which Drizzle's type declarations omit. */
-  queryWithCache(...args: unknown[]): Promise<unknown> {
-    // @ts-expect-error See above.
-    return super.queryWithCache(...args).catch(throwWithCode);
-  }
-}
-
-function throwWithCode(error: Error): never {
-  throw Object.assign(error, { code: (error.cause as { code?: string } | undefined)?.code });
-}
-
-/**
- * Creates the callback that executes queries. It returns rows as arrays if Drizzle maps them, and
- * as objects for raw SQL.
- */
-function createExecutor(
-  on: Database | Transaction,
-  { tracker, toRow }: Pick<Parts<Tables>, "tracker" | "toRow">,
-  isMapped: boolean,
-  source: RowSource | null,
-): RemoteCallback {
-  const send: RemoteCallback = async (sql, given, method) => {
-    const params = given.map(toParameter);
-    if (source !== null) {
-      if (method === "run")
-        throw new BalsaError("REFUSED", "only a query that returns rows can be watched");
-      const raw = isMapped || method === "values";
-      const rows = (await source("with" in on ? on.prepare(sql).with({ raw }) : null, params)).map(
-        toRow,
-      );
-      return { rows: (method === "get" ? rows[0] : rows) as unknown[] };
-    }
-    const control = controlOf(sql);
-    if ((control.kind === "keys" || control.kind === "defer") && method === "run" && "with" in on) {
-      if (control.kind === "keys") {
-        await tracker.order.pragma(() => setForeignKeys(on, tracker, control.isOff));
-      } else tracker.defersNext = !control.isOff;
-      const result: RunResult = { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
-      return toRow(result) as unknown as { rows: [] };
-    }
-    const statement = on.prepare(sql);
-    if (method === "run") {
-      const result = await statement.run(params);
-      const own = toRow({ changes: result.changes, lastInsertRowid: 0, index: result.index });
-      const toId = (id: number | bigint) => toRow({ id }).id;
-      // Drizzle passes this result through unchanged.
-      return withRowid(own, "lastInsertRowid", result, toId) as unknown as { rows: [] };
-    }
-    const shaped = isMapped || method === "values" ? statement.raw() : statement;
-    if (method !== "get") return { rows: (await shaped.all(params)).map(toRow) };
-    const row = await shaped.get(params);
-    return { rows: (row && toRow(row)) as unknown[] };
-  };
-  return (...args) => send(...args).catch(throwAsSqliteError);
-}
-
-/** Converts a batch result to the form that the query returns when it runs on its own. */
-function resultOf(query: PreparedQuery, result: BatchStatementResult<Value[]>): unknown {
-  const { method } = query.getQuery() as { readonly method?: string };
-  const { columns, rows, changes, lastInsertRowid, index } = result;
-  if (method === "run") return { changes, lastInsertRowid, index };
-  if (query instanceof RemotePreparedQuery) {
-    return query.mapResult({ rows: method === "get" ? rows[0] : rows }, true);
-  }
-  if (method === "values") return rows;
-  const named = rows.map((row): Row => {
-    return Object.fromEntries(columns.map((name, at) => [name, row[at] ?? null]));
-  });
-  return method === "get" ? named[0] : named;
 }

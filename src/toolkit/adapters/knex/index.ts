@@ -16,6 +16,9 @@ import { withRowid } from "../../../client/transaction/rowids.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
+import { checkPeer } from "../peers.ts";
+
+checkPeer("knex");
 
 /** A compiled Knex query. The result is stored on the same object. */
 interface Query {

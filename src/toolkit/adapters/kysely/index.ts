@@ -8,7 +8,6 @@ import {
   type KyselyPlugin,
   type MigrationLockOptions,
   type QueryResult,
-  type RootOperationNode,
   SqliteAdapter,
   SqliteIntrospector,
   SqliteQueryCompiler,
@@ -21,7 +20,7 @@ import {
   notWatchable,
   type OrmWatchOptions,
   type OrmWatchResult,
-  type RowSource,
+  watching,
   watchOrmQuery,
 } from "../../../client/orm-watch.ts";
 import { SqlConnection } from "../../../client/sql-connection.ts";
@@ -31,8 +30,11 @@ import { enableScopes, reserveScope } from "../../../client/transaction/transact
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
+import { checkPeer } from "../peers.ts";
 import { enableLazyInsertId } from "./lazy-insert-id.ts";
 import { MigrationLock } from "./migration-lock.ts";
+
+checkPeer("kysely");
 
 /** Options for `BalsaDialect`. */
 export interface BalsaDialectConfig {
@@ -89,9 +91,6 @@ export class BalsaDialect implements Dialect {
   }
 }
 
-/** The source of rows for each execution of a watched query. */
-const watched = new WeakMap<RootOperationNode, RowSource>();
-
 /**
  * Yields the result of a `selectFrom` query, and a new result whenever it changes; see
  * `Statement.watch`.
@@ -119,7 +118,7 @@ export function watch<R>(
     const mark: KyselyPlugin = {
       transformQuery({ node }) {
         const copy = { ...node };
-        watched.set(copy, source);
+        watching.sources.set(copy, source);
         return copy;
       },
       transformResult: async ({ result }) => result,
@@ -251,7 +250,7 @@ class Connection implements DatabaseConnection {
 
   async executeQuery<R>({ sql, parameters, query }: CompiledQuery): Promise<QueryResult<R>> {
     this.#onIssued();
-    const source = watched.get(query);
+    const source = watching.sources.get(query);
     if (source !== undefined) {
       const { db, isInTransaction } = this.#connection;
       const rows = await source(

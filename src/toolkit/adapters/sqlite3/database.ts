@@ -1,11 +1,14 @@
 /** A replacement for the `Database` class of the `sqlite3` package. */
 
 import { EventEmitter } from "node:events";
+import { basename, extname, resolve } from "node:path";
+import { Databases } from "../../../client/databases.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import type { Row } from "../../../model/value.ts";
+import { Backup, copyToFile } from "./backup.ts";
 import { Sqlite3Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
-import { respond, Scheduler } from "./scheduler.ts";
+import { popCallback, respond, Scheduler } from "./scheduler.ts";
 import {
   type CallArguments,
   type ResultCallback,
@@ -274,30 +277,45 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Always passes a REFUSED error to the callback. To load an extension, start the nodes with
-   * `--extension`.
+   * Succeeds if the nodes have an extension whose file has the same name, apart from its directory
+   * and suffix. Otherwise, the callback receives REFUSED: start the nodes with `--extension`.
    *
    * @example
-   * new Database("app.db").loadExtension("vec0", (error) => console.error(error?.message));
+   * new Database("app.db").loadExtension("./vec0", (error) => console.log(error ?? "available"));
    */
-  loadExtension(_path: string, callback?: DoneCallback): this {
-    return this.#exclusive(callback, () => {
-      throw unsupported("loadExtension()", "start the nodes with --extension");
+  loadExtension(path: string, callback?: DoneCallback): this {
+    return this.#exclusive(callback, async () => {
+      const [client, options] = Databases.partsOf(this.#requireOpen().sql.db.databases);
+      const { nodes } = await client.status(options);
+      const loaded = nodes.flatMap(({ status }) => status?.extensions?.split(", ") ?? []);
+      const names = [basename(path), basename(path, extname(path))];
+      if (loaded.some((one) => names.includes(one.replace(/ \w+$/, "")))) return;
+      const message = `the nodes have no extension named ${names[1]}: start them with --extension`;
+      throw new BalsaError("REFUSED", message);
     });
   }
 
   /**
-   * Always throws, because a cluster has no local file to copy. Use the `balsa export` command
-   * instead.
+   * Prepares a copy of the database's committed data, which the first `step` writes to a plain
+   * SQLite file. That takes the role `admin`, and the package `balsa` or `better-sqlite3`. The
+   * variant with schema names can only copy `main` to the file.
    *
-   * @throws BalsaError REFUSED
    * @example
-   * import assert from "node:assert";
-   *
-   * assert.throws(() => new Database("app.db").backup(), { code: "REFUSED" });
+   * new Database("app.db").backup("copy.db").step(-1, (error) => console.log(error ?? "copied"));
    */
-  backup(): never {
-    throw unsupported("backup()", "use the balsa export command");
+  backup(filename: string, ...rest: unknown[]): Backup {
+    const callback = popCallback(rest);
+    const [from = "main", to = "main", isTarget = true] = rest;
+    const backup = new Backup(this.#scheduler, async () => {
+      if (from !== "main" || to !== "main" || isTarget !== true)
+        throw unsupported("this kind of backup()", "use balsa export or balsa database import");
+      if (resolve(filename) === resolve(this.filename))
+        throw driverError("ERROR", "source and destination must be distinct");
+      return copyToFile(this.#requireOpen().sql.db, filename);
+    });
+    return callback === undefined
+      ? backup
+      : backup.step(0, (error) => callback.call(backup, error));
   }
 
   /**

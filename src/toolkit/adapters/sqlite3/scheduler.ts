@@ -58,6 +58,15 @@ export class Scheduler {
     });
   }
 
+  /** Like `execute`, but later work does not wait for it. It must never reject. */
+  executeBeside(work: () => Promise<unknown>): void {
+    this.#pending += 1;
+    void this.#last.then(work).then(() => {
+      this.#pending -= 1;
+      this.admitWaiting();
+    });
+  }
+
   admitWaiting(): void {
     for (let next = this.#waiting.first(); next !== undefined; next = this.#waiting.first()) {
       if (this.#pending > 0 && (this.#isLocked || next.isExclusive)) return;

@@ -6,6 +6,7 @@
  */
 
 import { AsyncLocalStorage, AsyncResource } from "node:async_hooks";
+import * as typeorm from "typeorm";
 import {
   DataSource,
   type EntityManager,
@@ -17,7 +18,6 @@ import type { BaseDataSourceOptions } from "typeorm/data-source/BaseDataSourceOp
 import { BetterSqlite3Driver } from "typeorm/driver/better-sqlite3/BetterSqlite3Driver.js";
 import { BetterSqlite3QueryRunner } from "typeorm/driver/better-sqlite3/BetterSqlite3QueryRunner.js";
 import type { IsolationLevel } from "typeorm/driver/types/IsolationLevel.js";
-import { NamedPlaceholdersNotSupportedError } from "typeorm/error/NamedPlaceholdersNotSupportedError.js";
 import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
@@ -31,8 +31,19 @@ import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { Args } from "../../../model/value.ts";
+import { checkPeer } from "../peers.ts";
 import { ConnectionPool } from "./connection-pool.ts";
 import { ConnectionQueue, type Connections, type Ticket } from "./connection-queue.ts";
+
+checkPeer("typeorm");
+// With an older version, importing this name would fail before the check.
+const { NamedPlaceholdersNotSupportedError } = Object.assign({}, typeorm);
+
+/** NestJS passes all options of its module to `dataSourceFactory`. These have no effect here. */
+const NESTJS_NAMES = [
+  ...["type", "database", "name", "autoLoadEntities", "manualInitialization"],
+  ...["retryAttempts", "retryDelay", "toRetry", "verboseRetryLog"],
+];
 
 const OPTION_NAMES = [
   ...(["entities", "subscribers", "migrations", "migrationsTableName", "migrationsRun"] as const),
@@ -69,7 +80,7 @@ export class BalsaDataSource extends DataSource {
    * @throws BalsaError INVALID_ARGUMENT if the URL is invalid or an option is unknown
    */
   constructor(cluster: ConnectTarget, options: BalsaDataSourceOptions = {}) {
-    checkNames("BalsaDataSource", options, OPTION_NAMES);
+    checkNames("BalsaDataSource", options, [...OPTION_NAMES, ...NESTJS_NAMES]);
     // Passing `driver` stops TypeORM from loading better-sqlite3.
     super({ ...options, type: "better-sqlite3", database: "balsa", driver: {} });
     this.driver = new BalsaDriver(this, toConnectOptions(cluster));

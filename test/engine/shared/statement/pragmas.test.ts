@@ -202,7 +202,7 @@ test("a pragma that writes cannot be run as a table, with EXPLAIN, or on the tem
     "SELECT * FROM 'pragma_optimize'",
     "EXPLAIN PRAGMA cache_size = 1",
     "PRAGMA temp.user_version = 1",
-    "PRAGMA legacy_alter_table == ON",
+    "PRAGMA secure_delete == ON",
   ]) {
     expect(leader.fail(sql), sql).toMatchObject({ code: "REFUSED" });
     expect(() => readAll(reader, sql), sql).toThrow(/not allowed/);

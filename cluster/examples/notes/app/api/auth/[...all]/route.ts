@@ -1,0 +1,6 @@
+/** Better Auth's routes. */
+
+import { toNextJsHandler } from "better-auth/next-js";
+import { auth } from "../../../../lib/auth";
+
+export const { GET, POST } = toNextJsHandler(auth);

@@ -1,0 +1,40 @@
+/** Adds a note, and streams the user's notes as server-sent events. */
+
+import { watch } from "balsa/drizzle";
+import { eq } from "drizzle-orm";
+import { auth } from "../../../lib/auth";
+import { jobs, orm } from "../../../lib/db";
+import { note } from "../../../lib/schema";
+
+export async function POST(request: Request) {
+  const session = await auth.api.getSession({ headers: request.headers });
+  if (session === null) return new Response(null, { status: 401 });
+  const values = { userId: session.user.id, body: await request.text() };
+  await orm.transaction(
+    async (tx) => {
+      const [{ id }] = await tx.insert(note).values(values).returning();
+      await jobs.add("count", { note: id }, { tx });
+    },
+    { retries: 3 },
+  );
+  return new Response(null, { status: 201 });
+}
+
+export async function GET(request: Request) {
+  const session = await auth.api.getSession({ headers: request.headers });
+  if (session === null) return new Response(null, { status: 401 });
+  const live = watch(orm.select().from(note).where(eq(note.userId, session.user.id)));
+  const events = new ReadableStream({
+    async pull(stream) {
+      const { done, value } = await live.next();
+      if (!done) stream.enqueue(Buffer.from(`data: ${JSON.stringify(value.rows)}\n\n`));
+    },
+    cancel: () => void live.return?.(),
+  });
+  // Without no-transform, Next.js would hold the events back to compress them.
+  const headers = {
+    "content-type": "text/event-stream",
+    "cache-control": "no-cache, no-transform",
+  };
+  return new Response(events, { headers });
+}
