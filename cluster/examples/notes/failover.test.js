@@ -3,20 +3,23 @@
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
+import { once } from "node:events";
+import { createServer } from "node:net";
 import { createInterface } from "node:readline";
-import { Readable } from "node:stream";
 import { test } from "node:test";
 import { TestCluster } from "balsa/testing";
 
 async function startServer(t, cluster) {
-  const env = { ...process.env, DATABASE_URL: cluster.url, BETTER_AUTH_SECRET: randomUUID() };
-  const args = ["node_modules/next/dist/bin/next", "start", "-H", "127.0.0.1", "-p", "0"];
+  const probe = createServer().listen(0, "127.0.0.1");
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await once(probe.close(), "close");
+  const url = `http://127.0.0.1:${port}`;
+  const env = { ...process.env, DATABASE_URL: cluster.url, BETTER_AUTH_URL: url };
+  const args = ["node_modules/next/dist/bin/next", "start", "-H", "127.0.0.1", "-p", `${port}`];
   const server = spawn(process.execPath, args, { env, stdio: ["ignore", "pipe", "inherit"] });
   t.after(() => server.kill("SIGKILL"));
-  for await (const line of createInterface(server.stdout)) {
-    const [url] = /http:\/\/[\d.:]+/.exec(line) ?? [];
-    if (url !== undefined) return url;
-  }
+  for await (const line of createInterface(server.stdout)) if (line.includes("Ready")) return url;
   throw new Error("the server has not started: run npm run build first");
 }
 
@@ -43,11 +46,12 @@ test("a failover loses no note and no job", { timeout: 180_000 }, async (t) => {
   await leader.kill();
   for (const { status } of await Promise.all(requests)) assert.equal(status, 201);
 
-  let notes = [];
-  for await (const line of createInterface(Readable.fromWeb(page.body))) {
-    if (line !== "") notes = JSON.parse(line.slice("data: ".length));
+  let [notes, text] = [[], ""];
+  for await (const chunk of page.body.pipeThrough(new TextDecoderStream())) {
+    const events = (text + chunk).split("\n\n");
+    text = events.pop();
+    if (events.length > 0) notes = JSON.parse(events.at(-1).slice("data: ".length));
     if (notes.filter(({ words }) => words === 2).length >= bodies.length) break;
   }
   assert.deepEqual(notes.map(({ body }) => body).sort(), bodies);
-  await page.body.cancel().catch(() => {});
 });

@@ -1,4 +1,4 @@
-/** Uses the packed package as projects do: with other ORM versions, CommonJS, bundlers and tracing. */
+/** Uses the package as projects do: with other ORM versions, CommonJS, bundlers and tracing. */
 
 import { execFile } from "node:child_process";
 import {

@@ -10,13 +10,13 @@ import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/be
 import { type IssuePlace, IssueQueue } from "../../../client/call-order.ts";
 import { ConnectionTracker } from "../../../client/connection-tracker.ts";
 import type { Database } from "../../../client/index.ts";
+import { checkPeer } from "../../../client/peer-packages.ts";
 import { SqlConnection, type SqlConnectionOptions } from "../../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../../client/to-database.ts";
 import { withRowid } from "../../../client/transaction/rowids.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
-import { checkPeer } from "../peers.ts";
 
 checkPeer("knex");
 

@@ -23,6 +23,7 @@ import {
   watching,
   watchOrmQuery,
 } from "../../../client/orm-watch.ts";
+import { checkPeer } from "../../../client/peer-packages.ts";
 import { SqlConnection } from "../../../client/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../../client/to-database.ts";
 import { withRowid } from "../../../client/transaction/rowids.ts";
@@ -30,7 +31,6 @@ import { enableScopes, reserveScope } from "../../../client/transaction/transact
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
-import { checkPeer } from "../peers.ts";
 import { enableLazyInsertId } from "./lazy-insert-id.ts";
 import { MigrationLock } from "./migration-lock.ts";
 

@@ -7,9 +7,9 @@ import { Worker } from "node:worker_threads";
 import { Databases } from "../../../client/databases.ts";
 import type { Database } from "../../../client/index.ts";
 import { readFromCluster } from "../../../client/load-database.ts";
+import { resolvePeer } from "../../../client/peer-packages.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { PRIVATE_FILE, writeFully } from "../../../std/files.ts";
-import { resolvePeer } from "../peers.ts";
 import { driverError, toDriverError } from "./errors.ts";
 import { respond, type Scheduler } from "./scheduler.ts";
 
@@ -52,7 +52,7 @@ export class Backup extends EventEmitter {
    * complete, or the error.
    *
    * @example
-   * new Database("app.db").backup("copy.db").step(-1, (error, isDone) => console.log(error ?? isDone));
+   * new Database("app.db").backup("copy.db").step(-1, (error, done) => console.log(error ?? done));
    */
   step(pages: number, callback?: (error: Error | null, completed: boolean) => void): this {
     return this.#enqueue(callback, async () => {

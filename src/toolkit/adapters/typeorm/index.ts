@@ -22,6 +22,7 @@ import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
 import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
 import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options.ts";
+import { checkPeer } from "../../../client/peer-packages.ts";
 import { SqlConnection } from "../../../client/sql-connection.ts";
 import { routeOf } from "../../../client/sql-text.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
@@ -31,7 +32,6 @@ import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { Args } from "../../../model/value.ts";
-import { checkPeer } from "../peers.ts";
 import { ConnectionPool } from "./connection-pool.ts";
 import { ConnectionQueue, type Connections, type Ticket } from "./connection-queue.ts";
 

@@ -4,7 +4,7 @@
  */
 
 import { readFileSync } from "node:fs";
-import { BalsaError } from "../../model/errors.ts";
+import { BalsaError } from "../model/errors.ts";
 
 const SUPPORTED = {
   "drizzle-orm": [/^(0\.45\.|1\.(?!0\.0-(?!rc\.([6-9]|\d\d))))/, "0.45, or 1.0.0-rc.6 or later"],
