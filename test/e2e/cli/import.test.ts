@@ -172,7 +172,7 @@ describe("a cluster with an imported file", () => {
     await expect(
       TestCluster.start({ dir: join(home, "data"), nodes: 2, directConnections: true }),
     ).rejects.toThrow(
-      /^the nodes cannot form a cluster: .*starts from the file with SHA-256.*balsa import from the same file/,
+      /^the nodes cannot form a cluster: .*starts from the file with SHA-256.*all founding nodes the same data/,
     );
   });
 });
