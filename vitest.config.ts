@@ -21,7 +21,7 @@ const SOAK_TIMEOUT_MS = 600_000;
 
 /** Files whose short run is a unit test, and slow tests of the checkers, benchmarks and demos. */
 const SOAK_ONLY = [
-  "test/soak/{simulator,injected-faults,determinism/determinism}.test.ts",
+  "test/soak/{simulator,injected-faults,determinism/determinism,porcupine/porcupine}.test.ts",
   "test/e2e/{service-benchmark,jobs/programs}.test.ts",
 ];
 

@@ -39,6 +39,7 @@ export const ALLOWED_SKIPS = [
     description: "needs Debian's nginx with its stream module to test a load balancer",
     skip: !["/usr/sbin/nginx", "/usr/lib/nginx/modules/ngx_stream_module.so"].every(existsSync),
   },
+  needsProgram("go", "to run Porcupine"),
   needsProgram("apt-get", "to download Prometheus"),
   needsProgram("micromamba", "to download an S3 server and actionlint"),
 ];

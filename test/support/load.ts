@@ -4,6 +4,7 @@
  * They access contended rows and append-only lists through every node.
  */
 
+import { strictEqual } from "node:assert";
 import { setTimeout as pause } from "node:timers/promises";
 import {
   BalsaError,
@@ -11,6 +12,8 @@ import {
   type Database,
   SqlError,
 } from "../../src/client/index.ts";
+import { askPorcupine, hasGo } from "../soak/porcupine/porcupine.ts";
+import { isSoak } from "./cases.ts";
 import { History, type Pending } from "./history.ts";
 import { assertLinearizable } from "./linearizability.ts";
 import {
@@ -182,7 +185,11 @@ export class Load {
     const cells = assertLinearizable(register, this.registers.operations());
     const lists = assertLinearizable(appendList, this.lists.operations());
     const unknown = cells.unknown + lists.unknown;
-    return `${cells.operations + lists.operations} operations, ${unknown} of unknown outcome`;
+    const summary = `${cells.operations + lists.operations} operations, ${unknown} of unknown outcome`;
+    if (!isSoak || !hasGo()) return summary;
+    strictEqual(askPorcupine("register", this.registers.operations()), "Ok");
+    strictEqual(askPorcupine("list", this.lists.operations()), "Ok");
+    return `${summary}; Porcupine agrees`;
   }
 
   async #work(db: Database, client: string): Promise<void> {
