@@ -17,7 +17,7 @@ import {
   uploadName,
 } from "../wire/catalog-codec.ts";
 import type { CatalogChange } from "../wire/generated/messages.ts";
-import { chooseSource, exportDatabase } from "./admin/database-export.ts";
+import { chooseSource, type ExportFacts, exportDatabase } from "./admin/database-export.ts";
 import { routeTo } from "./admin/survey.ts";
 import type { Client } from "./client.ts";
 import { pauseMs, RETRY } from "./connection/retry.ts";
@@ -120,6 +120,12 @@ export async function loadDatabase(
   }
 }
 
+interface StagedRow {
+  readonly offset: number;
+  readonly data: Uint8Array;
+  readonly hash: string;
+}
+
 /**
  * A file in a staging database. A later version of the file must be divided in the same way, and
  * only its changed parts are sent. Call `drop` unless `load` succeeds.
@@ -129,10 +135,11 @@ export class FileUpload implements FileSink {
   readonly #options: ResolvedCallOptions;
   readonly #newName: () => string;
   #staging: string;
-  /** The hash of each part that has been sent, by its offset. */
+  /** The hash of each part that has been sent and not patched since, by its offset. */
   readonly #stored = new Map<number, string>();
   /** The parts in flight, oldest first. The client's session keeps them in order. */
   readonly #pending: Promise<{ readonly index: number; readonly bytes: number }>[] = [];
+  #partBytes = 0;
   #window = 1;
   #digest = "";
   #bytes = 0;
@@ -195,12 +202,31 @@ export class FileUpload implements FileSink {
   }
 
   async write(part: Uint8Array, offset: number, bytes: number): Promise<void> {
+    this.#partBytes = Math.max(this.#partBytes, part.length);
     this.#bytes = bytes;
     const hash = hashPart(part);
     if (this.#stored.get(offset) === hash) return;
+    await this.#append([{ offset, data: part, hash }]);
+    this.#stored.set(offset, hash);
+  }
+
+  /** Overwrites or adds pages of equal size. `bytes` is the new size of the whole file. */
+  async patch(pages: Uint8Array, offsets: readonly number[], bytes: number): Promise<void> {
+    this.#bytes = bytes;
+    const pageBytes = pages.length / offsets.length;
+    const rows = offsets.map((offset, at) => {
+      this.#stored.delete(offset - (offset % this.#partBytes));
+      const data = pages.subarray(at * pageBytes, (at + 1) * pageBytes);
+      return { offset, data, hash: hashPart(data) };
+    });
+    await this.#append(rows);
+  }
+
+  /** Sends the rows as one part, and waits until the window has room for another. */
+  async #append(rows: readonly StagedRow[]): Promise<void> {
     try {
-      if (this.#stored.size === 0) await this.#prepare(bytes);
-      const sent = this.#send(part, offset);
+      if (this.#digest === "") await this.#prepare(this.#bytes);
+      const sent = this.#send(rows);
       // `awaitParts` reports the failure, unless the upload is dropped first.
       sent.catch(() => {});
       this.#pending.push(sent);
@@ -210,16 +236,17 @@ export class FileUpload implements FileSink {
       this.hasFailed = true;
       throw error;
     }
-    this.#stored.set(offset, hash);
-    this.#digest = nextUploadDigest(this.#digest, offset, hash);
+    for (const { offset, hash } of rows)
+      this.#digest = nextUploadDigest(this.#digest, offset, hash);
   }
 
-  async #send(part: Uint8Array, offset: number) {
+  async #send(rows: readonly StagedRow[]) {
     const sentMs = performance.now();
-    const index = await this.#run(`INSERT INTO ${STAGING_TABLE} VALUES (?, ?)`, offset, part);
+    const sql = `INSERT INTO ${STAGING_TABLE} VALUES ${rows.map(() => "(?, ?)")}`;
+    const index = await this.#run(sql, ...rows.flatMap(({ offset, data }) => [offset, data]));
     const change = performance.now() - sentMs < PART_MS_TARGET ? 1 : -1;
     this.#window = Math.max(1, Math.min(this.#window + change, WINDOW_PARTS_MAX));
-    return { index, bytes: part.length };
+    return { index, bytes: rows.reduce((sum, { data }) => sum + data.length, 0) };
   }
 
   /** Waits until at most `left` parts are in flight. @throws the error of a part */
@@ -330,7 +357,8 @@ export interface ClusterRead {
   readonly database: string;
   /** Its approximate size, for the progress before the first part. */
   readonly bytes: number;
-  readonly preferredNode?: number | undefined;
+  /** The result of the last read into the same sink, and the receiver of the changes since. */
+  readonly previous?: (ExportFacts & Pick<FileUpload, "patch">) | undefined;
   /** Called after each part, and once a second while a node prepares the copy. */
   onProgress(progress: CopyProgress): void | Promise<void>;
 }
@@ -338,17 +366,17 @@ export interface ClusterRead {
 /**
  * Reads a database's current file from any node. If that node fails or is busy, it starts over
  * until it has made no progress for the deadline.
- * @returns the id of that node
  */
 export async function readFromCluster(
   client: Client,
-  { database, bytes: expectedBytes, preferredNode, onProgress }: ClusterRead,
+  { database, bytes: expectedBytes, previous, onProgress }: ClusterRead,
   options: ResolvedCallOptions,
   sink: Pick<FileSink, "hasFailed" | "write">,
-): Promise<number> {
+): Promise<ExportFacts> {
   const { deadlineMs, signal = new AbortController().signal } = options;
   const { tls, clusterId } = client.options;
-  let preferred = preferredNode;
+  // The files of two nodes can differ in their layout, so the same node is tried first.
+  let [preferred, since] = [previous?.node, previous?.copyId];
   const silenceMs = Math.max(deadlineMs, PATIENCE_MS_MAX);
   let endMs = performance.now() + deadlineMs;
   let [furthest, preparations] = [0, 0];
@@ -368,13 +396,16 @@ export async function readFromCluster(
       if (source === undefined) throw new BalsaError("UNAVAILABLE", "no node can be copied");
       const route = routeTo(nodes, source);
       const call = { ...route, tls, database, stale: false, silenceMs, signal, onPreparing };
-      await exportDatabase(call, async (part, { bytes }) => {
-        await sink.write(part, offset, bytes);
+      return await exportDatabase({ ...call, since }, async (part, facts, offsets) => {
+        const { bytes, changedBytes } = facts;
+        // The sink no longer has that version, so another attempt must read the whole file.
+        since = undefined;
+        if (changedBytes === undefined) await sink.write(part, offset, bytes);
+        else await previous?.patch(part, offsets, bytes);
         offset += part.length;
         if (offset > furthest) [furthest, endMs] = [offset, performance.now() + deadlineMs];
-        await onProgress({ bytes: offset, totalBytes: bytes });
+        await onProgress({ bytes: offset, totalBytes: changedBytes ?? bytes });
       });
-      return source.id;
     } catch (error) {
       const isFinal = !(error instanceof BalsaError) || RETRY[error.code] === "never";
       if (isFinal || sink.hasFailed) throw error;

@@ -45,6 +45,20 @@ export interface OutgoingSnapshot {
   release(): void;
 }
 
+/** The pages in which a copy of a database differs from its previous version. */
+export interface ChangedPages {
+  readonly pageBytes: number;
+  /** Page numbers, starting at 0. */
+  readonly pages: Uint32Array;
+  /** The hex SHA-256 of their contents, in this order. */
+  readonly digest: string;
+}
+
+/** A copy that was updated in place. Its manifest has a random id, and no checksums. */
+export interface RefreshedCopy extends OutgoingSnapshot {
+  readonly changes: ChangedPages;
+}
+
 /**
  * A snapshot that is being fetched. It starts out with the data from an earlier attempt, or with
  * this node's own pages.
@@ -143,6 +157,8 @@ export interface SnapshotFiles {
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
   /** Like `offer`, for the file of one database instead of a pack. */
   offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
+  /** Updates the copy of a database that has this id. It fails if that copy is gone or in use. */
+  refresh(id: string, database: string, done: Completion<RefreshedCopy>): void;
   /**
    * Provides a new copy of a database for a repair. It fails if the database is quarantined, or is
    * found damaged.

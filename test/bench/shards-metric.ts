@@ -3,6 +3,8 @@
  * over.
  */
 
+import { deepStrictEqual } from "node:assert";
+import { randomInt } from "node:crypto";
 import type { Database } from "../../src/client/index.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { connectShards, ShardAdmin } from "../../src/toolkit/shards/index.ts";
@@ -10,6 +12,7 @@ import { median, rounded } from "./measure.ts";
 import type { Settings } from "./settings.ts";
 
 const DATABASES_MAX = 1_000;
+const ROWS_PER_MIB = 256;
 const PATIENT = { deadlineMs: 60_000 };
 
 export async function shards(settings: Settings, print: (figure: object) => void): Promise<void> {
@@ -21,7 +24,7 @@ export async function shards(settings: Settings, print: (figure: object) => void
   try {
     await admin.add("a", a.endpoints);
     await admin.add("b", b.endpoints);
-    for (const mib of [10, 100]) {
+    for (const mib of [10, settings.mib]) {
       const allMs = await pausesOf(admin, db.database("large"), mib, Math.min(3, settings.trials));
       print({ metric: `longest write while ${mib} MiB move`, medianMs: median(allMs), allMs });
     }
@@ -50,8 +53,8 @@ export async function shards(settings: Settings, print: (figure: object) => void
 }
 
 /**
- * Moves a database back and forth while one caller inserts, and returns the longest insert of each
- * move.
+ * Moves a database back and forth while one caller updates random rows, and returns the longest
+ * update of each move.
  */
 async function pausesOf(
   admin: ShardAdmin,
@@ -61,25 +64,30 @@ async function pausesOf(
 ): Promise<number[]> {
   const name = db.databaseName;
   await db.databases.create(name);
-  await db.exec("CREATE TABLE t (data)");
-  for (let at = 0; at < mib; at += 1) await db.exec("INSERT INTO t VALUES (randomblob(1048576))");
+  await db.exec("CREATE TABLE t (n, data)");
+  const fill = `WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s LIMIT ${ROWS_PER_MIB})
+    INSERT INTO t SELECT 0, randomblob(4000) FROM s`;
+  for (let at = 0; at < mib; at += 1) await db.exec(fill);
+  let updates = 0;
   const pauses: number[] = [];
   for (let move = 0; move < moves; move += 1) {
     let [isMoving, longestMs] = [true, 0];
     const write = async () => {
       while (isMoving) {
         const startedAt = performance.now();
-        await db.sql`INSERT INTO t VALUES (1)`.run();
+        await db.sql`UPDATE t SET n = n + 1 WHERE rowid = ${1 + randomInt(mib * ROWS_PER_MIB)}`.run();
+        updates += 1;
         longestMs = Math.max(longestMs, performance.now() - startedAt);
       }
     };
     const to = (await admin.abort(name)) === "a" ? "b" : "a";
-    const moved = admin.move(name, to, { maxPauseMs: 30_000 }).finally(() => {
+    const moved = admin.move(name, to).finally(() => {
       isMoving = false;
     });
     await Promise.all([write(), moved]);
     pauses.push(Math.round(longestMs));
   }
+  deepStrictEqual(await db.sql`SELECT sum(n) AS updates FROM t`.get(), { updates });
   await db.databases.drop(name);
   return pauses;
 }

@@ -79,6 +79,21 @@ test.each([1, 20, 40])("a file of 40 parts is not loaded if part %i fails", asyn
   expect(write).not.toHaveBeenCalled();
 });
 
+test("a part is sent again if it was patched, even if its content has changed back", async () => {
+  const store = vi.fn(async () => 1);
+  storeParts(store);
+  const upload = uploadTo({});
+  const writeFile = async () => {
+    for (const offset of [0, 8, 16]) await upload.write(new Uint8Array(8), offset, 24);
+  };
+  await writeFile();
+  await upload.patch(Uint8Array.of(1, 1), [10], 24);
+  store.mockClear();
+  await writeFile();
+  expect(store).toHaveBeenCalledOnce();
+  expect(Statement.prototype.run).toHaveBeenLastCalledWith(8, new Uint8Array(8));
+});
+
 test("a copy is refused if any node lacks twice its size", async () => {
   const node = (id: number, freeBytes: number) => ({
     status: { id, usage: { disk: { freeBytes } } },

@@ -69,6 +69,10 @@ class MemoryFiles implements SnapshotFiles {
     return "copy";
   }
 
+  refresh(): void {
+    this.offerOne();
+  }
+
   offerOne(): void {
     throw new Error("a transfer uses only packs");
   }

@@ -24,6 +24,8 @@ export interface ExportOptions extends NodeRoute {
   readonly stale: boolean;
   /** Exports the file even if the database is quarantined on the node. */
   readonly asIs?: boolean;
+  /** The `copyId` of an earlier export. The node then sends only the changed pages, if it can. */
+  readonly since?: string | undefined;
   /** Maximum time to wait for a message, in milliseconds. */
   readonly silenceMs: number;
   /** Called about once a second while the node prepares the copy. */
@@ -38,7 +40,17 @@ export interface ExportFacts {
   readonly bytes: number;
   /** With `asIs`: why the database is quarantined, and which writes the file lacks. */
   readonly problem?: string | undefined;
+  readonly copyId?: string | undefined;
+  /** Set if the node sends only the changed pages, which have this size in total. */
+  readonly changedBytes?: number | undefined;
 }
+
+/** With `changedBytes`, a piece consists of pages, and `offsets` has the position of each. */
+type TakePiece = (
+  piece: Uint8Array,
+  facts: ExportFacts,
+  offsets: readonly number[],
+) => Promise<void>;
 
 /**
  * Chooses the node to copy from. Without an id, it prefers the most up-to-date follower, to keep
@@ -71,14 +83,14 @@ export function chooseSource(nodes: readonly EndpointStatus[], id?: number, data
  */
 export async function exportDatabase(
   options: ExportOptions,
-  take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
+  take: TakePiece,
 ): Promise<ExportFacts> {
-  const { endpoint, tls, database, stale, asIs, signal } = options;
+  const { endpoint, tls, database, stale, asIs, since, signal } = options;
   const client = openChannel(endpoint, tls, {
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": 10_000,
   });
-  const request = ExportRequestCodec.encode({ stale, database, asIs });
+  const request = ExportRequestCodec.encode({ stale, database, asIs, since });
   const metadata = metadataFor(options.node, options.cluster);
   const { path } = CLUSTER_METHODS.export;
   const call = client.makeServerStreamRequest(path, same, same, request, metadata, {});
@@ -102,7 +114,7 @@ export async function exportDatabase(
 async function receive(
   call: ClientReadableStream<Buffer>,
   silence: SilenceTimer,
-  take: (piece: Uint8Array, facts: ExportFacts) => Promise<void>,
+  take: TakePiece,
   onPreparing: ExportOptions["onPreparing"],
 ): Promise<ExportFacts> {
   const digest = createHash("sha256");
@@ -119,13 +131,14 @@ async function receive(
     if (response.data.length === 0) continue;
     received += response.data.length;
     digest.update(response.data);
-    await take(response.data, facts);
+    await take(response.data, facts, response.offsets);
     silence.restart();
   }
-  if (facts === null || received !== facts.bytes || digest.digest("hex") !== facts.digest) {
-    const message = `the received copy is incomplete or corrupt: ${received} of ${facts?.bytes ?? "?"} bytes`;
+  const expected = facts?.changedBytes ?? facts?.bytes;
+  if (facts === null || received !== expected || digest.digest("hex") !== facts.digest) {
+    const message = `the received copy is incomplete or corrupt: ${received} of ${expected ?? "?"} bytes`;
     throw new BalsaError("PROTOCOL", message);
   }
-  const { node, index, bytes, problem } = facts;
-  return { node, index, bytes, problem };
+  const { node, index, bytes, problem, copyId, changedBytes } = facts;
+  return { node, index, bytes, problem, copyId, changedBytes };
 }

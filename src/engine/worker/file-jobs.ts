@@ -18,6 +18,7 @@ import { tryProcedures } from "../writer/procedure/procedure-module.ts";
 import { readCatalogState } from "./catalog-file.ts";
 import { digestFile, openRound, prepareRound } from "./digest-jobs.ts";
 import { finishReceiving, useOwnFile, verifyAndUnpack } from "./receive-pack.ts";
+import { refreshCopy } from "./refresh-copy.ts";
 import { describeRollForward, endRollForward, rollForward } from "./roll-forward-jobs.ts";
 import { compactFile, writeBack } from "./vacuum-jobs.ts";
 
@@ -25,6 +26,7 @@ const JOBS = {
   learnNames,
   tryProcedures,
   makeCopy,
+  refreshCopy,
   copyAsBase,
   inspectCatalog,
   acceptFiles,

@@ -5,10 +5,11 @@ import { CATALOG, checkDatabaseName, MAIN } from "../../model/databases.ts";
 import { BalsaError, type Failure } from "../../model/errors.ts";
 import { databaseRepairing } from "../../model/quarantine.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import type { OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
+import type { OutgoingSnapshot, RefreshedCopy, SnapshotFiles } from "../../ports/snapshot.ts";
 import { completed } from "../../std/completed.ts";
 import { NO_BYTES } from "../../wire/codec.ts";
 import { ExportRequestCodec, ExportResponseCodec } from "../../wire/generated/codecs.ts";
+import type { ExportResponse } from "../../wire/generated/messages.ts";
 import { encodeStatement } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
 import { asFailure } from "../grpc-calls.ts";
@@ -26,6 +27,7 @@ const STALL_MS_MAX = 180_000;
 /** How often the client learns that the node is still copying, which takes seconds per GiB. */
 const HEARTBEAT_MS = 1_000;
 const EMPTY = Buffer.alloc(0);
+const NO_FIELDS = { index: 0, term: 0, bytes: 0, digest: "", node: 0, data: EMPTY, offsets: [] };
 
 /** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
 export async function serveExport(
@@ -36,7 +38,7 @@ export async function serveExport(
   let copy: OutgoingSnapshot | null = null;
   try {
     if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
-    const { stale, database, asIs = false } = ExportRequestCodec.decode(call.request);
+    const { stale, database, since, asIs = false } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const name = checkDatabaseName(database ?? MAIN);
     const refusal = node.refuseIncomplete();
@@ -48,7 +50,10 @@ export async function serveExport(
           throw why;
         });
     const heartbeat = setInterval(() => call.cancelled || call.write(EMPTY), HEARTBEAT_MS);
-    copy = await completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done))
+    const whole = () => completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done));
+    const refreshed = (id: string) =>
+      completed<RefreshedCopy>((done) => files.refresh(id, name, done)).catch(whole);
+    copy = await (since === undefined ? whole() : refreshed(since))
       .catch(unavailable)
       .finally(() => clearInterval(heartbeat));
     if (copy.manifest.problem !== undefined && !asIs) throw databaseRepairing(name);
@@ -89,17 +94,33 @@ export function currentIndex(
   });
 }
 
-async function send(call: ExportCall, node: number, copy: OutgoingSnapshot): Promise<void> {
-  const { index, term, bytes, digest, problem } = copy.manifest;
-  const facts = { index, term, bytes, digest, node, problem };
-  await write(call, ExportResponseCodec.encode({ ...facts, data: new Uint8Array(0) }));
-  const none = { index: 0, term: 0, bytes: 0, digest: "", node: 0 };
-  for (let offset = 0; offset < bytes; offset += PIECE_BYTES) {
-    const length = Math.min(PIECE_BYTES, bytes - offset);
+async function send(
+  call: ExportCall,
+  node: number,
+  copy: OutgoingSnapshot & Partial<RefreshedCopy>,
+): Promise<void> {
+  const { index, term, bytes, digest, problem, id: copyId } = copy.manifest;
+  const facts = { index, term, bytes, digest, node, problem, copyId };
+  const respond = (fields: Partial<ExportResponse>) =>
+    write(call, ExportResponseCodec.encode({ ...NO_FIELDS, ...fields }));
+  const read = async (offset: number, length: number) => {
     const data = await completed<Uint8Array>((done) => copy.read(offset, length, done));
-    if (data.length !== length)
-      throw new BalsaError("UNAVAILABLE", "the database copy is truncated");
-    await write(call, ExportResponseCodec.encode({ ...none, data }));
+    if (data.length === length) return data;
+    throw new BalsaError("UNAVAILABLE", "the database copy is truncated");
+  };
+  if (copy.changes === undefined) {
+    await respond(facts);
+    for (let offset = 0; offset < bytes; offset += PIECE_BYTES)
+      await respond({ data: await read(offset, Math.min(PIECE_BYTES, bytes - offset)) });
+    return;
+  }
+  const { pages, pageBytes } = copy.changes;
+  await respond({ ...facts, digest: copy.changes.digest, changedBytes: pages.length * pageBytes });
+  const count = PIECE_BYTES / pageBytes;
+  for (let at = 0; at < pages.length; at += count) {
+    const offsets = Array.from(pages.subarray(at, at + count), (page) => page * pageBytes);
+    const contents = await Promise.all(offsets.map((offset) => read(offset, pageBytes)));
+    await respond({ offsets, data: Buffer.concat(contents) });
   }
 }
 

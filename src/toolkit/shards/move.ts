@@ -8,6 +8,7 @@
 import { randomBytes } from "node:crypto";
 import {
   awaitSlowArchive,
+  type ClusterRead,
   type CopyProgress,
   FileUpload,
   readFromCluster,
@@ -52,7 +53,7 @@ export interface MoveOptions {
    */
   readonly maxPauseMs?: number | undefined;
   readonly onProgress?: ((progress: MoveProgress) => void) | undefined;
-  /** Called repeatedly during the steps `copy` and `catch-up`, which each read the whole file. */
+  /** Called repeatedly during the steps `copy` and `catch-up`, for each round of changes. */
   readonly onCopyProgress?: ((progress: CopyProgress) => void) | undefined;
   /**
    * Aborting this signal makes the call fail with CANCELLED, once the current move has been rolled
@@ -75,6 +76,9 @@ const RENEWAL_MS = 500;
 
 /** A smaller database is not copied in advance, because that would hardly shorten its pause. */
 const COPY_AHEAD_BYTES_MIN = 1024 * 1024;
+/** Writes are paused once a round of changes has taken less than this. */
+const SHORT_ROUND_MS = 500;
+const ROUNDS_MAX = 12;
 
 /** @throws BalsaError DATABASE_MOVED if the source does not own the database */
 export async function moveDatabase(
@@ -100,12 +104,11 @@ export async function moveDatabase(
     onCopyProgress?.(progress);
     return renew();
   };
-  // The files of two nodes can differ in their layout, so the same node is read both times.
-  let preferredNode: number | undefined;
+  let previous: ClusterRead["previous"];
   const copy = async (bytes: number) => {
-    const read = { database: name, bytes, preferredNode, onProgress };
-    const options = { ...source.options, signal };
-    preferredNode = await readFromCluster(source.client, read, options, upload);
+    const read = { database: name, bytes, previous, onProgress };
+    const facts = await readFromCluster(source.client, read, { ...source.options, signal }, upload);
+    previous = { ...facts, patch: upload.patch.bind(upload) };
     await upload.awaitParts();
   };
   await source.change(moveChange(name, { step: "leave", ticket, route }));
@@ -118,7 +121,7 @@ export async function moveDatabase(
     await upload.expect(bytes);
     onStep("copy");
     await upload.begin();
-    if (bytes >= COPY_AHEAD_BYTES_MIN) await copy(bytes);
+    if (bytes >= COPY_AHEAD_BYTES_MIN) await copyAhead(() => copy(bytes));
     onStep("freeze");
     await freeze();
     onStep("catch-up");
@@ -140,6 +143,19 @@ export async function moveDatabase(
     if (state !== "left") throw error;
   }
   await finishMove(task, { ticket, secret });
+}
+
+/** Copies the file, and then its changes in rounds, until these are short or no longer shrink. */
+async function copyAhead(copy: () => Promise<void>): Promise<void> {
+  await copy();
+  let previousMs = Number.POSITIVE_INFINITY;
+  for (let round = 0; round < ROUNDS_MAX; round += 1) {
+    const startMs = performance.now();
+    await copy();
+    const tookMs = performance.now() - startMs;
+    if (tookMs < SHORT_ROUND_MS || tookMs > previousMs) return;
+    previousMs = tookMs;
+  }
 }
 
 /**

@@ -2267,6 +2267,8 @@ function ExportRequest$encode(m,w,q){
     w.uint32(18).string(m.database)
   if(m.asIs!==undefined)
     w.uint32(24).bool(m.asIs)
+  if(m.since!==undefined)
+    w.uint32(34).string(m.since)
   return w
 }
 function ExportRequest$decode(r,l,e,n){
@@ -2283,7 +2285,7 @@ function ExportRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={stale:false,database:undefined,asIs:undefined}
+  m={stale:false,database:undefined,asIs:undefined,since:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2297,6 +2299,10 @@ function ExportRequest$decode(r,l,e,n){
       }
       case 24:{
         m.asIs=r.bool()
+        break
+      }
+      case 34:{
+        m.since=r.string()
         break
       }
       default:
@@ -2331,6 +2337,16 @@ function ExportResponse$encode(m,w,q){
     w.uint32(50).bytes(m.data)
   if(m.problem!==undefined)
     w.uint32(58).string(m.problem)
+  if(m.copyId!==undefined)
+    w.uint32(66).string(m.copyId)
+  if(m.changedBytes!==undefined)
+    w.uint32(72).uint64(m.changedBytes)
+  if(m.offsets!=null&&m.offsets.length){
+    w.uint32(82).fork()
+    for(var i=0;i<m.offsets.length;++i)
+      w.uint64(m.offsets[i])
+    w.ldelim()
+  }
   return w
 }
 function ExportResponse$decode(r,l,e,n){
@@ -2347,7 +2363,7 @@ function ExportResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES,problem:undefined}
+  m={index:0,term:0,bytes:0,digest:"",node:0,data:NO_BYTES,problem:undefined,copyId:undefined,changedBytes:undefined,offsets:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2377,6 +2393,31 @@ function ExportResponse$decode(r,l,e,n){
       }
       case 58:{
         m.problem=r.string()
+        break
+      }
+      case 66:{
+        m.copyId=r.string()
+        break
+      }
+      case 72:{
+        m.changedBytes=r.uint64()
+        break
+      }
+      case 82:case 80:{
+        if(!(m.offsets&&m.offsets.length))
+          m.offsets=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.offsets.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.offsets.push(r.uint64())
         break
       }
       default:

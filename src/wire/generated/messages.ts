@@ -382,6 +382,8 @@ export interface ExportRequest {
   readonly database?: string | undefined;
   /** copy the file even if the database is quarantined */
   readonly asIs?: boolean | undefined;
+  /** the copy_id of an earlier response: send only changed pages, if possible */
+  readonly since?: string | undefined;
 }
 
 /** The first message with a digest describes the file, and the later ones have its data. While the node prepares the copy, it sends an empty message every second. */
@@ -390,12 +392,18 @@ export interface ExportResponse {
   readonly index: number;
   readonly term: number;
   readonly bytes: number;
-  /** hex-encoded SHA-256 of the file */
+  /** hex-encoded SHA-256 of all data that follows */
   readonly digest: string;
   readonly node: number;
   readonly data: Uint8Array;
   /** with as_is: why the database is quarantined, and which writes the file lacks */
   readonly problem?: string | undefined;
+  /** identifies this version of the file */
+  readonly copyId?: string | undefined;
+  /** if set, only this much data follows: the pages that differ from `since` */
+  readonly changedBytes?: number | undefined;
+  /** with changed_bytes: the position in the file of each page in data */
+  readonly offsets: readonly number[];
 }
 
 export interface SlowStatementsRequest {}

@@ -79,6 +79,23 @@ test.for(stepsOr("release", "activate"))(
   },
 );
 
+test("a move under load reads only the changed pages while writes wait", async () => {
+  const load = new LedgerLoad(db);
+  await load.progress();
+  const read = new Map<Step, number>();
+  let current: Step = "copy";
+  await admin.move("acme", to, {
+    maxPauseMs,
+    onProgress: ({ step }) => {
+      current = step;
+    },
+    onCopyProgress: ({ bytes }) => read.set(current, Math.max(bytes, read.get(current) ?? 0)),
+  });
+  await load.finish();
+  expect(read.get("copy")).toBeGreaterThan(1_000_000);
+  expect(read.get("catch-up") ?? 0).toBeLessThan(200_000);
+});
+
 test("writes resume by themselves if the mover dies while they wait", async () => {
   const load = new LedgerLoad(db);
   await killMoverAt("release", clusters.a.url, "acme", to, 2_000);

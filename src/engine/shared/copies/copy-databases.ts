@@ -310,7 +310,7 @@ export function acceptFiles(mainPath: string): void {
   });
 }
 
-function readState(database: Database.Database): CopiedState {
+export function readState(database: Database.Database): CopiedState {
   const row = database
     .prepare<unknown[], [number, number, string | null, number]>(
       "SELECT applied_index, applied_term, configuration, time_ms FROM main.balsa_meta",

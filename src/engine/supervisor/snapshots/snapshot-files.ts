@@ -5,7 +5,7 @@
  * Child processes copy and check entire files, while this class reads and writes individual chunks.
  */
 
-import { createHash } from "node:crypto";
+import { createHash, randomUUID } from "node:crypto";
 import { constants, createReadStream } from "node:fs";
 import { type FileHandle, open, readFile, rm, stat, writeFile } from "node:fs/promises";
 import type { Logger } from "../../../ports/environment.ts";
@@ -23,6 +23,7 @@ import type {
   DigestScope,
   IncomingSnapshot,
   OutgoingSnapshot,
+  RefreshedCopy,
   RunningDigest,
   SnapshotFiles,
   SnapshotManifest,
@@ -58,6 +59,8 @@ const COPIES_MAX = 2;
 /** The time limit for a job is an hour, plus a second for each megabyte. */
 const JOB_MS = 3_600_000;
 const JOB_BYTES_PER_MS = 1_000;
+/** How long an unused copy keeps its refresher, whose pin makes the database's WAL grow. */
+const REFRESHER_KEEP_MS = 15_000;
 /** A fetched file is synced in steps, because one large sync would delay those of the log. */
 const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 /**
@@ -69,16 +72,18 @@ const SEED_BYTES_MIN = 1024 * 1024;
 interface Copy {
   /** The database in the copy, or null for a pack of all databases. */
   readonly database: string | number | null;
-  readonly manifest: SnapshotManifest;
+  manifest: SnapshotManifest;
   readonly path: string;
   readonly file: FileHandle;
   readonly apart: readonly ApartFile[];
   users: number;
   /**
-   * True if the database has been replaced since the copy was made, possibly because it contained
-   * incorrect data.
+   * True if the copy must not be offered again: it has been refreshed, or the database has been
+   * replaced since, possibly because it contained incorrect data.
    */
   isStale: boolean;
+  /** The worker that refreshes the copy. It keeps the database pinned between its jobs. */
+  refresher: ProcessFileWorker | null;
   expiry: NodeJS.Timeout | null;
 }
 
@@ -159,6 +164,30 @@ export class ProcessSnapshotFiles
     return this.#offer(atLeast, id, database);
   }
 
+  refresh(id: string, database: string, done: Completion<RefreshedCopy>): void {
+    notify(this.#refresh(id, database), done);
+  }
+
+  async #refresh(id: string, database: string): Promise<RefreshedCopy> {
+    const copy = [...this.#copies].find((it) => it.manifest.id === id && it.database === database);
+    if (copy === undefined || copy.users > 0) throw new Error("the copy is gone or in use");
+    copy.isStale = true;
+    copy.manifest = { ...copy.manifest, id: randomUUID(), chunks: [], digest: "" };
+    const { directory, logger } = this.#options;
+    const offer = this.#use(copy);
+    try {
+      copy.refresher ??= this.#startWorker();
+      const request = { path: directory.database, database, copy: copy.path };
+      const { changes, ...state } = await copy.refresher.run("refreshCopy", request);
+      return { ...offer, manifest: { ...copy.manifest, ...state }, changes };
+    } catch (error) {
+      logger.warn({ database, error: (error as Error).message }, "cannot refresh a copy");
+      offer.release();
+      await this.#drop(copy);
+      throw error;
+    }
+  }
+
   offerChecked(id: number, done: Completion<OutgoingSnapshot>): void {
     notify(this.#offerChecked(id), done);
   }
@@ -216,11 +245,22 @@ export class ProcessSnapshotFiles
         if (released) return;
         released = true;
         copy.users -= 1;
-        if (copy.users > 0) return;
-        const keepMs = typeof copy.database === "number" ? 0 : this.#options.keepMs;
-        copy.expiry = setTimeout(() => void this.#drop(copy), keepMs).unref();
+        if (copy.users === 0) this.#expire(copy);
       },
     };
+  }
+
+  /** Schedules the end of an unused copy's refresher, and then that of the copy. */
+  #expire(copy: Copy): void {
+    const { refresher, database } = copy;
+    const keepMs = typeof database === "number" ? 0 : this.#options.keepMs;
+    const expired = () => {
+      if (refresher === null) return void this.#drop(copy);
+      void refresher.kill("its copy is idle");
+      copy.refresher = null;
+      this.#expire(copy);
+    };
+    copy.expiry = setTimeout(expired, refresher === null ? keepMs : REFRESHER_KEEP_MS).unref();
   }
 
   async #make(wanted: Omit<CopyRequest, "path">): Promise<Copy> {
@@ -242,6 +282,7 @@ export class ProcessSnapshotFiles
         apart: listApart(path),
         users: 0,
         isStale: false,
+        refresher: null,
         expiry: null,
       };
       this.#copies.add(copy);
@@ -263,6 +304,7 @@ export class ProcessSnapshotFiles
   async #drop(copy: Copy): Promise<void> {
     if (copy.users > 0 || !this.#copies.delete(copy)) return;
     if (copy.expiry !== null) clearTimeout(copy.expiry);
+    await copy.refresher?.kill("its copy is no longer needed");
     await copy.file.close();
     await removeFiles(copy.path, apartDirectory(copy.path));
   }
@@ -439,6 +481,16 @@ export class ProcessSnapshotFiles
     budget: Partial<Budget> = {},
     usesSpare = false,
   ): Promise<T> {
+    const worker = this.#startWorker(budget, usesSpare);
+    try {
+      return await use(worker);
+    } finally {
+      await worker.kill("its work is done");
+    }
+  }
+
+  /** Returns a worker that counts as a task until it has been killed and has exited. */
+  #startWorker(budget: Partial<Budget> = {}, usesSpare = false): ProcessFileWorker {
     if (this.#closed) throw new Error("the node is closing");
     if (this.#suspended) throw new Error("the database is being replaced");
     const { supply, databaseBytes } = this.#options;
@@ -446,12 +498,8 @@ export class ProcessSnapshotFiles
       usesSpare ? supply.take("file-worker", events) : supply.run(events);
     const worker = new ProcessFileWorker(start, { runMsMax: jobMsMax(databaseBytes()), ...budget });
     this.#tasks.add(worker);
-    try {
-      return await use(worker);
-    } finally {
-      await worker.kill("its work is done");
-      this.#forget(worker);
-    }
+    void worker.closed.then(() => worker.kill("it is closed")).then(() => this.#forget(worker));
+    return worker;
   }
 
   #forget(child: ProcessFileWorker): void {
