@@ -33,7 +33,7 @@ test: build ## check, unit tests, simulator and smoke tests, in about ten minute
 	@npm run --silent check
 	@npm run --silent test
 
-e2e: build ## end-to-end tests and short soaks with fixed seeds, in about 45 minutes: SHARD=1/3 for a third
+e2e: build ## end-to-end tests, slow unit tests and short soaks with fixed seeds, in about 45 minutes: SHARD=1/3 for a third
 	@npm run --silent test:e2e -- $(if $(SHARD),--shard $(SHARD))
 
 soak: build ## the randomized tests with more cases and a new seed, within two hours: SEED=7 repeats or resumes a run

@@ -41,6 +41,16 @@ const ISOLATED_UNIT = [
  */
 const NETWORK_UNIT = ["test/{client,libsql,rpc}/**/*.test.ts"];
 
+/** Unit tests that take several seconds each. `make e2e` runs them, so `make test` stays quick. */
+const SLOW_UNIT = [
+  "test/sim/{fixed-seeds,read-lease}.test.ts",
+  "test/archive/{healing,named-databases,restore,separate-databases}.test.ts",
+  "test/log/{crash,power-cut,volume}.test.ts",
+  "test/engine/writer/{files,state-machine}/*.test.ts",
+  "test/engine/writer/{execution/transactions,request/database-limits}.test.ts",
+  "test/support/*.test.ts",
+];
+
 /**
  * End-to-end tests that get a process each, because they load other libraries or change the
  * process.
@@ -116,9 +126,16 @@ export default defineConfig({
     },
     projects: [
       project("unit", ["test/**/*.test.ts"], {
-        exclude: [...ISOLATED_UNIT, ...NETWORK_UNIT, "test/{smoke,e2e,soak}/**"],
+        exclude: [
+          ...ISOLATED_UNIT,
+          ...NETWORK_UNIT,
+          ...SLOW_UNIT,
+          "test/{engine,smoke,e2e,soak}/**",
+        ],
         ...SHARED,
       }),
+      project("unit engine", ["test/engine/**/*.test.ts"], { exclude: SLOW_UNIT, ...SHARED }),
+      project("unit slow", SLOW_UNIT, SHARED),
       project("unit network", NETWORK_UNIT, { exclude: ISOLATED_UNIT, ...SHARED }),
       project("unit isolated", ISOLATED_UNIT),
       project("smoke", ["test/smoke/**/*.test.ts"]),

@@ -87,8 +87,7 @@ export const FAILED_SEEDS = {
 
 /**
  * The file and seed of every other randomized test that has failed under `make soak`. `make e2e`
- * reruns each file in full. If a file is outside test/{e2e,engine,soak}, also add it to the paths
- * in .ci/run.
+ * reruns each file in full.
  */
 export const FAILED_SOAKS: readonly { readonly file: string; readonly seed: number }[] = [];
 
