@@ -3,7 +3,7 @@
  * as the control.
  */
 
-import { DataSource, EntitySchema } from "typeorm";
+import { DataSource, EntitySchema, type QueryRunner } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { optimistically } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -107,6 +107,36 @@ test.each(Object.entries(PROGRAMS))("as on better-sqlite3, %s", async (_, progra
     await names(file),
   ]);
   await file.destroy();
+});
+
+test.for([
+  ["", "UPDATE town SET name = name || '!'"],
+  ["", "ALTER TABLE town ADD size; UPDATE town SET name = name || '!'"],
+  ["?locking=rows", "UPDATE town SET name = name || '!'"],
+] as const)(
+  "instances that start together apply a migration once: %s %s",
+  async ([query, script]) => {
+    class Shout1700000000000 {
+      async up(runner: QueryRunner) {
+        for (const sql of script.split(";")) await runner.query(sql);
+      }
+    }
+    await add(balsa, "Faro");
+    await balsa.runMigrations();
+    const own = { migrations: [Shout1700000000000], migrationsRun: true };
+    const started = [1, 2, 3].map(() => new BalsaDataSource(cluster.url + query, own).initialize());
+    for (const instance of await Promise.all(started)) await instance.destroy();
+    expect(await names(balsa)).toEqual([{ name: "Faro!" }]);
+    expect(await balsa.query("SELECT name FROM migrations")).toHaveLength(1);
+  },
+);
+
+test("a migration that fails by itself fails the start", async () => {
+  class Broken1700000000000 {
+    up = (runner: QueryRunner) => runner.query("DELETE FROM missing");
+  }
+  const own = { migrations: [Broken1700000000000], migrationsRun: true };
+  await expect(new BalsaDataSource(cluster.url, own).initialize()).rejects.toThrow("no such table");
 });
 
 test("concurrent requests do not join each other's transactions", async () => {

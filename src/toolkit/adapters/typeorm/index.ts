@@ -10,6 +10,8 @@ import * as typeorm from "typeorm";
 import {
   DataSource,
   type EntityManager,
+  type Migration,
+  MigrationExecutor,
   QueryFailedError,
   QueryResult,
   type QueryRunner,
@@ -91,6 +93,22 @@ export class BalsaDataSource extends DataSource {
     manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
   }
 
+  /** Also succeeds if another instance has applied the migrations meanwhile. @internal */
+  override async runMigrations(
+    options?: Parameters<DataSource["runMigrations"]>[0],
+  ): Promise<Migration[]> {
+    const mode = options?.transaction ?? this.options.migrationsTransactionMode ?? "all";
+    try {
+      return await super.runMigrations(options);
+    } catch (error) {
+      // In the other modes, the failed attempt may have had an effect.
+      if (mode !== "all") throw error;
+      const pending = await new MigrationExecutor(this).getPendingMigrations().catch(() => null);
+      if (pending?.length === 0) return [];
+      throw error;
+    }
+  }
+
   /** Called by TypeORM. @internal */
   override createEntityManager(queryRunner?: QueryRunner): EntityManager {
     const manager = super.createEntityManager(queryRunner);
@@ -111,6 +129,9 @@ interface Attempt {
 const callbacks = new AsyncLocalStorage<Attempt | null>();
 /** Errors after which a transaction continues. */
 const STATEMENT_ERRORS: readonly string[] = ["REFUSED", "INVALID_ARGUMENT", "LIMIT_EXCEEDED"];
+
+/** How TypeORM's insert into its table of migrations continues after the table's name. */
+const HISTORY_COLUMNS = '("timestamp", "name")';
 
 function trackCallback(argument: unknown): unknown {
   if (typeof argument !== "function") return argument;
@@ -279,6 +300,7 @@ class Runner extends BetterSqlite3QueryRunner {
     );
     const start = performance.now();
     try {
+      if (sql.includes(HISTORY_COLUMNS)) await this.#refuseRepeatedMigration(sql, parameters);
       const result = await this.#execute(sql, toArgs(parameters), ticket);
       const ms = performance.now() - start;
       if (ms > (options.maxQueryExecutionTime || ms))
@@ -292,6 +314,25 @@ class Runner extends BetterSqlite3QueryRunner {
     } finally {
       await after.wait();
     }
+  }
+
+  /**
+   * Fails the statement that records a migration if another instance has recorded it, which rolls
+   * the migration back. TypeORM reads its history only before it begins the transaction.
+   */
+  async #refuseRepeatedMigration(sql: string, parameters: readonly unknown[]): Promise<void> {
+    const table = quoteName(this.dataSource.options.migrationsTableName ?? "migrations");
+    if (!sql.startsWith(`INSERT INTO ${table}${HISTORY_COLUMNS}`)) return;
+    const name = String(parameters.at(-1));
+    const { records } = await this.#execute(`SELECT 1 FROM ${table} WHERE name = ?`, [name]);
+    if (records.length === 0) return;
+    const advice = this.isTransactionActive
+      ? "start this instance again"
+      : "it ran twice, because it has no transaction, so check its data";
+    throw new BalsaError(
+      "REFUSED",
+      `another instance has applied the migration ${name}: ${advice}`,
+    );
   }
 
   /**
