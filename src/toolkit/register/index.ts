@@ -7,6 +7,7 @@
  * all other drivers.
  */
 
+import { existsSync } from "node:fs";
 import Module from "node:module";
 import { variableWarnings } from "../../model/environment-names.ts";
 import { FileRoutes } from "./files.ts";
@@ -25,9 +26,9 @@ interface Loader {
 }
 
 const SQLITE3 = "/sqlite3/lib/sqlite3.js";
-const KNEX_DIALECT = "/knex/lib/dialects/better-sqlite3/index.js";
+const KNEX_DIALECT = /^(.*)\/lib\/dialects\/better-sqlite3\/index\.js$/;
 /** Knex 0.95 has moved this file. */
-const KNEX_TRANSACTION = /\/knex\/lib\/(execution\/)?transaction\.js$/;
+const KNEX_TRANSACTION = /^(.*)\/lib\/(execution\/)?transaction\.js$/;
 const BY_NAME = /(?<!\S)(--import|--require|-r)[=\s]+"?balsa(-client)?\/register"?(?!\S)/g;
 
 for (const warning of variableWarnings(process.env))
@@ -49,9 +50,19 @@ loader.prototype.load = function (path) {
     return void Object.assign(this, { exports, filename: path, loaded: true });
   }
   loadFile.call(this, path);
-  if (file.endsWith(KNEX_DIALECT)) redirectBetterSqlite3(this.exports.prototype, routes);
-  if (KNEX_TRANSACTION.test(file)) reportFailedCommits(this.exports.prototype);
+  if (isOfKnex(KNEX_DIALECT, file)) redirectBetterSqlite3(this.exports.prototype, routes);
+  if (isOfKnex(KNEX_TRANSACTION, file)) reportFailedCommits(this.exports.prototype);
 };
+
+/** Knex is recognized by its main file, because an alias or a fork has another folder name. */
+function isOfKnex(pattern: RegExp, file: string): boolean {
+  const folder = pattern.exec(file)?.[1];
+  if (folder === undefined) return false;
+  return (
+    folder.endsWith("/knex") ||
+    (existsSync(`${folder}/knex.js`) && existsSync(`${folder}/lib/dialects`))
+  );
+}
 
 /** The driver for an application whose optional dependency `sqlite3` is not installed. */
 let standIn: object | undefined;

@@ -30,6 +30,8 @@ export type LocalDatabaseFile =
     };
 
 const PLACEHOLDER = /^This file is redirected to the Balsa database ([\w-]+)\.\nPath: (.*)\n/;
+/** What a user writes after an import. The first start replaces it with the full text. */
+const SHORT_PLACEHOLDER = /^balsa:([\w-]+)\s*$/;
 const HEADER_BYTES = 8_192;
 
 /** A SQLite file counts as empty if it has at most one page, because it then has no tables. */
@@ -39,7 +41,8 @@ export function readLocalFile(given: string): LocalDatabaseFile {
   if (fileSize(`${path}-wal`) + fileSize(`${path}-journal`) > 0) return { kind: "data" };
   if (!existsSync(path)) return { kind: "missing" };
   const header = readHeader(path);
-  const [, database, written = path] = PLACEHOLDER.exec(header.toString()) ?? [];
+  const [, database, written = path] =
+    PLACEHOLDER.exec(`${header}`) ?? SHORT_PLACEHOLDER.exec(`${header}`) ?? [];
   if (database !== undefined) {
     const isCopy = existsSync(written) && realpathSync(written) !== path && isPlaceholder(written);
     return {

@@ -219,6 +219,28 @@ test("an installation can begin with an empty file, and then needs its own datab
   expect(await cluster.connect().databases.list()).not.toContain("typo");
 });
 
+test("a placeholder that the user has written keeps a mistyped database from being created", async () => {
+  const source = `import sqlite3 from "sqlite3"; new sqlite3.Database("app.db").exec("CREATE TABLE t AS SELECT 1 AS n");`;
+  await cluster.connect().databases.create(name);
+  writeFileSync(join(cwd, "app.db"), `balsa:${name}\n`);
+  const { log } = await run(source, { BALSA_URL: `${cluster.url}/typo` });
+  expect(log).toMatch(`belongs to the database ${name}, not typo`);
+  expect([(await run(source)).ok, await stored()]).toEqual([true, [1]]);
+});
+
+test.for(DIALECTS)("Knex under an alias reports a failed COMMIT on %s", async (dialect) => {
+  cpSync(join(ROOT, "node_modules/knex"), join(cwd, "node_modules/builder"), { recursive: true });
+  const { out, log } = await run(`${KNEX.replace('"knex"', '"builder"')}
+    const db = open("${dialect}");
+    await db.raw("PRAGMA foreign_keys = ON");
+    await db.raw("CREATE TABLE t (id INTEGER PRIMARY KEY, n REFERENCES t DEFERRABLE INITIALLY DEFERRED)");
+    const trx = await db.transaction();
+    await trx("t").insert({ n: 9 });
+    await trx.commit().catch(({ message }) => console.log(message));
+    await db.destroy();`);
+  expect(out, log).toMatch("FOREIGN KEY");
+});
+
 test("the preload warns unless some process has redirected a file, also from another directory", async () => {
   const child = `require(${JSON.stringify(sqlite3Dir)}).cached.Database(${JSON.stringify(join(cwd, "app.db"))}).close()`;
   const spawning = (code: string) => `import { execFileSync } from "node:child_process";
