@@ -19,14 +19,15 @@ async function startServer(t, cluster) {
   const args = ["node_modules/next/dist/bin/next", "start", "-H", "127.0.0.1", "-p", `${port}`];
   const server = spawn(process.execPath, args, { env, stdio: ["ignore", "pipe", "inherit"] });
   t.after(() => server.kill("SIGKILL"));
-  for await (const line of createInterface(server.stdout)) if (line.includes("Ready")) return url;
+  for await (const line of createInterface(server.stdout))
+    if (line.includes("Ready")) return { url, server };
   throw new Error("the server has not started: run npm run build first");
 }
 
 test("a failover loses no note and no job", { timeout: 180_000 }, async (t) => {
   const cluster = await TestCluster.start();
   t.after(() => cluster.stop());
-  const url = await startServer(t, cluster);
+  const { url, server } = await startServer(t, cluster);
   const signUp = await fetch(`${url}/api/auth/sign-up/email`, {
     method: "POST",
     headers: { "content-type": "application/json", origin: url },
@@ -54,4 +55,8 @@ test("a failover loses no note and no job", { timeout: 180_000 }, async (t) => {
     if (notes.filter(({ words }) => words === 2).length >= bodies.length) break;
   }
   assert.deepEqual(notes.map(({ body }) => body).sort(), bodies);
+
+  const openPage = await fetch(`${url}/api/notes`, { headers });
+  server.kill("SIGTERM");
+  await Promise.all([once(server, "exit"), openPage.text()]);
 });

@@ -5,6 +5,7 @@ import { drizzleAdapter } from "better-auth/adapters/drizzle";
 import { orm } from "./db";
 
 export const auth = betterAuth({
-  database: drizzleAdapter(orm, { provider: "sqlite", transaction: true }),
+  // With `transaction: true`, a sign-up would block all writes while it hashes the password.
+  database: drizzleAdapter(orm, { provider: "sqlite" }),
   emailAndPassword: { enabled: true },
 });

@@ -6,7 +6,11 @@ import { db, jobs, orm } from "./db";
 import { note } from "./schema";
 
 export async function start() {
-  await migrate(db, "migrations");
+  await migrate(db, "migrations").catch((error) => {
+    // Next.js would keep running and fail every request, so its supervisor would not restart it.
+    console.error(error);
+    process.exit(1);
+  });
   jobs.work("count", {}, async ({ payload }) => {
     const isCounted = eq(note.id, payload.note);
     const found = await orm.query.note.findFirst({ where: isCounted });

@@ -6,6 +6,13 @@ import { auth } from "../../../lib/auth";
 import { jobs, orm } from "../../../lib/db";
 import { note } from "../../../lib/schema";
 
+/** Next.js shuts down only when all responses have ended. */
+const streams = new Set<() => void>();
+for (const signal of ["SIGTERM", "SIGINT"])
+  process.once(signal, () => {
+    for (const end of streams) end();
+  });
+
 export async function POST(request: Request) {
   const session = await auth.api.getSession({ headers: request.headers });
   if (session === null) return new Response(null, { status: 401 });
@@ -24,12 +31,16 @@ export async function GET(request: Request) {
   const session = await auth.api.getSession({ headers: request.headers });
   if (session === null) return new Response(null, { status: 401 });
   const live = watch(orm.select().from(note).where(eq(note.userId, session.user.id)));
+  const end = () => void live.return?.();
+  streams.add(end);
+  request.signal.addEventListener("abort", () => streams.delete(end));
   const events = new ReadableStream({
     async pull(stream) {
       const { done, value } = await live.next();
-      if (!done) stream.enqueue(Buffer.from(`data: ${JSON.stringify(value.rows)}\n\n`));
+      if (done) stream.close();
+      else stream.enqueue(Buffer.from(`data: ${JSON.stringify(value.rows)}\n\n`));
     },
-    cancel: () => void live.return?.(),
+    cancel: end,
   });
   // Without no-transform, Next.js would hold the events back to compress them.
   const headers = {
