@@ -359,6 +359,8 @@ export interface ClusterRead {
   readonly bytes: number;
   /** The result of the last read into the same sink, and the receiver of the changes since. */
   readonly previous?: (ExportFacts & Pick<FileUpload, "patch">) | undefined;
+  /** Whether another read will follow at once. */
+  readonly reserve?: boolean;
   /** Called after each part, and once a second while a node prepares the copy. */
   onProgress(progress: CopyProgress): void | Promise<void>;
 }
@@ -369,7 +371,7 @@ export interface ClusterRead {
  */
 export async function readFromCluster(
   client: Client,
-  { database, bytes: expectedBytes, previous, onProgress }: ClusterRead,
+  { database, bytes: expectedBytes, previous, reserve, onProgress }: ClusterRead,
   options: ResolvedCallOptions,
   sink: Pick<FileSink, "hasFailed" | "write">,
 ): Promise<ExportFacts> {
@@ -396,7 +398,7 @@ export async function readFromCluster(
       if (source === undefined) throw new BalsaError("UNAVAILABLE", "no node can be copied");
       const route = routeTo(nodes, source);
       const call = { ...route, tls, database, stale: false, silenceMs, signal, onPreparing };
-      return await exportDatabase({ ...call, since }, async (part, facts, offsets) => {
+      return await exportDatabase({ ...call, since, reserve }, async (part, facts, offsets) => {
         const { bytes, changedBytes } = facts;
         // The sink no longer has that version, so another attempt must read the whole file.
         since = undefined;

@@ -41,8 +41,9 @@ export interface OutgoingSnapshot {
   /**
    * Must be called exactly once. The copy is kept for a while, so that an interrupted transfer can
    * resume.
+   * @param reserve whether a `refresh` follows, so that other copies should not displace this one
    */
-  release(): void;
+  release(reserve?: boolean): void;
 }
 
 /** The pages in which a copy of a database differs from its previous version. */

@@ -26,6 +26,8 @@ export interface ExportOptions extends NodeRoute {
   readonly asIs?: boolean;
   /** The `copyId` of an earlier export. The node then sends only the changed pages, if it can. */
   readonly since?: string | undefined;
+  /** Asks the node to keep its copy, because an export with `since` will follow. */
+  readonly reserve?: boolean | undefined;
   /** Maximum time to wait for a message, in milliseconds. */
   readonly silenceMs: number;
   /** Called about once a second while the node prepares the copy. */
@@ -85,12 +87,12 @@ export async function exportDatabase(
   options: ExportOptions,
   take: TakePiece,
 ): Promise<ExportFacts> {
-  const { endpoint, tls, database, stale, asIs, since, signal } = options;
+  const { endpoint, tls, database, stale, asIs, since, reserve, signal } = options;
   const client = openChannel(endpoint, tls, {
     "grpc.keepalive_time_ms": 30_000,
     "grpc.keepalive_timeout_ms": 10_000,
   });
-  const request = ExportRequestCodec.encode({ stale, database, asIs, since });
+  const request = ExportRequestCodec.encode({ stale, database, asIs, since, reserve });
   const metadata = metadataFor(options.node, options.cluster);
   const { path } = CLUSTER_METHODS.export;
   const call = client.makeServerStreamRequest(path, same, same, request, metadata, {});

@@ -36,9 +36,16 @@ export async function serveExport(
   files: SnapshotFiles | null,
 ): Promise<void> {
   let copy: OutgoingSnapshot | null = null;
+  let isReserved = false;
   try {
     if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
-    const { stale, database, since, asIs = false } = ExportRequestCodec.decode(call.request);
+    const {
+      stale,
+      database,
+      since,
+      reserve,
+      asIs = false,
+    } = ExportRequestCodec.decode(call.request);
     const { id, appliedIndex } = node.status();
     const name = checkDatabaseName(database ?? MAIN);
     const refusal = node.refuseIncomplete();
@@ -58,11 +65,12 @@ export async function serveExport(
       .finally(() => clearInterval(heartbeat));
     if (copy.manifest.problem !== undefined && !asIs) throw databaseRepairing(name);
     await send(call, id, copy);
+    isReserved = reserve === true;
     call.end();
   } catch (reason) {
     if (!call.cancelled) call.emit("error", toGrpc(asFailure(reason)));
   } finally {
-    copy?.release();
+    copy?.release(isReserved);
   }
 }
 

@@ -6,6 +6,7 @@
  */
 
 import { randomBytes } from "node:crypto";
+import type { ExportFacts } from "../../client/admin/database-export.ts";
 import {
   awaitSlowArchive,
   type ClusterRead,
@@ -79,6 +80,8 @@ const COPY_AHEAD_BYTES_MIN = 1024 * 1024;
 /** Writes are paused once a round of changes has taken less than this. */
 const SHORT_ROUND_MS = 500;
 const ROUNDS_MAX = 12;
+/** A node that has lost its copy sends the whole file again. */
+const WHOLE_FILES_MAX = 3;
 
 /** @throws BalsaError DATABASE_MOVED if the source does not own the database */
 export async function moveDatabase(
@@ -105,11 +108,12 @@ export async function moveDatabase(
     return renew();
   };
   let previous: ClusterRead["previous"];
-  const copy = async (bytes: number) => {
-    const read = { database: name, bytes, previous, onProgress };
+  const copy = async (bytes: number, reserve = false) => {
+    const read = { database: name, bytes, previous, reserve, onProgress };
     const facts = await readFromCluster(source.client, read, { ...source.options, signal }, upload);
     previous = { ...facts, patch: upload.patch.bind(upload) };
     await upload.awaitParts();
+    return facts;
   };
   await source.change(moveChange(name, { step: "leave", ticket, route }));
   try {
@@ -121,7 +125,7 @@ export async function moveDatabase(
     await upload.expect(bytes);
     onStep("copy");
     await upload.begin();
-    if (bytes >= COPY_AHEAD_BYTES_MIN) await copyAhead(() => copy(bytes));
+    if (bytes >= COPY_AHEAD_BYTES_MIN) await copyAhead(() => copy(bytes, true));
     onStep("freeze");
     await freeze();
     onStep("catch-up");
@@ -146,15 +150,16 @@ export async function moveDatabase(
 }
 
 /** Copies the file, and then its changes in rounds, until these are short or no longer shrink. */
-async function copyAhead(copy: () => Promise<void>): Promise<void> {
-  await copy();
+async function copyAhead(copy: () => Promise<ExportFacts>): Promise<void> {
+  let wholeFiles = 0;
   let previousMs = Number.POSITIVE_INFINITY;
   for (let round = 0; round < ROUNDS_MAX; round += 1) {
     const startMs = performance.now();
-    await copy();
+    const isWhole = (await copy()).changedBytes === undefined;
     const tookMs = performance.now() - startMs;
-    if (tookMs < SHORT_ROUND_MS || tookMs > previousMs) return;
-    previousMs = tookMs;
+    if (isWhole && ++wholeFiles === WHOLE_FILES_MAX) return;
+    if (!isWhole && (tookMs < SHORT_ROUND_MS || tookMs > previousMs)) return;
+    previousMs = isWhole ? Number.POSITIVE_INFINITY : tookMs;
   }
 }
 

@@ -2269,6 +2269,8 @@ function ExportRequest$encode(m,w,q){
     w.uint32(24).bool(m.asIs)
   if(m.since!==undefined)
     w.uint32(34).string(m.since)
+  if(m.reserve!==undefined)
+    w.uint32(40).bool(m.reserve)
   return w
 }
 function ExportRequest$decode(r,l,e,n){
@@ -2285,7 +2287,7 @@ function ExportRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={stale:false,database:undefined,asIs:undefined,since:undefined}
+  m={stale:false,database:undefined,asIs:undefined,since:undefined,reserve:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2303,6 +2305,10 @@ function ExportRequest$decode(r,l,e,n){
       }
       case 34:{
         m.since=r.string()
+        break
+      }
+      case 40:{
+        m.reserve=r.bool()
         break
       }
       default:

@@ -384,6 +384,8 @@ export interface ExportRequest {
   readonly asIs?: boolean | undefined;
   /** the copy_id of an earlier response: send only changed pages, if possible */
   readonly since?: string | undefined;
+  /** keep the copy, because a request with `since` will follow */
+  readonly reserve?: boolean | undefined;
 }
 
 /** The first message with a digest describes the file, and the later ones have its data. While the node prepares the copy, it sends an empty message every second. */

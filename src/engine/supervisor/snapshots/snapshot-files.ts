@@ -59,8 +59,8 @@ const COPIES_MAX = 2;
 /** The time limit for a job is an hour, plus a second for each megabyte. */
 const JOB_MS = 3_600_000;
 const JOB_BYTES_PER_MS = 1_000;
-/** How long an unused copy keeps its refresher, whose pin makes the database's WAL grow. */
-const REFRESHER_KEEP_MS = 15_000;
+/** How long a copy awaits its next refresh. Its refresher's pin makes the database's WAL grow. */
+const RESERVATION_MS = 15_000;
 /** A fetched file is synced in steps, because one large sync would delay those of the log. */
 const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 /**
@@ -82,6 +82,8 @@ interface Copy {
    * replaced since, possibly because it contained incorrect data.
    */
   isStale: boolean;
+  /** Whether its last user is about to refresh it. */
+  isReserved: boolean;
   /** The worker that refreshes the copy. It keeps the database pinned between its jobs. */
   refresher: ProcessFileWorker | null;
   expiry: NodeJS.Timeout | null;
@@ -241,32 +243,33 @@ export class ProcessSnapshotFiles
     return {
       manifest: copy.manifest,
       read: (offset, bytes, done) => notify(readCopy(copy, offset, bytes), done),
-      release: () => {
+      release: (reserve = false) => {
         if (released) return;
         released = true;
         copy.users -= 1;
-        if (copy.users === 0) this.#expire(copy);
+        if (copy.users === 0) this.#expire(copy, reserve);
       },
     };
   }
 
-  /** Schedules the end of an unused copy's refresher, and then that of the copy. */
-  #expire(copy: Copy): void {
-    const { refresher, database } = copy;
-    const keepMs = typeof database === "number" ? 0 : this.#options.keepMs;
-    const expired = () => {
-      if (refresher === null) return void this.#drop(copy);
-      void refresher.kill("its copy is idle");
-      copy.refresher = null;
-      this.#expire(copy);
-    };
-    copy.expiry = setTimeout(expired, refresher === null ? keepMs : REFRESHER_KEEP_MS).unref();
+  /** Schedules the removal of an unused copy, after a reservation if it has one. */
+  #expire(copy: Copy, isReserved: boolean): void {
+    copy.isReserved = isReserved;
+    if (isReserved) {
+      copy.expiry = setTimeout(() => this.#expire(copy, false), RESERVATION_MS).unref();
+      return;
+    }
+    void copy.refresher?.kill("its work is done");
+    copy.refresher = null;
+    const keepMs = typeof copy.database === "number" ? 0 : this.#options.keepMs;
+    copy.expiry = setTimeout(() => void this.#drop(copy), keepMs).unref();
   }
 
   async #make(wanted: Omit<CopyRequest, "path">): Promise<Copy> {
     const { database, to: path } = wanted;
     const { directory, logger } = this.#options;
-    await this.#dropUnused();
+    for (const copy of [...this.#copies]) if (!copy.isReserved) await this.#drop(copy);
+    if (this.#copies.size >= COPIES_MAX) await this.#dropUnused();
     if (this.#copies.size >= COPIES_MAX) throw new Error("too many snapshots are being fetched");
     await directory.create();
     const startedAtMs = performance.now();
@@ -282,6 +285,7 @@ export class ProcessSnapshotFiles
         apart: listApart(path),
         users: 0,
         isStale: false,
+        isReserved: false,
         refresher: null,
         expiry: null,
       };

@@ -10,7 +10,7 @@ import type { ChildEvents } from "../../../../src/engine/supervisor/children/chi
 import type { ChildSupply } from "../../../../src/engine/supervisor/children/child-supply.ts";
 import { ProcessSnapshotFiles } from "../../../../src/engine/supervisor/snapshots/snapshot-files.ts";
 import { runJob } from "../../../../src/engine/worker/file-jobs.ts";
-import type { CopyCheck, OutgoingSnapshot } from "../../../../src/ports/snapshot.ts";
+import type { CopyCheck, OutgoingSnapshot, RefreshedCopy } from "../../../../src/ports/snapshot.ts";
 import { completed } from "../../../../src/std/completed.ts";
 import { withResolvers } from "../../../../src/std/with-resolvers.ts";
 import { silent } from "../../../node/fakes.ts";
@@ -92,4 +92,19 @@ test.for([
   await expect.poll(() => made.length + used.failures).toBe(1);
   pack.resolve();
   await expect.poll(() => made).toEqual(expected);
+});
+
+test("a reserved copy outlasts other copies, and its worker ends with the reservation", async () => {
+  const { files } = filesOf(leaderWith("main", "moving").path);
+  const offer = (name: string) =>
+    completed<OutgoingSnapshot>((done) => files.offerOne(0, name, done));
+  const refresh = ({ manifest }: OutgoingSnapshot) =>
+    completed<RefreshedCopy>((done) => files.refresh(manifest.id, "moving", done));
+  const first = await offer("moving");
+  await expect(refresh(first)).rejects.toThrow("in use");
+  first.release(true);
+  (await offer("main")).release();
+  (await refresh(first)).release();
+  await expect.poll(() => files.copying, { timeout: 5_000 }).toBeNull();
+  await expect(refresh(first)).rejects.toThrow("gone");
 });
