@@ -164,7 +164,7 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
       if (isInstalled)
         throw refused(
           `${path} is missing, so the application could install itself again over the data in the database ${name}: ` +
-            `run touch ${path}, and start it again`,
+            `run echo balsa:${name} > ${path}, and start it again`,
         );
       if (!mayCreate) throw new SqlError("SQLITE_CANTOPEN", "unable to open database file");
       break;
@@ -206,7 +206,7 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
 function bothHaveData(path: string, name: string): string {
   return (
     `both ${path} and the database ${name} have data, so a process may have written without the preload: ` +
-    `if the database has all that you need, move the file and any -wal or -journal file away, and run touch ${path}`
+    `if the database has all that you need, move the file and any -wal or -journal file away, and run echo balsa:${name} > ${path}`
   );
 }
 

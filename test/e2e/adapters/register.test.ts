@@ -338,7 +338,10 @@ test("a file with double-quoted strings moves to the cluster, and is not install
   writeFileSync(join(cwd, "app.db"), "");
   await run(source);
   rmSync(join(cwd, "app.db"));
-  expect(await run(source)).toMatchObject({ ok: false, log: expect.stringContaining("run touch") });
+  expect(await run(source)).toMatchObject({
+    ok: false,
+    log: expect.stringContaining("run echo balsa:"),
+  });
   expect(await stored()).toEqual(["ab"]);
 });
 

@@ -122,10 +122,14 @@ test.for([
       }
     }
     await add(balsa, "Faro");
-    await balsa.runMigrations();
     const own = { migrations: [Shout1700000000000], migrationsRun: true };
     const started = [1, 2, 3].map(() => new BalsaDataSource(cluster.url + query, own).initialize());
-    for (const instance of await Promise.all(started)) await instance.destroy();
+    for (const instance of await Promise.all(started)) {
+      await expect(instance.query("INSERT INTO street VALUES (1, 99)")).rejects.toThrow(
+        "FOREIGN KEY",
+      );
+      await instance.destroy();
+    }
     expect(await names(balsa)).toEqual([{ name: "Faro!" }]);
     expect(await balsa.query("SELECT name FROM migrations")).toHaveLength(1);
   },

@@ -101,6 +101,12 @@ export class BalsaDataSource extends DataSource {
     try {
       return await super.runMigrations(options);
     } catch (error) {
+      // TypeORM leaves foreign keys off after a failure.
+      const runner = this.createQueryRunner();
+      await runner
+        .afterMigration()
+        .catch(() => Promise.reject(error))
+        .finally(() => runner.release());
       // In the other modes, the failed attempt may have had an effect.
       if (mode !== "all") throw error;
       const pending = await new MigrationExecutor(this).getPendingMigrations().catch(() => null);
@@ -268,6 +274,19 @@ class Runner extends BetterSqlite3QueryRunner {
     this.transactionDepth = 0;
   }
 
+  /** Another instance may create TypeORM's own tables after this one has found them missing. */
+  override async createTable(...args: Parameters<QueryRunner["createTable"]>): Promise<void> {
+    const [{ name }] = args;
+    const isOwn = name === this.#historyTable || name === this.dataSource.metadataTableName;
+    await super.createTable(...args).catch(async (error: unknown) => {
+      if (!isOwn || !(await this.hasTable(name))) throw error;
+    });
+  }
+
+  get #historyTable(): string {
+    return this.dataSource.options.migrationsTableName ?? "migrations";
+  }
+
   override async beforeMigration(): Promise<void> {
     await this.#execute("PRAGMA foreign_keys = OFF");
   }
@@ -321,7 +340,7 @@ class Runner extends BetterSqlite3QueryRunner {
    * the migration back. TypeORM reads its history only before it begins the transaction.
    */
   async #refuseRepeatedMigration(sql: string, parameters: readonly unknown[]): Promise<void> {
-    const table = quoteName(this.dataSource.options.migrationsTableName ?? "migrations");
+    const table = quoteName(this.#historyTable);
     if (!sql.startsWith(`INSERT INTO ${table}${HISTORY_COLUMNS}`)) return;
     const name = String(parameters.at(-1));
     const { records } = await this.#execute(`SELECT 1 FROM ${table} WHERE name = ?`, [name]);

@@ -7,11 +7,8 @@ import { jobs, orm } from "../../../lib/db";
 import { note } from "../../../lib/schema";
 
 /** Next.js shuts down only when all responses have ended. */
-const streams = new Set<() => void>();
-for (const signal of ["SIGTERM", "SIGINT"])
-  process.once(signal, () => {
-    for (const end of streams) end();
-  });
+const shutdown = new AbortController();
+for (const signal of ["SIGTERM", "SIGINT"]) process.once(signal, () => shutdown.abort());
 
 export async function POST(request: Request) {
   const session = await auth.api.getSession({ headers: request.headers });
@@ -32,8 +29,9 @@ export async function GET(request: Request) {
   if (session === null) return new Response(null, { status: 401 });
   const live = watch(orm.select().from(note).where(eq(note.userId, session.user.id)));
   const end = () => void live.return?.();
-  streams.add(end);
-  request.signal.addEventListener("abort", () => streams.delete(end));
+  const over = AbortSignal.any([request.signal, shutdown.signal]);
+  if (over.aborted) end();
+  else over.addEventListener("abort", end, { once: true });
   const events = new ReadableStream({
     async pull(stream) {
       const { done, value } = await live.next();
@@ -46,6 +44,7 @@ export async function GET(request: Request) {
   const headers = {
     "content-type": "text/event-stream",
     "cache-control": "no-cache, no-transform",
+    connection: "close",
   };
   return new Response(events, { headers });
 }
