@@ -32,6 +32,8 @@ export async function GET(request: Request) {
   const over = AbortSignal.any([request.signal, shutdown.signal]);
   if (over.aborted) end();
   else over.addEventListener("abort", end, { once: true });
+  // This module misses a signal that arrives before it is loaded. The browser reconnects.
+  setTimeout(end, 60_000).unref();
   const events = new ReadableStream({
     async pull(stream) {
       const { done, value } = await live.next();
