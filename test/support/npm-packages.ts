@@ -42,6 +42,13 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
   await promisify(execFile)("npm", ["install", "--prefix", dir, ...FAST, ...names]);
 }
 
+interface InstallOptions {
+  /** Replaces the versions of indirect dependencies, as in package.json. */
+  readonly overrides?: Readonly<Record<string, string>>;
+  /** Further steps of the installation, whose result is cached with the packages. */
+  afterInstall?(dir: string): Promise<void>;
+}
+
 /**
  * Installs packages into build/packages/NAME, unless another process already has. Install scripts
  * are disabled, so nothing is downloaded from elsewhere. Anything missing, such as an optional
@@ -51,8 +58,12 @@ export async function installPackages(dir: string, names: readonly string[]): Pr
  *   `sqlite3` is compiled.
  * @returns the directory
  */
-export function cachedPackages(name: string, names: readonly string[]): Promise<string> {
-  return inCache(name, (dir) => installOnce(dir, names));
+export function cachedPackages(
+  name: string,
+  names: readonly string[],
+  options: InstallOptions = {},
+): Promise<string> {
+  return inCache(name, (dir) => installOnce(dir, names, options));
 }
 
 /** Lets one test file at a time update build/packages/NAME, and returns that directory. */
@@ -79,10 +90,17 @@ async function lockFile(path: string): Promise<Sqlite.Database> {
   }
 }
 
-async function installOnce(dir: string, names: readonly string[]): Promise<void> {
+async function installOnce(
+  dir: string,
+  names: readonly string[],
+  { overrides, afterInstall }: InstallOptions,
+): Promise<void> {
   const stamp = join(dir, "installed.txt");
   if (existsSync(stamp) && readFileSync(stamp, "utf8") === names.join("\n")) return;
-  writeFileSync(join(dir, "package.json"), '{ "private": true, "type": "module" }');
+  writeFileSync(
+    join(dir, "package.json"),
+    JSON.stringify({ private: true, type: "module", overrides }),
+  );
   await installPackages(dir, ["--ignore-scripts", ...names]);
   const has = (wanted: string) => names.some((each) => each.startsWith(`${wanted}@`));
   // A version that is installed as another package's dependency has no binary.
@@ -93,19 +111,24 @@ async function installOnce(dir: string, names: readonly string[]): Promise<void>
   for (const parent of unbuilt) {
     rmSync(join(dir, "node_modules", parent, "better-sqlite3"), { recursive: true, force: true });
   }
-  if (has("sqlite3")) await compileSqlite3(join(dir, "node_modules/sqlite3"));
+  if (has("sqlite3")) await compileAddon(join(dir, "node_modules/sqlite3"), "rebuild");
+  await afterInstall?.(dir);
   writeFileSync(stamp, names.join("\n"));
 }
 
 /**
- * Compiles without optimization, which takes under a minute instead of several. Uses this Node's
- * headers if available.
+ * Runs a package's build script without optimization, which takes under a minute instead of
+ * several. Uses the headers of the given Node binary if available.
  */
-async function compileSqlite3(cwd: string): Promise<void> {
-  const prefix = join(process.execPath, "../..");
+export async function compileAddon(
+  cwd: string,
+  script: string,
+  node = process.execPath,
+): Promise<void> {
+  const prefix = join(node, "../..");
   const headers = existsSync(join(prefix, "include/node")) ? { npm_config_nodedir: prefix } : {};
   const env = { ...process.env, ...headers, CFLAGS: "-O0", CXXFLAGS: "-O0", JOBS: "2" };
-  await promisify(execFile)("npm", ["run", "rebuild"], { cwd, env, maxBuffer: 2 ** 26 });
+  await promisify(execFile)("npm", ["run", script], { cwd, env, maxBuffer: 2 ** 26 });
 }
 
 /**

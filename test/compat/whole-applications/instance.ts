@@ -16,7 +16,8 @@ export const ADMIN = { email: "admin@example.com", password: "Balsa-compat-1" };
 
 export interface WholeApplication {
   readonly name: string;
-  readonly packages: readonly string[];
+  /** Its packages, or a function that installs it for a Node binary and returns the directory. */
+  readonly packages: readonly string[] | ((node: string) => Promise<string>);
   /** Where its version of `sqlite3` expects the compiled addon, relative to node_modules. */
   readonly addon?: string;
   /** The database file, relative to the instance's folder. */
@@ -60,7 +61,7 @@ export interface InstanceOptions {
 export class Instance {
   readonly options: InstanceOptions;
   readonly url: string;
-  readonly headers: Record<string, string> = { "content-type": "application/json" };
+  readonly headers: Record<string, string> = {};
   #child: ChildProcess | undefined;
   #exited: Promise<unknown> | undefined;
 
@@ -80,13 +81,13 @@ export class Instance {
     writeFileSync(path, typeof content === "string" ? content : JSON.stringify(content));
   }
 
-  /** @param command a script in node_modules, and its arguments */
+  /** @param command a script in node_modules, or ./SCRIPT in the folder, and its arguments */
   spawn(command: string, variables: NodeJS.ProcessEnv): void {
     const { node, modules, dir, execArgv = [], env, onMessage } = this.options;
     const [script = "", ...args] = command.split(" ");
     const log = openSync(join(dir, "output.log"), "a");
     const PATH = `${dirname(node)}:${process.env["PATH"]}`;
-    const child = fork(join(modules, script), args, {
+    const child = fork(join(script.startsWith("./") ? dir : modules, script), args, {
       cwd: dir,
       execPath: node,
       execArgv,
@@ -124,14 +125,21 @@ export class Instance {
   /** Sends a request such as "GET /items" once, and keeps its cookie. @throws unless it succeeds */
   async request<T>(route: string, body?: object): Promise<T> {
     const [method = "", path] = route.split(" ");
+    const isForm = body instanceof FormData;
+    const type = isForm ? {} : { "content-type": "application/json" };
     // On a busy machine, the server may close an idle connection just as it is reused.
-    const headers = { ...this.headers, connection: "close" };
-    const response = await fetch(this.url + path, { method, headers, body: JSON.stringify(body) });
+    const headers = { ...this.headers, ...type, connection: "close" };
+    const response = await fetch(this.url + path, {
+      method,
+      headers,
+      body: isForm ? body : JSON.stringify(body),
+    });
     const text = await response.text();
     ok(response.ok, `${route} returned ${response.status}: ${text}`);
     const cookie = response.headers.get("set-cookie")?.split(";")[0];
     if (cookie !== undefined) this.headers["cookie"] = cookie;
-    return JSON.parse(text || "null");
+    const isJson = response.headers.get("content-type")?.includes("json");
+    return JSON.parse((isJson && text) || "null");
   }
 
   async stop(): Promise<void> {

@@ -17,6 +17,7 @@ import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
 import { storedRows } from "../../support/stored-rows.ts";
 import { type Tally, tallyComparisons } from "../tally.ts";
 import { DIRECTUS } from "./directus.ts";
+import { GHOST } from "./ghost.ts";
 import {
   type ApplicationApi,
   Instance,
@@ -24,6 +25,7 @@ import {
   type WholeApplication,
 } from "./instance.ts";
 import { N8N } from "./n8n.ts";
+import { NOCODB } from "./nocodb.ts";
 import { STRAPI } from "./strapi.ts";
 import { UPTIME_KUMA } from "./uptime-kuma.ts";
 
@@ -43,7 +45,10 @@ const UUID_OR_TIME = /[\da-f]{8}(-[\da-f]{4}){3}-[\da-f]{12}|\d{4}-\d\d-\d\d[T ]
 async function install({ name, packages, addon }: WholeApplication): Promise<InstanceOptions> {
   console.log(`--- installing ${name}; the first time takes a few minutes`);
   const node = join(await cachedPackages("node-24", [NODE_24.packages[0]]), NODE_24.bin, "node");
-  const dir = await cachedPackages(name.toLowerCase().replace(" ", "-"), packages);
+  const dir =
+    typeof packages === "function"
+      ? await packages(node)
+      : await cachedPackages(name.toLowerCase().replace(" ", "-"), packages);
   const modules = join(dir, "node_modules");
   // The addon uses Node-API, so one binary serves all controls.
   if (addon !== undefined)
@@ -196,12 +201,15 @@ async function compare(application: WholeApplication): Promise<void> {
   try {
     if (application.isInGuide) await moveFile(application, control, cluster);
     await runWithFailovers(application, control, cluster);
-    deepStrictEqual(await contentOf(cluster.connect({ database: "app" }), application), expected);
+    const actual = await contentOf(cluster.connect({ database: "app" }), application);
+    writeFileSync(join(control.dir, "rows.txt"), expected.join("\n"));
+    writeFileSync(join(control.dir, "../cluster/rows.txt"), actual.join("\n"));
+    deepStrictEqual(actual, expected);
   } finally {
     await cluster.stop();
   }
 }
 
 export function runWholeApplications(only: string): Promise<Tally> {
-  return tallyComparisons([N8N, UPTIME_KUMA, DIRECTUS, STRAPI], only, compare);
+  return tallyComparisons([N8N, UPTIME_KUMA, DIRECTUS, STRAPI, GHOST, NOCODB], only, compare);
 }
