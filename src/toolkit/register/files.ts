@@ -206,7 +206,8 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
 function bothHaveData(path: string, name: string): string {
   return (
     `both ${path} and the database ${name} have data, so a process may have written without the preload: ` +
-    `if the database has all that you need, move the file and any -wal or -journal file away, and run echo balsa:${name} > ${path}`
+    `if the database has all that you need, move the file and any -wal or -journal file away, ` +
+    `and run echo balsa:${name} > ${path}`
   );
 }
 
