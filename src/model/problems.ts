@@ -51,6 +51,7 @@ export const PROBLEMS = {
 
   // Continuous backup.
   ARCHIVE_NOT_ON_ALL_NODES: { severity: "warning", title: "Only some nodes have an archive" },
+  ARCHIVE_STARTING: { severity: "warning", title: "The first backup is not complete" },
   ARCHIVE_FAILING: { severity: "critical", title: "The archive cannot be written" },
   ARCHIVE_BEHIND: { severity: "critical", title: "The archive is behind" },
   ARCHIVE_COPY_FAILING: {

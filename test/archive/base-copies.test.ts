@@ -116,6 +116,19 @@ test("a copy whose only database is damaged is not published, and is reported un
   expect(node.problems).toBe("");
 });
 
+test("a slow first copy is only a warning, until it has taken six hours", async () => {
+  cluster = await ArchivingCluster.open(3, () => new MemoryStore());
+  cluster.write("CREATE TABLE t (a)");
+  const waiting = cluster.node(3);
+  waiting.databaseBytes = 50e9;
+  await cluster.pass(400_000, [waiting]);
+  expect(waiting.problems).toMatch(/^ARCHIVE_STARTING .*$/);
+  cluster.nowMs += 6 * 3_600_000;
+  expect(waiting.problems).toMatch(/^ARCHIVE_BEHIND .*$/);
+  await cluster.pass(5_000);
+  expect(waiting.problems).toBe("");
+});
+
 test("a node leaves another node more time for the first copy of a large database", async () => {
   cluster = await ArchivingCluster.open(3, () => new MemoryStore());
   cluster.write("CREATE TABLE t (a)");

@@ -182,6 +182,15 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#only-some-nodes-have-an-archive"
 
+      - alert: BalsaArchiveStarting
+        expr: "balsa_problem{code=\"ARCHIVE_STARTING\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "The first backup is not complete (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#the-first-backup-is-not-complete"
+
       - alert: BalsaArchiveFailing
         expr: "balsa_problem{code=\"ARCHIVE_FAILING\"} > 0"
         for: 5s

@@ -9,6 +9,8 @@ import { foreignHistoryText } from "./situation.ts";
 const HOUR_MS = 3_600_000;
 /** ARCHIVE_BEHIND is reported once the lag exceeds the upload interval by this much. */
 const BEHIND_MS = 300_000;
+/** Until then, a wait for the first base copy is expected. */
+const FIRST_COPY_MS_MAX = 6 * HOUR_MS;
 const COPY_AGE_MS_MAX = 48 * HOUR_MS;
 
 const FORK_FIX =
@@ -75,7 +77,9 @@ export function archiveProblems(
       situation.kind === "needsCopy"
         ? "wait for the base copy, which takes minutes for each GB; balsa status shows its progress"
         : "fix any other archive problems; if there are none, the store is hanging or too slow";
-    found.push(problem("ARCHIVE_BEHIND", message, fix));
+    const isNew = base === null && situation.kind === "needsCopy" && situation.loss === null;
+    const code = isNew && lagMs < FIRST_COPY_MS_MAX ? "ARCHIVE_STARTING" : "ARCHIVE_BEHIND";
+    found.push(problem(code, message, fix));
   }
   return found;
 }

@@ -34,6 +34,8 @@ interface Refreshed extends EntryId {
   /** The new size of the copy. */
   readonly bytes: number;
   readonly changes: ChangedPages;
+  /** The path of the source's WAL. */
+  readonly wal: string;
 }
 
 /** The pinned source of each copy, by the copy's path. */
@@ -60,7 +62,7 @@ export function refreshCopy({ path, database, copy }: RefreshRequest): Refreshed
     pins.delete(copy);
     pinned.close();
   }
-  return { index, term, bytes, changes };
+  return { index, term, bytes, changes, wal: `${source}-wal` };
 }
 
 /** Makes the file at `path` equal to the snapshot. A page beyond its end counts as changed. */

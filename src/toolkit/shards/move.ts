@@ -6,7 +6,6 @@
  */
 
 import { randomBytes } from "node:crypto";
-import type { ExportFacts } from "../../client/admin/database-export.ts";
 import {
   awaitSlowArchive,
   type ClusterRead,
@@ -19,6 +18,7 @@ import { CATALOG } from "../../model/databases.ts";
 import { copyName, type MoveRecord } from "../../model/moves.ts";
 import { performance } from "../../std/timers.ts";
 import { activation, limitsChange, moveChange, ticketOf } from "../../wire/catalog-codec.ts";
+import { copyAhead } from "./copy-ahead.ts";
 import { byName, type Directory } from "./directory.ts";
 import { hasCode, refusal, routeBetween, type Shard } from "./shard.ts";
 
@@ -77,11 +77,6 @@ const RENEWAL_MS = 500;
 
 /** A smaller database is not copied in advance, because that would hardly shorten its pause. */
 const COPY_AHEAD_BYTES_MIN = 1024 * 1024;
-/** Writes are paused once a round of changes has taken less than this. */
-const SHORT_ROUND_MS = 500;
-const ROUNDS_MAX = 12;
-/** A node that has lost its copy sends the whole file again. */
-const WHOLE_FILES_MAX = 3;
 
 /** @throws BalsaError DATABASE_MOVED if the source does not own the database */
 export async function moveDatabase(
@@ -147,20 +142,6 @@ export async function moveDatabase(
     if (state !== "left") throw error;
   }
   await finishMove(task, { ticket, secret });
-}
-
-/** Copies the file, and then its changes in rounds, until these are short or no longer shrink. */
-async function copyAhead(copy: () => Promise<ExportFacts>): Promise<void> {
-  let wholeFiles = 0;
-  let previousMs = Number.POSITIVE_INFINITY;
-  for (let round = 0; round < ROUNDS_MAX; round += 1) {
-    const startMs = performance.now();
-    const isWhole = (await copy()).changedBytes === undefined;
-    const tookMs = performance.now() - startMs;
-    if (isWhole && ++wholeFiles === WHOLE_FILES_MAX) return;
-    if (!isWhole && (tookMs < SHORT_ROUND_MS || tookMs > previousMs)) return;
-    previousMs = isWhole ? Number.POSITIVE_INFINITY : tookMs;
-  }
 }
 
 /**

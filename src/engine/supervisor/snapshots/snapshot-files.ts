@@ -61,6 +61,9 @@ const JOB_MS = 3_600_000;
 const JOB_BYTES_PER_MS = 1_000;
 /** How long a copy awaits its next refresh. Its refresher's pin makes the database's WAL grow. */
 const RESERVATION_MS = 15_000;
+/** An idle refresher is stopped once the WAL has grown by this much. */
+const WAL_GROWTH_BYTES_MAX = 256 * 1024 * 1024;
+const WAL_CHECK_MS = 250;
 /** A fetched file is synced in steps, because one large sync would delay those of the log. */
 const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 /**
@@ -68,6 +71,12 @@ const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
  * pages.
  */
 const SEED_BYTES_MIN = 1024 * 1024;
+
+interface Refresher {
+  readonly worker: ProcessFileWorker;
+  walBytesMax?: number;
+  walCheck?: NodeJS.Timeout;
+}
 
 interface Copy {
   /** The database in the copy, or null for a pack of all databases. */
@@ -85,7 +94,7 @@ interface Copy {
   /** Whether its last user is about to refresh it. */
   isReserved: boolean;
   /** The worker that refreshes the copy. It keeps the database pinned between its jobs. */
-  refresher: ProcessFileWorker | null;
+  refresher: Refresher | null;
   expiry: NodeJS.Timeout | null;
 }
 
@@ -178,9 +187,22 @@ export class ProcessSnapshotFiles
     const { directory, logger } = this.#options;
     const offer = this.#use(copy);
     try {
-      copy.refresher ??= this.#startWorker();
+      copy.refresher ??= { worker: this.#startWorker() };
+      const { refresher } = copy;
+      clearInterval(refresher.walCheck);
       const request = { path: directory.database, database, copy: copy.path };
-      const { changes, ...state } = await copy.refresher.run("refreshCopy", request);
+      const { changes, wal, ...state } = await refresher.worker.run("refreshCopy", request);
+      refresher.walBytesMax ??= fileSize(wal) + WAL_GROWTH_BYTES_MAX;
+      const { walBytesMax } = refresher;
+      const check = () => {
+        try {
+          if (fileSize(wal) <= walBytesMax) return;
+        } catch {
+          // A WAL of unknown size is not kept pinned either.
+        }
+        void stopRefresher(copy);
+      };
+      refresher.walCheck = setInterval(check, WAL_CHECK_MS).unref();
       return { ...offer, manifest: { ...copy.manifest, ...state }, changes };
     } catch (error) {
       logger.warn({ database, error: (error as Error).message }, "cannot refresh a copy");
@@ -259,8 +281,7 @@ export class ProcessSnapshotFiles
       copy.expiry = setTimeout(() => this.#expire(copy, false), RESERVATION_MS).unref();
       return;
     }
-    void copy.refresher?.kill("its work is done");
-    copy.refresher = null;
+    void stopRefresher(copy);
     const keepMs = typeof copy.database === "number" ? 0 : this.#options.keepMs;
     copy.expiry = setTimeout(() => void this.#drop(copy), keepMs).unref();
   }
@@ -308,7 +329,7 @@ export class ProcessSnapshotFiles
   async #drop(copy: Copy): Promise<void> {
     if (copy.users > 0 || !this.#copies.delete(copy)) return;
     if (copy.expiry !== null) clearTimeout(copy.expiry);
-    await copy.refresher?.kill("its copy is no longer needed");
+    await stopRefresher(copy);
     await copy.file.close();
     await removeFiles(copy.path, apartDirectory(copy.path));
   }
@@ -597,6 +618,14 @@ class IncomingFile implements IncomingSnapshot {
     this.#parts.ended();
     await this.#file.close();
   }
+}
+
+/** Unpins the database. A later refresh compares the whole file again. */
+async function stopRefresher(copy: Copy): Promise<void> {
+  const { refresher } = copy;
+  copy.refresher = null;
+  clearInterval(refresher?.walCheck);
+  await refresher?.worker.kill("its work is done");
 }
 
 function jobMsMax(bytes: number): number {

@@ -93,7 +93,7 @@ export class BalsaDataSource extends DataSource {
     manager.transaction = (...args: unknown[]) => AsyncResource.bind(transaction)(...args);
   }
 
-  /** Also succeeds if another instance has applied the migrations meanwhile. @internal */
+  /** Runs the pending migrations, unless another instance applies them first. @internal */
   override async runMigrations(
     options?: Parameters<DataSource["runMigrations"]>[0],
   ): Promise<Migration[]> {

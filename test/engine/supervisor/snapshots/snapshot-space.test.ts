@@ -1,6 +1,6 @@
 /** Tests that a node needs space for only one copy of its databases, however large they are. */
 
-import { readdirSync, statSync, writeFileSync } from "node:fs";
+import { readdirSync, statSync, truncateSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { deserialize, serialize } from "node:v8";
 import { expect, onTestFinished, test } from "vitest";
@@ -15,7 +15,13 @@ import { completed } from "../../../../src/std/completed.ts";
 import { withResolvers } from "../../../../src/std/with-resolvers.ts";
 import { silent } from "../../../node/fakes.ts";
 import { freshPath } from "../../support/engine-harness.ts";
-import { contentsOf, install, leaderWith, on } from "../../support/named-harness.ts";
+import {
+  contentsOf,
+  install,
+  leaderWith,
+  on,
+  filesOf as pathsOf,
+} from "../../support/named-harness.ts";
 
 /** More than a pack copies at a time. */
 const LARGE_BYTES = 18e6;
@@ -24,7 +30,7 @@ const LARGE_BYTES = 18e6;
 function filesOf(mainPath: string, databaseBytes = 0, beforePack = async () => {}) {
   const directory = new SnapshotDirectory(dirname(mainPath));
   Object.defineProperty(directory, "database", { value: mainPath });
-  const used = { peakBytes: 0, failures: 0 };
+  const used = { peakBytes: 0, failures: 0, kills: 0 };
   const measure = () => {
     const names = readdirSync(directory.path, { recursive: true, encoding: "utf8" });
     const blocks = names.reduce(
@@ -46,7 +52,10 @@ function filesOf(mainPath: string, databaseBytes = 0, beforePack = async () => {
         used.failures += 1;
       }
     },
-    kill: events.exited,
+    kill: (...args: Parameters<ChildEvents["exited"]>) => {
+      used.kills += 1;
+      events.exited(...args);
+    },
   });
   const supply = { run } as unknown as ChildSupply;
   const options = { directory, supply, logger: silent, keepMs: 60_000 };
@@ -107,4 +116,18 @@ test("a reserved copy outlasts other copies, and its worker ends with the reserv
   (await refresh(first)).release();
   await expect.poll(() => files.copying, { timeout: 5_000 }).toBeNull();
   await expect(refresh(first)).rejects.toThrow("gone");
+});
+
+test("a copy that is being sent stops pinning a growing WAL, and can still be refreshed", async () => {
+  const { path } = leaderWith("main", "moving");
+  const { files, used } = filesOf(path);
+  const refresh = ({ manifest, release }: OutgoingSnapshot) => {
+    release(true);
+    return completed<RefreshedCopy>((done) => files.refresh(manifest.id, "moving", done));
+  };
+  const copy = await refresh(await completed((done) => files.offerOne(0, "moving", done)));
+  const { kills } = used;
+  truncateSync(`${pathsOf(path).get("moving")}-wal`, 300e6);
+  await expect.poll(() => used.kills).toBe(kills + 1);
+  expect((await refresh(copy)).changes.pages).toHaveLength(0);
 });
