@@ -25,6 +25,13 @@ export type Blocked = Extract<ExecuteOutcome, { kind: "blocked" }>;
 const [QUEUE, TABLE, ROW] = [0, 1, 2] as const;
 type Reason = typeof QUEUE | typeof TABLE | typeof ROW;
 
+/**
+ * A transaction that already holds locks queues for a row as if it had come this many tickets
+ * earlier, because others may be waiting for it. The bound prevents starvation, and the half
+ * prevents ties. See Tian et al., "Contention-Aware Lock Scheduling for Transactional Databases".
+ */
+const HEAD_START = 256.5;
+
 /** A transaction that locks rows, or any other request that has had to wait. */
 class Owner {
   readonly id: number;
@@ -65,6 +72,10 @@ class Locks {
   conflicts(id: number, key: string, mode: LockMode): Owner[] {
     const shared = mode === "shared" ? undefined : this.#shared.get(key);
     return [...(shared ?? []), ...(this.#exclusive.get(key) ?? [])].filter((one) => one.id !== id);
+  }
+
+  hasAny(owner: Owner): boolean {
+    return this.#keys.has(owner);
   }
 
   isUsed(key: string): boolean {
@@ -158,6 +169,8 @@ export class LockTable {
   #wait(owner: Owner, needs: LockNeeds, queues: boolean): Blocked | "deadlock" | null {
     const behind = waitersOf(owner, QUEUE);
     const edges = new Map<Owner, Reason>();
+    const isUrgent = this.#held.hasAny(owner) && ![...needs.values()].includes("whole");
+    const ticket = Math.min(owner.ticket, this.#tickets + 1 + (isUrgent ? 0 : HEAD_START));
     let ahead: Owner | null = null;
     for (const [key, mode] of needs) {
       for (const holder of this.#held.conflicts(owner.id, key, mode))
@@ -165,11 +178,7 @@ export class LockTable {
         else if (!edges.has(holder) && !(behind.has(holder) && overtakes(owner, holder)))
           edges.set(holder, TABLE);
       for (const other of queues ? this.#claimed.conflicts(owner.id, key, mode) : [])
-        if (
-          other.ticket < owner.ticket &&
-          other.ticket > (ahead?.ticket ?? 0) &&
-          !behind.has(other)
-        )
+        if (other.ticket < ticket && other.ticket > (ahead?.ticket ?? 0) && !behind.has(other))
           ahead = other;
     }
     if (ahead !== null && !edges.has(ahead)) edges.set(ahead, QUEUE);
@@ -184,7 +193,8 @@ export class LockTable {
       owner.waitsFor.set(other, reason);
       other.awaitedBy.add(owner);
     }
-    owner.ticket = Math.min(owner.ticket, ++this.#tickets);
+    owner.ticket = ticket;
+    this.#tickets += 1;
     for (const [key, mode] of needs) this.#claimed.add(owner, key, mode);
     return { kind: "blocked", by: by.id, wake };
   }
