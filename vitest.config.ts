@@ -2,7 +2,7 @@
 
 import { defineConfig, type TestUserConfig } from "vitest/config";
 import { BaseSequencer, type TestSpecification } from "vitest/node";
-import { ALLOWED_SKIPS } from "./test/support/allowed-skips.ts";
+import { TAGS } from "./test/support/allowed-skips.ts";
 import { FAILED_SOAKS } from "./test/support/failed-seeds.ts";
 
 function project(name: string, include: string[], more: TestUserConfig = {}) {
@@ -18,12 +18,6 @@ const IS_SOAK = process.env["BALSA_SOAK"] === "1";
 
 /** Random tests have ten times as many cases in the soak. */
 const SOAK_TIMEOUT_MS = 600_000;
-
-/** Files whose short run is a unit test, and slow tests of the checkers, benchmarks and demos. */
-const SOAK_ONLY = [
-  "test/soak/{simulator,injected-faults,determinism/determinism,porcupine/porcupine}.test.ts",
-  "test/e2e/{service-benchmark,jobs/programs}.test.ts",
-];
 
 /**
  * Unit tests that get a process each, because they mock modules or leave sockets or timers behind.
@@ -48,6 +42,8 @@ const SLOW_UNIT = [
   "test/log/{crash,power-cut,volume}.test.ts",
   "test/engine/writer/{files,state-machine}/*.test.ts",
   "test/engine/writer/{execution/transactions,request/database-limits}.test.ts",
+  "test/engine/writer/determinism/{generated-sql,same-everywhere}.test.ts",
+  "test/engine/shared/{content/content-digest,data-dir/snapshot-directory}.test.ts",
   "test/support/*.test.ts",
 ];
 
@@ -108,7 +104,7 @@ export default defineConfig({
     outputFile: { junit: "build/junit.xml" },
     silent: "passed-only",
     allowOnly: false,
-    tags: ALLOWED_SKIPS,
+    tags: TAGS,
     pool: "forks",
     // Node loads the build itself, as it does for users.
     server: { deps: { external: [/\/dist\//] } },
@@ -140,20 +136,16 @@ export default defineConfig({
       project("unit isolated", ISOLATED_UNIT),
       project("smoke", ["test/smoke/**/*.test.ts"]),
       project("e2e", ["test/{e2e,soak}/**/*.test.ts"], {
-        exclude: [...ISOLATED_E2E, ...ALONE, ...SOAK_ONLY],
+        exclude: [...ISOLATED_E2E, ...ALONE],
         ...SHARED,
         ...TWO_AT_ONCE,
       }),
-      project("e2e isolated", ISOLATED_E2E, {
-        exclude: [...ALONE, ...SOAK_ONLY],
-        ...TWO_AT_ONCE,
-      }),
-      serial("e2e alone", ALONE, { exclude: SOAK_ONLY }),
+      project("e2e isolated", ISOLATED_E2E, { exclude: ALONE, ...TWO_AT_ONCE }),
+      serial("e2e alone", ALONE),
       ...FAILED_SOAKS.map(({ file, seed }) => {
         const env = { BALSA_SOAK: "1", BALSA_SEED: `${seed}` };
         return serial(`e2e ${file} ${seed}`, [file], { env, testTimeout: SOAK_TIMEOUT_MS });
       }),
-      serial("soak", SOAK_ONLY),
     ],
   },
 });

@@ -45,7 +45,7 @@ jobs:
       - run: sudo env "PATH=$PATH" CI=true .ci/run
 
   soak:
-    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch' || github.ref_type == 'tag'
     runs-on: ubuntu-latest
     timeout-minutes: 150
     steps:

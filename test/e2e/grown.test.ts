@@ -1,4 +1,8 @@
-/** Runs `make grown` at a small size, where its times say nothing. */
+/**
+ * Runs `make grown` at a small size, where its times say nothing.
+ *
+ * @module-tag soak
+ */
 
 import { expect, test } from "vitest";
 import { STEPS } from "../grown/steps.ts";

@@ -1,7 +1,8 @@
 /**
  * Runs `make bench METRIC=service` with very short turns. PostgreSQL takes part only if it is
  * installed.
- * Only `make soak` runs this file.
+ *
+ * @module-tag soak
  */
 
 import { expect, test } from "vitest";

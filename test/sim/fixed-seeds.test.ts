@@ -7,8 +7,8 @@ import { expect, test } from "vitest";
 import { fixedSeeds } from "../support/failed-seeds.ts";
 import { simulate } from "./run.ts";
 
-const RUN_BY_SIM_TEST = [8, 11, 28, 44];
-const seeds = fixedSeeds("simulator", 32).filter((seed) => !RUN_BY_SIM_TEST.includes(seed));
+const RUN_BY_SIM_TEST = [8];
+const seeds = fixedSeeds("simulator", 10).filter((seed) => !RUN_BY_SIM_TEST.includes(seed));
 
 test.each(seeds)("the simulator finds no violation with seed %i", (seed) => {
   expect(simulate({ seed }).error).toBe("");

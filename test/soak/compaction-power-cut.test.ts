@@ -5,7 +5,7 @@
 
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, it } from "vitest";
-import { cases, isSoak, seed } from "../support/cases.ts";
+import { cases, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { Load } from "../support/load.ts";
 import { untilDropped } from "../support/log-compaction.ts";
@@ -36,29 +36,29 @@ async function until(what: string, condition: () => boolean): Promise<void> {
 
 describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
   // databases-power-cut.test.ts does this on one node.
-  if (isSoak) {
-    it("no acknowledged write is lost when all nodes lose power after compacting their logs", async () => {
-      cluster = await start();
-      const load = new Load(cluster, { seed, paceMs: 5 });
-      // A busy node checkpoints rarely, and drops no entries until it does.
+  it("no acknowledged write is lost when all nodes lose power after compacting their logs", {
+    tags: ["soak"],
+  }, async () => {
+    cluster = await start();
+    const load = new Load(cluster, { seed, paceMs: 5 });
+    // A busy node checkpoints rarely, and drops no entries until it does.
+    await load.start();
+    await load.progress(400);
+    await load.stop();
+    for (const id of cluster.ids) await untilDropped(TAIL, () => cluster.logOf(id));
+    for (let round = 0; round < 3; round += 1) {
       await load.start();
       await load.progress(400);
+      await cluster.cutPower({ seed: seed + round, ...(round === 1 ? { keep: 0.5 } : {}) });
       await load.stop();
-      for (const id of cluster.ids) await untilDropped(TAIL, () => cluster.logOf(id));
-      for (let round = 0; round < 3; round += 1) {
-        await load.start();
-        await load.progress(400);
-        await cluster.cutPower({ seed: seed + round, ...(round === 1 ? { keep: 0.5 } : {}) });
-        await load.stop();
-        await cluster.restart(...cluster.ids);
-        await cluster.recovered();
-      }
-      await load.readAll();
-      load.expectLinearizable();
-      await cluster.caughtUp();
-      expect(new Set(await cluster.contents()).size).toBe(1);
-    });
-  }
+      await cluster.restart(...cluster.ids);
+      await cluster.recovered();
+    }
+    await load.readAll();
+    load.expectLinearizable();
+    await cluster.caughtUp();
+    expect(new Set(await cluster.contents()).size).toBe(1);
+  });
 
   const installed = "the database was replaced by a snapshot";
   const moments: readonly [string, string, RewindOptions][] = [

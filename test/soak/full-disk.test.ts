@@ -85,26 +85,26 @@ async function expectRecovered(pids: readonly (number | null)[], items: Items): 
 
 describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
   // In the next tests, nodes with full disks catch up too.
-  if (isSoak) {
-    it("a follower with a full disk does not delay writes, and catches up later", async () => {
-      const items = new Items(await start());
-      await items.write(20);
-      const pids = cluster.ids.map((id) => cluster.pidOf(id));
-      const [full] = (await cluster.followers()) as [number, number];
-      disk(full).fill();
-      // Write more than the follower's remaining log segments can hold.
-      await items.write(36, MIB);
-      await cluster.until("the node's disk did not fill", LIMIT_MS, async () => {
-        const log = cluster.logOf(full);
-        const isPausing = log.includes("the writer ran out of disk space");
-        return isPausing && log.includes("cannot create the next log segment") ? true : null;
-      });
-      await items.write(20);
-      expect(cluster.isRunning(full)).toBe(true);
-      disk(full).empty();
-      await expectRecovered(pids, items);
+  it("a follower with a full disk does not delay writes, and catches up later", {
+    tags: ["soak"],
+  }, async () => {
+    const items = new Items(await start());
+    await items.write(20);
+    const pids = cluster.ids.map((id) => cluster.pidOf(id));
+    const [full] = (await cluster.followers()) as [number, number];
+    disk(full).fill();
+    // Write more than the follower's remaining log segments can hold.
+    await items.write(36, MIB);
+    await cluster.until("the node's disk did not fill", LIMIT_MS, async () => {
+      const log = cluster.logOf(full);
+      const isPausing = log.includes("the writer ran out of disk space");
+      return isPausing && log.includes("cannot create the next log segment") ? true : null;
     });
-  }
+    await items.write(20);
+    expect(cluster.isRunning(full)).toBe(true);
+    disk(full).empty();
+    await expectRecovered(pids, items);
+  });
 
   it("killed nodes can restart on full disks and then drop a table", async () => {
     const db = await start(MIN_FREE_BYTES, NODES);
@@ -259,7 +259,9 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
     await expectRecovered(pids, new Items(db));
   });
 
-  it("deletions succeed even when another program repeatedly fills every disk completely", async () => {
+  it("deletions succeed even when another program repeatedly fills every disk completely", {
+    tags: ["soak"],
+  }, async () => {
     const db = (await start(DEFAULT_MIN_BYTES, NODES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     for (let round = 0; round < 15; round += 1) await insert(db, 2);

@@ -1,6 +1,8 @@
 /**
  * Checks the linearizability tests themselves: the clients' history must show each fault that is
- * injected into the nodes. Only `make soak` runs this file.
+ * injected into the nodes.
+ *
+ * @module-tag soak
  */
 
 import { afterEach, describe, expect, it } from "vitest";

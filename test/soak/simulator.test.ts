@@ -1,4 +1,8 @@
-/** Runs the simulator with fresh seeds. */
+/**
+ * Runs the simulator with fresh seeds.
+ *
+ * @module-tag soak
+ */
 
 import { test } from "vitest";
 import { cases, seed } from "../support/cases.ts";

@@ -44,6 +44,14 @@ export const ALLOWED_SKIPS = [
   needsProgram("micromamba", "to download an S3 server and actionlint"),
 ];
 
+/** Tests with this tag are not part of any run but `make soak`. */
+export const SOAK_ONLY = { name: "soak", skip: process.env["BALSA_SOAK"] !== "1" };
+
+/** Vitest merges the options of a test's tags, so a `skip: false` would cancel another's skip. */
+export const TAGS = [...ALLOWED_SKIPS, SOAK_ONLY].map((tag) =>
+  tag.skip ? tag : { name: tag.name },
+);
+
 function needsProgram(name: string, purpose: string, PATH = process.env["PATH"]) {
   const skip = spawnSync("sh", ["-c", `command -v ${name}`], { env: { PATH } }).status !== 0;
   return { name, description: `needs the program ${name} ${purpose}`, skip };

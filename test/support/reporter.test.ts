@@ -26,9 +26,9 @@ function run(...sources: string[]): { status: number | null; lines: string[] } {
   }
   writeFileSync(
     join(dir, "vitest.config.mts"),
-    `import { ALLOWED_SKIPS } from "${ROOT}/test/support/allowed-skips.ts";
+    `import { TAGS } from "${ROOT}/test/support/allowed-skips.ts";
     const setupFiles = ["${ROOT}/test/support/child-invariants.ts"];
-    export default { test: { tags: ALLOWED_SKIPS, setupFiles, reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
+    export default { test: { tags: TAGS, setupFiles, reporters: ["${ROOT}/test/support/reporter.ts"] } };`,
   );
   const argv = ["node_modules/vitest/vitest.mjs", "run"];
   const options = { cwd: dir, env: { PATH: dir }, encoding: "utf8" } as const;
@@ -48,6 +48,13 @@ test("a run passes when a test is skipped for an allowed reason, and prints the 
       "1 passed, 0 failed, 1 skipped",
     ],
   });
+});
+
+test("tests that are left to the soak are counted apart, even if they have another tag", () => {
+  const source = `test("a", () => {});
+    test("b", { tags: ["soak", "linux"] }, () => { throw new Error("ran"); });`;
+  const lines = ["left to make soak, or BALSA_SOAK=1: 1", "1 passed, 0 failed"];
+  expect(run(source)).toEqual({ status: 0, lines });
 });
 
 test("a run fails and names the tests if they are skipped for any other reason", () => {

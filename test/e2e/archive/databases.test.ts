@@ -254,7 +254,9 @@ test("a new node gets all databases", async () => {
   await cluster.remove(added.id);
 });
 
-test("balsa verify compares the named databases in all rounds, and reports one that differs", async () => {
+test("balsa verify compares the named databases in all rounds, and reports one that differs", {
+  tags: ["soak"],
+}, async () => {
   // One round covers 64 databases.
   const names = Array.from({ length: 64 }, (_, at) => `empty-${at}`);
   await Promise.all(names.map((name) => db.databases.create(name)));

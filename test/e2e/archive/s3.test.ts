@@ -18,7 +18,7 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { expectRandomRun } from "../../archive/random-run.ts";
 import { expectStore } from "../../archive/store-contract.ts";
 import { balsa, killAll } from "../../cli/command.ts";
-import { cases, isSoak, seed } from "../../support/cases.ts";
+import { cases, seed } from "../../support/cases.ts";
 import { S3_KEY, S3_SECRET, S3Server } from "../../support/s3-server.ts";
 
 const ENVIRONMENT = { AWS_ACCESS_KEY_ID: S3_KEY, AWS_SECRET_ACCESS_KEY: S3_SECRET };
@@ -50,15 +50,12 @@ async function createBucket(name: string): Promise<string> {
   return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
 }
 
-test("an S3 store writes, lists and removes objects", async () => {
+test("an S3 store writes, lists and removes objects", { tags: ["soak"] }, async () => {
   const url = await createBucket("objects");
   const store = openStore(url);
   await expectStore(store);
   // A page holds 1,000 objects. s3-requests.test.ts covers several pages with fewer.
-  const names = Array.from(
-    { length: isSoak ? 1_100 : 20 },
-    (_, at) => `many/${String(at).padStart(4, "0")}`,
-  );
+  const names = Array.from({ length: 1_100 }, (_, at) => `many/${String(at).padStart(4, "0")}`);
   for (let at = 0; at < names.length; at += 50) {
     await Promise.all(names.slice(at, at + 50).map((key) => store.put(key, Buffer.from("x"))));
   }

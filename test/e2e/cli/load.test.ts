@@ -96,7 +96,9 @@ test.each([3, 12_000])(
   },
 );
 
-test("with deferred foreign keys, balsa load inserts child rows after their parents", async () => {
+test("with deferred foreign keys, balsa load inserts child rows after their parents", {
+  tags: ["soak"],
+}, async () => {
   const dump = [
     "PRAGMA defer_foreign_keys=TRUE;",
     "BEGIN TRANSACTION;",

@@ -167,7 +167,10 @@ test("after Ctrl-C, .import reports the inserted rows and a command that imports
   await db.exec("DROP TABLE numbers");
 });
 
-test("every long-running command shows a progress bar", async () => {
+test("every long-running command shows a progress bar", {
+  tags: ["soak"],
+  timeout: 300_000,
+}, async () => {
   const script = join(home, "script.sql");
   writeFileSync(script, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1);\n");
   const exported = join(home, "exported.db");
@@ -187,7 +190,7 @@ test("every long-running command shows a progress bar", async () => {
     expect(await command.ended, command.screen).toBe(0);
     expect(command.screen, argv.join(" ")).toMatch(BAR);
   }
-}, 300_000);
+});
 
 test("a command reports that it is waiting when there is no leader", async () => {
   const command = balsa([

@@ -21,7 +21,6 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
-import { isSoak } from "../../support/cases.ts";
 import {
   cachedPackages,
   installPackages,
@@ -289,50 +288,49 @@ test("without a binary of Balsa's extension, a node compiles it, or says what to
 
 // In every run, deployment/image.test.ts installs the package with npm 12, and guides/ follows the
 // README.
-if (isSoak) {
-  test("on Node 24, npm 12 installs the package with its dependencies, and the README's example runs", {
-    timeout: 300_000,
-  }, async () => {
-    const tools = await cachedPackages("node-24", NODE_24.packages);
-    const node = join(tools, NODE_24.bin, "node");
-    const npm = join(tools, "node_modules", "npm", "bin", "npm-cli.js");
-    const app = join(directory, "app");
-    mkdirSync(app);
-    await run(node, [npm, "install", "--prefer-offline", "--no-audit", "--prefix", app, archive], {
-      cwd: app,
-    });
-
-    const main = join(app, "node_modules/balsa/dist/cli/main.js");
-    const port = await freePorts(1);
-    const argv = [
-      "cluster",
-      "--nodes",
-      "1",
-      "--no-console",
-      "--dir",
-      join(app, "data"),
-      "--port",
-      `${port}`,
-    ];
-    const cluster = new RunningCommand(argv, "ignore", { node, main });
-    await cluster.prints(/^-- node \d is the leader/m);
-
-    const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
-    const example = /```ts\n(\/\/ example.mjs.*?)```/s.exec(readme)?.[1] ?? "";
-    const here = example.replace(/balsa:\/\/[\d.:,]+/, `balsa://127.0.0.1:${port}`);
-    writeFileSync(join(app, "example.mjs"), here);
-    const { stdout, stderr } = await run(node, ["example.mjs"], { cwd: app });
-    expect(stderr).toBe("");
-    expect(stdout).toContain("Lisboa");
-
-    const sql = new RunningCommand(
-      ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port}`],
-      "ignore",
-      { node, main },
-    );
-    expect(await sql.ended).toEqual({ code: 0, signal: null });
-    expect(sql.out).toContain("Lisboa, Portugal");
-    cluster.child.kill("SIGTERM");
-    await cluster.ended;
+test("on Node 24, npm 12 installs the package with its dependencies, and the README's example runs", {
+  tags: ["soak"],
+  timeout: 300_000,
+}, async () => {
+  const tools = await cachedPackages("node-24", NODE_24.packages);
+  const node = join(tools, NODE_24.bin, "node");
+  const npm = join(tools, "node_modules", "npm", "bin", "npm-cli.js");
+  const app = join(directory, "app");
+  mkdirSync(app);
+  await run(node, [npm, "install", "--prefer-offline", "--no-audit", "--prefix", app, archive], {
+    cwd: app,
   });
-}
+
+  const main = join(app, "node_modules/balsa/dist/cli/main.js");
+  const port = await freePorts(1);
+  const argv = [
+    "cluster",
+    "--nodes",
+    "1",
+    "--no-console",
+    "--dir",
+    join(app, "data"),
+    "--port",
+    `${port}`,
+  ];
+  const cluster = new RunningCommand(argv, "ignore", { node, main });
+  await cluster.prints(/^-- node \d is the leader/m);
+
+  const readme = readFileSync(join(app, "node_modules/balsa/README.md"), "utf8");
+  const example = /```ts\n(\/\/ example.mjs.*?)```/s.exec(readme)?.[1] ?? "";
+  const here = example.replace(/balsa:\/\/[\d.:,]+/, `balsa://127.0.0.1:${port}`);
+  writeFileSync(join(app, "example.mjs"), here);
+  const { stdout, stderr } = await run(node, ["example.mjs"], { cwd: app });
+  expect(stderr).toBe("");
+  expect(stdout).toContain("Lisboa");
+
+  const sql = new RunningCommand(
+    ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port}`],
+    "ignore",
+    { node, main },
+  );
+  expect(await sql.ended).toEqual({ code: 0, signal: null });
+  expect(sql.out).toContain("Lisboa, Portugal");
+  cluster.child.kill("SIGTERM");
+  await cluster.ended;
+});

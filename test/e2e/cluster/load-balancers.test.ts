@@ -238,7 +238,10 @@ function testCommands(name: string): void {
 
 for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url)) {
   const { name } = block;
-  describe(name, { tags: [name.startsWith("nginx") ? "nginx" : "haproxy"] }, () => {
+  const program = name.startsWith("nginx") ? "nginx" : "haproxy";
+  // These two cover both programs, and both kinds of balancing.
+  const isAlwaysRun = name === "haproxy-tcp.cfg" || name === HARDEST;
+  describe(name, { tags: isAlwaysRun ? [program] : [program, "soak"] }, () => {
     beforeAll(async () => {
       balancer = await startBalancer(block, cluster);
       detour = name.includes("tcp") ? (silent.address() as AddressInfo).port : 1;
@@ -255,9 +258,7 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
     });
 
     testClients(name);
-    // Outside the soak, commands go through one load balancer of each kind and of each program.
-    const hasCommands = isSoak || name === "haproxy-tcp.cfg" || name === HARDEST;
-    if (hasCommands) testCommands(name);
+    testCommands(name);
 
     test.for(isSoak ? ["leader", "follower"] : ["leader"])(
       "clients and status requests keep working while the %s is down",
@@ -278,7 +279,6 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
           const silences = nodes.filter(({ status }) => status === null);
           expect(silences).toMatchObject([{ endpoint: node.endpoint }]);
           expect([nodes.length, canLose]).toEqual([3, 0]);
-          if (!hasCommands) return;
           const { out, err } = await balsa("verify");
           expect(out + err).toContain(`node ${node.id} cannot be compared`);
         } finally {
@@ -312,7 +312,9 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
     });
 
     // This test must run last, because it permanently shrinks the cluster.
-    test("CLI commands skip a removed node that is still registered with the load balancer", async () => {
+    test("CLI commands skip a removed node that is still registered with the load balancer", {
+      tags: ["soak"],
+    }, async () => {
       const id = await nodeThat("follower");
       expect(await balsa("member", "remove", "--id", `${id}`)).toMatchObject({ code: 0 });
       const isRefused = async () => (await pipeline("SELECT 1", null)).code === "NOT_SERVING";

@@ -13,7 +13,7 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
 import { isSoak } from "../../support/cases.ts";
 
-const FORGED_ROUNDS = isSoak ? 20 : 6;
+const FORGED_ROUNDS = 20;
 /** Some tests assert that there was no election, which a busy machine could otherwise cause. */
 const PATIENT = ["--election-ms", "1000"];
 
@@ -137,7 +137,9 @@ describe("a second process with the id of a healthy node", () => {
     },
   );
 
-  it("a duplicate with a copy of a node's data is refused, but replaces that node once it is gone", async () => {
+  it("a duplicate with a copy of a node's data is refused, but replaces that node once it is gone", {
+    tags: ["soak"],
+  }, async () => {
     const node = await cluster.leader();
     await copyData(node);
     const second = await startRefused(node);
@@ -152,7 +154,9 @@ describe("a second process with the id of a healthy node", () => {
   });
 });
 
-it("forged hello messages do not demote a node or cause a leader change", async () => {
+it("forged hello messages do not demote a node or cause a leader change", {
+  tags: ["soak"],
+}, async () => {
   const before = await cluster.admin.leader();
   const { clusterId = "" } = before;
   for (let round = 0; round < FORGED_ROUNDS; round += 1) {
@@ -222,7 +226,9 @@ describe("a node that lost its disk", () => {
 });
 
 describe("a node that moved to another address", () => {
-  it("nodes find a peer at its new address, even after a restart or if they have moved too", async () => {
+  it("nodes find a peer at its new address, even after a restart or if they have moved too", {
+    tags: ["soak"],
+  }, async () => {
     const leader = await cluster.leader();
     const [moved, other] = cluster.nodes.filter(({ id }) => id !== leader.id);
     if (moved === undefined || other === undefined) throw new Error("three nodes");

@@ -2,6 +2,8 @@
  * Tests a cluster with TLS whose nodes and client each have a link of 2 Mbit/s. The kernel limits
  * the bandwidth, because writes block on such a link, unlike those to a proxy on the loopback
  * interface.
+ *
+ * @module-tag soak
  */
 
 import { writeFileSync } from "node:fs";

@@ -7,7 +7,6 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { isSoak } from "../../support/cases.ts";
 import { FaultCluster } from "../../support/cluster.ts";
 import { untilDropped } from "../../support/log-compaction.ts";
 
@@ -204,20 +203,20 @@ describe("snapshots", () => {
   });
 
   // The unit tests in test/node cover the choice of the next source.
-  if (isSoak) {
-    it("a snapshot transfer continues from another node when its source is killed", async () => {
-      const away = await beginSlowTransfer();
-      const asked = linesOf(away, "fetching a snapshot");
-      const source = Number(asked.at(-1)?.["source"]);
-      expect(source).not.toBe(await cluster.leader());
-      await cluster.kill(source);
-      await until("a snapshot", () => linesOf(away, "fetched a snapshot").length > 0);
-      const [fetched] = linesOf(away, "fetched a snapshot");
-      expect(fetched?.["from"]).not.toBe(source);
-      await cluster.network.heal();
-      await db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))").run();
-      await cluster.restart(source);
-      await expectEqualContents();
-    });
-  }
+  it("a snapshot transfer continues from another node when its source is killed", {
+    tags: ["soak"],
+  }, async () => {
+    const away = await beginSlowTransfer();
+    const asked = linesOf(away, "fetching a snapshot");
+    const source = Number(asked.at(-1)?.["source"]);
+    expect(source).not.toBe(await cluster.leader());
+    await cluster.kill(source);
+    await until("a snapshot", () => linesOf(away, "fetched a snapshot").length > 0);
+    const [fetched] = linesOf(away, "fetched a snapshot");
+    expect(fetched?.["from"]).not.toBe(source);
+    await cluster.network.heal();
+    await db.prepare("INSERT INTO t(blob) VALUES (randomblob(20))").run();
+    await cluster.restart(source);
+    await expectEqualContents();
+  });
 });

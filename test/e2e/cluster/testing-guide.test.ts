@@ -42,6 +42,7 @@ beforeAll(async () => {
 afterAll(() => removeDirectory(project));
 
 test("the example's tests detect and explain a stale read that is introduced into the code", {
+  tags: ["soak"],
   timeout: TIMEOUT_MS,
 }, async () => {
   const path = join(project, "src/customers.ts");
@@ -82,6 +83,7 @@ test("in vitest, a client and its cluster survive a leader failure under fake ti
 });
 
 test("in jest, a client and its cluster survive a leader failure under fake timers", {
+  tags: ["soak"],
   timeout: TIMEOUT_MS,
 }, async () => {
   writeTests("jest");
@@ -93,6 +95,7 @@ test("in jest, a client and its cluster survive a leader failure under fake time
 });
 
 test("in node:test, a client survives a leader failure if fake timers are installed before it is imported", {
+  tags: ["soak"],
   timeout: TIMEOUT_MS,
 }, async () => {
   writeFileSync(join(project, "timers.test.js"), fakeTimersProgram("node", "before"));

@@ -91,7 +91,9 @@ test("all certificates and the CA can be rotated under load without any failed r
   }
 });
 
-test("a follower relays with its new certificate after the previous CA was removed", async () => {
+test("a follower relays with its new certificate after the previous CA was removed", {
+  tags: ["soak"],
+}, async () => {
   const cluster = await TestCluster.start({ nodes: 2, tls: true, directConnections: true });
   try {
     const leader = await cluster.ready();
@@ -134,7 +136,10 @@ test("an embedded node joins a TLS cluster and reads the existing data", async (
   }
 });
 
-test("a cluster can be migrated to TLS one node at a time without any failed requests", async () => {
+test("a cluster can be migrated to TLS one node at a time without any failed requests", {
+  tags: ["soak"],
+  timeout: 240_000,
+}, async () => {
   const cluster = await TestCluster.start({ directConnections: true });
   try {
     await cluster.ready();
@@ -169,7 +174,7 @@ test("a cluster can be migrated to TLS one node at a time without any failed req
   } finally {
     await cluster.stop();
   }
-}, 240_000);
+});
 
 function read(dir: string, name: string): string {
   return readFileSync(join(dir, name), "utf8");

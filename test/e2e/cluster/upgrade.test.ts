@@ -4,7 +4,6 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import type { Database, NodeStatus } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { isSoak } from "../../support/cases.ts";
 
 const OLD = "engine 1, machine 1";
 const NEW = "engine 2, machine 1";
@@ -83,29 +82,29 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
   });
 
   // The unit tests in test/node cover these rules.
-  if (isSoak) {
-    it("the engine version is upgraded automatically when all nodes are new, or two are and the third is down", async () => {
-      const old = await cluster.leader();
-      for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
-      await write(1);
-      await old.kill();
-      await db.with({ deadlineMs: 30_000 }).prepare("INSERT INTO t VALUES (2)").run();
-      await set(NEW);
-      // The old node comes back as a follower.
-      old.start(runs(OLD));
-      await cluster.caughtUp();
-      expect((await cluster.leader()).id).not.toBe(old.id);
-      await write(3);
+  it("the engine version is upgraded automatically when all nodes are new, or two are and the third is down", {
+    tags: ["soak"],
+  }, async () => {
+    const old = await cluster.leader();
+    for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
+    await write(1);
+    await old.kill();
+    await db.with({ deadlineMs: 30_000 }).prepare("INSERT INTO t VALUES (2)").run();
+    await set(NEW);
+    // The old node comes back as a follower.
+    old.start(runs(OLD));
+    await cluster.caughtUp();
+    expect((await cluster.leader()).id).not.toBe(old.id);
+    await write(3);
 
-      await cluster.stopNodes();
-      for (const node of cluster.nodes) node.start(runs(NEWEST));
-      await cluster.ready();
-      await write(4);
-      await set(NEWEST);
-      expect(await balsa("upgrade", ...endpoints)).toMatchObject({
-        code: 0,
-        out: `engine version ${NEWEST} (unchanged)\n`,
-      });
+    await cluster.stopNodes();
+    for (const node of cluster.nodes) node.start(runs(NEWEST));
+    await cluster.ready();
+    await write(4);
+    await set(NEWEST);
+    expect(await balsa("upgrade", ...endpoints)).toMatchObject({
+      code: 0,
+      out: `engine version ${NEWEST} (unchanged)\n`,
     });
-  }
+  });
 });

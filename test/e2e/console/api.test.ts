@@ -15,7 +15,6 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
-import { isSoak } from "../../support/cases.ts";
 
 const DENIED = { status: 403, code: "PERMISSION_DENIED" };
 const NUMBERS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n)";
@@ -309,7 +308,10 @@ describe("the console of balsa cluster", () => {
     return { command, url, port };
   }
 
-  test("the sample load loses nothing while the leader has faults", async () => {
+  test("the sample load loses nothing while the leader has faults", {
+    tags: ["soak"],
+    timeout: 240_000,
+  }, async () => {
     const { url, port } = await start();
     const page = new ConsoleClient(url);
     const state = () => page.call("cluster", {});
@@ -320,7 +322,7 @@ describe("the console of balsa cluster", () => {
       ["isolate", "heal"],
     ];
     // playground.test.ts also kills the leader under the sample load.
-    for (const [action, repair] of isSoak ? faults : faults.slice(1)) {
+    for (const [action, repair] of faults) {
       const healthy = async () => {
         const { leader, canLose } = await state();
         return canLose === 1 ? leader : null;
@@ -354,9 +356,11 @@ describe("the console of balsa cluster", () => {
     }
     const root = await request(`http://127.0.0.1:${port}/`, { headers: { accept: "text/html" } });
     expect([root.statusCode, root.headers["location"]]).toEqual([302, "./console/"]);
-  }, 240_000);
+  });
 
-  test("with --tls, only an administrator can press the buttons, even when no node is left", async () => {
+  test("with --tls, only an administrator can press the buttons, even when no node is left", {
+    tags: ["soak"],
+  }, async () => {
     const { url, command } = await start("--tls", "--nodes", "1");
     const admin = new ClusterAdmin((await command.prints(/^url +(\S+)$/m))[1]);
     onTestFinished(() => admin.close());

@@ -163,7 +163,9 @@ const ONE_NODE = [
   ["diverges", "a follower"],
 ] as const;
 
-test("a follower abandons an entry that never ends, and fetches the database", async () => {
+test("a follower abandons an entry that never ends, and fetches the database", {
+  tags: ["soak"],
+}, async () => {
   const { name, nodes } = await broken("a named database", null, "a follower");
   const marker = join(home, "endless");
   for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
@@ -236,7 +238,9 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
     await expectRepaired(name, [2, 3]);
   });
 
-  test("a database that opens on no node can be exported and replaced, and does not hold back the archive", async () => {
+  test("a database that opens on no node can be exported and replaced, and does not hold back the archive", {
+    tags: ["soak"],
+  }, async () => {
     const { name, write } = await broken(victim, "does not open", "all nodes");
     await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
     await expect(db.database(name).sql`SELECT 1`.get()).rejects.toMatchObject({
@@ -263,7 +267,9 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
   });
 });
 
-test("a main that is too costly to check does not hold back the archive", async () => {
+test("a main that is too costly to check does not hold back the archive", {
+  tags: ["soak"],
+}, async () => {
   await broken("main", null, "all nodes");
   await db.exec(`
     WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 100000) INSERT INTO t SELECT n FROM c;

@@ -60,38 +60,33 @@ describe("an incorrect data directory", () => {
   }
 
   // The unit tests in test/node cover this rule.
-  if (isSoak) {
-    it("a node with an emptied directory does not vote", async () => {
-      const [leader, wiped] = await byRole();
-      await wipe(wiped);
-      await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
-      // Only two nodes have the committed entries, so a majority cannot be formed without one of
-      // them.
-      await leader.kill();
-      wiped.start();
-      const status = await statusWhere(
-        cluster,
-        wiped.id,
-        ({ unavailableReason }) => unavailableReason !== undefined,
-      );
-      expect(status.role).toBe("blank");
-      expect(status.unavailableReason).toContain("empty");
-      const db = cluster.connect({ deadlineMs: 3_000 });
-      const write = db.prepare("INSERT INTO t VALUES (3)").run();
-      const error: BalsaError = await write.then(
-        () => Promise.reject(new Error("a write without a majority was acknowledged")),
-        (reason) => reason,
-      );
-      expect(["DEADLINE_EXCEEDED", "NO_LEADER", "UNAVAILABLE"]).toContain(error.code);
-      leader.start();
-      await readmitted(wiped);
-      const rows = await cluster
-        .connect()
-        .prepare("SELECT id FROM t WHERE id < 3 ORDER BY id")
-        .all();
-      expect(rows).toEqual([{ id: 1 }, { id: 2 }]);
-    });
-  }
+  it("a node with an emptied directory does not vote", { tags: ["soak"] }, async () => {
+    const [leader, wiped] = await byRole();
+    await wipe(wiped);
+    await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
+    // Only two nodes have the committed entries, so a majority cannot be formed without one of
+    // them.
+    await leader.kill();
+    wiped.start();
+    const status = await statusWhere(
+      cluster,
+      wiped.id,
+      ({ unavailableReason }) => unavailableReason !== undefined,
+    );
+    expect(status.role).toBe("blank");
+    expect(status.unavailableReason).toContain("empty");
+    const db = cluster.connect({ deadlineMs: 3_000 });
+    const write = db.prepare("INSERT INTO t VALUES (3)").run();
+    const error: BalsaError = await write.then(
+      () => Promise.reject(new Error("a write without a majority was acknowledged")),
+      (reason) => reason,
+    );
+    expect(["DEADLINE_EXCEEDED", "NO_LEADER", "UNAVAILABLE"]).toContain(error.code);
+    leader.start();
+    await readmitted(wiped);
+    const rows = await cluster.connect().prepare("SELECT id FROM t WHERE id < 3 ORDER BY id").all();
+    expect(rows).toEqual([{ id: 1 }, { id: 2 }]);
+  });
 
   const LOSSES = [
     ["its log's bytes", "leader"],
@@ -122,7 +117,9 @@ describe("an incorrect data directory", () => {
     },
   );
 
-  it("a node does not serve from a directory that predates its readmission, even if all nodes restart", async () => {
+  it("a node does not serve from a directory that predates its readmission, even if all nodes restart", {
+    tags: ["soak"],
+  }, async () => {
     const [, node] = await byRole();
     await node.kill();
     renameSync(node.dir, `${node.dir}.old`);

@@ -2,6 +2,8 @@
  * Builds the image of cluster/deploy/Dockerfile and runs a node in it, without Docker: each stage
  * is a directory, and its instructions run there under `chroot`. Node 24 and npm come from
  * packages, and the other programs from this machine.
+ *
+ * @module-tag soak
  */
 
 import { execFileSync } from "node:child_process";
@@ -12,7 +14,6 @@ import { afterAll, expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
-import { isSoak } from "../../support/cases.ts";
 import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
 import { SmallDisk } from "../../support/small-disk.ts";
 
@@ -26,7 +27,6 @@ for path in /usr /etc /dev /tools; do mkdir -p "$stage$path"; done
 for path in /usr /etc; do mount --bind -o ro "$path" "$stage$path"; done
 mount --bind /dev "$stage/dev"
 mount --bind -o ro "$tools" "$stage/tools"
-[ ! -d "$stage/node_modules" ] || mount --bind -o ro "${ROOT}node_modules" "$stage/node_modules"
 mkdir -p "$stage/proc" "$stage/root" && mount --rbind /proc "$stage/proc"
 mkdir -p -m 1777 "$stage/tmp"
 for path in /bin /lib /lib64; do [ ! -L "$path" ] || cp -P "$path" "$stage/" 2>/dev/null || true; done
@@ -95,15 +95,9 @@ function build(dockerfile: string): Stage {
         execFileSync("sh", ["-ec", `cp -R ${files.join(" ")} ${join(stage.dir, to)}`]);
         break;
       }
-      case "RUN": {
-        // Except in the soak, this stage only checks the lock file, and gets the checkout's
-        // packages in /node_modules.
-        const isShared = text === "npm ci --ignore-scripts" && !isSoak;
-        if (isShared) mkdirSync(join(stage.dir, "node_modules"));
-        const script = isShared ? `${text} --dry-run` : text;
-        execFileSync("unshare", inside(stage, script), { stdio: "pipe" });
+      case "RUN":
+        execFileSync("unshare", inside(stage, text), { stdio: "pipe" });
         break;
-      }
       case "ENV":
         stage.env += `\nexport ${text}`;
         break;

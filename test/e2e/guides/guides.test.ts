@@ -11,11 +11,11 @@ import { packBalsa } from "../../support/npm-packages.ts";
 
 const MODULES = new URL("../../../node_modules", import.meta.url).pathname;
 
-/**
- * One guide addresses particular nodes, and one kills the leader. adapters/failover.test.ts kills
- * it for every adapter.
- */
-const THREE_NODES = /^(libsql|prisma)$/;
+/** This guide addresses particular nodes. */
+const THREE_NODES = /^libsql$/;
+
+/** Faster tests cover the features of these guides. */
+const SLOW = /^(knex|kysely|prisma|shards|sqlite3|testing)$/;
 
 /** Applies the shortcuts that test/README.md describes. */
 function shortened(block: Block, guide: string): Block {
@@ -59,8 +59,9 @@ beforeAll(async () => {
 afterAll(() => runner?.remove());
 
 for (const path of GUIDES) {
-  test(`the steps in ${path} work in a new project`, { timeout: 400_000 }, async ({ signal }) => {
-    const guide = basename(path, ".md");
+  const guide = basename(path, ".md");
+  const options = { timeout: 400_000, tags: SLOW.test(guide) ? ["soak"] : [] };
+  test(`the steps in ${path} work in a new project`, options, async ({ signal }) => {
     const blocks = blocksOf(path).filter(({ markers }) => markers.compat === undefined);
     const isExact = isSoak || guide === "README";
     await runner.follow(isExact ? blocks : blocks.map((one) => shortened(one, guide)), signal);

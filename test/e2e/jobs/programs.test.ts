@@ -1,5 +1,7 @@
 /**
- * Runs the tile example, and the jobs benchmark with tiny sizes. Only `make soak` runs this file.
+ * Runs the tile example, and the jobs benchmark with tiny sizes.
+ *
+ * @module-tag soak
  */
 
 import { expect, test } from "vitest";

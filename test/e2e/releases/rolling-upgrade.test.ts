@@ -63,6 +63,7 @@ async function loadRelease(version: string) {
 }
 
 test("nodes and clients of 0.2.0 are refused with advice, and its cluster upgrades with a full stop", {
+  tags: ["soak"],
   timeout: 300_000,
 }, async () => {
   const { dir, TestCluster } = await loadRelease(INCOMPATIBLE);

@@ -1,7 +1,8 @@
 /**
  * Tests that random schemas and requests produce the same content on the leader and the followers.
- * Only `make soak` runs this file. The short run is in
- * engine/writer/determinism/generated-sql.test.ts.
+ * The short run is in engine/writer/determinism/generated-sql.test.ts.
+ *
+ * @module-tag soak
  */
 
 import { expect, test } from "vitest";

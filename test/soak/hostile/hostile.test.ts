@@ -1,11 +1,15 @@
-/** Sends hostile SQL to a real cluster while a legitimate client keeps working. */
+/**
+ * Sends hostile SQL to a real cluster while a legitimate client keeps working.
+ *
+ * @module-tag soak
+ */
 
 import { test } from "vitest";
-import { isSoak, seed } from "../../support/cases.ts";
+import { seed } from "../../support/cases.ts";
 import { runTestProgram } from "../../support/test-program.ts";
 
 test("hostile requests do not stop a node or cause a write to be lost", {
   timeout: 1_200_000,
 }, async () => {
-  await runTestProgram("hostile", ["--minutes", `${isSoak ? 3 : 0.1}`, "--seed", `${seed}`]);
+  await runTestProgram("hostile", ["--minutes", "3", "--seed", `${seed}`]);
 });

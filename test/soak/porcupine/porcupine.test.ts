@@ -1,3 +1,9 @@
+/**
+ * Checks the histories of a correct and a broken client with Porcupine.
+ *
+ * @module-tag soak
+ */
+
 import { afterEach, expect, test } from "vitest";
 import { seed } from "../../support/cases.ts";
 import { FaultCluster } from "../../support/cluster.ts";
