@@ -54,6 +54,7 @@ jobs:
         with:
           node-version: 24
       - uses: mamba-org/setup-micromamba@v2
+      - run: sudo apt-get update && sudo apt-get install -y haproxy nginx-light libnginx-mod-stream zsh fish
       - run: sudo env "PATH=$PATH" CI=true make soak
 
   mutants:

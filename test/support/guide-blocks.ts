@@ -90,7 +90,7 @@ function markersOf(comments: string, place: string): Markers {
 }
 
 /**
- * Returns whether the block is executed when the guide is followed, either in `make e2e` or in
+ * Returns whether the block is executed when the guide is followed, by e2e/guides/ or by
  * `make compat`.
  */
 export function isFollowed({ markers: { otherMachines, systemd, runBy, sample } }: Block): boolean {

@@ -286,8 +286,7 @@ test("without a binary of Balsa's extension, a node compiles it, or says what to
   expect((await balsa("sql", "--endpoints", listen, "CREATE TABLE t (a)")).code).toBe(0);
 });
 
-// In every run, deployment/image.test.ts installs the package with npm 12, and guides/ follows the
-// README.
+// In every run, guides/ installs the package and follows the README.
 test("on Node 24, npm 12 installs the package with its dependencies, and the README's example runs", {
   tags: ["soak"],
   timeout: 300_000,

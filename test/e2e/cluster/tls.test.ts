@@ -137,7 +137,6 @@ test("an embedded node joins a TLS cluster and reads the existing data", async (
 });
 
 test("a cluster can be migrated to TLS one node at a time without any failed requests", {
-  tags: ["soak"],
   timeout: 240_000,
 }, async () => {
   const cluster = await TestCluster.start({ directConnections: true });

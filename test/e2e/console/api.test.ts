@@ -321,7 +321,6 @@ describe("the console of balsa cluster", () => {
       ["pause", "resume"],
       ["isolate", "heal"],
     ];
-    // playground.test.ts also kills the leader under the sample load.
     for (const [action, repair] of faults) {
       const healthy = async () => {
         const { leader, canLose } = await state();

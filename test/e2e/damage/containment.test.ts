@@ -238,9 +238,7 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
     await expectRepaired(name, [2, 3]);
   });
 
-  test("a database that opens on no node can be exported and replaced, and does not hold back the archive", {
-    tags: ["soak"],
-  }, async () => {
+  test("a database that opens on no node can be exported and replaced, and does not hold back the archive", async () => {
     const { name, write } = await broken(victim, "does not open", "all nodes");
     await expect(write()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
     await expect(db.database(name).sql`SELECT 1`.get()).rejects.toMatchObject({

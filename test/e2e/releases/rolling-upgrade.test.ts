@@ -63,7 +63,6 @@ async function loadRelease(version: string) {
 }
 
 test("nodes and clients of 0.2.0 are refused with advice, and its cluster upgrades with a full stop", {
-  tags: ["soak"],
   timeout: 300_000,
 }, async () => {
   const { dir, TestCluster } = await loadRelease(INCOMPATIBLE);

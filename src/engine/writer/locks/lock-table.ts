@@ -27,10 +27,11 @@ type Reason = typeof QUEUE | typeof TABLE | typeof ROW;
 
 /**
  * A transaction that already holds locks queues for a row as if it had come this many tickets
- * earlier, because others may be waiting for it. The bound prevents starvation, and the half
- * prevents ties. See Tian et al., "Contention-Aware Lock Scheduling for Transactional Databases".
+ * earlier, because others may be waiting for it. Every millisecond uses up a ticket, so it cannot
+ * overtake a request that has waited for half a second. The half ticket prevents ties.
+ * See Tian et al., "Contention-Aware Lock Scheduling for Transactional Databases".
  */
-const HEAD_START = 256.5;
+const HEAD_START = 499.5;
 
 /** A transaction that locks rows, or any other request that has had to wait. */
 class Owner {
@@ -102,6 +103,7 @@ export class LockTable {
   /** The locks that waiting owners need. Later transactions queue behind these claims. */
   readonly #claimed = new Locks();
   #tickets = 0;
+  #timeMs: number | null = null;
 
   get isEmpty(): boolean {
     return this.#owners.size === 0;
@@ -113,6 +115,14 @@ export class LockTable {
 
   isHeldByOther(id: number, key: string): boolean {
     return this.#held.conflicts(id, key, "row").length > 0;
+  }
+
+  /** Ages the waiting requests. It takes the leader's time, which the simulator controls. */
+  advanceTo(timeMs: number): void {
+    this.#timeMs ??= timeMs;
+    if (timeMs <= this.#timeMs) return;
+    this.#tickets += Math.ceil(timeMs - this.#timeMs);
+    this.#timeMs = timeMs;
   }
 
   /**
@@ -169,7 +179,8 @@ export class LockTable {
   #wait(owner: Owner, needs: LockNeeds, queues: boolean): Blocked | "deadlock" | null {
     const behind = waitersOf(owner, QUEUE);
     const edges = new Map<Owner, Reason>();
-    const isUrgent = this.#held.hasAny(owner) && ![...needs.values()].includes("whole");
+    const isWhole = [...needs.values()].includes("whole");
+    const isUrgent = this.#held.hasAny(owner) && !isWhole;
     const ticket = Math.min(owner.ticket, this.#tickets + 1 + (isUrgent ? 0 : HEAD_START));
     let ahead: Owner | null = null;
     for (const [key, mode] of needs) {
@@ -194,7 +205,8 @@ export class LockTable {
       other.awaitedBy.add(owner);
     }
     owner.ticket = ticket;
-    this.#tickets += 1;
+    // No head start reaches past a request for a whole table, which could otherwise starve.
+    this.#tickets = Math.max(this.#tickets + 1, isWhole ? Math.ceil(ticket) : 0);
     for (const [key, mode] of needs) this.#claimed.add(owner, key, mode);
     return { kind: "blocked", by: by.id, wake };
   }

@@ -77,7 +77,8 @@ export class RowLocks {
   }
 
   /** Call this after each job. It releases the job's owner if that has ended. */
-  ran({ id, lockOwner: owner = id, action }: ExecuteJob, { kind }: ExecuteOutcome): void {
+  ran({ id, lockOwner: owner = id, action, timeMs }: ExecuteJob, { kind }: ExecuteOutcome): void {
+    this.#table.advanceTo(timeMs);
     if (action.kind !== "unlock" && kind !== "proposal" && kind !== "answer") return;
     this.#table.release(owner);
     this.#transactions.delete(owner);

@@ -22,19 +22,34 @@ test("owners get a row in the order in which they have asked for it", () => {
   expect([4, 3, 2].map((id) => table.acquire(id, row(7)))).toEqual([blocked(3), blocked(2), null]);
 });
 
-test("owners that hold a lock get a row before those that hold none, but not forever", () => {
-  table.acquire(2, row(0));
-  expect(table.acquire(1, row(0))).toEqual(blocked(2));
-  let id = 3;
-  for (; id < 1_000; id += 1) {
-    table.acquire(id, row(id));
-    table.acquire(id, row(0));
-    table.release(id - 1);
-    if (table.acquire(1, row(0)) === null) break;
-    expect(table.acquire(id, row(0))).toBeNull();
-  }
-  expect(id).toBeGreaterThan(3);
-  expect(id).toBeLessThan(300);
+test.for([
+  [100, 5],
+  [0, 500],
+] as const)(
+  "lock holders that arrive every %i ms overtake a waiter at most %i times",
+  ([everyMs, most]) => {
+    table.advanceTo(0);
+    table.acquire(2, row(0));
+    expect(table.acquire(1, row(0))).toEqual(blocked(2));
+    let id = 3;
+    for (; id < 1_000; id += 1) {
+      table.advanceTo((id - 2) * everyMs);
+      table.acquire(id, row(id));
+      table.acquire(id, row(0));
+      table.release(id - 1);
+      if (table.acquire(1, row(0)) === null) break;
+      expect(table.acquire(id, row(0))).toBeNull();
+    }
+    expect(id).toBeGreaterThan(3);
+    expect(id - 3).toBeLessThanOrEqual(most);
+  },
+);
+
+test("a lock in another table gives no head start over a write that waits for a whole table", () => {
+  table.acquire(1, row(1));
+  expect(table.check(2, WHOLE)).toEqual(blocked(1));
+  table.acquire(3, new Map([["other", "shared"]]));
+  expect(table.acquire(3, row(3))).toEqual(blocked(2));
 });
 
 test("new transactions do not overtake a write that waits for a whole table", () => {

@@ -51,6 +51,20 @@ test("a transaction waits for the row that another has read, and then sees its w
   expectAgreement(leader);
 });
 
+test("a lock holder queues behind a transaction that has waited for half a second", () => {
+  const leader = leaderWith(ACCOUNTS);
+  const [first, waiter, late] = [
+    new RowClient(leader),
+    new RowClient(leader),
+    new RowClient(leader),
+  ];
+  first.run(ADD, 1);
+  waiter.send(ADD, 1);
+  leader.timeMs += 500;
+  late.run(ADD, 2);
+  expect(late.send(ADD, 1)).toMatchObject({ kind: "blocked", by: waiter.id });
+});
+
 test("a deadlock aborts the transaction that causes it, and the other continues", () => {
   const leader = leaderWith(ACCOUNTS);
   const [first, second] = [new RowClient(leader), new RowClient(leader)];
