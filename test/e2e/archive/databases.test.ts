@@ -187,7 +187,9 @@ test("a database is not replaced with an earlier one of the same name", async ()
   expect(await valuesIn("fork-4")).toEqual(["other", "later"]);
 });
 
-test("while main is broken on all nodes, the commands name it and serve the others, and a restore replaces it", async () => {
+test("while main is broken on all nodes, the commands name it and serve the others, and a restore replaces it", {
+  tags: ["soak"],
+}, async () => {
   const { index } = await db.sql`UPDATE t SET n = n`.run();
   await db.sql`INSERT INTO t VALUES ('later')`;
   const other = db.database("other");

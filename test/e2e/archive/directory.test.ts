@@ -96,7 +96,7 @@ test("a restore checks the entire database against the digest that the cluster l
   });
 });
 
-test("a restore explains what to do when the target is missing or outside the archive", async () => {
+test("a restore explains what to do when the target is missing or older than the archive", async () => {
   const run = (...options: string[]) => balsa("restore", url, join(home, "no.db"), ...options);
   expect(await run()).toMatchObject({ code: 2, err: expect.stringContaining("--at TIME") });
   expect(await run("--at", "2026-12-18 14:05")).toMatchObject({
@@ -107,15 +107,22 @@ test("a restore explains what to do when the target is missing or outside the ar
     code: 2,
     err: expect.stringContaining("the archive begins later"),
   });
-  expect(await run("--index", "999999999")).toMatchObject({
-    code: 2,
-    err: expect.stringContaining("if there were none, use --index"),
-  });
   expect(existsSync(join(home, "no.db"))).toBe(false);
   expect(await balsa("archive", "status", "file:///does/not/exist")).toMatchObject({
     code: 1,
     err: expect.stringContaining("does not exist: create it, or mount its disk"),
   });
+});
+
+test("a restore gives up on an entry that never reaches the archive", {
+  tags: ["soak"],
+}, async () => {
+  const file = join(home, "no.db");
+  expect(await balsa("restore", url, file, "--index", "999999999")).toMatchObject({
+    code: 2,
+    err: expect.stringContaining("if there were none, use --index"),
+  });
+  expect(existsSync(file)).toBe(false);
 });
 
 test("a new cluster starts from a restored point and leaves the old archive untouched", async () => {

@@ -198,8 +198,9 @@ function sendHello(endpoint: string, hello: Buffer): Promise<void> {
   });
 }
 
-describe("a node that lost its disk", () => {
-  it.each(isSoak ? ["the leader", "a follower"] : ["the leader"])(
+// The smoke tests cover a follower that lost its disk in a crash.
+describe("a node that lost its disk", { tags: ["soak"] }, () => {
+  it.each(["the leader", "a follower"])(
     "%s that lost its disk is readmitted while its old connections still appear to be alive",
     async (whose) => {
       const old = await nodeThatIs(whose);
@@ -214,8 +215,6 @@ describe("a node that lost its disk", () => {
     },
   );
 
-  // The smoke tests do this with a follower.
-  if (!isSoak) return;
   it("a leader that lost its disk in a crash is readmitted", async () => {
     const leader = await cluster.killLeader();
     removeDirectory(leader.dir);

@@ -132,7 +132,9 @@ scrape_configs:
     execFileSync(promtool, ["check", "metrics"], { input: await page.text(), stdio: "pipe" });
   });
 
-  test("Prometheus scrapes all nodes, and evaluates every alert rule", async () => {
+  test("Prometheus scrapes all nodes, and evaluates every alert rule", {
+    tags: ["soak"],
+  }, async () => {
     await eventually(async () => {
       expect(await query('up{job="balsa"}')).toEqual([1, 1, 1]);
       expect(await query("sum(balsa_is_leader)")).toEqual([1]);
@@ -146,7 +148,7 @@ scrape_configs:
     });
   });
 
-  test("Prometheus raises an alert when a node is down", async () => {
+  test("Prometheus raises an alert when a node is down", { tags: ["soak"] }, async () => {
     await cluster.killLeader();
     await eventually(async () =>
       expect(await query('ALERTS{alertname="BalsaNodeDown"}')).toEqual([1]),

@@ -176,7 +176,9 @@ describe("snapshots", () => {
     expect(readdirSync(join(cluster.dirOf(away), "snapshots"))).toEqual([]);
   });
 
-  it("a wiped node that is killed during its snapshot transfer resumes it, and serves reads only afterwards", async () => {
+  it("a wiped node that is killed during its snapshot transfer resumes it, and serves reads only afterwards", {
+    tags: ["soak"],
+  }, async () => {
     const away = await beginSlowTransfer({ isWiped: true });
     await cluster.kill(away);
     const before = incomingBytes(away);

@@ -24,6 +24,7 @@ import { ClusterAdmin, connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { certificateOf } from "../../../src/tls/certificate-files.ts";
+import { isSoak } from "../../support/cases.ts";
 import { compileExtension } from "../../support/extension.ts";
 import { blocksOf } from "../../support/guide-blocks.ts";
 import { InstalledCluster } from "../../support/installed-cluster.ts";
@@ -331,7 +332,7 @@ test("neither empty disks nor old files found a new cluster over the archive", a
 });
 
 test("the cluster is rebuilt from the folder and the archive, each time from the latest data", async () => {
-  for (const count of [32, 33]) {
+  for (const count of isSoak ? [32, 33] : [32]) {
     await site.run(
       `balsa rebuild ${[1, 2, 3].map((machine) => site.address(machine)).join(" ")} --yes`,
     );

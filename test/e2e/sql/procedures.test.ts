@@ -437,11 +437,6 @@ test.concurrent.for<[string, string, RegExp]>([
       export function f() {}`,
     /untyped\.js: .* ES module/,
   ],
-  [
-    "never finishes loading",
-    "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);",
-    /took longer than/,
-  ],
 ])(
   "a test cluster does not start with a module that %s",
   async ([name, text, message], { expect }) => {
@@ -452,3 +447,11 @@ test.concurrent.for<[string, string, RegExp]>([
     );
   },
 );
+
+test("a test cluster does not start with a module that never finishes loading", {
+  tags: ["soak"],
+}, async () => {
+  write({ "endless.mjs": "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);" });
+  const starting = TestCluster.start({ nodes: 1, procedures: join(dir, "endless.mjs") });
+  await expect(starting).rejects.toThrow(/took longer than/);
+});
