@@ -24,6 +24,10 @@ export function readRecording(root = ROOT): Recording {
   return JSON.parse(readFileSync(join(root, RESULTS), "utf8"));
 }
 
+function sourceOf({ date, machine, versions }: Recording[keyof Recording]): string {
+  return `Recorded on ${date} with ${machine}, and PostgreSQL ${versions[POSTGRES]}.`;
+}
+
 /**
  * Returns the contents of each generated file by path. In the page, only the text between the
  * markers is replaced.
@@ -34,7 +38,8 @@ export function filesOf(recording: Recording, root = ROOT): Record<string, strin
     const begin = `<!-- generated from benchmark.json: ${condition} -->`;
     const place = new RegExp(`${begin}.*?(?=<!-- end -->)`, "s");
     if (!place.test(page)) throw new Error(`${PAGE} lacks "${begin}" or its "<!-- end -->"`);
-    const source = `Recorded on ${report.date} with ${report.machine}, and PostgreSQL ${report.versions[POSTGRES]}.`;
+    const isRepeated = condition !== "base" && sourceOf(report) === sourceOf(recording.base);
+    const source = isRepeated ? "Recorded with the first table." : sourceOf(report);
     const table = "condition" in report ? tableOf(report) : tenantTableOf(report);
     const lines = [begin, "", ...table, "", source, ...report.notes, "", ""];
     page = page.replace(place, () => lines.join("\n"));
