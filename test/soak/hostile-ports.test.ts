@@ -13,7 +13,7 @@ import { createAuthority, issueCertificate } from "../../src/tls/certificate.ts"
 import { certificateOf, writeCertificates } from "../../src/tls/certificate-files.ts";
 import { clientRole } from "../../src/tls/identity.ts";
 import { createToken } from "../../src/tls/token.ts";
-import { isSoak, seed } from "../support/cases.ts";
+import { seed } from "../support/cases.ts";
 import { randomOf } from "../support/random.ts";
 import { ATTACKS } from "./hostile-ports/attacks.ts";
 import { integer, pick, type Target } from "./hostile-ports/connections.ts";
@@ -103,9 +103,8 @@ class Run {
     while (this.findings.length === 0) {
       const number = this.#begun;
       const random = randomOf(seed * 1_000_000 + number);
-      // A short run performs each attack once.
-      const name = isSoak ? pick(random, names) : names[number];
-      if (name === undefined || (isSoak && performance.now() > this.#end)) break;
+      const name = pick(random, names);
+      if (performance.now() > this.#end) break;
       this.#begun += 1;
       const finding = (text: string) => {
         this.findings.push(`${text}, after attack ${number}, "${name}"`);
@@ -174,6 +173,7 @@ class Run {
 }
 
 test("attacks on the ports cannot stop a node, depose the leader, read rows or change anything", {
+  tags: ["soak"],
   timeout: SOAK_MS + 600_000,
 }, async () => {
   // A long election timeout keeps other load on this machine from deposing the leader.
@@ -202,15 +202,13 @@ test("attacks on the ports cannot stop a node, depose the leader, read rows or c
   const counts = [...run.attacks].map(([name, count]) => `${name} ${count}`).join(", ");
   process.stdout.write(`seed ${seed}: ${run.summary()}; ${counts}\n`);
   expect(run.findings).toEqual([]);
-  // With some seeds, a short run makes too few calls for this check.
-  if (isSoak) expect([...run.read], "no call of the reader was valid").not.toEqual([]);
+  expect([...run.read], "no call of the reader was valid").not.toEqual([]);
   expect(cluster.nodes.map(({ pid }) => pid)).toEqual(pids);
   expect(await cluster.admin.leader()).toMatchObject({ term, id: leader });
   expect(await db.prepare("SELECT text FROM secret").all()).toEqual([{ text: MARKER }]);
   expect(await schema()).toEqual(tables);
   expect(await cluster.admin.users()).toEqual(users);
   // A node takes up to two minutes to close the sockets of clients that have disappeared.
-  if (!isSoak) return;
   await cluster.until("sockets or memory did not return to normal", 180_000, async () => {
     const isNormal = pids.every((pid, at) => {
       const { sockets, bytes } = resourcesOf(pid);

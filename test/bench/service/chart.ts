@@ -176,12 +176,7 @@ export function chartOf({ network, base, leader, follower, tenants }: Recording)
     ...rows,
     ...axes,
     text("note", MARGIN, bottom + 24, key),
-    text(
-      "note",
-      MARGIN,
-      bottom + 41,
-      `${machine}; ${date}. The performance page names the machine of each other section.`,
-    ),
+    text("note", MARGIN, bottom + 41, `${machine}; ${date}. The performance page has the details.`),
     "</svg>\n",
   ].join("\n");
 }

@@ -39,7 +39,7 @@ export function filesOf(recording: Recording, root = ROOT): Record<string, strin
     const place = new RegExp(`${begin}.*?(?=<!-- end -->)`, "s");
     if (!place.test(page)) throw new Error(`${PAGE} lacks "${begin}" or its "<!-- end -->"`);
     const isRepeated = condition !== "base" && sourceOf(report) === sourceOf(recording.base);
-    const source = isRepeated ? "Recorded with the first table." : sourceOf(report);
+    const source = isRepeated ? "Same day, same machine." : sourceOf(report);
     const table = "condition" in report ? tableOf(report) : tenantTableOf(report);
     const lines = [begin, "", ...table, "", source, ...report.notes, "", ""];
     page = page.replace(place, () => lines.join("\n"));

@@ -78,9 +78,7 @@ test("an error names the bucket and the reason, but no credentials", async () =>
   await expect(missing.folders()).rejects.toThrow(/s3:\/\/missing\/app .*NoSuchBucket/);
 });
 
-test("an embedded node and openArchive accept a credentials function and a key from the application", {
-  tags: ["soak"],
-}, async () => {
+test("an embedded node and openArchive accept a credentials function and a key from the application", async () => {
   const url = await createBucket("function");
   // The node's thread needs the built files.
   const built = new URL("../../../dist/embedded/index.js", import.meta.url).href;

@@ -132,9 +132,7 @@ scrape_configs:
     execFileSync(promtool, ["check", "metrics"], { input: await page.text(), stdio: "pipe" });
   });
 
-  test("Prometheus scrapes all nodes, and evaluates every alert rule", {
-    tags: ["soak"],
-  }, async () => {
+  test("Prometheus scrapes all nodes, and evaluates every alert rule", async () => {
     await eventually(async () => {
       expect(await query('up{job="balsa"}')).toEqual([1, 1, 1]);
       expect(await query("sum(balsa_is_leader)")).toEqual([1]);

@@ -69,9 +69,7 @@ test("a client that uses TLS with a plaintext node gets an error, and the node l
   }
 });
 
-test("all certificates and the CA can be rotated under load without any failed requests", {
-  tags: ["soak"],
-}, async () => {
+test("all certificates and the CA can be rotated under load without any failed requests", async () => {
   const cluster = await TestCluster.start({ tls: true, directConnections: true });
   try {
     await cluster.ready();
