@@ -58,15 +58,11 @@ async function measure(
     home === null
       ? []
       : [new System(name, { kind, home: resolve(home), scratch, data, ...more }, delay?.env ?? {})];
+  const embedding = isEmbedded(condition) ? { role: condition } : {};
   const systems = [
-    ...start(
-      BALSA,
-      "balsa",
-      resolve(import.meta.dirname, "../../.."),
-      isEmbedded(condition) ? { role: condition } : {},
-    ),
+    ...start(BALSA, "balsa", resolve(import.meta.dirname, "../../.."), embedding),
     ...start(POSTGRES, "postgres", postgres),
-    ...start(PREVIOUS, "balsa", settings.against),
+    ...start(PREVIOUS, "balsa", settings.against, embedding),
   ];
   const trial = new Trial(settings, condition, systems);
   await trial.run(delay).catch((error: unknown) => trial.report.errors.push(String(error)));
