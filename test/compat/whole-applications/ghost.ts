@@ -64,6 +64,8 @@ export const GHOST: WholeApplication = {
   varying: /_at(_ts)?$|\.(password|secret|session_(id|data)|firstRequest|lastRequest|lifetime)$/,
   // Ids and secrets, RSA keys, and the time in the tag of the import.
   random: /\b[\da-f]{24,}\b|-----BEGIN[^']+|(#Import |hash-import-)[^']+/g,
+  // Ghost fills this table after a random number of days, which is zero in one start of four.
+  timed: ["milestones"],
   async start(app) {
     const { modules, dir, port } = app.options;
     // This is the layout that Ghost's installer creates.
