@@ -84,6 +84,12 @@ test("the report of several clusters has the median of all their turns, and all 
   expect([results[0]?.perSecond, errors]).toEqual([5, ["failed"]]);
 });
 
+test("the report of several clusters keeps the systems apart, in whatever order they ran", () => {
+  const { results } = combine([REPORT, { ...REPORT, results: REPORT.results.toReversed() }]);
+  const twice = REPORT.results.map(({ perSecond }) => [perSecond, perSecond]);
+  expect(results.map(({ rounds }) => rounds)).toEqual(twice);
+});
+
 test.for(["--workloads=read", "--no-postgres"])("--record is refused with %s", (option) => {
   expect(() => settingsOf(["--record", option])).toThrow("--record");
 });

@@ -63,9 +63,9 @@ export type Recording = Record<Condition, RecordedReport> & { readonly tenants: 
 /** Combines the reports of several clusters under one condition. The notes are the first one's. */
 export function combine(reports: readonly Report[]): Report {
   const first = reports[0] as Report;
-  const results = first.results.map((result, at) => {
-    // A trial that has failed lacks its last results.
-    const all = reports.flatMap((report) => report.results[at] ?? []);
+  const keyOf = ({ system, workload, callers }: Result) => `${system} ${workload} ${callers}`;
+  const results = first.results.map((result) => {
+    const all = reports.flatMap((it) => it.results).filter((it) => keyOf(it) === keyOf(result));
     const rounds = all.flatMap((one) => one.rounds);
     const latency = (name: "p50Ms" | "p99Ms") => median(all.map((one) => one[name]));
     const latencies = { p50Ms: latency("p50Ms"), p99Ms: latency("p99Ms") };

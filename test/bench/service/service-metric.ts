@@ -32,7 +32,7 @@ export async function service(settings: ServiceSettings): Promise<void> {
   for (const condition of settings.conditions) {
     const trials: Report[] = [];
     while (trials.length < settings.clusters)
-      trials.push(await measure(settings, condition, postgres));
+      trials.push(await measure(settings, condition, postgres, trials.length % 2 === 1));
     const report = combine(trials);
     reports.push(report);
     console.log(markdownOf(report));
@@ -49,6 +49,7 @@ async function measure(
   settings: ServiceSettings,
   condition: Condition,
   postgres: string | null,
+  isReversed: boolean,
 ): Promise<Report> {
   const { dir: scratch, remove } = scratchDirectory();
   const delay =
@@ -64,7 +65,8 @@ async function measure(
     ...start(POSTGRES, "postgres", postgres),
     ...start(PREVIOUS, "balsa", settings.against, embedding),
   ];
-  const trial = new Trial(settings, condition, systems);
+  // Of two equal clusters, the one that is warmed up first can stay 15 % slower.
+  const trial = new Trial(settings, condition, isReversed ? systems.toReversed() : systems);
   await trial.run(delay).catch((error: unknown) => trial.report.errors.push(String(error)));
   await Promise.all(systems.map((system) => system.stop()));
   await remove();
