@@ -29,7 +29,7 @@ check: install ## formatter, linter, types, dead code and house rules
 	npm run --silent check
 	npm run --silent tidy
 
-test: build ## check, unit tests, simulator and smoke tests, in five to seven minutes: for every change
+test: build ## check, unit tests, simulator and smoke tests, in five to eight minutes: for every change
 	@npm run --silent check
 	@npm run --silent test
 

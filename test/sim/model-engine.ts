@@ -239,6 +239,7 @@ export class ModelWriter implements WriterEngine {
     this.detectChange();
     // The model is a catalog. If a leader logged wrong digests for it, all followers would halt.
     if (this.#file.state.rows[0] === FOREIGN_ROW) throw new FileChanged("it has a foreign row");
+    this.#locks.advanceTo(job.timeMs);
     const outcome = this.#execute(job);
     this.#locks.ran(job, outcome);
     return outcome;

@@ -28,8 +28,7 @@ type Reason = typeof QUEUE | typeof TABLE | typeof ROW;
 /**
  * A transaction that already holds locks queues for a row as if it had come this many tickets
  * earlier, because others may be waiting for it. Every millisecond uses up a ticket, so it cannot
- * overtake a request that had waited for half a second when the previous job ran. The half ticket
- * prevents ties.
+ * overtake a request that has waited for half a second. The half ticket prevents ties.
  * See Tian et al., "Contention-Aware Lock Scheduling for Transactional Databases".
  */
 const HEAD_START = 499.5;

@@ -76,9 +76,13 @@ export class RowLocks {
     return this.#table.isEmpty && this.#transactions.size === 0;
   }
 
-  /** Call this after each job. It releases the job's owner if that has ended. */
-  ran({ id, lockOwner: owner = id, action, timeMs }: ExecuteJob, { kind }: ExecuteOutcome): void {
+  /** Call this before each job, so that it finds the waiting requests at their true age. */
+  advanceTo(timeMs: number): void {
     this.#table.advanceTo(timeMs);
+  }
+
+  /** Call this after each job. It releases the job's owner if that has ended. */
+  ran({ id, lockOwner: owner = id, action }: ExecuteJob, { kind }: ExecuteOutcome): void {
     if (action.kind !== "unlock" && kind !== "proposal" && kind !== "answer") return;
     this.#table.release(owner);
     this.#transactions.delete(owner);

@@ -62,6 +62,7 @@ export class LeaderJobs {
     const name = databaseNameOf(job);
     const locks = this.#locks.get(name) ?? new RowLocks();
     if (job.lockOwner !== undefined) this.#locks.set(name, locks);
+    locks.advanceTo(job.timeMs);
     const outcome = job.action.kind === "unlock" ? UNLOCKED : this.#execute(job);
     locks.ran(job, outcome);
     if (locks.isEmpty) this.#locks.delete(name);

@@ -60,8 +60,8 @@ test("a lock holder queues behind a transaction that has waited for half a secon
   ];
   first.run(ADD, 1);
   waiter.send(ADD, 1);
-  leader.timeMs += 500;
   late.run(ADD, 2);
+  leader.timeMs += 500;
   expect(late.send(ADD, 1)).toMatchObject({ kind: "blocked", by: waiter.id });
 });
 
