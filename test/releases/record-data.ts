@@ -5,7 +5,7 @@
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, renameSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { credentials, Client as GrpcClient } from "@grpc/grpc-js";
@@ -27,9 +27,17 @@ import {
   rowsOf,
   storeProgram,
   TARBALL,
+  VERSIONS,
 } from "./stored-data.ts";
 
 const WAIT_MS = 120_000;
+
+const changelog = readFileSync(new URL("../../docs/CHANGELOG.md", import.meta.url), "utf8");
+const isReleased = !changelog.includes(`## ${manifest.version} (unreleased)`);
+assert(
+  !(isReleased && VERSIONS.includes(manifest.version)),
+  `the data of ${manifest.version} is what upgrades are tested with: set the next version first`,
+);
 
 /** Batches, transactions and settings, with the options that change how an entry is applied. */
 async function writeRows(cluster: TestCluster, db: Database): Promise<void> {

@@ -53,7 +53,7 @@ spec:
               labelSelector: { matchLabels: { app: balsa } }
       containers:
         - name: balsa
-          image: balsa:0.3.0
+          image: balsa:0.4.0
           ports:
             - { name: balsa, containerPort: 4001 }
           env:

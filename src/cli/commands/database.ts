@@ -13,7 +13,6 @@ import {
 } from "../connection-options.ts";
 import { DAY_MS } from "../options.ts";
 import type { Output } from "../result.ts";
-import { dumpSelected } from "../shell/dump.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
 import { defineImport, fork } from "./database-load.ts";
@@ -75,15 +74,6 @@ export function define(databases: Command, output: Output): void {
       );
     });
   defineRewind(add("rewind", "get an earlier state of a database from the archive"), output);
-  add("rows", "print rows as INSERT statements, to copy them with balsa shell")
-    .argument("<name>", "database to read, such as a rewound copy")
-    .argument("<table>", "table to read")
-    .option("--where <condition>", "only the rows for which this SQL expression is true", "1")
-    .option("--allow-duplicates", "accept a table without a key")
-    .action((name, table, options) => {
-      const rows = { where: options.where, allowsDuplicates: options.allowDuplicates === true };
-      return withDatabases(options, (db) => dumpSelected(db.database(name), output, table, rows));
-    });
   defineLimit(add("limit", "show or change the limits of a database, or their defaults"), output);
   defineToken(databases, output);
 }

@@ -2,7 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
-import { nameOf, placedStatements, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { nameOf, placedStatements, quoteName, tokenize } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { DAY_MS } from "../options.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
@@ -22,17 +22,6 @@ type PageRow = [key: Value, ...values: (Buffer | string)[]];
 /** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
 
-/** Returns, for each key of a table, a condition for the rows that it does not identify. */
-const FIND_KEYS = `WITH columns(key, name) AS (
-  SELECT '', name FROM pragma_table_info(?1) WHERE pk
-  UNION ALL SELECT list.name, info.name FROM pragma_index_list(?1) AS list, pragma_index_info(list.name) AS info
-  WHERE "unique" AND NOT partial)
-SELECT group_concat(iif(name IS NULL, '1', format('"%w" IS NULL', name)), ' OR ') AS hasNull FROM columns GROUP BY key`;
-
-/** Returns a row if the table has an INTEGER PRIMARY KEY, the only kind that needs no index. */
-const FIND_ROWID_ALIAS = `SELECT 1 FROM pragma_table_info(?1)
-WHERE pk AND NOT EXISTS (SELECT 1 FROM pragma_index_list(?1) WHERE origin = 'pk')`;
-
 /** The errors of a dump that takes longer than the nodes allow. */
 const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
 
@@ -42,57 +31,6 @@ const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"
  */
 export function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
   return inSnapshot(db, (tx) => dump(tx, output, only ?? null));
-}
-
-/**
- * Prints some rows of a table as a transaction of inserts, which fails if one of the rows exists.
- * They name their columns, so they also fit a table that has gained some. A row keeps its implicit
- * rowid, to which a full-text index may refer, unless another row has taken it.
- *
- * @throws CliError if the condition has a parameter or matches no row, or the table is virtual or
- *   has no key
- */
-export async function dumpSelected(
-  db: Database,
-  output: Output,
-  table: string,
-  { where, allowsDuplicates }: { readonly where: string; readonly allowsDuplicates: boolean },
-): Promise<void> {
-  if (tokenize(where).some(({ kind }) => kind === "parameter")) {
-    const advice = "write its value, which balsa archive search --parameters shows";
-    throw new CliError(EXIT.usage, `the condition has a parameter: ${advice}`);
-  }
-  await inSnapshot(db, async (tx) => {
-    const { sql } = (await readSchema(tx, table)).find(({ type }) => type === "table") ?? {};
-    if (sql === undefined || /^CREATE VIRTUAL/i.test(sql)) {
-      const advice = "copy the rows of the table that it is built from, or rewind with --replace";
-      throw new CliError(EXIT.failed, `${table} is a view or a virtual table: ${advice}`);
-    }
-    if (!allowsDuplicates && (await hasRowWithoutKey(tx, table, where))) {
-      const advice =
-        "check that the condition selects only missing rows, and pass --allow-duplicates";
-      throw new CliError(
-        EXIT.failed,
-        `${table} has no key for these rows, so those that exist would be doubled: ${advice}`,
-      );
-    }
-    // Only then, because OR ABORT also overrides the conflict clauses in triggers.
-    const hasClause = tokenize(sql).some((token) => wordOf(sql, token) === "conflict");
-    const selection = { where, verb: hasClause ? "INSERT OR ABORT" : "INSERT" };
-    // A dump that fails has no COMMIT, so it is not mistaken for a complete one.
-    output.out("BEGIN TRANSACTION;\nPRAGMA defer_foreign_keys=ON;\n");
-    const count = await dumpRows(tx, table, output, selection);
-    if (count === 0) throw new CliError(EXIT.failed, `no row of ${table} matches`);
-    output.out("COMMIT;\n");
-    output.err(`rows selected: ${count}\n`);
-  });
-}
-
-async function hasRowWithoutKey(tx: Transaction, table: string, where: string): Promise<boolean> {
-  const keys = await tx.prepare<{ hasNull: string }>(FIND_KEYS).all(table);
-  const conditions = [where, ...keys.map(({ hasNull }) => hasNull)].map((one) => `(${one}\n)`);
-  const text = `SELECT 1 FROM ${quoteName(table)} WHERE ${conditions.join(" AND ")}`;
-  return (await tx.prepare(text).get()) !== undefined;
 }
 
 async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void>): Promise<void> {
@@ -178,19 +116,7 @@ function literalOf(value: Buffer | string): string {
     : `CAST(X'${value.toString("hex")}' AS TEXT)`;
 }
 
-interface Selection {
-  readonly where: string;
-  readonly verb: string;
-}
-
-/** @returns the number of rows */
-async function dumpRows(
-  tx: Transaction,
-  table: string,
-  output: Output,
-  selection?: Selection,
-): Promise<number> {
-  const { where = "1", verb = "INSERT" } = selection ?? {};
+async function dumpRows(tx: Transaction, table: string, output: Output): Promise<void> {
   const columns = await tx
     .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
     .all(table);
@@ -205,18 +131,13 @@ async function dumpRows(
   const values = names
     .map(quoteName)
     .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
-  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)} WHERE (${where}\n)`;
-  const keepsRowid = selection && key && !(await tx.prepare(FIND_ROWID_ALIAS).get(table));
-  const targets = [...(keepsRowid ? [key] : []), ...names.map(quoteName)];
-  const into = quoteName(table) + (selection === undefined ? "" : `(${targets})`);
-  const ifFree = (rowid: Value) =>
-    `nullif(${rowid},(SELECT ${key} FROM ${quoteName(table)} WHERE ${key}=${rowid})),`;
+  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)}`;
   const order = key === null ? "" : `ORDER BY ${key}`;
   let last: Value = null;
   let size = PAGE_ROWS;
   for (let count = 0; ; ) {
     // OFFSET rescans all earlier rows, so use it only for tables without a rowid.
-    const [after, offset]: [string, Value] = last === null ? ["", count] : [`AND ${key} > ?2`, 0];
+    const [after, offset]: [string, Value] = last === null ? ["", count] : [`WHERE ${key} > ?2`, 0];
     const text = `${select} ${after} ${order} LIMIT ${size} OFFSET ?1`;
     const page = tx.prepare(text).raw();
     let rows: PageRow[];
@@ -228,12 +149,12 @@ async function dumpRows(
       size = Math.ceil(size / 2);
       continue;
     }
-    const insert = ([rowid, ...row]: PageRow) =>
-      `${verb} INTO ${into} VALUES(${keepsRowid ? ifFree(rowid) : ""}${row.map(inUtf8).map(literalOf).join()});\n`;
+    const insert = ([, ...row]: PageRow) =>
+      `INSERT INTO ${quoteName(table)} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
     output.out(rows.map(insert).join(""));
     last = rows.at(-1)?.[0] ?? null;
     count += rows.length;
-    if (rows.length < size) return count;
+    if (rows.length < size) return;
   }
 }
 
