@@ -229,7 +229,9 @@ export async function readCoverage(
  * Lists the archive, and returns the periods that can be restored and a description of each
  * problem.
  */
-export async function readRanges(archive: Archive): Promise<Omit<ArchiveRangesResponse, "url">> {
+export async function readRanges(
+  archive: Archive,
+): Promise<Omit<ArchiveRangesResponse, "url" | "extensions">> {
   const coverage = await readCoverage(archive);
   const ranges = coverage.parts.map(({ first, last, bases: [base], lastTimeMs }) => {
     const fromMs = base === undefined ? lastTimeMs : timeOfCopy(base);

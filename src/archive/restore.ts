@@ -91,12 +91,15 @@ export interface RestoreOptions extends AcceptedRisks, Pick<CopyTarget, "beforeF
   readonly without?: readonly string[] | undefined;
   /** Whether an entry that takes far longer than on its leader is abandoned. Defaults to true. */
   readonly rollForwardLimit?: boolean | undefined;
+  /** An entry for which `events.applied` is called, unless the base copy is newer. */
+  readonly pauseAt?: LogIndex | undefined;
   readonly worker: FileWorker;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
     /** Called with the initial plan, and again whenever damage forces a new plan. */
     planned(plan: RestorePlan): void;
     fetched(bytes: number, total: number): Promise<void>;
+    /** Called whenever the files have all entries up to this one, and may be read. */
     applied(index: LogIndex): Promise<void>;
     /**
      * Called when the roll-forward of a single database from one of the copies ends with that
@@ -437,8 +440,17 @@ function requirePermitted(
 ): void {
   const missing = missingExtensions(base, { extensions });
   if (missing.length > 0 && !allowOtherEngine) {
-    const names = missing.join(", ");
-    const message = `the cluster loads SQLite extensions that the restore needs: pass ${names} with --extension`;
+    // The archive only describes the files. The user decides which ones are loaded.
+    const flags = base.extensions
+      .filter(({ name }) => missing.includes(name))
+      .map(({ name, entry, deterministic }) => {
+        const words = [
+          ...(deterministic ? ["deterministic"] : []),
+          ...(entry ? [`entry=${entry}`] : []),
+        ];
+        return `--extension 'DIR/${name}.so${words.length > 0 ? `#${words}` : ""}'`;
+      });
+    const message = `the cluster loads SQLite extensions that the restore needs: pass your copies, as in ${flags.join(" ")}`;
     throw new BalsaError("INVALID_ARGUMENT", message);
   }
   const [fork] = copies.forks;
@@ -623,7 +635,8 @@ async function applyLog(
     const message = `the copy at entry ${base.index} holds entry ${rollForward.at.index}`;
     throw new BalsaError("INTERNAL", message);
   }
-  const { target, events } = options;
+  const { target, events, pauseAt = 0 } = options;
+  if (pauseAt === base.index) await events.applied(pauseAt);
   const limit: ReadLimit = { until: plan.lastIndex };
   let next: Moment | null = null;
   for await (const { entries, timeMs } of readLog(archive, damage, base, limit)) {
@@ -634,9 +647,13 @@ async function applyLog(
     const wanted = entries.filter(({ index }) => index <= limit.until);
     requirePermitted(plan, wanted.at(-1)?.index ?? 0, options);
     guard.admit(wanted);
-    const mismatch = wanted.length > 0 ? await rollForward.apply(wanted) : null;
-    if (mismatch !== null) throw divergenceError(mismatch);
-    await events.applied(rollForward.at.index);
+    const pause = wanted.findIndex(({ index }) => index === pauseAt) + 1;
+    for (const step of [wanted.slice(0, pause), wanted.slice(pause)]) {
+      if (step.length === 0) continue;
+      const mismatch = await rollForward.apply(step);
+      if (mismatch !== null) throw divergenceError(mismatch);
+      await events.applied(rollForward.at.index);
+    }
   }
   return rollForward.at.index === limit.until ? { next } : null;
 }

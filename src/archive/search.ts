@@ -28,7 +28,12 @@ export interface WriteQuery extends Omit<SearchArchiveRequest, "limit" | "cluste
 }
 
 export type SearchEvent =
-  | { readonly kind: "write"; readonly write: ArchivedWrite }
+  | {
+      readonly kind: "write";
+      readonly write: ArchivedWrite;
+      /** All of its statements that match. */
+      readonly statements: readonly BoundStatement[];
+    }
   /** The archive lacks these entries, so they were not searched. */
   | { readonly kind: "gap"; readonly first: LogIndex; readonly last: LogIndex }
   /** The search has reached the oldest copy of this cluster. */
@@ -37,8 +42,9 @@ export type SearchEvent =
   | { readonly kind: "position"; readonly before: LogIndex };
 
 /** The text of a write that has replaced a database's content. */
-export const REPLACED_SQL = "-- replaces the content of the database";
-const DROPPED_SQL = "-- drops the database";
+export const REPLACED_SQL = "-- replace the content of the database";
+/** The text of a write that has dropped a database. */
+export const DROPPED_SQL = "-- drop the database";
 
 const WRITES_MAX = 1_000;
 const TEXT_SHOWN = 2_000;
@@ -108,9 +114,9 @@ export async function* findWrites(
         const found = timeMs <= untilMs ? matcher.begin(index, command) : null;
         open = found && { found, parts: partCountOf(command.action) };
       }
-      const write = open?.parts === 0 ? open.found.write : null;
+      const { write = null, statements = [] } = open?.parts === 0 ? open.found : {};
       if (open?.parts === 0) open = null;
-      if (write !== null) yield { kind: "write", write };
+      if (write !== null) yield { kind: "write", write, statements };
       const isTurnOver = performance.now() > turnEndMs;
       if (open === null && (write !== null || isTurnOver)) yield { kind: "position", before };
       if (!isTurnOver) continue;
@@ -172,6 +178,7 @@ function sentOf(batch: Uint8Array, changes: number | undefined): SentStatements 
 class WriteMatch {
   /** Null while no statement has matched. */
   write: ArchivedWrite | null = null;
+  readonly statements: BoundStatement[] = [];
   readonly #matcher: StatementMatcher;
   readonly #head: Pick<ArchivedWrite, "index" | "timeMs" | "database" | "user">;
   /** How each savepoint around the current step has ended. */
@@ -200,7 +207,7 @@ class WriteMatch {
     const matching = statements.filter((one) => this.#matcher.matches(one));
     const [first] = matching;
     if (first === undefined) return this;
-    const matches = (this.write?.matches ?? 0) + matching.length;
+    const matches = this.statements.push(...matching);
     // The statement that changed the most rows is the likeliest mistake.
     if (this.write !== null && (this.write.changes ?? 0) > (changes ?? 0))
       this.write = { ...this.write, matches };
@@ -213,12 +220,12 @@ const NO_ARGS = { args: { kind: "positional", values: [] }, wanted: "all" } as c
 
 class StatementMatcher {
   readonly #query: WriteQuery;
-  readonly #text: string;
+  readonly #words: RegExp | null;
   readonly #table: string | null;
 
   constructor(query: WriteQuery) {
     this.#query = query;
-    this.#text = normalize(query.text ?? "");
+    this.#words = wholeWords(normalize(query.text ?? ""));
     this.#table = query.table === undefined ? null : foldCase(query.table);
   }
 
@@ -246,8 +253,8 @@ class StatementMatcher {
       if (!foldCase(sql).includes(table)) return false;
       if (!tokenize(sql).some((token) => nameAt(sql, token) === table)) return false;
     }
-    if (this.#text === "" || normalize(sql).includes(this.#text)) return true;
-    return this.#query.parameters === true && normalize(parametersText(args)).includes(this.#text);
+    if (this.#words === null || this.#words.test(normalize(sql))) return true;
+    return this.#query.parameters === true && this.#words.test(normalize(parametersText(args)));
   }
 
   show({ sql, args }: BoundStatement): Pick<ArchivedWrite, "sql" | "parameters"> {
@@ -263,6 +270,13 @@ function normalize(text: string): string {
     .replace(/["`[\]]/g, "")
     .replace(/\s+/g, " ")
     .trim();
+}
+
+/** Matches the text, but not inside a longer word: `delete` does not find `deleted_at`. */
+function wholeWords(text: string): RegExp | null {
+  if (text === "") return null;
+  const [start, end] = [/^\w/, /\w$/].map((edge) => (edge.test(text) ? "\\b" : ""));
+  return new RegExp(`${start}${text.replace(/\W/g, "\\$&")}${end}`);
 }
 
 function cut(text: string): string {

@@ -12,10 +12,10 @@ import {
 import { resolveConnectOptions } from "../client/options.ts";
 import { toConnectOptions } from "../client/url.ts";
 import { isMain } from "../model/databases.ts";
+import { formatExtension } from "../model/extension.ts";
 import {
   DAY_MS,
   databaseOption,
-  formatExtension,
   parseEndpoints,
   parseInteger,
   shellWord,

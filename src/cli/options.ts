@@ -182,15 +182,6 @@ function parseExtension(text: string): ExtensionOptions {
   return found;
 }
 
-/** Formats an extension in the syntax that `parseExtensions` accepts. */
-export function formatExtension(extension: ExtensionOptions): string {
-  const { path, sha256, entry, deterministic } = extension;
-  const words = deterministic === true ? ["deterministic"] : [];
-  if (sha256 !== undefined) words.push(`sha256=${sha256}`);
-  if (entry !== undefined) words.push(`entry=${entry}`);
-  return words.length === 0 ? path : `${path}#${words.join(",")}`;
-}
-
 export function parseId(text: string): number {
   return integerInRange(text, 1, 2 ** 32);
 }

@@ -149,12 +149,17 @@ export async function backupsOf(admin: ClusterAdmin): Promise<ConsoleBackups> {
   return { kind: "archive", url, ranges: [...ranges], lagMs, problems: [...problems] };
 }
 
-/** @throws BalsaError REFUSED if the moment cannot be restored */
+/**
+ * Returns the command with a node's own extensions, never those that the archive names, and the
+ * command for the folder of `balsa init`, which has copies of them.
+ *
+ * @throws BalsaError REFUSED if the moment cannot be restored
+ */
 export async function restoreCommand(
   admin: ClusterAdmin,
   database: string,
   atMs: number,
-): Promise<string> {
+): Promise<{ command: string; inFolder: string }> {
   const found = await listArchive(admin);
   const time = new Date(atMs).toISOString();
   if (found?.ranges.some(({ fromMs, toMs }) => fromMs <= atMs && atMs <= toMs) !== true) {
@@ -163,7 +168,7 @@ export async function restoreCommand(
       `the archive does not cover ${time}: choose a time in a restorable period`,
     );
   }
-  return shellCommand([
+  const words = [
     "balsa",
     "restore",
     found.url,
@@ -173,5 +178,7 @@ export async function restoreCommand(
     found.clusterId,
     "--at",
     time,
-  ]);
+  ];
+  const extensions = found.extensions.flatMap((one) => ["--extension", one]);
+  return { command: shellCommand([...words, ...extensions]), inFolder: shellCommand(words) };
 }

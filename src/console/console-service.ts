@@ -220,9 +220,8 @@ function commonCalls(
       const { writes, problems, continueBefore = null } = page;
       return { writes: [...writes], problems: [...problems], continueBefore };
     },
-    "restore-command": async ({ admin, db, fields }) => ({
-      command: await restoreCommand(admin, db.databaseName, fields({ atMs: TIME }).atMs),
-    }),
+    "restore-command": ({ admin, db, fields }) =>
+      restoreCommand(admin, db.databaseName, fields({ atMs: TIME }).atMs),
   };
 }
 

@@ -87,7 +87,7 @@ export interface ConsoleCalls {
    * Returns the shell command that restores a moment. Fails with REFUSED outside the ranges.
    * Requires the `admin` role.
    */
-  "restore-command": { request: { atMs: number }; response: { command: string } };
+  "restore-command": { request: { atMs: number }; response: { command: string; inFolder: string } };
   /** Returns a page of `balsa archive search`, for all databases. Requires the `admin` role. */
   "search-archive": {
     request: {

@@ -37,3 +37,12 @@ export interface KnownExtension extends Extension {
   /** Virtual table modules, including table-valued functions. */
   readonly modules: readonly string[];
 }
+
+/** Formats an extension in the syntax of `--extension`. */
+export function formatExtension(extension: ExtensionOptions | Extension): string {
+  const { path, sha256, entry, deterministic } = extension;
+  const words = deterministic === true ? ["deterministic"] : [];
+  if (sha256 !== undefined) words.push(`sha256=${sha256}`);
+  if (entry != null) words.push(`entry=${entry}`);
+  return words.length === 0 ? path : `${path}#${words.join(",")}`;
+}

@@ -18,7 +18,7 @@ import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
 import { BalsaError } from "../model/errors.ts";
-import type { KnownExtension } from "../model/extension.ts";
+import { formatExtension, type KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, withMemoryLimits } from "../model/limits.ts";
 import type { Problem } from "../model/problems.ts";
 import { checkOptions, type NodeConfig, type NodeOptions } from "../node/config.ts";
@@ -181,6 +181,7 @@ function createNode(
     store &&
     createArchiver(config, {
       ...{ store, log, environment, logger: network.logger, files, engine: build },
+      extensions: config.extensions.map(formatExtension),
       status: () => node.status(),
       originIndex: () => node.originIndex,
       rebuilt: () => node.rebuilt,

@@ -12,7 +12,7 @@ import { S3_ENDPOINT } from "./site.ts";
 
 const GUIDE = blocksRunBy("docs/guides/three-machines.md", import.meta.url);
 const RUNBOOK = blocksOf("docs/operating/runbooks.md").filter(
-  ({ heading, kind }) => heading === "Rows were deleted by mistake" && kind === "commands",
+  ({ heading, kind }) => /by mistake$|^An earlier state/.test(heading) && kind === "commands",
 );
 
 const WAIT_MS_MAX = 120_000;
@@ -139,7 +139,7 @@ async function runSteps(
     assert.deepEqual(await app.missingWrites(), []);
   });
 
-  const [search, rewind, copyBack, replace] = RUNBOOK.map(({ text }) => `cd production\n${text}`);
+  const [search, undo, , replace] = RUNBOOK.map(({ text }) => `cd production\n${text}`);
   /** Makes the runbook's mistake, and returns the number of that write. */
   const deleteOrders = async () => {
     assert.equal((await app.query("DELETE FROM orders WHERE day < 20 RETURNING id")).length, 400);
@@ -149,9 +149,8 @@ async function runSteps(
     return `${Math.max(...writes.map(([, write]) => Number(write)))}`;
   };
 
-  await step("deleted rows are copied back from a rewound copy", async () => {
-    const write = await deleteOrders();
-    for (const commands of [rewind, copyBack]) await type(`${commands}`.replaceAll("812", write));
+  await step("an undo brings deleted rows back", async () => {
+    await type(`${undo}`.replaceAll("812", await deleteOrders()), "main");
     assert.deepEqual(await app.query(ORDERS), orders);
   });
 

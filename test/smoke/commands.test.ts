@@ -168,8 +168,7 @@ describe("one cluster", () => {
     const past = ["--archive", archive, "--index", `${before}`, "--as", "past"];
     await succeeds("past: the database main as of entry", "database", "rewind", "main", ...past);
     await succeeds(/main .* 2 +DELETE FROM lost/, "archive", "search", "--table", "lost");
-    const rows = ["database", "rows", "past", "lost", "--allow-duplicates"];
-    await succeeds(/INSERT INTO "lost"\(rowid,"n"\) VALUES\(.*,2\);/, ...rows);
+    await succeeds("lost: 2 deleted rows", "database", "undo", "main", `${index}`, "lost", "--yes");
     await succeeds(/^n\n1\n2\n$/, "sql", "--database", "past", "SELECT n FROM lost");
     await succeeds("dropped database past\n", "database", "drop", "past", "--yes");
 

@@ -35,6 +35,8 @@ export interface ArchiverParts {
   readonly keepMs: number;
   /** This node's engine. */
   readonly engine: EngineIdentity;
+  /** This node's extensions, in the syntax of `--extension`. */
+  readonly extensions?: readonly string[];
 }
 
 export const STOPPING = "the node is stopping";

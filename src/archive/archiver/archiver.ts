@@ -188,12 +188,12 @@ export class Archiver {
    * @throws BalsaError UNAVAILABLE
    */
   async ranges(): Promise<ArchiveRangesResponse> {
-    const { store, status } = this.#parts;
+    const { store, status, extensions = [] } = this.#parts;
     const { clusterId } = status();
     if (clusterId === undefined) throw new BalsaError("UNAVAILABLE", NO_BASE);
     try {
       this.#listing ??= readRanges(new Archive(store, clusterId));
-      return { ...(await this.#listing), url: this.#url };
+      return { ...(await this.#listing), url: this.#url, extensions };
     } catch (error) {
       throw new BalsaError("UNAVAILABLE", `the archive cannot be read: ${messageOf(error)}`);
     } finally {

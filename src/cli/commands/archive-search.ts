@@ -1,8 +1,8 @@
-/** `balsa archive search`: finds writes in the archive, to rewind a database to just before one. */
+/** `balsa archive search`: finds writes in the archive, to undo one. */
 
 import { type Command, InvalidArgumentError } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
-import { searchPage } from "../../archive/search.ts";
+import { DROPPED_SQL, searchPage } from "../../archive/search.ts";
 import type {
   ArchivedWrite,
   SearchArchiveRequest,
@@ -29,6 +29,7 @@ interface SearchOptions extends ConnectionOptions, ClusterOption {
   readonly table?: string;
   readonly since?: number;
   readonly until?: number;
+  readonly minRows?: number;
   readonly limit: number;
   readonly parameters?: boolean;
   readonly archive?: string;
@@ -47,10 +48,18 @@ ROWS is shown if a request changed more than one row; it excludes triggers and c
 export function defineSearch(command: Command, output: Output): void {
   command
     .description("find writes by their SQL, table, database and time, newest first")
-    .argument("[text]", "part of the SQL; case, white space and quotes around names are ignored")
+    .argument(
+      "[text]",
+      "whole words of the SQL; case, white space and quotes around names are ignored",
+    )
     .option("--table <name>", "only statements that name this table")
     .option("--since <time>", "a time, or an age such as 10m, 2h or 7d (default: 1d)", parseMoment)
     .option("--until <time>", "a time, or an age", parseMoment)
+    .option(
+      "--min-rows <n>",
+      "only writes whose ROWS is at least this",
+      parseInteger(2, 2 ** 53 - 1),
+    )
     .option("--limit <n>", "maximum number of writes", parseInteger(1, 1_000_000), 20)
     .option("--parameters", "also search and show the parameters, which may be personal data")
     .option("--json", "print one JSON object for each write")
@@ -85,15 +94,16 @@ async function showWrites(
   output: Output,
 ) {
   const options = command.opts<SearchOptions>();
-  const { table, database, parameters, cluster: clusterId, until: untilMs } = options;
+  const { table, database, parameters, cluster: clusterId, until: untilMs, minRows = 0 } = options;
   const sinceMs = options.since ?? Math.max(1, (untilMs ?? Date.now()) - DAY_MS);
   const query = { text, table, database, parameters, clusterId, sinceMs, untilMs };
   const writes: ArchivedWrite[] = [];
   let [before, beginsMs]: (number | undefined)[] = [];
   do {
-    const page = await search({ ...query, before, limit: options.limit - writes.length });
+    const wanted = options.limit - writes.length;
+    const page = await search({ ...query, before, limit: minRows === 0 ? wanted : 0 });
     for (const problem of page.problems) output.err(`warning: ${problem}\n`);
-    writes.push(...page.writes);
+    writes.push(...page.writes.filter(({ changes = 0 }) => changes >= minRows).slice(0, wanted));
     [before, beginsMs] = [page.continueBefore, page.beginsMs];
     output.progress({ step: `searching before write ${before}` });
   } while (before !== undefined && writes.length < options.limit);
@@ -102,8 +112,7 @@ async function showWrites(
       output.out(`${JSON.stringify({ time: formatTime(timeMs), ...write })}\n`);
     return;
   }
-  const [newest] = writes;
-  if (newest === undefined) {
+  if (writes.length === 0) {
     const why =
       beginsMs === undefined
         ? `${formatTime(sinceMs)}; --since goes further back`
@@ -111,12 +120,15 @@ async function showWrites(
     return output.err(`no write matches since ${why}\n`);
   }
   output.out(formatTable(COLUMNS, writes.flatMap(rowsOf)));
-  if (before !== undefined) output.err("older writes may match too; see --limit and --until\n");
-  const which = writes.length > 1 ? " (if the mistake has several writes, use the oldest)" : "";
-  output.err(
-    `To get a copy of the database as it was just before write ${newest.index}${which}:\n`,
+  if (before !== undefined)
+    output.err("older writes may match too; see --min-rows, --until and --limit\n");
+  // An app's own writes often match too, and are newer than the mistake.
+  const largest = writes.reduce((one, other) =>
+    (other.changes ?? 0) > (one.changes ?? 0) ? other : one,
   );
-  output.err(`  ${rewindCommand(newest, command)}\n`);
+  const which = writes.length > 1 ? "If the mistake is write" : "To undo write";
+  output.err(`${which} ${largest.index}, run:\n`);
+  output.err(`  ${undoCommand(largest, command)}\n`);
 }
 
 function rowsOf(write: ArchivedWrite): string[][] {
@@ -129,7 +141,10 @@ function rowsOf(write: ArchivedWrite): string[][] {
   return parameters === undefined ? rows : [...rows, [...row.map(() => ""), cellText(parameters)]];
 }
 
-function rewindCommand({ database, index }: ArchivedWrite, command: Command): string {
+function undoCommand({ database, index, sql }: ArchivedWrite, command: Command): string {
   const flags = connectionFlags(command, /^--(context|url|endpoints|tls-|archive|cluster)/);
-  return `${PROGRAM} database rewind ${shellWord(database)} --before ${index}${flags}`;
+  const name = shellWord(database);
+  if (sql === DROPPED_SQL) return `${PROGRAM} database rewind ${name} --before ${index}${flags}`;
+  const { table } = command.opts<SearchOptions>();
+  return `${PROGRAM} database undo ${name} ${index}${table === undefined ? "" : ` ${shellWord(table)}`}${flags}`;
 }

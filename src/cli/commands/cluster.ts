@@ -9,6 +9,7 @@ import { type Command, Option } from "commander";
 import { formatUrl } from "../../client/url.ts";
 import type { DevelopmentConsole } from "../../console/development-console.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { formatExtension } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import {
@@ -29,7 +30,6 @@ import {
   archiveOption,
   autoVacuumOption,
   extensionOption,
-  formatExtension,
   logLevelOption,
   parseInteger,
   proceduresOption,

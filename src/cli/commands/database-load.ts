@@ -140,7 +140,7 @@ export function load<T>(
 }
 
 /** Creates a temporary directory, and removes those that killed commands have left on this host. */
-async function createScratchDirectory(): Promise<string> {
+export async function createScratchDirectory(): Promise<string> {
   // Containers can share the directory without sharing their process ids.
   const prefix = `balsa-load-${hostname()}-`;
   for (const name of await readdir(tmpdir()).catch(() => [])) {

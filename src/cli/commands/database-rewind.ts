@@ -7,50 +7,45 @@ import { dirname } from "node:path";
 import { type Command, Option } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import { formatTime, type RestoreTarget } from "../../archive/coverage.ts";
-import { type AcceptedRisks, type Restored, requireIntact } from "../../archive/restore.ts";
+import type { Restored } from "../../archive/restore.ts";
 import { findWrites, REPLACED_SQL } from "../../archive/search.ts";
 import { extractDatabase } from "../../engine/shared/copies/export-database.ts";
 import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { Catalog, catalogPath } from "../../engine/shared/tables/catalog.ts";
-import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
-import { BalsaError } from "../../model/errors.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
-import {
-  type ClusterOption,
-  chooseArchive,
-  clusterOption,
-  EARLIER_CLUSTERS,
-} from "../chosen-archive.ts";
 import { confirm } from "../confirm.ts";
-import { connectionFlags, withAdmin } from "../connection-options.ts";
+import { connectionFlags } from "../connection-options.ts";
 import { requireLocalSpace } from "../files.ts";
-import { archiveKeyOption, extensionOption } from "../options.ts";
-import { CliError, EXIT, type Output, PROGRAM } from "../result.ts";
+import {
+  openPastArchive,
+  PAST_FLAGS,
+  type PastOptions,
+  pastOptions,
+  restorePast,
+} from "../past-database.ts";
+import { type Output, PROGRAM } from "../result.ts";
 import { ELSEWHERE, type LoadOptions, load } from "./database-load.ts";
 import {
-  acceptForkOption,
-  otherEngineOption,
   reportRestore,
-  restoreFiles,
   type TargetOptions,
   targetOf,
   targetOptions,
   waitForTarget,
 } from "./restore.ts";
 
-interface RewindOptions extends LoadOptions, TargetOptions, ClusterOption, AcceptedRisks {
-  readonly archive?: string;
+interface RewindOptions extends LoadOptions, TargetOptions, PastOptions {
   readonly as?: string;
 }
 
 const NAME_LENGTH_MAX = 63;
 const SQL_SHOWN = 160;
 const CONNECTION_FLAGS = /^--(context|url|endpoints|tls-)/;
-const UNDO_FLAGS = /^--(context|url|endpoints|tls-|archive|extension|allow-other-engine)/;
+/** If the latest write is younger than this, more will probably follow. */
+const ARRIVING_MS = 60_000;
 
 export function defineRewind(command: Command, output: Output): void {
   targetOptions(command.alias("restore").argument("<name>", "database to rewind"))
@@ -60,19 +55,8 @@ export function defineRewind(command: Command, output: Output): void {
         "as",
       ),
     )
-    .option("--yes", "do not ask")
-    .addOption(
-      new Option(
-        "--archive <url>",
-        "the archive; by default, the one that the cluster writes to",
-      ).env("BALSA_ARCHIVE"),
-    )
-    .addOption(clusterOption())
-    .addOption(archiveKeyOption())
-    .addOption(extensionOption())
-    .addOption(otherEngineOption())
-    .addOption(acceptForkOption())
-    .action((name) => rewind(name, command, output));
+    .option("--yes", "do not ask");
+  pastOptions(command).action((name) => rewind(name, command, output));
 }
 
 async function rewind(name: string, command: Command, output: Output): Promise<void> {
@@ -83,22 +67,21 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
   const { as: to = replace ? name : name.slice(0, NAME_LENGTH_MAX - suffix.length) + suffix } =
     options;
   for (const one of [name, to]) checkDatabaseName(one);
-  const { clusterId = "" } = await withAdmin(options, (admin) => admin.leader());
-  const url = options.archive ?? (await archiveOfCluster(options, output));
-  const archive = await chooseArchive(url, { ...options, cluster: options.cluster ?? clusterId });
-  const isOwn = archive.cluster === clusterId;
-  const flushed = isOwn ? await flush(name, options, output) : null;
+  const { archive, flush } = await openPastArchive(name, options, output);
+  const flushed = await flush();
   const target = await waitForTarget(archive, wanted, output, flushed);
   const laterWrites = (point: RestoreTarget) => countLater(archive, name, point, output);
   if (replace) {
-    const question = questionOf(name, flushed === null ? null : await laterWrites(target));
+    const later = flushed === null ? null : await laterWrites(target);
+    if (later !== null && Date.now() - later.latestMs < ARRIVING_MS) {
+      const advice = "Stop the app first, or keep its writes with balsa database undo";
+      output.err(`warning: writes are still arriving, and will be discarded too. ${advice}\n`);
+    }
+    const question = questionOf(name, later);
     if (options.yes === true) output.err(`${question}\n`);
     else await confirm(question, name, output);
   }
-  const restored = await loadPast({ archive, target, name, to }, options, output).catch((error) => {
-    if (!/the archive begins later/.test(error.message)) throw error;
-    throw new CliError(EXIT.usage, `${error.message}. ${EARLIER_CLUSTERS}`);
-  });
+  const restored = await loadPast({ archive, target, name, to }, options, output);
   reportRestore(`${to}: the database ${name}`, restored, {}, output);
   if (!replace) {
     const flags = connectionFlags(command, CONNECTION_FLAGS);
@@ -110,39 +93,25 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
     );
   }
   output.out(`${name} was replaced\n`);
-  if (flushed === null || (await flush(name, options, output)) === null) return;
+  if (flushed === null) return;
   // More writes have arrived since the question. The newest replacement is this command's.
-  const { replacement } = await laterWrites({ kind: "index", index: restored.index });
-  if (replacement === null) return;
-  const undo = `${PROGRAM} database rewind ${name} --before ${replacement.index} --replace`;
+  const point = { kind: "index", index: restored.index } as const;
+  const later = (await flush()) === null ? null : await laterWrites(point);
+  if (later?.replacement == null)
+    return output.err("warning: the archive is behind, so the discarded writes were not counted\n");
+  const { index, earlier } = later.replacement;
+  const undo = `${PROGRAM} database rewind ${name} --before ${index} --replace`;
+  const writes = writesText(earlier, later.isComplete);
   output.out(
-    `That discarded ${writesText(replacement.earlier)}. To undo it: ${undo}${connectionFlags(command, UNDO_FLAGS)}\n`,
+    `That discarded ${writes}. To undo it: ${undo}${connectionFlags(command, PAST_FLAGS)}\n`,
   );
-}
-
-/**
- * Makes the cluster archive all writes so far, and waits as long as the archive works.
- * @returns a time up to which it has all writes, or null if it is not current
- */
-async function flush(name: string, options: RewindOptions, output: Output): Promise<number | null> {
-  const timeMs = Date.now();
-  for (;;) {
-    output.progress({ step: "waiting for the archive" });
-    try {
-      await withAdmin(options, (admin) => admin.flushArchive(name));
-      return timeMs;
-    } catch (error) {
-      if (!(error instanceof BalsaError)) throw error;
-      if (error.facts["archive"] === "behind") continue;
-      output.err(`warning: the latest writes are not archived: ${error.message}\n`);
-      return null;
-    }
-  }
 }
 
 interface LaterWrites {
   readonly count: number;
   readonly oldest: ArchivedWrite | null;
+  /** The time of the newest, or 0 if there is none. */
+  readonly latestMs: number;
   /** Whether the archive has all of them. */
   readonly isComplete: boolean;
   /** The newest replacement of the database, and the number of writes before it. */
@@ -156,7 +125,7 @@ async function countLater(
   point: RestoreTarget,
   output: Output,
 ): Promise<LaterWrites> {
-  let [count, isComplete] = [0, true];
+  let [count, latestMs, isComplete] = [0, 0, true];
   let oldest: ArchivedWrite | null = null;
   let newest: { readonly index: number; readonly count: number } | null = null;
   const after = point.kind === "index" ? point.index : 0;
@@ -167,10 +136,11 @@ async function countLater(
     if (event.kind === "gap") isComplete = false;
     if (event.kind !== "write") continue;
     [count, oldest] = [count + 1, event.write];
+    latestMs ||= oldest.timeMs;
     if (oldest.sql === REPLACED_SQL) newest ??= { index: oldest.index, count };
   }
   const replacement = newest && { index: newest.index, earlier: count - newest.count };
-  return { count, oldest, isComplete, replacement };
+  return { count, oldest, latestMs, isComplete, replacement };
 }
 
 /** @param later null if the archive is not the cluster's, or is not current */
@@ -182,12 +152,12 @@ function questionOf(name: string, later: LaterWrites | null): string {
     oldest === null
       ? ""
       : `. The first is write ${oldest.index} at ${formatTime(oldest.timeMs)}: ${cellText(oldest.sql.slice(0, SQL_SHOWN))}`;
-  const writes = `${isComplete ? "" : "at least "}${writesText(count)}`;
-  return `this discards ${writes} to the database ${name}, and any until it has finished${first}`;
+  const writes = writesText(count, isComplete);
+  return `this discards ${writes} to the database ${name} so far, and any until it has finished${first}`;
 }
 
-function writesText(count: number): string {
-  return `${count} later ${count === 1 ? "write" : "writes"}`;
+function writesText(count: number, isComplete: boolean): string {
+  return `${isComplete ? "" : "at least "}${count} later ${count === 1 ? "write" : "writes"}`;
 }
 
 interface Rewind {
@@ -221,10 +191,7 @@ function loadPast(
       await sink.expect(sizes.get(name) ?? 0);
     };
     const task = { ...options, archive, target, extensions, database: name, beforeFetch };
-    const result = await withFileWorker({ dir: dirname(path), extensions, signal }, (worker) =>
-      restoreFiles({ ...task, worker }, path, output, signal),
-    );
-    requireIntact(result);
+    const result = await restorePast(task, path, output, signal);
     withDatabaseFile(catalogPath(path), {}, (file) => {
       const catalog = new Catalog(file);
       [identity, isUntrusted] = [
@@ -234,16 +201,5 @@ function loadPast(
     });
     extractDatabase(path, name);
     return result;
-  });
-}
-
-/** Returns the URL of the leader's archive. @throws CliError if it has none */
-function archiveOfCluster(options: RewindOptions, output: Output): Promise<string> {
-  return withAdmin(options, async (admin) => {
-    const { id, archive } = await admin.leader();
-    if (archive === undefined)
-      throw new CliError(EXIT.usage, "the cluster has no archive: specify one with --archive URL");
-    output.err(`using the archive of node ${id}; --archive URL selects another location\n`);
-    return (await admin.archiveRanges(id)).url;
   });
 }

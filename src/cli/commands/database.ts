@@ -18,6 +18,7 @@ import { defineLimit } from "./database-limit.ts";
 import { defineImport, fork } from "./database-load.ts";
 import { defineRewind } from "./database-rewind.ts";
 import { defineToken } from "./database-token.ts";
+import { defineUndo } from "./database-undo.ts";
 
 interface CreateOptions extends ConnectionOptions {
   readonly from?: string;
@@ -36,7 +37,7 @@ interface DropOptions extends ConnectionOptions {
 
 export function define(databases: Command, output: Output): void {
   databases.description(
-    "create, import, list, limit, drop, repair and rewind named databases (docs/guides/databases.md)",
+    "create, import, list, limit, drop, repair and rewind databases, and undo mistakes (docs/guides/databases.md)",
   );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
@@ -74,6 +75,14 @@ export function define(databases: Command, output: Output): void {
       );
     });
   defineRewind(add("rewind", "get an earlier state of a database from the archive"), output);
+  defineUndo(
+    connectionOptions(
+      databases.command("undo"),
+      "for each request, and for each MiB of the repair",
+      600_000,
+    ),
+    output,
+  );
   defineLimit(add("limit", "show or change the limits of a database, or their defaults"), output);
   defineToken(databases, output);
 }

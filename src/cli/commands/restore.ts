@@ -291,13 +291,15 @@ export function reportLost(
     : EXIT.ok;
 }
 
-interface Task extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
+export interface RestoreTask extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
   readonly archive: Archive;
   readonly target: RestoreTarget;
   readonly database?: string | undefined;
   readonly without?: readonly string[] | undefined;
   readonly rollForwardLimit?: boolean | undefined;
   readonly extensions: readonly KnownExtension[];
+  /** An entry before the target at which to read the files, unless the base copy is newer. */
+  readonly pause?: { readonly index: number; read(): Promise<void> } | undefined;
 }
 
 /**
@@ -305,7 +307,7 @@ interface Task extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
  * has already accepted this database.
  */
 export async function restoreCluster(
-  task: Task,
+  task: RestoreTask,
   places: DataDirectories,
   output: Output,
 ): Promise<Restored> {
@@ -334,7 +336,7 @@ export async function restoreCluster(
 
 /** Restores the catalog and the databases beside `path`. The files still have Balsa's tables. */
 export async function restoreFiles(
-  { archive, ...task }: Task & { readonly worker: FileWorker },
+  { archive, pause, ...task }: RestoreTask & { readonly worker: FileWorker },
   path: string,
   output: Output,
   signal: AbortSignal,
@@ -352,11 +354,17 @@ export async function restoreFiles(
       const first = plan?.base.index ?? 0;
       const total = (plan?.lastIndex ?? index) - first;
       output.progress({ step: "applying the log", done: index - first, total, unit: "entries" });
+      if (index === pause?.index) await pause.read();
       await checkInterrupt(signal);
     },
   };
   output.progress({ step: "reading the archive" });
-  const restored = await restoreDatabase(archive, { ...task, path, events }).catch(failLocally);
+  const restored = await restoreDatabase(archive, {
+    ...task,
+    path,
+    events,
+    pauseAt: pause?.index,
+  }).catch(failLocally);
   for (const warning of restored.warnings) output.err(`warning: ${warning}\n`);
   output.progress({ step: "checking the file" });
   return restored;

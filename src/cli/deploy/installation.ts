@@ -6,11 +6,12 @@ import { chmod, chown, mkdir, writeFile } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseEnv } from "node:util";
+import { formatExtension } from "../../model/extension.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
 import { renameDurably } from "../files.ts";
-import { formatExtension, shellWord } from "../options.ts";
+import { shellWord } from "../options.ts";
 import { CliError, EXIT } from "../result.ts";
 import {
   readSavedCluster,

@@ -1893,6 +1893,10 @@ function ArchiveRangesResponse$encode(m,w,q){
     for(var i=0;i<m.problems.length;++i)
       w.uint32(34).string(m.problems[i])
   }
+  if(m.extensions!=null&&m.extensions.length){
+    for(var i=0;i<m.extensions.length;++i)
+      w.uint32(42).string(m.extensions[i])
+  }
   return w
 }
 function ArchiveRangesResponse$decode(r,l,e,n){
@@ -1909,7 +1913,7 @@ function ArchiveRangesResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={url:"",clusterId:"",ranges:[],problems:[]}
+  m={url:"",clusterId:"",ranges:[],problems:[],extensions:[]}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1931,6 +1935,12 @@ function ArchiveRangesResponse$decode(r,l,e,n){
         if(!(m.problems&&m.problems.length))
           m.problems=[]
         m.problems.push(r.string())
+        break
+      }
+      case 42:{
+        if(!(m.extensions&&m.extensions.length))
+          m.extensions=[]
+        m.extensions.push(r.string())
         break
       }
       default:

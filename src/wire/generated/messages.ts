@@ -318,11 +318,13 @@ export interface ArchiveRangesResponse {
   readonly ranges: readonly RestorableRange[];
   /** descriptions of gaps, damaged objects and forks */
   readonly problems: readonly string[];
+  /** the files that this node loads, as values of --extension for a restore */
+  readonly extensions: readonly string[];
 }
 
 /** Times are Unix milliseconds. */
 export interface SearchArchiveRequest {
-  /** part of the SQL; case, white space and quotes around names are ignored */
+  /** whole words of the SQL; case, white space and quotes around names are ignored */
   readonly text?: string | undefined;
   /** a name that the statement contains */
   readonly table?: string | undefined;

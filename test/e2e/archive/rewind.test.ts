@@ -8,7 +8,6 @@ import type { Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
-import { RunningCommand } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-rewind-"));
@@ -52,7 +51,7 @@ test("a search finds the latest writes by text, table, database and time", async
   const { index } = await shop.prepare('delete\n from "Orders" where note <> ?').run("secret");
   await db.prepare("DELETE FROM orders").run();
   const [newest, write, ...others] = await search("DELETE FROM orders");
-  expect([newest.database, others.length]).toEqual(["main", 1]);
+  expect([newest.database, others.length]).toEqual(["main", 0]);
   expect(write).toMatchObject({ index, database: "found", changes: 3, matches: 1 });
   expect(JSON.stringify(write)).not.toContain("secret");
   expect(await search("delete", "--table", "ORDERS", "--database", "found")).toEqual([write]);
@@ -73,6 +72,29 @@ test("a search finds the latest writes by text, table, database and time", async
     newest,
     write,
   ]);
+});
+
+test("a search matches whole words, and its advice is for the largest write", async () => {
+  const shop = await createShop("words");
+  await shop.exec("ALTER TABLE orders ADD deleted_at; ALTER TABLE orders ADD undelete");
+  const { index } = await shop.prepare("DELETE FROM orders WHERE(note)<3").run();
+  await shop.exec("INSERT INTO orders (deleted_at, undelete) VALUES (1, 1)");
+  const small = await shop.prepare("DELETE FROM orders WHERE note = 3").run();
+  const found = async (...argv: string[]) =>
+    (await search(...argv, "--database", "words")).map((write) => write.index);
+  expect(await found("delete")).toEqual([small.index, index]);
+  expect(await found("(note)<")).toEqual([index]);
+  expect(await found("delete", "--min-rows", "2", "--limit", "1")).toEqual([index]);
+  const { err } = await run(
+    "archive",
+    "search",
+    "delete",
+    "--table",
+    "orders",
+    "--database",
+    "words",
+  );
+  expect(err).toContain(`balsa database undo words ${index} orders --endpoints`);
 });
 
 test("a search returns each write once across pages, and reports what the archive lacks", async () => {
@@ -151,7 +173,7 @@ test("a replacement says how many writes it discards, and the command that it pr
   const rewind = ["database", "rewind", "undone", "--before", `${index}`, "--replace"];
   expect(await run(...rewind)).toMatchObject({
     code: 2,
-    err: expect.stringMatching(/discards 2 later writes .* DELETE FROM orders/),
+    err: expect.stringMatching(/still arriving.*discards 2 later writes .* DELETE FROM orders/s),
   });
   const { out } = await run(...rewind, "--yes");
   expect(await count("undone")).toBe(3);
@@ -159,6 +181,19 @@ test("a replacement says how many writes it discards, and the command that it pr
     /discarded 2 later writes\. To undo it: (?:npx )?balsa (.*)/.exec(out) ?? [];
   expect(await balsa(...undo.split(" "), "--yes")).toMatchObject({ code: 0 });
   expect(await shop.sql`SELECT note FROM orders`).toEqual([{ note: "later" }]);
+});
+
+test("a replacement also counts the writes that arrive while it runs", async () => {
+  const shop = await createShop("busy");
+  const { index } = await shop.sql`DELETE FROM orders`.run();
+  let isRunning = true;
+  const rewind = run("database", "rewind", "busy", "--before", `${index}`, "--replace", "--yes");
+  void rewind.finally(() => (isRunning = false));
+  let written = 0;
+  const insert = shop.prepare("INSERT INTO orders VALUES ('later')");
+  while (isRunning) written += (await insert.run().catch(() => ({ changes: 0 }))).changes;
+  const kept = Number(await count("busy")) - 3;
+  expect((await rewind).out).toContain(`That discarded ${1 + written - kept} later writes.`);
 });
 
 test("a dropped database is found and rewound", async () => {
@@ -188,41 +223,6 @@ test("a rewind or restore to a moment that is not archived yet waits for the arc
     `${index}`,
   );
   expect(await restored).toMatchObject({ code: 0 });
-});
-
-test("rows are copied back exactly once, or not at all", async () => {
-  const shop = await createShop("rows");
-  await shop.exec(`CREATE TABLE setting (name PRIMARY KEY ON CONFLICT REPLACE, value);
-    CREATE TABLE part (id INTEGER PRIMARY KEY, parent REFERENCES part);
-    CREATE VIRTUAL TABLE words USING fts5(text);
-    INSERT INTO setting VALUES ('a', 'old'), (NULL, 'null'); INSERT INTO part VALUES (2, NULL), (1, 2)`);
-  await run("database", "rewind", "rows", "--latest", "--as", "past");
-  await shop.exec(
-    "DELETE FROM orders WHERE note < 3; UPDATE setting SET value = 'new' WHERE name = 'a'; DELETE FROM part",
-  );
-  const copy = async (table: string, where = "1", ...flags: string[]) => {
-    const rows = await run("database", "rows", "past", table, "--where", where, ...flags);
-    const shell = new RunningCommand(["shell", "--database", "rows", "--url", cluster.url], "pipe");
-    shell.child.stdin?.end(rows.out);
-    await shell.ended;
-    return rows.err + shell.err;
-  };
-  expect(await copy("orders", "note < ?")).toContain("the condition has a parameter");
-  expect(await copy("part", "id < 0")).toContain("no row of part matches");
-  expect(await copy("words")).toContain("is a view or a virtual table");
-  expect(await copy("ORDERS", "note < 3")).toContain("has no key");
-  expect(await copy("orders", "note < 3", "--allow-duplicates")).toBe("rows selected: 2\n");
-  const rowids = () => shop.prepare("SELECT rowid, note FROM orders").raw().all();
-  expect(await rowids()).toEqual([1, 2, 3].map((id) => [id, id]));
-  await shop.exec("UPDATE orders SET note = 0 WHERE note = 2");
-  await copy("orders", "note = 2", "--allow-duplicates");
-  expect((await rowids()).flat()).toEqual([1, 1, 2, 0, 3, 3, 4, 2]);
-  expect(await copy("setting")).toContain("has no key");
-  expect(await copy("setting", "name = 'a'")).toContain("UNIQUE constraint failed");
-  expect(await shop.sql`SELECT value FROM setting WHERE name = 'a'`).toEqual([{ value: "new" }]);
-  expect(await copy("PART")).toBe("rows selected: 2\n");
-  expect(await copy("part")).toContain("UNIQUE constraint failed");
-  expect(await shop.sql`SELECT * FROM part`).toHaveLength(2);
 });
 
 test("workers and schedules skip a rewound copy until it is enabled", async () => {

@@ -148,9 +148,9 @@ describe("the console of a secured node", { tags: ["chromium-headless-shell"] },
     const { index } = await db.sql`UPDATE city SET name = name WHERE name <> ${"Atlantis"}`.run();
     await signIn("admin");
     await visit(page, "Backups");
-    await page.getByLabel("Part of the SQL").fill("update city");
+    await page.getByLabel("Words of the SQL").fill("update city");
     await press(page, "Search");
-    await shows(page, "Find a write", `balsa database rewind main --before ${index}`);
+    await shows(page, "Find a write", `balsa database undo main ${index}`);
     expect(await page.getByText("Atlantis").count()).toBe(0);
     await page.getByLabel("With parameters").check();
     await press(page, "Search");

@@ -1,4 +1,4 @@
-/** The Backups page's search for a mistaken write, with the command that rewinds to before it. */
+/** The Backups page's search for a mistaken write, with the command that undoes it. */
 
 import { useState } from "preact/hooks";
 import type { ConsoleCalls, ConsoleWrite } from "../../protocol.ts";
@@ -33,8 +33,8 @@ export function ArchiveSearch() {
         <input
           class="field"
           name="text"
-          placeholder="Part of the SQL"
-          aria-label="Part of the SQL"
+          placeholder="Words of the SQL"
+          aria-label="Words of the SQL"
         />
         <input class="field" name="table" placeholder="Table" aria-label="Table" />
         <input class="field" name="database" placeholder="Any database" aria-label="In database" />
@@ -100,7 +100,7 @@ function WriteRow({
   parameters,
   matches,
 }: ConsoleWrite) {
-  const command = `balsa database rewind ${database} --before ${index}`;
+  const command = `balsa database undo ${database} ${index}`;
   return (
     <tr>
       <td>{formatDate(timeMs)}</td>

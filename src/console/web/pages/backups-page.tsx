@@ -140,17 +140,33 @@ function Restore({ ranges, fromMs, toMs }: Span) {
           <Notice tone="neutral">Enter a complete date and time.</Notice>
         ) : (
           <Await of={restore}>
-            {({ command }) => (
+            {({ command, inFolder }) => (
               <>
-                <pre>{command}</pre>
+                <pre>{inFolder}</pre>
                 <div class="row">
                   <span class="muted">
-                    Run this in the folder of <code>balsa init</code>, or add the nodes'{" "}
-                    <code>--archive-key</code> and <code>--extension</code>. It writes a file, and
-                    does not change the running cluster.
+                    Run this in the folder of <code>balsa init</code>
+                    {command === inFolder && (
+                      <>
+                        , or add the nodes' <code>--archive-key</code>
+                      </>
+                    )}
+                    . It writes a file, and does not change the running cluster.
                   </span>
-                  <Copy text={command} />
+                  <Copy text={inFolder} />
                 </div>
+                {command !== inFolder && (
+                  <>
+                    <pre>{command}</pre>
+                    <div class="row">
+                      <span class="muted">
+                        Without the folder, run this on a node's machine, with its{" "}
+                        <code>--archive-key</code>.
+                      </span>
+                      <Copy text={command} />
+                    </div>
+                  </>
+                )}
               </>
             )}
           </Await>

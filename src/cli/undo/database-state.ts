@@ -1,0 +1,289 @@
+/**
+ * Reads the schema and the exact values of one state of a database, which is a restored file or the
+ * database in the cluster.
+ */
+
+import { ROWID_NAMES, type StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { PARAMETERS_MAX } from "../../model/limits.ts";
+import { foldCase, quoteName } from "../../model/tokenizer.ts";
+import type { Value } from "../../model/value.ts";
+
+/** A column's name in lower case, or `ROWID`. */
+export type ColumnId = string;
+
+/** The implicit rowid, whatever its name is. No column's name contains NUL. */
+export const ROWID: ColumnId = "\0rowid";
+
+export interface TableColumn {
+  readonly name: string;
+  /** The declared type. */
+  readonly type: string;
+  /** The text of the default value, or null if it has none. */
+  readonly defaultSql: string | null;
+  readonly isGenerated: boolean;
+}
+
+export interface ForeignKey {
+  readonly columns: readonly ColumnId[];
+  readonly parent: string;
+  /** Null if the key references the parent's primary key without naming it. */
+  readonly parentColumns: readonly ColumnId[] | null;
+  readonly cascades: boolean;
+}
+
+export interface TableSchema {
+  readonly name: string;
+  readonly sql: string;
+  /** The columns, including the implicit rowid if it can be read. */
+  readonly columns: ReadonlyMap<ColumnId, TableColumn>;
+  /** The primary key, or else the rowid. It is empty if columns hide all names of the rowid. */
+  readonly key: readonly ColumnId[];
+  /** The collations of the primary key's index. */
+  readonly collations: ReadonlyMap<ColumnId, string>;
+  /** Whether the key is the rowid, under any name. */
+  readonly isKeyRowid: boolean;
+  readonly foreignKeys: readonly ForeignKey[];
+}
+
+export type StoredRow = readonly StoredValue[];
+
+/**
+ * Runs a query, and returns arrays. Both its parameters and its results have INTEGER as bigint and
+ * REAL as number.
+ */
+export type RunQuery = (sql: string, args: readonly Value[]) => Promise<Value[][]>;
+
+/** The most rows and bytes in one statement. */
+const CHUNK = { rows: 2_000, bytes: 1024 * 1024 };
+/** The size of a parameter in a request, apart from its text or blob. */
+const VALUE_BYTES = 8;
+
+export class DatabaseState {
+  readonly query: RunQuery;
+  readonly #tables = new Map<string, TableSchema | null>();
+  #encoding: string | null = null;
+
+  constructor(query: RunQuery) {
+    this.query = query;
+  }
+
+  /** Returns null if there is no such table. */
+  async table(name: string): Promise<TableSchema | null> {
+    const id = foldCase(name);
+    if (!this.#tables.has(id)) this.#tables.set(id, await this.#describe(name));
+    return this.#tables.get(id) ?? null;
+  }
+
+  async #describe(wanted: string): Promise<TableSchema | null> {
+    const ask = async <Row>(sql: string) => (await this.query(sql, [wanted])) as Row[];
+    const [[found], declared, indexed, withoutRowid, references] = await Promise.all([
+      ask<[name: string, sql: string]>(
+        "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE",
+      ),
+      ask<[name: string, type: string, value: string | null, pk: bigint, hidden: bigint]>(
+        "SELECT name, type, dflt_value, pk, hidden FROM pragma_table_xinfo(?)",
+      ),
+      ask<[name: string, collation: string]>(
+        `SELECT info.name, coll FROM pragma_index_list(?) AS list, pragma_index_xinfo(list.name) AS info
+         WHERE origin = 'pk' AND key`,
+      ),
+      // This pragma accepts the name of a table only if that has no rowid.
+      ask("SELECT 1 FROM pragma_index_info(?)"),
+      ask<[id: bigint, parent: string, from: string, to: string | null, onDelete: string]>(
+        `SELECT id, "table", "from", "to", on_delete FROM pragma_foreign_key_list(?) ORDER BY id, seq`,
+      ),
+    ]);
+    if (found === undefined) return null;
+    const columns = new Map<ColumnId, TableColumn>();
+    for (const [name, type, defaultSql, , hidden] of declared)
+      if (hidden !== 1n)
+        columns.set(foldCase(name), { name, type, defaultSql, isGenerated: hidden > 1n });
+    const primary = declared
+      .filter(([, , , pk]) => pk > 0n)
+      .sort((one, other) => Number(one[3] - other[3]))
+      .map(([name]) => foldCase(name));
+    const isKeyRowid = indexed.length === 0 && withoutRowid.length === 0;
+    const rowid = ROWID_NAMES.find((one) => declared.every(([name]) => foldCase(name) !== one));
+    if (rowid !== undefined && withoutRowid.length === 0 && !(isKeyRowid && primary.length > 0))
+      columns.set(ROWID, { name: rowid, type: "", defaultSql: null, isGenerated: false });
+    const foreignKeys = [...new Set(references.map(([id]) => id))].map((id): ForeignKey => {
+      const parts = references.filter((part) => part[0] === id);
+      const [, parent = "", , to, onDelete] = parts[0] ?? [];
+      return {
+        columns: parts.map((part) => foldCase(part[2])),
+        parent,
+        parentColumns: to === null ? null : parts.map((part) => foldCase(part[3] ?? "")),
+        cascades: onDelete === "CASCADE",
+      };
+    });
+    return {
+      name: found[0],
+      sql: found[1],
+      columns,
+      key: primary.length > 0 || rowid === undefined ? primary : [ROWID],
+      collations: new Map(indexed.map(([name, collation]) => [foldCase(name), collation])),
+      isKeyRowid,
+      foreignKeys,
+    };
+  }
+
+  /**
+   * Returns the exact values of some SQL expressions.
+   * @param rest the query after its result columns
+   */
+  async select(
+    expressions: readonly string[],
+    rest: string,
+    args: readonly Value[] = [],
+  ): Promise<StoredRow[]> {
+    this.#encoding ??= `${(await this.query("PRAGMA encoding", []))[0]?.[0]}`;
+    const encoding = this.#encoding;
+    // A string would lose the bytes of invalid text.
+    const results = expressions.map(
+      (one) =>
+        `iif(typeof(${one}) = 'text', CAST(${one} AS BLOB), ${one}), typeof(${one}) = 'text'`,
+    );
+    const rows = await this.query(`SELECT ${results.join(", ")} ${rest}`, args);
+    return rows.map((row) =>
+      expressions.map((_, at) => {
+        const value = row[2 * at] ?? null;
+        return row[2 * at + 1] === 1n ? textOf(value as Uint8Array, encoding) : value;
+      }),
+    );
+  }
+
+  /**
+   * Looks up a row for each of `keys`, which are values of the columns `by`.
+   * @returns the values of `columns`, or null where there is no row
+   */
+  async find(
+    table: TableSchema,
+    keys: readonly StoredRow[],
+    columns: readonly ColumnId[],
+    by = table.key,
+  ): Promise<(StoredRow | null)[]> {
+    const found: (StoredRow | null)[] = keys.map(() => null);
+    const expressions = ["v.column1", ...columns.map((id) => columnSql(table, id, "t"))];
+    const match = matchSql(table, by, "t", (_, at) => `v.column${at + 2}`);
+    const read = async (rows: readonly StoredRow[]): Promise<void> => {
+      const { sql, args } = valuesSql(rows);
+      const rest = `FROM ${sql} AS v CROSS JOIN ${quoteName(table.name)} AS t ON ${match}`;
+      try {
+        for (const [at, ...row] of await this.select(expressions, rest, args))
+          found[Number(at)] = row;
+      } catch (error) {
+        if (!isLimit(error, "resultBytes") || rows.length === 1) throw error;
+        await read(rows.slice(0, rows.length >> 1));
+        await read(rows.slice(rows.length >> 1));
+      }
+    };
+    const numbered = (key: StoredRow, at: number) => [BigInt(at), ...key];
+    for (const chunk of chunksOf(keys.map(numbered), (row) => row)) await read(chunk);
+    return found;
+  }
+}
+
+/** Returns the columns that a write can set. */
+export function storedColumns({ columns }: TableSchema): ColumnId[] {
+  return [...columns].flatMap(([id, { isGenerated }]) => (isGenerated ? [] : [id]));
+}
+
+export function isLimit(error: unknown, limit: string): boolean {
+  return error instanceof BalsaError && error.facts["limit"] === limit;
+}
+
+function textOf(value: Uint8Array, encoding: string): StoredValue {
+  const bytes = Buffer.from(value.buffer, value.byteOffset, value.length);
+  const units = encoding === "UTF-16be" ? Buffer.from(bytes).swap16() : bytes;
+  const text = units.toString(encoding === "UTF-8" ? "utf8" : "utf16le");
+  // Only well-formed text survives the way to a node, which is UTF-8.
+  const isExact =
+    encoding === "UTF-8"
+      ? !text.includes("\uFFFD") || Buffer.from(text).equals(bytes)
+      : !/\p{Cs}|[\uFEFF\uFFFE\uFFFF]/u.test(text);
+  return isExact ? text : { text: bytes };
+}
+
+/** Returns a column's quoted name, after the alias of its table if there is one. */
+export function columnSql(table: TableSchema, id: ColumnId, alias?: string): string {
+  return (alias === undefined ? "" : `${alias}.`) + quoteName(table.columns.get(id)?.name ?? id);
+}
+
+/** Returns the condition that some columns equal other expressions, as their index defines it. */
+export function matchSql(
+  table: TableSchema,
+  columns: readonly ColumnId[],
+  alias: string,
+  other: (id: ColumnId, at: number) => string,
+): string {
+  const parts = columns.map((id, at) => {
+    const collation = table.collations.get(id);
+    const clause = collation === undefined ? "" : ` COLLATE ${quoteName(collation)}`;
+    return `${columnSql(table, id, alias)} = ${other(id, at)}${clause}`;
+  });
+  return parts.join(" AND ");
+}
+
+/** Returns a subquery with these rows as parameters. Its columns are `column1` and so on. */
+export function valuesSql(rows: readonly StoredRow[]): { sql: string; args: Value[] } {
+  // The plus sign removes the affinity, which would apply to the other rows too.
+  const parameter = (value: StoredValue) => (isInvalidText(value) ? "+CAST(? AS TEXT)" : "?");
+  const sql = `(VALUES ${rows.map((row) => `(${row.map(parameter)})`)})`;
+  return { sql, args: rows.flatMap((row) => row.map(boundValue)) };
+}
+
+function isInvalidText(value: StoredValue): value is { readonly text: Uint8Array } {
+  return typeof value === "object" && value !== null && "text" in value;
+}
+
+export function boundValue(value: StoredValue): Value {
+  return isInvalidText(value) ? value.text : value;
+}
+
+/** Estimates the size of a row in a request. */
+export function bytesOf(row: StoredRow): number {
+  let bytes = VALUE_BYTES * row.length;
+  for (const value of row.map(boundValue))
+    if (typeof value === "string") bytes += Buffer.byteLength(value);
+    else if (value instanceof Uint8Array) bytes += value.length;
+  return bytes;
+}
+
+/** Divides items into chunks whose values fit in one statement. */
+export function* chunksOf<T>(items: Iterable<T>, valuesOf: (item: T) => StoredRow): Generator<T[]> {
+  let [chunk, bytes, parameters]: [T[], number, number] = [[], 0, 0];
+  for (const item of items) {
+    const row = valuesOf(item);
+    const size = bytesOf(row);
+    const isFull =
+      chunk.length === CHUNK.rows ||
+      bytes + size > CHUNK.bytes ||
+      parameters + row.length > PARAMETERS_MAX;
+    if (isFull && chunk.length > 0) {
+      yield chunk;
+      [chunk, bytes, parameters] = [[], 0, 0];
+    }
+    chunk.push(item);
+    bytes += size;
+    parameters += row.length;
+  }
+  if (chunk.length > 0) yield chunk;
+}
+
+/** Whether two values have the same type and bytes. */
+export function isSame(one: StoredValue | undefined, other: StoredValue | undefined): boolean {
+  if (typeof one !== "object" || typeof other !== "object" || one === null || other === null)
+    return Object.is(one, other);
+  const [first, second] = [boundValue(one), boundValue(other)] as [Uint8Array, Uint8Array];
+  return isInvalidText(one) === isInvalidText(other) && Buffer.compare(first, second) === 0;
+}
+
+/** Encodes bound values as a string that only the same values have. */
+export function fingerprintOf(row: StoredRow): string {
+  const parts = row.map(boundValue).map((value) => {
+    if (value instanceof Uint8Array) return `x${Buffer.from(value).toString("base64")}`;
+    return typeof value === "string" ? JSON.stringify(value) : `${typeof value}${value}`;
+  });
+  return parts.join();
+}

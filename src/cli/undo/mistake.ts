@@ -1,0 +1,199 @@
+/** Finds what a mistake has changed, by comparing the database before it with the one after it. */
+
+import { openDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
+import { FILE_TABLES } from "../../engine/shared/sqlite/own-tables.ts";
+import { moduleOf, type StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import type { Extension } from "../../model/extension.ts";
+import { foldCase, isOperator, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
+import type { Value } from "../../model/value.ts";
+import {
+  type ColumnId,
+  columnSql,
+  DatabaseState,
+  matchSql,
+  ROWID,
+  type StoredRow,
+  storedColumns,
+  type TableColumn,
+  type TableSchema,
+} from "./database-state.ts";
+
+/** What a mistake has done to one table. */
+export interface TableChange {
+  readonly before: TableSchema;
+  /** Null if the mistake has dropped the table. */
+  readonly after: TableSchema | null;
+  readonly deleted: number;
+  readonly changed: number;
+  readonly inserted: number;
+  /** The columns that differ in any row, including those that the mistake has dropped. */
+  readonly columns: readonly ColumnId[];
+  /** Why the table's rows cannot be restored, or null if they can. If set, the counts are 0. */
+  readonly obstacle: string | null;
+}
+
+type File = ReturnType<typeof openDatabaseFile>;
+
+const NO_ROWS = { deleted: 0, changed: 0, inserted: 0, columns: [], obstacle: null };
+
+export class Mistake {
+  readonly before: DatabaseState;
+  readonly after: DatabaseState;
+  /** The earlier file, to which the later one is attached as `later`. */
+  readonly #both: File;
+  readonly #later: File;
+
+  constructor(paths: { before: string; after: string }, extensions: readonly Extension[]) {
+    this.#both = openDatabaseFile(paths.before, { extensions });
+    this.#later = openDatabaseFile(paths.after, { extensions });
+    this.#both.prepare("ATTACH ? AS later").run(paths.after);
+    this.before = stateOf(this.#both);
+    this.after = stateOf(this.#later);
+  }
+
+  close(): void {
+    this.#both.close();
+    this.#later.close();
+  }
+
+  /** Compares all tables, and returns those that differ. */
+  async changes(onTable: (done: number, total: number) => Promise<void>): Promise<TableChange[]> {
+    const tables = (await this.before.query(
+      `SELECT name, type FROM pragma_table_list
+       WHERE schema = 'main' AND type <> 'view' AND name NOT GLOB 'sqlite_*' ORDER BY name`,
+      [],
+    )) as [name: string, type: "table" | "virtual" | "shadow"][];
+    const changes: TableChange[] = [];
+    for (const [at, [name, type]] of tables.entries()) {
+      await onTable(at, tables.length);
+      if (type === "shadow" || FILE_TABLES.includes(name)) continue;
+      // A virtual table may be slow to scan, or show the rows of other tables.
+      const storage = tables.filter(
+        (other) => other[1] === "shadow" && other[0].replace(/_[^_]*$/, "") === name,
+      );
+      const stored = type === "table" ? null : await Promise.all(storage.map(this.#compare));
+      if (stored?.every((one) => one === null) === true) continue;
+      const change = await this.#compare([name]);
+      if (change !== null) changes.push(change);
+    }
+    return changes;
+  }
+
+  /** Returns null if the table has not changed. */
+  readonly #compare = async ([name = ""]: readonly string[]): Promise<TableChange | null> => {
+    const [before, after] = [await this.before.table(name), await this.after.table(name)];
+    if (before === null) return null;
+    const refused = (obstacle: string) => ({ before, after, ...NO_ROWS, obstacle });
+    if (isIndexOnly(before.sql))
+      return refused("it is a full-text index, which follows from the table that it indexes");
+    if (before.key.length === 0 || (after !== null && `${after.key}` !== `${before.key}`)) {
+      const why = before.key.length === 0 ? "it has no key" : "its primary key was changed";
+      return this.#differs(before, after, "1") ? refused(why) : null;
+    }
+    const hasNull = before.key.map((id) => `${columnSql(before, id)} IS NULL`).join(" OR ");
+    if (!before.isKeyRowid && this.#differs(before, after, hasNull))
+      return refused("some of the changed rows have NULL in their primary key");
+    const count = (schema: string) =>
+      Number(this.#get(`SELECT count(*) FROM ${schema}.${quoteName(name)}`)[0]);
+    if (after === null) return { before, after, ...NO_ROWS, deleted: count("main") };
+    const { from, isDeleted, comparisons } = joinSql(before, after);
+    const isChanged = `NOT ${isDeleted} AND ${anySql([...comparisons.values()])}`;
+    const flags = [...comparisons.values()].map((one) => `total(NOT ${isDeleted} AND ${one})`);
+    const [deleted = 0, changed = 0, ...counts] = this.#get(
+      `SELECT ${[`total(${isDeleted})`, `total(${isChanged})`, ...flags]} ${from}`,
+    ).map(Number);
+    const inserted = count("later") - count("main") + deleted;
+    const columns = [...comparisons.keys()].filter((_, at) => counts[at] !== 0);
+    if (deleted + changed + inserted === 0) return null;
+    return { before, after, deleted, changed, inserted, columns, obstacle: null };
+  };
+
+  /** Whether the rows that meet a condition differ, without matching them by a key. */
+  #differs(before: TableSchema, after: TableSchema | null, condition: string): boolean {
+    const rows = (schema: string) =>
+      `SELECT * FROM ${schema}.${quoteName(before.name)} WHERE ${condition}`;
+    const count = (query: string) => Number(this.#get(`SELECT count(*) FROM (${query})`)[0]);
+    const earlier = count(rows("main"));
+    if (earlier === 0 || after === null) return earlier > 0;
+    if (`${[...before.columns.keys()]}` !== `${[...after.columns.keys()]}`) return true;
+    return earlier !== count(rows("later")) || count(`${rows("main")} EXCEPT ${rows("later")}`) > 0;
+  }
+
+  #get(sql: string): unknown[] {
+    return this.#both.prepare<[], unknown[]>(sql).raw().get() ?? [];
+  }
+
+  /** Returns the keys of the rows that the mistake has deleted or changed. */
+  keys({ before, after }: TableChange, kind: "deleted" | "changed"): Promise<StoredRow[]> {
+    const key = before.key.map((id) => columnSql(before, id, "b"));
+    if (after === null)
+      return this.before.select(key, `FROM main.${quoteName(before.name)} AS b ORDER BY ${key}`);
+    const { from, isDeleted, comparisons } = joinSql(before, after);
+    const isChanged = `NOT ${isDeleted} AND ${anySql([...comparisons.values()])}`;
+    const condition = kind === "deleted" ? isDeleted : isChanged;
+    return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
+  }
+
+  /**
+   * Returns the value that existing rows get when this column is added, or NULL if its default is
+   * an expression.
+   */
+  async defaultOf({ type, defaultSql }: TableColumn): Promise<StoredValue> {
+    const [first, ...others] = tokenize(defaultSql ?? "");
+    const isSigned = ["-", "+"].some((sign) => isOperator(defaultSql ?? "", first, sign));
+    if (first === undefined || others.length > Number(isSigned)) return null;
+    // In a STRICT table, ANY has no affinity.
+    const affinity = /^(any)?$/i.test(type) ? "" : quoteName(type);
+    this.#later
+      .prepare(`CREATE TEMP TABLE balsa_default (c ${affinity} DEFAULT ${defaultSql})`)
+      .run();
+    this.#later.exec("INSERT INTO temp.balsa_default DEFAULT VALUES");
+    const [row] = await this.after.select(["c"], "FROM temp.balsa_default");
+    this.#later.exec("DROP TABLE temp.balsa_default");
+    return row?.[0] ?? null;
+  }
+}
+
+function stateOf(file: File): DatabaseState {
+  return new DatabaseState(async (sql, args) =>
+    file.prepare<[readonly Value[]], Value[]>(sql).raw().safeIntegers().all(args),
+  );
+}
+
+/** Whether this creates an FTS5 table that does not store its own text. */
+function isIndexOnly(sql: string): boolean {
+  if (!/^CREATE VIRTUAL/i.test(sql) || foldCase(moduleOf(sql) ?? "") !== "fts5") return false;
+  const tokens = tokenize(sql);
+  return tokens.some(
+    (token, at) => nameAt(sql, token) === "content" && isOperator(sql, tokens[at + 1], "="),
+  );
+}
+
+/**
+ * Joins each row `b` from before the mistake with the row `a` that has its key afterwards. `from`
+ * ends with a WHERE clause, and `comparisons` has a condition for each column that it has changed.
+ */
+function joinSql(before: TableSchema, after: TableSchema) {
+  const name = quoteName(before.name);
+  const [first = ROWID] = before.key;
+  const match = matchSql(after, before.key, "a", (id) => columnSql(before, id, "b"));
+  const hasKey = before.key.map((id) => `${columnSql(before, id, "b")} NOT NULL`).join(" AND ");
+  const comparisons = new Map<ColumnId, string>();
+  for (const id of storedColumns(before).filter((one) => one !== ROWID)) {
+    const [b, a] = [columnSql(before, id, "b"), columnSql(after, id, "a")];
+    // SQL considers 1 equal to 1.0, and 0.0 to -0.0.
+    const sign = `typeof(${b}) = 'real' AND ${b} = 0 AND atan2(${b}, -1) <> atan2(${a}, -1)`;
+    const differs = `(+${b} IS NOT +${a} COLLATE BINARY OR typeof(${b}) <> typeof(${a}) OR ${sign})`;
+    comparisons.set(id, after.columns.has(id) ? differs : "1");
+  }
+  return {
+    from: `FROM main.${name} AS b LEFT JOIN later.${name} AS a ON ${match} WHERE ${hasKey}`,
+    isDeleted: `(${columnSql(after, first, "a")} IS NULL)`,
+    comparisons,
+  };
+}
+
+/** Unlike a chain of OR, this stays within SQLite's limit on the depth of an expression. */
+function anySql(conditions: readonly string[]): string {
+  return `CASE ${conditions.map((one) => `WHEN ${one} THEN 1`).join(" ")} ELSE 0 END`;
+}

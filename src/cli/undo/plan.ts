@@ -1,0 +1,302 @@
+/**
+ * Compares the lost rows with the present, and decides which values to write and which are
+ * conflicts. It runs once for the preview, and again inside the repair's transaction.
+ */
+
+import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import { foldCase, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
+import type { LogIndex } from "../../raft/entry.ts";
+import { CliError, EXIT } from "../result.ts";
+import {
+  type ColumnId,
+  columnSql,
+  type DatabaseState,
+  fingerprintOf,
+  isSame,
+  ROWID,
+  type StoredRow,
+  type TableSchema,
+} from "./database-state.ts";
+import { type LaterWrites, tablesDeletedBy } from "./later-writes.ts";
+import type { LostRows, PastRow, Reference, UndoTable } from "./lost-rows.ts";
+
+/** Why a row, or some of its values, cannot be restored. */
+export type ConflictCause =
+  | { readonly kind: "written"; readonly column: ColumnId; readonly now: StoredValue }
+  | { readonly kind: "deleted" }
+  /** Another row has the key. */
+  | { readonly kind: "reused" }
+  /** The row that has the id may be another one. */
+  | { readonly kind: "doubtful" }
+  | { readonly kind: "parent"; readonly reference: Reference; readonly problem: ParentProblem }
+  /** SQLite has rejected the write. */
+  | { readonly kind: "rejected"; readonly message: string };
+
+export type ParentProblem = "missing" | "notNamed" | "skipped" | "reused" | "doubtful";
+
+export interface Conflict {
+  readonly row: PastRow;
+  readonly cause: ConflictCause;
+}
+
+export interface Plan {
+  /** The columns to write in each row. A row that the mistake has deleted is inserted. */
+  readonly writes: ReadonlyMap<PastRow, readonly ColumnId[]>;
+  /** The columns that have been restored before. */
+  readonly restored: ReadonlyMap<PastRow, readonly ColumnId[]>;
+  readonly conflicts: readonly Conflict[];
+}
+
+export interface PlanInputs {
+  readonly lost: LostRows;
+  /** The database just after the mistake. */
+  readonly after: DatabaseState;
+  readonly later: LaterWrites;
+  /** Whether to assume that a doubtful id still belongs to the same row. */
+  readonly trustsIds: boolean;
+}
+
+/** What has become of a row. If it is `present`, `values` has its `columns`. */
+type RowFate =
+  | { readonly kind: "present"; readonly values: StoredRow }
+  | { readonly kind: "missing" | "deleted" | "reused" | "doubtful" };
+
+/** The number of rows in the first and the largest page of the search for reused ids. */
+const TAIL_ROWS = { first: 16, max: 2_000 };
+
+/**
+ * @param rejected the rows that SQLite has rejected in an earlier attempt, with its messages
+ * @throws CliError if a table's definition has changed since the rows were read
+ */
+export async function makePlan(
+  inputs: PlanInputs,
+  now: DatabaseState,
+  rejected: ReadonlyMap<PastRow, string> = new Map(),
+): Promise<Plan> {
+  const planner = new Planner(inputs, now);
+  for (const table of inputs.lost.tables) await planner.locate(table);
+  planner.compareValues();
+  for (const [row, message] of rejected) planner.skip(row, { kind: "rejected", message });
+  await planner.checkReferences();
+  return planner;
+}
+
+/** Groups items by a key, and keeps their order. */
+export function groupsOf<T, K>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
+  const groups = new Map<K, T[]>();
+  for (const item of items) {
+    const key = keyOf(item);
+    const group = groups.get(key) ?? [];
+    groups.set(key, group);
+    group.push(item);
+  }
+  return groups;
+}
+
+/** Returns the values of rows as they are now, or null for a row that does not exist. */
+export async function readRows(
+  now: DatabaseState,
+  rows: Iterable<PastRow>,
+): Promise<Map<PastRow, StoredRow | null>> {
+  const values = new Map<PastRow, StoredRow | null>();
+  for (const [columns, group] of groupsOf(rows, (row) => row.columns)) {
+    const keys = group.map(({ key }) => key);
+    const found = await now.find((group[0] as PastRow).table.now, keys, columns);
+    for (const [at, row] of group.entries()) values.set(row, found[at] ?? null);
+  }
+  return values;
+}
+
+export function hasWords({ sql }: TableSchema, ...wanted: readonly string[]): boolean {
+  const words = tokenize(sql).map((token) => wordOf(sql, token));
+  return words.some((_, start) => wanted.every((word, at) => words[start + at] === word));
+}
+
+class Planner implements Plan {
+  readonly writes = new Map<PastRow, readonly ColumnId[]>();
+  readonly restored = new Map<PastRow, readonly ColumnId[]>();
+  readonly conflicts: Conflict[] = [];
+  readonly #inputs: PlanInputs;
+  readonly #now: DatabaseState;
+  readonly #fates = new Map<PastRow, RowFate>();
+  /** The tables that triggers delete from. */
+  #triggerDeletes: string[] | null = null;
+
+  constructor(inputs: PlanInputs, now: DatabaseState) {
+    this.#inputs = inputs;
+    this.#now = now;
+  }
+
+  /** Finds out what has become of each row of a table. */
+  async locate(table: UndoTable): Promise<void> {
+    const { later, trustsIds } = this.#inputs;
+    const { name, sql, isKeyRowid } = table.now;
+    if ((await this.#now.table(name))?.sql !== sql)
+      throw new CliError(EXIT.failed, `the table ${name} was just altered: repeat the command`);
+    const doubtful = await this.#doubtfulIds(table);
+    const mayBeReused = new Map<LogIndex, boolean>();
+    for (const [row, values] of await readRows(this.#now, table.rows.values())) {
+      const restoredAt = row.after === null ? later.restoredAt(name, row.before) : null;
+      if (restoredAt !== null && !mayBeReused.has(restoredAt))
+        mayBeReused.set(restoredAt, await this.#mayReuseIds(table, restoredAt));
+      const fateOf = (): RowFate["kind"] => {
+        if (values === null)
+          return row.after === null && restoredAt === null ? "missing" : "deleted";
+        if (row.after !== null) return doubtful.has(row.key[0]) ? "doubtful" : "present";
+        const isEqual = row.columns.every(
+          (id, at) => id === ROWID || isSame(values[at], row.before[at]),
+        );
+        if (restoredAt !== null)
+          return isEqual || !mayBeReused.get(restoredAt) ? "present" : "doubtful";
+        if (!isEqual) return "reused";
+        // A new row can get both the id and, by its defaults, the values of a deleted one.
+        return isKeyRowid && !trustsIds ? "doubtful" : "present";
+      };
+      const kind = fateOf();
+      this.#fates.set(row, kind === "present" ? { kind, values: values ?? [] } : { kind });
+    }
+  }
+
+  /**
+   * Returns the ids that survived the mistake, but may belong to other rows now. SQLite gives a new
+   * row the highest id plus one, so no id below that of an untouched row has been reused.
+   */
+  async #doubtfulIds(table: UndoTable): Promise<Set<StoredValue | undefined>> {
+    const doubtful = new Set<StoredValue | undefined>();
+    let lowest: bigint | null = null;
+    for (const { key, after } of table.now.isKeyRowid ? table.rows.values() : [])
+      if (after !== null && (lowest === null || (key[0] as bigint) < lowest))
+        lowest = key[0] as bigint;
+    const { after } = table;
+    if (after === null || lowest === null || !(await this.#mayReuseIds(table))) return doubtful;
+    const columns = table.columns.filter((id) => after.columns.has(id));
+    const expressions = [...after.key, ...columns].map((id) => columnSql(after, id));
+    const rest = `FROM ${quoteName(after.name)} WHERE ${expressions[0]} BETWEEN ? AND ?
+      ORDER BY ${expressions[0]} DESC LIMIT ?`;
+    let highest = 2n ** 63n - 1n;
+    for (let size = TAIL_ROWS.first; highest >= lowest; size = Math.min(4 * size, TAIL_ROWS.max)) {
+      const args = [lowest, highest, BigInt(size)];
+      const page = await this.#inputs.after.select(expressions, rest, args);
+      const keys = page.map((row) => row.slice(0, 1));
+      const present = await this.#now.find(table.now, keys, columns);
+      for (const [at, [id, ...values]] of page.entries()) {
+        if (present[at]?.every((value, column) => isSame(value, values[column]))) return doubtful;
+        doubtful.add(id);
+      }
+      highest = ((page.at(-1)?.[0] as bigint | undefined) ?? lowest) - 1n;
+    }
+    return doubtful;
+  }
+
+  /** Whether new rows may have got the ids of rows that were deleted after a write. */
+  async #mayReuseIds({ now }: UndoTable, after?: LogIndex): Promise<boolean> {
+    const { later, trustsIds } = this.#inputs;
+    if (trustsIds || !now.isKeyRowid) return false;
+    if (hasWords(now, "autoincrement") && !later.mayHaveRebuilt(now.name)) return false;
+    this.#triggerDeletes ??= (
+      await this.#now.query("SELECT sql FROM sqlite_schema WHERE type = 'trigger'", [])
+    ).flatMap(([sql]) => tablesDeletedBy(`${sql}`));
+    // The loop also visits the tables that it adds.
+    const sources = new Set([foldCase(now.name)]);
+    for (const name of sources) {
+      if (later.mayHaveDeleted(name, after) || this.#triggerDeletes.includes(name)) return true;
+      const schema = await this.#now.table(name);
+      if (schema !== null && hasWords(schema, "conflict", "replace")) return true;
+      for (const { parent, cascades } of schema?.foreignKeys ?? [])
+        if (cascades) sources.add(foldCase(parent));
+    }
+    return false;
+  }
+
+  compareValues(): void {
+    for (const [row, fate] of this.#fates) {
+      if (fate.kind === "present") this.#compare(row, fate.values);
+      else if (!row.isWanted) continue;
+      else if (fate.kind === "missing") this.writes.set(row, row.columns);
+      else this.conflicts.push({ row, cause: { kind: fate.kind } });
+    }
+  }
+
+  #compare(row: PastRow, values: StoredRow): void {
+    const [restored, writes]: [ColumnId[], ColumnId[]] = [[], []];
+    const { before, after } = row;
+    for (const [at, column] of row.columns.entries()) {
+      const now = values[at] ?? null;
+      if (after !== null && isSame(before[at], after[at])) continue;
+      if (isSame(now, before[at])) restored.push(column);
+      else if (after === null) continue;
+      else if (isSame(now, after[at])) writes.push(column);
+      else this.conflicts.push({ row, cause: { kind: "written", column, now } });
+    }
+    if (restored.length > 0) this.restored.set(row, restored);
+    if (writes.length > 0) this.writes.set(row, writes);
+  }
+
+  /** Skips a row's write, or only some columns of an update. @returns whether there was one */
+  skip(row: PastRow, cause: ConflictCause, only?: readonly ColumnId[]): boolean {
+    const planned = this.writes.get(row) ?? [];
+    const isPartial = only !== undefined && row.after !== null;
+    const kept = isPartial ? planned.filter((id) => !only.includes(id)) : [];
+    if (kept.length === planned.length) return false;
+    if (kept.length === 0) this.writes.delete(row);
+    else this.writes.set(row, kept);
+    this.conflicts.push({ row, cause });
+    return true;
+  }
+
+  /** Skips each write whose parent will not be the row that it was, and so on for its children. */
+  async checkReferences(): Promise<void> {
+    const { references } = this.#inputs.lost;
+    const moved = await this.#movedReferences();
+    const [[isEnforced] = []] = await this.#now.query("PRAGMA foreign_keys", []);
+    const byParent = groupsOf(references, ({ parent }) => parent);
+    const written = groupsOf(this.conflicts, ({ row }) => row);
+    const pending = [...references];
+    for (const reference of pending) {
+      const { foreignKey, parent, children } = reference;
+      const orphans = isEnforced === 1n ? "missing" : null;
+      const problem = parent === null ? orphans : this.#problemOf(parent, reference, moved);
+      for (const child of children) {
+        // Half of a composite key would reference some other row.
+        const isPartial = written
+          .get(child)
+          ?.some(
+            ({ cause }) => cause.kind === "written" && foreignKey.columns.includes(cause.column),
+          );
+        if (problem === null && isPartial !== true) continue;
+        const cause = { kind: "parent", reference, problem: problem ?? "missing" } as const;
+        if (!this.skip(child, cause, foreignKey.columns)) continue;
+        for (const next of byParent.get(child) ?? []) pending.push(next);
+      }
+    }
+  }
+
+  /** Returns the references to other columns than the key, whose values have left the parent. */
+  async #movedReferences(): Promise<Set<Reference>> {
+    const moved = new Set<Reference>();
+    const known = this.#inputs.lost.references.filter(({ parent }) => parent !== null);
+    for (const group of groupsOf(known, ({ foreignKey }) => foreignKey).values()) {
+      const { parent, parentColumns } = group[0] as Reference;
+      const { now } = (parent as PastRow).table;
+      if (`${parentColumns}` === `${now.key}`) continue;
+      const values = group.map((reference) => reference.values);
+      const keys = await this.#now.find(now, values, now.key, parentColumns);
+      for (const [at, reference] of group.entries())
+        if (fingerprintOf(keys[at] ?? []) !== fingerprintOf(reference.parent?.key ?? []))
+          moved.add(reference);
+    }
+    return moved;
+  }
+
+  #problemOf(parent: PastRow, reference: Reference, moved: Set<Reference>): ParentProblem | null {
+    const { kind } = this.#fates.get(parent) as RowFate;
+    const writes = this.writes.get(parent);
+    if (kind === "missing") {
+      if (!parent.isWanted) return "notNamed";
+      return writes === undefined ? "skipped" : null;
+    }
+    if (kind !== "present") return kind === "deleted" ? "missing" : kind;
+    const movesBack = writes?.some((id) => reference.parentColumns.includes(id)) === true;
+    return moved.has(reference) && !movesBack ? "missing" : null;
+  }
+}

@@ -1,0 +1,338 @@
+/** Tests `balsa database undo` on one node with an archive. */
+
+import { mkdirSync, mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { afterAll, beforeAll, describe, expect, test } from "vitest";
+import { runProgram } from "../../../src/cli/program.ts";
+import type { Database } from "../../../src/client/index.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { withResolvers } from "../../../src/std/with-resolvers.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { balsa } from "../../cli/in-process.ts";
+
+const home = mkdtempSync(join(tmpdir(), "balsa-undo-"));
+let cluster: TestCluster;
+let root: Database;
+let databases = 0;
+
+beforeAll(async () => {
+  mkdirSync(join(home, "backup"));
+  const args = ["--archive", `file://${home}/backup`, "--max-transaction-bytes", `${2 ** 23}`];
+  cluster = await TestCluster.start({ nodes: 1, args, directConnections: true });
+  root = cluster.connect({ deadlineMs: 60_000 });
+  await root.archived((await root.exec("CREATE TABLE t (a)")).index);
+});
+
+afterAll(async () => {
+  await cluster?.stop();
+  removeDirectory(home);
+});
+
+/** Creates a database, and runs a mistake in it. */
+async function afterMistake(schema: string, mistake: string) {
+  const name = `shop-${++databases}`;
+  await root.databases.create(name);
+  const db = root.database(name);
+  await db.exec(schema);
+  const { index } = await db.exec(mistake);
+  const connection = ["--endpoints", cluster.endpoints.join()];
+  const argv = (write: number | string) => ["database", "undo", name, `${write}`, ...connection];
+  return {
+    db,
+    index,
+    argv,
+    /** Runs the command with `--yes`. */
+    undo: (...more: string[]) => balsa(...argv(index), "--yes", ...more),
+    rows: (query: string) => db.prepare(query).raw().all(),
+  };
+}
+
+const SHOP = `
+CREATE TABLE customers (id INTEGER PRIMARY KEY, email TEXT, plan TEXT);
+CREATE TABLE orders (id INTEGER PRIMARY KEY, customer REFERENCES customers ON DELETE SET NULL, day);
+CREATE TABLE order_items (
+  "order" INTEGER REFERENCES orders ON DELETE CASCADE, line, what, PRIMARY KEY ("order", line)
+) WITHOUT ROWID;
+INSERT INTO customers VALUES (1, 'a', 'pro'), (2, 'b', 'pro'), (3, 'c', 'team');
+INSERT INTO orders VALUES (1, 1, 30), (2, 2, 10), (3, 3, 10);
+INSERT INTO order_items VALUES (1, 1, 'tea'), (2, 1, 'jam'), (3, 1, 'egg'), (3, 2, 'ham');`;
+
+describe("the mistakes of the runbook", () => {
+  test("a DELETE is undone with its cascade, and later writes stay", async () => {
+    const { db, undo, rows, argv, index } = await afterMistake(
+      SHOP,
+      "DELETE FROM orders WHERE day < 20",
+    );
+    await db.exec("INSERT INTO orders VALUES (9, 1, 31); UPDATE orders SET day = 32 WHERE id = 1");
+    expect(await undo()).toMatchObject({
+      code: 2,
+      err: expect.stringContaining("with the tables to restore: order_items orders"),
+    });
+    const asked = await balsa(...argv(index), "orders");
+    expect(asked).toMatchObject({ code: 2, err: expect.stringContaining("with --yes") });
+    expect(asked.out).toContain("To be restored:\n  orders: 2 deleted rows\n");
+    expect(asked.out).toContain("NOT restored, unless you name them too: order_items\n");
+    expect(await rows("SELECT id FROM orders")).toEqual([[1], [9]]);
+    expect(await undo("order_items", "ORDERS")).toMatchObject({ code: 0 });
+    expect(await rows("SELECT * FROM orders")).toEqual([
+      [1, 1, 32],
+      [2, 2, 10],
+      [3, 3, 10],
+      [9, 1, 31],
+    ]);
+    expect((await rows("SELECT what FROM order_items")).join()).toBe("tea,jam,egg,ham");
+    expect((await undo("orders", "order_items")).out).toContain("nothing to restore");
+  });
+
+  test("an UPDATE is undone column by column, except for values that were written since", async () => {
+    const { db, undo, rows } = await afterMistake(
+      SHOP,
+      "UPDATE customers SET plan = 'free', email = 'x'",
+    );
+    await db.exec(
+      "UPDATE customers SET email = 'new' WHERE id = 3; DELETE FROM customers WHERE id = 1",
+    );
+    await db.exec("INSERT INTO customers VALUES (4, 'x', 'free')");
+    const refused = await undo("customers");
+    expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("--skip-conflicts") });
+    expect(refused.out).toContain("customers (id = 1): the row has since been deleted");
+    expect(refused.out).toContain("(id = 3): the row with this id may be a new one");
+    expect((await rows("SELECT DISTINCT plan FROM customers")).join()).toBe("free");
+    const { code, out } = await undo("customers", "--skip-conflicts", "--trust-ids");
+    expect(out).toContain("(id = 3): email was 'c', and has since been set to 'new'");
+    expect([code, await rows("SELECT * FROM customers")]).toEqual([
+      0,
+      [
+        [2, "b", "pro"],
+        [3, "new", "team"],
+        [4, "x", "free"],
+      ],
+    ]);
+  });
+
+  test("a dropped column gets its values back once it exists again with its type", async () => {
+    const schema = `${SHOP} UPDATE customers SET plan = '007' WHERE id = 2`;
+    const { db, undo, rows } = await afterMistake(schema, "ALTER TABLE customers DROP COLUMN plan");
+    expect((await undo("customers")).err).toContain("no longer has the columns plan TEXT");
+    await db.exec("ALTER TABLE customers ADD COLUMN plan INT");
+    expect((await undo("customers")).err).toContain("type INT of its column plan would convert");
+    await db.exec(`ALTER TABLE customers DROP COLUMN plan;
+      ALTER TABLE customers ADD COLUMN plan TEXT NOT NULL DEFAULT 0;
+      UPDATE customers SET plan = 'new' WHERE id = 1; UPDATE customers SET email = 'z' WHERE id = 3`);
+    expect((await undo("customers", "--skip-conflicts")).out).toContain("Skipped 1 conflict.");
+    expect((await rows("SELECT email, plan FROM customers")).join(" ")).toBe("a,new b,007 z,team");
+  });
+
+  test("a dropped table gets its rows back once it exists again", async () => {
+    const { db, undo, rows } = await afterMistake(SHOP, "DROP TABLE customers");
+    expect((await undo("customers")).err).toContain("It was: CREATE TABLE customers (id INTEGER");
+    await db.exec(`CREATE TABLE customers (plan TEXT, vip DEFAULT 0, email TEXT, id INTEGER PRIMARY KEY);
+      INSERT INTO customers (email) VALUES ('new')`);
+    const { out } = await undo("customers", "--skip-conflicts");
+    expect(out).toContain("customers (id = 1): another row has this key now");
+    expect((await rows("SELECT * FROM customers")).join(" ")).toBe(",0,new,1 pro,0,b,2 team,0,c,3");
+  });
+});
+
+describe("reused ids", () => {
+  test("the children of a skipped row do not attach to the row that has its id", async () => {
+    const mistake = "DELETE FROM customers WHERE id > 1; DELETE FROM orders WHERE id = 3";
+    const { db, undo, rows } = await afterMistake(SHOP, mistake);
+    // The new order has the id and all values of the deleted one.
+    await db.exec(`INSERT INTO customers (email) VALUES ('new'), ('newer');
+      INSERT INTO orders (customer, day) VALUES (3, 10)`);
+    const all = ["customers", "orders", "order_items", "--skip-conflicts"];
+    const { out } = await undo(...all);
+    expect(out).toContain("orders (id = 2): its parent customers (id = 2) is another row now");
+    expect(out).toContain("line = 2): its parent orders (id = 3) may be another row now");
+    for (const tables of [all, all.slice(1), all.slice(2)]) await undo(...tables);
+    expect(await rows("SELECT customer FROM orders WHERE id = 2")).toEqual([[null]]);
+    expect(await rows('SELECT * FROM order_items WHERE "order" = 3')).toEqual([]);
+  });
+
+  test("ON DELETE SET NULL is undone by a second run, even if the parent has changed since the first", async () => {
+    const { db, undo, rows } = await afterMistake(SHOP, "DELETE FROM customers WHERE id > 1");
+    expect((await undo("orders")).out).toContain("was deleted too; name its table as well");
+    await undo("customers");
+    await db.exec("UPDATE customers SET plan = 'new' WHERE id = 3");
+    expect(await undo("orders")).toMatchObject({ code: 0 });
+    expect((await rows("SELECT customer FROM orders")).join()).toBe("1,2,3");
+    await db.exec("DELETE FROM customers WHERE id = 2");
+    expect((await undo("customers", "--skip-conflicts")).out).toContain("has since been deleted");
+    expect((await rows("SELECT id FROM customers")).join()).toBe("1,3");
+  });
+
+  test("a new row with the id and the mistaken value of a later deleted one is left alone", async () => {
+    const schema = `CREATE TABLE teams (id INTEGER PRIMARY KEY);
+      CREATE TABLE users (id INTEGER PRIMARY KEY, team REFERENCES teams ON DELETE CASCADE, name, is_admin);
+      INSERT INTO teams VALUES (1), (2); INSERT INTO users VALUES (1, 1, 'a', 1), (2, 1, 'b', 1), (3, 2, 'c', 1)`;
+    const { db, undo, rows } = await afterMistake(schema, "UPDATE users SET is_admin = 0");
+    await db.exec(`UPDATE users SET name = 'A' WHERE id = 1; DELETE FROM teams WHERE id = 2;
+      INSERT INTO users VALUES (NULL, 1, 'new', 0)`);
+    expect((await undo("users", "--skip-conflicts")).out).toContain("Skipped 1 conflict.");
+    expect((await rows("SELECT name, is_admin FROM users")).join(" ")).toBe("A,1 b,1 new,0");
+  });
+
+  test("a child does not attach to a row that has since taken its parent's id or unique value", async () => {
+    const schema = `CREATE TABLE a (id INTEGER PRIMARY KEY, code UNIQUE);
+      CREATE TABLE b (name PRIMARY KEY, id REFERENCES a, code REFERENCES a (code));
+      INSERT INTO a VALUES (1, 'x'), (2, 'y'), (3, 'z');
+      INSERT INTO b VALUES ('moved', NULL, 'x'), ('kept', 2, 'y'), ('reused', 3, NULL)`;
+    const { db, undo, rows } = await afterMistake(schema, "DELETE FROM b");
+    await db.exec(`UPDATE a SET code = 'w' WHERE id = 1; DELETE FROM a WHERE id = 3;
+      INSERT INTO a (code) VALUES ('x')`);
+    await undo("b", "--skip-conflicts");
+    expect(await rows("SELECT name FROM b")).toEqual([["kept"]]);
+  });
+});
+
+describe("the transaction", () => {
+  test("a write between the preview and the transaction is a conflict", async () => {
+    const { db, argv, index, rows } = await afterMistake(SHOP, "UPDATE orders SET day = 0");
+    let out = "";
+    let release = () => {};
+    const { promise: isShown, resolve } = withResolvers<void>();
+    const collect = (text: string) => {
+      out += text;
+      if (text.startsWith("To be restored")) resolve();
+    };
+    // The lock keeps the repair waiting, but not the preview's reads.
+    const holder = db.transaction(
+      async (tx) => {
+        await tx.exec("UPDATE orders SET day = 5 WHERE id = 2");
+        release();
+        await isShown;
+      },
+      { idleMs: 60_000, totalMs: 60_000 },
+    );
+    await new Promise<void>((done) => (release = done));
+    const code = await runProgram([...argv(index), "orders", "--yes"], { out: collect, err() {} });
+    await holder;
+    expect(out).toMatch(/transaction has found:\n {2}orders \(id = 2\): day was 10/);
+    expect([code, (await rows("SELECT day FROM orders")).join()]).toEqual([1, "0,5,0"]);
+  });
+
+  test("a unique value that another row has taken is a conflict, even with ON CONFLICT REPLACE", async () => {
+    const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY AUTOINCREMENT, email UNIQUE ON CONFLICT REPLACE, nick);
+      CREATE UNIQUE INDEX nicks ON users (lower(nick)) WHERE nick <> '';
+      CREATE TABLE posts (id INTEGER PRIMARY KEY, author REFERENCES users ON DELETE CASCADE,
+        reply_to REFERENCES posts ON DELETE CASCADE);
+      INSERT INTO users VALUES (1, 'a', 'a'), (2, 'b', 'b'), (3, 'c', 'c');
+      INSERT INTO posts VALUES (1, 3, 4), (2, 3, 5), (3, 3, 1), (4, 1, NULL), (5, 3, NULL)`;
+    const { db, undo, rows } = await afterMistake(schema, "DELETE FROM users");
+    await db.exec("INSERT INTO users (email, nick) VALUES ('a', 'B')");
+    const { code, out } = await undo("users", "posts");
+    expect(out).toContain("users (id = 1): UNIQUE constraint failed: users.email");
+    expect([code, await rows("SELECT id FROM users")]).toEqual([1, [[4]]]);
+    await undo("users", "posts", "--skip-conflicts");
+    expect((await rows("SELECT id FROM users ORDER BY id")).join()).toBe("3,4");
+    expect((await rows("SELECT id FROM posts")).join()).toBe("2,5");
+  });
+
+  test("a shift of unique values is undone", async () => {
+    const schema = `CREATE TABLE list (id INTEGER PRIMARY KEY, place UNIQUE);
+      INSERT INTO list SELECT key, key FROM json_each('${JSON.stringify(Array(30).fill(0))}')`;
+    const { undo, rows } = await afterMistake(schema, "UPDATE list SET place = place - 1");
+    expect(await undo("list")).toMatchObject({ code: 0 });
+    expect(await rows("SELECT count(*) FROM list WHERE id = place")).toEqual([[30]]);
+  });
+
+  test("a range is undone as one mistake, with a warning", async () => {
+    const { db, argv, index, rows } = await afterMistake(SHOP, "UPDATE orders SET day = 0");
+    await root.exec("INSERT INTO t VALUES (1)");
+    const last = await db.exec(
+      "DELETE FROM orders WHERE id = 2; INSERT INTO orders (id) VALUES (7)",
+    );
+    const { err, out } = await balsa(...argv(`${index}-${last.index}`), "orders", "--yes");
+    expect(err).toMatch(/this range has 2 writes .* all count as the mistake/);
+    expect(out).toContain("inserted 1 row, which an undo does not delete");
+    expect((await rows("SELECT id, day FROM orders")).join(" ")).toBe("1,30 2,10 3,10 7,");
+    expect((await balsa(...argv(index + 1), "orders")).err).toContain("is not a write to");
+  });
+
+  test("more rows than fit in a request are restored, but not more than fit in a transaction", async () => {
+    const schema = `CREATE TABLE small (id INTEGER PRIMARY KEY, a); CREATE TABLE large (a);
+      WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 12000)
+      INSERT INTO small SELECT i, printf('%.620c', 'x') FROM n;
+      INSERT INTO large SELECT randomblob(800) FROM small`;
+    const { undo, rows } = await afterMistake(schema, "DELETE FROM small; DELETE FROM large");
+    expect(await undo("large")).toMatchObject({
+      code: 1,
+      err: expect.stringMatching(/more than one transaction can carry.*--max-transaction-bytes/),
+    });
+    expect(await undo("small")).toMatchObject({ code: 0 });
+    expect(await rows("SELECT count(*), (SELECT count(*) FROM large) FROM small")).toEqual([
+      [12000, 0],
+    ]);
+  });
+});
+
+describe("triggers", () => {
+  test("they keep an index and a counter, and a value that one changes is reported", async () => {
+    const schema = `CREATE TABLE authors (id INTEGER PRIMARY KEY, posts DEFAULT 0);
+      CREATE TABLE posts (id INTEGER PRIMARY KEY, author REFERENCES authors ON DELETE CASCADE, body, version);
+      CREATE TABLE totals (n); INSERT INTO totals VALUES (0);
+      CREATE VIRTUAL TABLE words USING fts5(body, content = posts, content_rowid = id);
+      CREATE TRIGGER added AFTER INSERT ON posts BEGIN
+        INSERT INTO words (rowid, body) VALUES (new.id, new.body); UPDATE totals SET n = n + 1;
+        UPDATE authors SET posts = posts + 1 WHERE id = new.author;
+        UPDATE posts SET version = 1 WHERE id = new.id; END;
+      CREATE TRIGGER removed AFTER DELETE ON posts BEGIN
+        INSERT INTO words (words, rowid, body) VALUES ('delete', old.id, old.body);
+        UPDATE totals SET n = n - 1; END;
+      CREATE TRIGGER edited AFTER UPDATE ON posts BEGIN
+        UPDATE posts SET version = version + 1 WHERE id = new.id; END;
+      INSERT INTO authors (id) VALUES (1); INSERT INTO posts (author, body) VALUES (1, 'red'), (1, 'blue');
+      UPDATE posts SET version = 7 WHERE id = 2`;
+    const { undo, rows } = await afterMistake(schema, "DELETE FROM authors");
+    expect((await undo("words")).err).toContain("it is a full-text index");
+    const { out } = await undo("authors", "posts");
+    expect(out).toContain("Triggers that will fire: added, edited\n");
+    expect(out).toContain("totals (triggers write to it)");
+    expect(out).toMatch(/authors.posts in 1 restored row, and it was set back:\n.* from 2 to 4\n/);
+    expect(out).toMatch(/posts.version in 1 restored row, .* REMAINS:\n.* from 8 to 9\n/);
+    const query =
+      "SELECT posts, n, words.rowid FROM authors, totals, words WHERE words MATCH 'blue'";
+    expect(await rows(query)).toEqual([[2, 2, 2]]);
+  });
+
+  test("a row that a trigger creates gets its earlier values, and one that it ignores is a conflict", async () => {
+    const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY);
+      CREATE TABLE settings (user INTEGER PRIMARY KEY REFERENCES users ON DELETE CASCADE, theme);
+      CREATE TRIGGER welcome AFTER INSERT ON users BEGIN INSERT INTO settings VALUES (new.id, 'light'); END;
+      INSERT INTO users VALUES (1), (2); UPDATE settings SET theme = 'dark';
+      CREATE TRIGGER banned BEFORE INSERT ON users WHEN new.id = 2 BEGIN SELECT RAISE(IGNORE); END`;
+    const { undo, rows } = await afterMistake(schema, "DELETE FROM users");
+    const { out } = await undo("users", "settings", "--skip-conflicts");
+    expect(out).toContain("users (id = 2): a trigger ignores or deletes the row");
+    expect(await rows("SELECT * FROM settings")).toEqual([[1, "dark"]]);
+  });
+});
+
+test("rows that cannot be identified are refused, and virtual tables with their own rows are restored", async () => {
+  const schema = `CREATE TABLE nulls (k PRIMARY KEY, v); INSERT INTO nulls VALUES (NULL, 1);
+    CREATE TABLE hidden (rowid, oid, _rowid_); INSERT INTO hidden VALUES (1, 1, 1);
+    CREATE TABLE rebuilt (v); INSERT INTO rebuilt (rowid, v) VALUES (2, 1), (4, 2);
+    CREATE VIRTUAL TABLE docs USING fts5(body); INSERT INTO docs (rowid, body) VALUES (5, 'red'), (6, 'tan');
+    CREATE VIRTUAL TABLE boxes USING rtree(id, low, high); INSERT INTO boxes VALUES (3, 0.5, 2)`;
+  const mistake = `DELETE FROM nulls; DELETE FROM hidden; UPDATE rebuilt SET v = 0;
+    DELETE FROM docs WHERE rowid = 5; UPDATE docs SET body = ''; DELETE FROM boxes`;
+  const { db, undo, rows } = await afterMistake(schema, mistake);
+  await db.exec(`CREATE TABLE next AS SELECT * FROM rebuilt; DROP TABLE rebuilt;
+    ALTER TABLE next RENAME TO rebuilt`);
+  const reasons = { nulls: "NULL in their primary", hidden: "no key", rebuilt: "rowids may have" };
+  for (const [table, reason] of Object.entries(reasons))
+    expect(await undo(table)).toMatchObject({ code: 1, err: expect.stringContaining(reason) });
+  expect(await undo("docs", "boxes")).toMatchObject({ code: 0 });
+  expect(await rows("SELECT rowid FROM docs WHERE docs MATCH 'red OR tan'")).toEqual([[5], [6]]);
+  expect(await rows("SELECT * FROM boxes")).toEqual([[3, 0.5, 2]]);
+});
+
+test("rows do not go into another database that has taken the name", async () => {
+  const { db, undo } = await afterMistake(SHOP, "DELETE FROM order_items");
+  await root.databases.drop(db.databaseName);
+  await root.databases.create(db.databaseName);
+  await root.database(db.databaseName).exec(`${SHOP} DELETE FROM order_items`);
+  expect((await undo("order_items")).err).toMatch(/has dropped the database .* database rewind/);
+});
