@@ -56,6 +56,7 @@ export type RunQuery = (sql: string, args: readonly Value[]) => Promise<Value[][
 
 /** The most rows and bytes in one statement. */
 const CHUNK = { rows: 2_000, bytes: 1024 * 1024 };
+const CHUNKS_IN_FLIGHT = 4;
 /** The size of a parameter in a request, apart from its text or blob. */
 const VALUE_BYTES = 8;
 
@@ -179,7 +180,8 @@ export class DatabaseState {
       }
     };
     const numbered = (key: StoredRow, at: number) => [BigInt(at), ...key];
-    for (const chunk of chunksOf(keys.map(numbered), (row) => row)) await read(chunk);
+    const chunks = chunksOf(keys.map(numbered), (row) => row);
+    await inParallel(chunks, read);
     return found;
   }
 }
@@ -227,10 +229,18 @@ export function matchSql(
 
 /** Returns a subquery with these rows as parameters. Its columns are `column1` and so on. */
 export function valuesSql(rows: readonly StoredRow[]): { sql: string; args: Value[] } {
-  // The plus sign removes the affinity, which would apply to the other rows too.
-  const parameter = (value: StoredValue) => (isInvalidText(value) ? "+CAST(? AS TEXT)" : "?");
-  const sql = `(VALUES ${rows.map((row) => `(${row.map(parameter)})`)})`;
-  return { sql, args: rows.flatMap((row) => row.map(boundValue)) };
+  const args: Value[] = [];
+  let sql = "";
+  for (const row of rows) {
+    let text = "";
+    for (const value of row) {
+      // The plus sign removes the affinity, which would apply to the other rows too.
+      text += isInvalidText(value) ? ",+CAST(? AS TEXT)" : ",?";
+      args.push(boundValue(value));
+    }
+    sql += `,(${text.slice(1)})`;
+  }
+  return { sql: `(VALUES ${sql.slice(1)})`, args };
 }
 
 function isInvalidText(value: StoredValue): value is { readonly text: Uint8Array } {
@@ -244,9 +254,10 @@ export function boundValue(value: StoredValue): Value {
 /** Estimates the size of a row in a request. */
 export function bytesOf(row: StoredRow): number {
   let bytes = VALUE_BYTES * row.length;
-  for (const value of row.map(boundValue))
+  for (const value of row)
     if (typeof value === "string") bytes += Buffer.byteLength(value);
-    else if (value instanceof Uint8Array) bytes += value.length;
+    else if (typeof value === "object")
+      bytes += (boundValue(value) as Uint8Array | null)?.length ?? 0;
   return bytes;
 }
 
@@ -269,6 +280,14 @@ export function* chunksOf<T>(items: Iterable<T>, valuesOf: (item: T) => StoredRo
     parameters += row.length;
   }
   if (chunk.length > 0) yield chunk;
+}
+
+/** Sends the next chunks while the node works on one, which shortens the time under the lock. */
+export async function inParallel<T>(chunks: Generator<T>, send: (chunk: T) => Promise<void>) {
+  const work = async () => {
+    for (const chunk of chunks) await send(chunk);
+  };
+  await Promise.all(Array.from({ length: CHUNKS_IN_FLIGHT }, work));
 }
 
 /** Whether two values have the same type and bytes. */

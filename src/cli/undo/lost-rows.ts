@@ -98,6 +98,7 @@ class LostRowReader {
   readonly #now: DatabaseState;
   readonly #later: LaterWrites;
   readonly #tables = new Map<string, UndoTable>();
+  readonly #heapBytesMax = getHeapStatistics().heap_size_limit;
   #heapBytes = 0;
 
   constructor(mistake: Mistake, now: DatabaseState, later: LaterWrites) {
@@ -203,7 +204,7 @@ class LostRowReader {
 
   #useHeap(bytes: number): void {
     this.#heapBytes += bytes;
-    const limit = getHeapStatistics().heap_size_limit;
+    const limit = this.#heapBytesMax;
     if (this.#heapBytes <= limit) return;
     const sizes = `${formatBytes(limit)} of memory (NODE_OPTIONS=--max-old-space-size=MiB)`;
     const transaction = `by default, a transaction carries ${formatBytes(DEFAULT_LIMITS.transactionBytes)}`;

@@ -97,10 +97,9 @@ export class Mistake {
       Number(this.#get(`SELECT count(*) FROM ${schema}.${quoteName(name)}`)[0]);
     if (after === null) return { before, after, ...NO_ROWS, deleted: count("main") };
     const { from, isDeleted, comparisons } = joinSql(before, after);
-    const isChanged = `NOT ${isDeleted} AND ${anySql([...comparisons.values()])}`;
     const flags = [...comparisons.values()].map((one) => `total(NOT ${isDeleted} AND ${one})`);
     const [deleted = 0, changed = 0, ...counts] = this.#get(
-      `SELECT ${[`total(${isDeleted})`, `total(${isChanged})`, ...flags]} ${from}`,
+      `SELECT ${[`total(${isDeleted})`, `total(NOT ${isDeleted})`, ...flags]} ${from}`,
     ).map(Number);
     const inserted = count("later") - count("main") + deleted;
     const columns = [...comparisons.keys()].filter((_, at) => counts[at] !== 0);
@@ -128,9 +127,8 @@ export class Mistake {
     const key = before.key.map((id) => columnSql(before, id, "b"));
     if (after === null)
       return this.before.select(key, `FROM main.${quoteName(before.name)} AS b ORDER BY ${key}`);
-    const { from, isDeleted, comparisons } = joinSql(before, after);
-    const isChanged = `NOT ${isDeleted} AND ${anySql([...comparisons.values()])}`;
-    const condition = kind === "deleted" ? isDeleted : isChanged;
+    const { from, isDeleted } = joinSql(before, after);
+    const condition = kind === "deleted" ? isDeleted : `NOT ${isDeleted}`;
     return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
   }
 
@@ -170,8 +168,8 @@ function isIndexOnly(sql: string): boolean {
 }
 
 /**
- * Joins each row `b` from before the mistake with the row `a` that has its key afterwards. `from`
- * ends with a WHERE clause, and `comparisons` has a condition for each column that it has changed.
+ * Joins each row `b` that the mistake has deleted or changed with the row `a` that has its key
+ * afterwards. `from` ends with a WHERE clause, and `comparisons` says whether each column differs.
  */
 function joinSql(before: TableSchema, after: TableSchema) {
   const name = quoteName(before.name);
@@ -186,14 +184,9 @@ function joinSql(before: TableSchema, after: TableSchema) {
     const differs = `(+${b} IS NOT +${a} COLLATE BINARY OR typeof(${b}) <> typeof(${a}) OR ${sign})`;
     comparisons.set(id, after.columns.has(id) ? differs : "1");
   }
-  return {
-    from: `FROM main.${name} AS b LEFT JOIN later.${name} AS a ON ${match} WHERE ${hasKey}`,
-    isDeleted: `(${columnSql(after, first, "a")} IS NULL)`,
-    comparisons,
-  };
-}
-
-/** Unlike a chain of OR, this stays within SQLite's limit on the depth of an expression. */
-function anySql(conditions: readonly string[]): string {
-  return `CASE ${conditions.map((one) => `WHEN ${one} THEN 1`).join(" ")} ELSE 0 END`;
+  const isDeleted = `(${columnSql(after, first, "a")} IS NULL)`;
+  // Unlike a chain of OR, this stays within SQLite's limit on the depth of an expression.
+  const cases = [isDeleted, ...comparisons.values()].map((one) => `WHEN ${one} THEN 1`).join(" ");
+  const join = `main.${name} AS b LEFT JOIN later.${name} AS a ON ${match}`;
+  return { from: `FROM ${join} WHERE ${hasKey} AND CASE ${cases} END`, isDeleted, comparisons };
 }

@@ -229,7 +229,8 @@ class Planner implements Plan {
       else this.conflicts.push({ row, cause: { kind: "written", column, now } });
     }
     if (restored.length > 0) this.restored.set(row, restored);
-    if (writes.length > 0) this.writes.set(row, writes);
+    if (writes.length > 0)
+      this.writes.set(row, writes.length === row.columns.length ? row.columns : writes);
   }
 
   /** Skips a row's write, or only some columns of an update. @returns whether there was one */

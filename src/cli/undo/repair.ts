@@ -10,6 +10,7 @@ import {
   chunksOf,
   columnSql,
   DatabaseState,
+  inParallel,
   isLimit,
   isSame,
   matchSql,
@@ -126,7 +127,8 @@ function writeGroups({ lost }: PlanInputs, writes: Writes, mayInsert = true): Wr
   const verbOf = (row: PastRow) => (mayInsert && row.after === null ? "INSERT" : "UPDATE");
   const byTable = groupsOf(writes.keys(), (row) => row.table);
   const groups = lost.tables.flatMap((table) => {
-    const kindOf = (row: PastRow) => verbOf(row) + JSON.stringify(writes.get(row));
+    const kindOf = (row: PastRow) =>
+      verbOf(row) === "INSERT" ? null : writes.get(row)?.join("\0");
     return [...groupsOf(byTable.get(table) ?? [], kindOf).values()].map((rows): WriteGroup => {
       const first = rows[0] as PastRow;
       return { table, verb: verbOf(first), columns: writes.get(first) ?? [], rows };
@@ -208,10 +210,14 @@ async function writeAll(tx: Transaction, groups: readonly WriteGroup[]): Promise
     return failures;
   };
   let failures: Failure[] = [];
-  for (const group of groups)
-    for (const rows of chunksOf(group.rows, (row) => valuesOf(group, row)))
-      if ((await write(group, rows)) !== null)
-        failures.push(...(await writeEach(rows.map((row) => ({ group, row })))));
+  for (const group of groups) {
+    const rejected: PastRow[][] = [];
+    const chunks = chunksOf(group.rows, (row) => valuesOf(group, row));
+    await inParallel(chunks, async (rows) => {
+      if ((await write(group, rows)) !== null) rejected.push(rows);
+    });
+    failures = failures.concat(await writeEach(rejected.flat().map((row) => ({ group, row }))));
+  }
   for (let pass = 1, count = 0; pass < PASSES_MAX && failures.length !== count; pass += 1) {
     count = failures.length;
     // The reverse order undoes a shift of unique values, such as `position + 1`.

@@ -13,6 +13,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand, until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { ConsoleClient } from "../../console/console-client.ts";
 import { compileExtension } from "../../support/extension.ts";
 
 let home = "";
@@ -168,6 +169,29 @@ describe("an extension that cannot be loaded", () => {
     const taken = await serve("--extension", `${taker}#deterministic`);
     expect(taken).toMatchObject({ code: 2, err: expect.stringMatching(/replaces random\(\)/) });
   });
+});
+
+test("the console's restore command loads the node's extensions, and a restore without them names their flags", async () => {
+  const archive = mkdtempSync(join(home, "archive-"));
+  const args = ["--archive", `file://${archive}`, "--extension", `${pure}#deterministic`];
+  cluster = await TestCluster.start({ nodes: 1, args, directConnections: true });
+  const db = cluster.connect({ deadlineMs: 60_000 });
+  for (const sql of [SCHEMA, "INSERT INTO t (n) VALUES (4)"])
+    await db.archived((await db.exec(sql)).index);
+  const page = ConsoleClient.of(cluster.node(1).endpoint);
+  const backups = await page.call("backups", {});
+  const atMs = (backups.kind === "archive" && backups.ranges.at(-1)?.toMs) || 0;
+  const { command, inFolder } = await page.call("restore-command", { atMs });
+  const run = (text: string) =>
+    balsa(
+      ...text
+        .replace("restored.db", join(home, "restored.db"))
+        .replaceAll("'", "")
+        .split(" ")
+        .slice(1),
+    );
+  expect((await run(inFolder)).err).toContain("--extension 'DIR/pure.so#deterministic'");
+  expect(await run(command)).toMatchObject({ code: 0 });
 });
 
 test("balsa cluster loads extensions from both the flag and the environment variable", async () => {
