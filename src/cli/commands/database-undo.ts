@@ -39,12 +39,14 @@ import { Mistake, type TableChange } from "../undo/mistake.ts";
 import { type Conflict, makePlan, type Plan, type PlanInputs } from "../undo/plan.ts";
 import { repair, stateIn, triggersOf } from "../undo/repair.ts";
 import { changeText, conflictText, countText, planLines, triggerLines } from "../undo/report.ts";
+import { checkTriggers, readTriggers, requireTriggers } from "../undo/triggers.ts";
 import { createScratchDirectory, ELSEWHERE } from "./database-load.ts";
 import { waitForTarget } from "./restore.ts";
 
 interface UndoOptions extends PastOptions {
   readonly skipConflicts?: boolean;
   readonly trustIds?: boolean;
+  readonly withoutTrigger?: readonly string[];
   readonly yes?: boolean;
 }
 
@@ -57,6 +59,8 @@ interface UndoRequest {
 }
 
 const SQL_SHOWN = 160;
+/** With this many rows, the repair holds the lock for seconds. */
+const MANY_ROWS = 50_000;
 const HELP_END = `
 Example: balsa database undo main 812 orders order_items
 It shows what it will restore, asks, and then writes it in one transaction. It deletes nothing.
@@ -73,6 +77,11 @@ export function defineUndo(command: Command, output: Output): void {
     )
     .option("--skip-conflicts", "leave out what conflicts with later writes, and restore the rest")
     .option("--trust-ids", 'treat a row that "may be a new one" as the row that had its id')
+    .option(
+      "--without-trigger <name>",
+      "do not fire this trigger; can be repeated",
+      (name: string, earlier: string[] = []) => [...earlier, foldCase(name)],
+    )
     .option("--yes", "do not ask")
     .addHelpText("after", HELP_END);
   pastOptions(command).action((name, range, tables, options) =>
@@ -105,7 +114,9 @@ async function undo(request: UndoRequest): Promise<void> {
   let mistake: Mistake | undefined;
   try {
     await withDatabases(options, async (cluster) => {
-      const db = cluster.database(name).with({ integers: "bigint", totalMs: options.deadlineMs });
+      const db = cluster
+        .database(name)
+        .with({ integers: "bigint", idleMs: options.deadlineMs, totalMs: options.deadlineMs });
       await db.ready();
       const { inputs, shown } = await withInterrupt("nothing was changed", async (signal) => {
         mistake = await restoreMistake(past, request, dir, signal);
@@ -213,10 +224,17 @@ async function preview(
   await checkTables(mistake, changes, request);
   output.progress({ step: "comparing with the present" });
   const now = stateIn(db.with({ signal }));
-  const lost = await readLostRows(mistake, changes.filter(isNamed), now, later);
-  const inputs = { lost, after: mistake.after, later, trustsIds: options.trustIds === true };
+  const { withoutTrigger: withoutTriggers = [], trustIds: trustsIds = false } = options;
+  const all = await readTriggers(now);
+  requireTriggers(all, withoutTriggers);
+  const chosen = { all: changes, named: changes.filter(isNamed) };
+  const lost = await readLostRows(mistake, chosen, now, later);
+  const inputs = { lost, after: mistake.after, later, trustsIds, withoutTriggers };
   const shown = await makePlan(inputs, now);
   const triggers = await triggersOf(now, inputs, shown);
+  const warnings = checkTriggers({ all, firing: triggers }, chosen);
+  if (shown.writes.size >= MANY_ROWS)
+    warnings.push("other writes to the database wait for the repair, and may time out");
   const written = triggers.flatMap(({ sql }) => tablesWrittenBy(sql));
   const others = changes
     .filter((change) => !isNamed(change) && change.deleted + change.changed > 0)
@@ -234,6 +252,7 @@ async function preview(
     output.out(`NOT restored, unless you name them too: ${others.join(", ")}\n`);
   if (shown.writes.size === 0 && shown.conflicts.length === 0)
     output.out("There is nothing to restore in the named tables.\n");
+  for (const warning of warnings) output.err(`warning: ${cellText(warning)}\n`);
   return { inputs, shown };
 }
 
@@ -272,9 +291,16 @@ function refuseConflicts(conflicts: readonly Conflict[]): void {
     ({ cause }) => (cause.kind === "parent" ? cause.problem : cause.kind) === "doubtful",
   );
   const trust = isDoubtful
-    ? ". If no id has been reused in the doubtful rows, add --trust-ids"
+    ? '. To treat those that "may be" other rows as the earlier ones, add --trust-ids'
     : "";
-  const advice = `To leave them as they are and restore the rest, add --skip-conflicts${trust}`;
+  const isFilled = conflicts.some(
+    ({ row, cause }) =>
+      cause.kind === "written" && row.table.after?.columns.has(cause.column) === false,
+  );
+  const reset = isFilled
+    ? ". If a migration has filled the new column, first set it to its default, or to NULL if that is an expression"
+    : "";
+  const advice = `To leave them as they are and restore the rest, add --skip-conflicts${trust}${reset}`;
   const count = countText(conflicts.length, "conflict");
   throw new CliError(EXIT.failed, `nothing was changed, because of ${count}. ${advice}`);
 }
@@ -300,6 +326,10 @@ async function write(db: Database, inputs: PlanInputs, shown: Plan, request: Und
   if (!skips) refuseConflicts(conflicts);
   if (outcome.kind === "committed") {
     for (const line of triggerLines(outcome.changes)) output.out(`${line}\n`);
+    if (conflicts.length > 0 && outcome.changes.some(({ isSetBack }) => isSetBack))
+      output.err(
+        "warning: a counter that was set back still counts the skipped rows; recount it\n",
+      );
     printList(output, "Restored:", planLines(outcome.plan));
   } else output.out("Nothing was restored.\n");
   if (conflicts.length > 0) output.out(`Skipped ${countText(conflicts.length, "conflict")}.\n`);

@@ -8,6 +8,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { PARAMETERS_MAX } from "../../model/limits.ts";
 import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
+import { groupsOf } from "../../std/groups.ts";
 
 /** A column's name in lower case, or `ROWID`. */
 export type ColumnId = string;
@@ -37,9 +38,12 @@ export interface TableSchema {
   readonly sql: string;
   /** The columns, including the implicit rowid if it can be read. */
   readonly columns: ReadonlyMap<ColumnId, TableColumn>;
-  /** The primary key, or else the rowid. It is empty if columns hide all names of the rowid. */
+  /**
+   * The primary key, or else a unique index, or else the rowid. It is empty if columns hide all
+   * names of the rowid.
+   */
   readonly key: readonly ColumnId[];
-  /** The collations of the primary key's index. */
+  /** The collations of the key's index. */
   readonly collations: ReadonlyMap<ColumnId, string>;
   /** Whether the key is the rowid, under any name. */
   readonly isKeyRowid: boolean;
@@ -53,6 +57,9 @@ export type StoredRow = readonly StoredValue[];
  * REAL as number.
  */
 export type RunQuery = (sql: string, args: readonly Value[]) => Promise<Value[][]>;
+
+/** A column of a unique index. `column` is null for an expression. */
+type IndexPart = [index: string, origin: string, column: string | null, collation: string];
 
 /** The most rows and bytes in one statement. */
 const CHUNK = { rows: 2_000, bytes: 1024 * 1024 };
@@ -82,12 +89,20 @@ export class DatabaseState {
       ask<[name: string, sql: string]>(
         "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE",
       ),
-      ask<[name: string, type: string, value: string | null, pk: bigint, hidden: bigint]>(
-        "SELECT name, type, dflt_value, pk, hidden FROM pragma_table_xinfo(?)",
-      ),
-      ask<[name: string, collation: string]>(
-        `SELECT info.name, coll FROM pragma_index_list(?) AS list, pragma_index_xinfo(list.name) AS info
-         WHERE origin = 'pk' AND key`,
+      ask<
+        [
+          name: string,
+          type: string,
+          value: string | null,
+          pk: bigint,
+          hidden: bigint,
+          notNull: bigint,
+        ]
+      >(`SELECT name, type, dflt_value, pk, hidden, "notnull" FROM pragma_table_xinfo(?)`),
+      ask<IndexPart>(
+        `SELECT list.name, origin, info.name, coll
+         FROM pragma_index_list(?) AS list, pragma_index_xinfo(list.name) AS info
+         WHERE "unique" AND NOT partial AND key`,
       ),
       // This pragma accepts the name of a table only if that has no rowid.
       ask("SELECT 1 FROM pragma_index_info(?)"),
@@ -104,7 +119,18 @@ export class DatabaseState {
       .filter(([, , , pk]) => pk > 0n)
       .sort((one, other) => Number(one[3] - other[3]))
       .map(([name]) => foldCase(name));
-    const isKeyRowid = indexed.length === 0 && withoutRowid.length === 0;
+    const required = declared.flatMap(([name, , , , hidden, notNull]) =>
+      notNull === 1n && hidden === 0n ? [name] : [],
+    );
+    const index =
+      primary.length > 0
+        ? indexed.filter(([, origin]) => origin === "pk")
+        : identifyingIndex(indexed, required, declared.length);
+    const collations = new Map(
+      index.map(([, , name, collation]) => [foldCase(name ?? ""), collation]),
+    );
+    const key = primary.length > 0 ? primary : [...collations.keys()];
+    const isKeyRowid = index.length === 0 && withoutRowid.length === 0;
     const rowid = ROWID_NAMES.find((one) => declared.every(([name]) => foldCase(name) !== one));
     if (rowid !== undefined && withoutRowid.length === 0 && !(isKeyRowid && primary.length > 0))
       columns.set(ROWID, { name: rowid, type: "", defaultSql: null, isGenerated: false });
@@ -122,8 +148,8 @@ export class DatabaseState {
       name: found[0],
       sql: found[1],
       columns,
-      key: primary.length > 0 || rowid === undefined ? primary : [ROWID],
-      collations: new Map(indexed.map(([name, collation]) => [foldCase(name), collation])),
+      key: key.length > 0 || rowid === undefined ? key : [ROWID],
+      collations,
       isKeyRowid,
       foreignKeys,
     };
@@ -184,6 +210,26 @@ export class DatabaseState {
     await inParallel(chunks, read);
     return found;
   }
+}
+
+/**
+ * Returns the unique index that stands in for a missing primary key, as in the join tables of ORMs.
+ * Its columns are either NOT NULL, or all that the table has.
+ */
+function identifyingIndex(
+  parts: IndexPart[],
+  required: string[],
+  columnCount: number,
+): IndexPart[] {
+  const indexes = [...groupsOf(parts, ([index]) => index).values()].filter((index) =>
+    index.every(
+      ([, , column]) =>
+        column !== null && (required.includes(column) || index.length === columnCount),
+    ),
+  );
+  // Every state of the database must choose the same one.
+  const textOf = (index: IndexPart[]) => `${index.map(([, , column]) => column)}`;
+  return indexes.sort((one, other) => textOf(one).localeCompare(textOf(other)))[0] ?? [];
 }
 
 /** Returns the columns that a write can set. */

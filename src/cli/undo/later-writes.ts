@@ -18,17 +18,20 @@ export interface WriteRange {
   readonly last: LogIndex;
 }
 
-/** Returns the comment that begins the inserts of an undo, by which a later undo finds them. */
-export function undoComment(valuesPerRow: number): string {
-  return `/* balsa database undo, ${valuesPerRow} values per row */`;
+/**
+ * Returns the comment that begins a statement of an undo, by which a later undo finds its rows.
+ * @param keyLength how many of an updated row's values are its key, or 0 for an insert
+ */
+export function undoComment(valuesPerRow: number, keyLength: number): string {
+  return `/* balsa database undo (${valuesPerRow}, ${keyLength}) */`;
 }
 
-const UNDO_COMMENT = /^\/\* balsa database undo, ([1-9]\d*) values per row \*\//;
+const UNDO_COMMENT = /^\/\* balsa database undo \(([1-9]\d*), (\d+)\) \*\//;
 
 /** The words before the name of a table that a statement deletes rows from, or writes. */
 const DELETES = ["delete from", "replace into", "update or replace"];
 const DROPS = ["drop table if exists", "drop table"];
-const WRITES = [...DELETES, "into", "update"];
+const WRITES = [...DELETES, "into", "update or abort", "update"];
 
 /** Returns the tables, in lower case, whose names follow one of these phrases. */
 function tablesAfter(sql: string, phrases: readonly string[]): string[] {
@@ -50,6 +53,11 @@ export function tablesDeletedBy(sql: string): string[] {
   return tablesAfter(sql, DELETES);
 }
 
+/** Returns the tables, in lower case, that a statement or trigger inserts into. */
+export function tablesInsertedBy(sql: string): string[] {
+  return tablesAfter(sql, ["into"]);
+}
+
 /** Returns the tables, in lower case, that a statement or trigger writes. */
 export function tablesWrittenBy(sql: string): string[] {
   return tablesAfter(sql, WRITES);
@@ -65,7 +73,10 @@ export class LaterWrites {
   /** The newest write that deletes from each table. */
   readonly #deletes = new Map<string, LogIndex>();
   readonly #dropped = new Set<string>();
-  /** The newest write that has restored each row. */
+  /** The tables that the mistake's own statements delete from, and insert into. */
+  readonly ofMistake = { deletes: new Set<string>(), inserts: new Set<string>() };
+  readonly #parsed = new Set<string>();
+  /** The newest write that has restored each row or value. */
   readonly #restored = new Map<string, LogIndex>();
 
   constructor(database: string, mistake: WriteRange) {
@@ -91,25 +102,45 @@ export class LaterWrites {
   }
 
   #add({ sql, args }: BoundStatement, index: LogIndex): void {
-    const note = (newest: Map<string, LogIndex>, key: string) =>
-      newest.set(key, Math.max(index, newest.get(key) ?? 0));
     if (sql === DROPPED_SQL) {
       const advice = `To get it back: ${PROGRAM} database rewind ${this.#database} --before ${index}`;
       const message = `write ${index} has dropped the database ${this.#database}. ${advice}`;
       throw new CliError(EXIT.failed, message);
     }
     if (sql === REPLACED_SQL) this.#unknownIndex = Math.max(this.#unknownIndex, index);
-    const width = Number(UNDO_COMMENT.exec(sql)?.[1]);
-    if (width > 0 && args.kind === "positional") {
-      const [table = ""] = tablesAfter(sql, ["into"]);
-      for (let at = 0; at < args.values.length; at += width)
-        note(this.#restored, rowHash(table, args.values.slice(at, at + width)));
+    if (args.kind === "positional") this.#addRestored(sql, args.values, index);
+    if (
+      index <= this.#mistake.last &&
+      /\b(delete|drop|into)\b/i.test(sql) &&
+      !this.#parsed.has(sql)
+    ) {
+      this.#parsed.add(sql);
+      for (const table of tablesAfter(sql, ["delete from", ...DROPS]))
+        this.ofMistake.deletes.add(table);
+      for (const table of tablesInsertedBy(sql)) this.ofMistake.inserts.add(table);
     }
     if (!/\b(delete|replace|drop|rename)\b/i.test(sql)) return;
     const isRenamed = /\brename\s+to\b/i.test(sql);
     const dropped = tablesAfter(sql, isRenamed ? ["alter table", "rename to"] : DROPS);
     for (const table of dropped) this.#dropped.add(table);
-    for (const table of [...dropped, ...tablesDeletedBy(sql)]) note(this.#deletes, table);
+    for (const table of [...dropped, ...tablesDeletedBy(sql)]) note(this.#deletes, table, index);
+  }
+
+  #addRestored(sql: string, args: StoredRow, index: LogIndex): void {
+    const [, width = 0, keyLength = 0] = UNDO_COMMENT.exec(sql)?.map(Number) ?? [];
+    if (width === 0) return;
+    const [table = ""] = tablesWrittenBy(sql);
+    const tokens = tokenize(sql);
+    const assigned = tokens.flatMap((token, at) =>
+      isOperator(sql, tokens[at + 1], "=") ? [nameAt(sql, token)] : [],
+    );
+    for (let start = 0; start < args.length; start += width) {
+      const values = args.slice(start, start + width);
+      const key = values.splice(width - keyLength);
+      const cells = values.map((value, at) => [assigned[at] ?? null, value, ...key]);
+      for (const one of keyLength === 0 ? [values] : cells)
+        note(this.#restored, rowHash(table, one), index);
+    }
   }
 
   /** Whether a statement after this write may have deleted rows of the table. */
@@ -122,12 +153,19 @@ export class LaterWrites {
     return this.#unknownIndex > 0 || this.#dropped.has(foldCase(table));
   }
 
-  /** Returns the write in which an undo has inserted this row, or null if none has. */
+  /**
+   * Returns the write in which an undo has restored something, or null if none has.
+   * @param row an inserted row, or an updated column followed by its value and the key of its row
+   */
   restoredAt(table: string, row: StoredRow): LogIndex | null {
     if (this.#restored.size === 0) return null;
     const index = this.#restored.get(rowHash(foldCase(table), row)) ?? 0;
     return index > Math.max(this.#unknownIndex, this.#mistake.last) ? index : null;
   }
+}
+
+function note(newest: Map<string, LogIndex>, key: string, index: LogIndex): void {
+  newest.set(key, Math.max(index, newest.get(key) ?? 0));
 }
 
 function rowHash(table: string, row: StoredRow): string {

@@ -72,11 +72,11 @@ const OTHERWISE = "get a copy with balsa database rewind, and repair the table w
 /** @throws CliError if the rows cannot be restored exactly, or in one transaction */
 export function readLostRows(
   mistake: Mistake,
-  changes: readonly TableChange[],
+  changes: { readonly all: readonly TableChange[]; readonly named: readonly TableChange[] },
   now: DatabaseState,
   later: LaterWrites,
 ): Promise<LostRows> {
-  return new LostRowReader(mistake, now, later).read(changes);
+  return new LostRowReader(mistake, changes.all, now, later).read(changes.named);
 }
 
 export function tooLarge(what: string): CliError {
@@ -86,23 +86,30 @@ export function tooLarge(what: string): CliError {
   return new CliError(EXIT.failed, `${what}; nothing was changed. ${advice}`);
 }
 
-export function refusal(table: string, why: string): CliError {
-  return new CliError(
-    EXIT.failed,
-    `nothing was changed, because ${table} cannot be restored: ${why}`,
-  );
+/** @param schema the statements that defined the table before the mistake */
+export function refusal(table: string, why: string, schema: readonly string[] = []): CliError {
+  const was = schema.length === 0 ? "" : `. It was: ${schema.map((sql) => `${sql};`).join(" ")}`;
+  const message = `nothing was changed, because ${table} cannot be restored: ${why}${was}`;
+  return new CliError(EXIT.failed, message);
 }
 
 class LostRowReader {
   readonly #mistake: Mistake;
+  readonly #changes: readonly TableChange[];
   readonly #now: DatabaseState;
   readonly #later: LaterWrites;
   readonly #tables = new Map<string, UndoTable>();
   readonly #heapBytesMax = getHeapStatistics().heap_size_limit;
   #heapBytes = 0;
 
-  constructor(mistake: Mistake, now: DatabaseState, later: LaterWrites) {
+  constructor(
+    mistake: Mistake,
+    changes: readonly TableChange[],
+    now: DatabaseState,
+    later: LaterWrites,
+  ) {
     this.#mistake = mistake;
+    this.#changes = changes;
     this.#now = now;
     this.#later = later;
   }
@@ -133,10 +140,9 @@ class LostRowReader {
     );
     const missing = needed.filter((id) => !table.columns.includes(id));
     if (missing.length > 0) {
-      const columns = missing.map((id) => before.columns.get(id));
-      const list = columns.map((column) => `${column?.name} ${column?.type}`.trim()).join(", ");
-      const advice = "Add them again with ALTER TABLE, or rename them back, and repeat the command";
-      throw refusal(before.name, `it no longer has the columns ${list}. ${advice}`);
+      const list = missing.map((id) => before.columns.get(id)?.name).join(", ");
+      const advice = "Add them again, or rename them back, and repeat the command";
+      throw refusal(before.name, `it no longer has the columns ${list}. ${advice}`, [before.sql]);
     }
     if (after !== null && before.key.includes(ROWID) && this.#later.mayHaveRebuilt(before.name)) {
       const why = "it has no primary key, and its rowids may have changed since";
@@ -153,17 +159,15 @@ class LostRowReader {
     if (known !== undefined) return known;
     const [after, now] = [await this.#mistake.after.table(name), await this.#now.table(name)];
     if (now === null) {
-      const advice = "Create it again, with its indexes and triggers, or rename it back";
-      throw refusal(name, `it does not exist now. ${advice}. It was: ${before.sql}`);
+      const text =
+        "SELECT sql FROM sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL";
+      const schema = (await this.#mistake.before.query(text, [name])).map(([sql]) => `${sql}`);
+      const advice = "Create it again, or rename it back, and repeat the command";
+      throw refusal(name, `it does not exist now. ${advice}`, schema);
     }
-    if (
-      before.key.length === 0 ||
-      [now, after ?? now].some(({ key }) => `${key}` !== `${before.key}`)
-    )
-      throw refusal(
-        name,
-        `its rows are no longer identified by the same key. It was: ${before.sql}`,
-      );
+    const isSameKey = ({ key }: TableSchema) => key.length > 0 && `${key}` === `${before.key}`;
+    if (!isSameKey(now) || !isSameKey(after ?? now))
+      throw refusal(name, "its primary key or unique index is no longer the same", [before.sql]);
     const columns = storedColumns(before).filter((id) => storedColumns(now).includes(id));
     const table = { before, after, now, columns, rows: new Map() };
     this.#tables.set(foldCase(name), table);
@@ -255,7 +259,13 @@ class LostRowReader {
     const deleted = keys.filter((_, at) => found[at] == null);
     const survivors = keys.filter((_, at) => found[at] != null);
     await this.#add(table, deleted, null, false);
-    await this.#add(table, survivors, [], false);
+    const changed = this.#changes.find(({ before }) => before === table.before)?.columns ?? [];
+    await this.#add(
+      table,
+      survivors,
+      changed.filter((id) => table.columns.includes(id)),
+      false,
+    );
   }
 }
 

@@ -139,7 +139,8 @@ export class Mistake {
   async defaultOf({ type, defaultSql }: TableColumn): Promise<StoredValue> {
     const [first, ...others] = tokenize(defaultSql ?? "");
     const isSigned = ["-", "+"].some((sign) => isOperator(defaultSql ?? "", first, sign));
-    if (first === undefined || others.length > Number(isSigned)) return null;
+    const isExpression = others.length > Number(isSigned) || /^current_/i.test(defaultSql ?? "");
+    if (first === undefined || isExpression) return null;
     // In a STRICT table, ANY has no affinity.
     const affinity = /^(any)?$/i.test(type) ? "" : quoteName(type);
     this.#later

@@ -6,6 +6,7 @@
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { foldCase, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { LogIndex } from "../../raft/entry.ts";
+import { groupsOf } from "../../std/groups.ts";
 import { CliError, EXIT } from "../result.ts";
 import {
   type ColumnId,
@@ -42,7 +43,10 @@ export interface Conflict {
 export interface Plan {
   /** The columns to write in each row. A row that the mistake has deleted is inserted. */
   readonly writes: ReadonlyMap<PastRow, readonly ColumnId[]>;
-  /** The columns that have been restored before. */
+  /**
+   * The columns that an earlier undo has restored, which triggers must not change: such a counter
+   * already includes the rows that this undo adds. In these rows, `before` has the present values.
+   */
   readonly restored: ReadonlyMap<PastRow, readonly ColumnId[]>;
   readonly conflicts: readonly Conflict[];
 }
@@ -54,6 +58,8 @@ export interface PlanInputs {
   readonly later: LaterWrites;
   /** Whether to assume that a doubtful id still belongs to the same row. */
   readonly trustsIds: boolean;
+  /** The triggers that must not fire, in lower case. */
+  readonly withoutTriggers: readonly string[];
 }
 
 /** What has become of a row. If it is `present`, `values` has its `columns`. */
@@ -79,18 +85,6 @@ export async function makePlan(
   for (const [row, message] of rejected) planner.skip(row, { kind: "rejected", message });
   await planner.checkReferences();
   return planner;
-}
-
-/** Groups items by a key, and keeps their order. */
-export function groupsOf<T, K>(items: Iterable<T>, keyOf: (item: T) => K): Map<K, T[]> {
-  const groups = new Map<K, T[]>();
-  for (const item of items) {
-    const key = keyOf(item);
-    const group = groups.get(key) ?? [];
-    groups.set(key, group);
-    group.push(item);
-  }
-  return groups;
 }
 
 /** Returns the values of rows as they are now, or null for a row that does not exist. */
@@ -134,6 +128,12 @@ class Planner implements Plan {
     if ((await this.#now.table(name))?.sql !== sql)
       throw new CliError(EXIT.failed, `the table ${name} was just altered: repeat the command`);
     const doubtful = await this.#doubtfulIds(table);
+    const { deletes, inserts } = later.ofMistake;
+    // Then what looks like a changed row may be another one, as after a script that seeds a table.
+    const isRefilled =
+      isKeyRowid &&
+      inserts.has(foldCase(name)) &&
+      (await this.#mayLoseRows(name, (source) => deletes.has(source)));
     const mayBeReused = new Map<LogIndex, boolean>();
     for (const [row, values] of await readRows(this.#now, table.rows.values())) {
       const restoredAt = row.after === null ? later.restoredAt(name, row.before) : null;
@@ -142,7 +142,14 @@ class Planner implements Plan {
       const fateOf = (): RowFate["kind"] => {
         if (values === null)
           return row.after === null && restoredAt === null ? "missing" : "deleted";
-        if (row.after !== null) return doubtful.has(row.key[0]) ? "doubtful" : "present";
+        const { before, after } = row;
+        const has = (state: StoredRow) => state.every((value, at) => isSame(value, values[at]));
+        const isChanged = after?.some((value, at) => !isSame(value, before[at])) === true;
+        if (after !== null && isRefilled && isChanged && !has(before)) {
+          if (!trustsIds) return "doubtful";
+          if (!has(after)) return "reused";
+        }
+        if (after !== null) return doubtful.has(row.key[0]) ? "doubtful" : "present";
         const isEqual = row.columns.every(
           (id, at) => id === ROWID || isSame(values[at], row.before[at]),
         );
@@ -193,13 +200,18 @@ class Planner implements Plan {
     const { later, trustsIds } = this.#inputs;
     if (trustsIds || !now.isKeyRowid) return false;
     if (hasWords(now, "autoincrement") && !later.mayHaveRebuilt(now.name)) return false;
+    return this.#mayLoseRows(now.name, (source) => later.mayHaveDeleted(source, after));
+  }
+
+  /** Whether a table may have lost rows, if statements have deleted from some tables. */
+  async #mayLoseRows(table: string, isDeletedFrom: (table: string) => boolean): Promise<boolean> {
     this.#triggerDeletes ??= (
       await this.#now.query("SELECT sql FROM sqlite_schema WHERE type = 'trigger'", [])
     ).flatMap(([sql]) => tablesDeletedBy(`${sql}`));
     // The loop also visits the tables that it adds.
-    const sources = new Set([foldCase(now.name)]);
+    const sources = new Set([foldCase(table)]);
     for (const name of sources) {
-      if (later.mayHaveDeleted(name, after) || this.#triggerDeletes.includes(name)) return true;
+      if (isDeletedFrom(name) || this.#triggerDeletes.includes(name)) return true;
       const schema = await this.#now.table(name);
       if (schema !== null && hasWords(schema, "conflict", "replace")) return true;
       for (const { parent, cascades } of schema?.foreignKeys ?? [])
@@ -219,16 +231,19 @@ class Planner implements Plan {
 
   #compare(row: PastRow, values: StoredRow): void {
     const [restored, writes]: [ColumnId[], ColumnId[]] = [[], []];
-    const { before, after } = row;
+    const { before, after, key, table } = row;
     for (const [at, column] of row.columns.entries()) {
-      const now = values[at] ?? null;
-      if (after !== null && isSame(before[at], after[at])) continue;
-      if (isSame(now, before[at])) restored.push(column);
-      else if (after === null) continue;
-      else if (isSame(now, after[at])) writes.push(column);
+      const [was, now] = [before[at] ?? null, values[at] ?? null];
+      if (after !== null && isSame(was, after[at])) continue;
+      const isRestored =
+        after === null ||
+        this.#inputs.later.restoredAt(table.now.name, [column, was, ...key]) !== null;
+      if (isRestored) restored.push(column);
+      if (after === null || !row.isWanted || isSame(now, was)) continue;
+      if (isSame(now, after[at]) && !isRestored) writes.push(column);
       else this.conflicts.push({ row, cause: { kind: "written", column, now } });
     }
-    if (restored.length > 0) this.restored.set(row, restored);
+    if (restored.length > 0) this.restored.set({ ...row, before: values }, restored);
     if (writes.length > 0)
       this.writes.set(row, writes.length === row.columns.length ? row.columns : writes);
   }

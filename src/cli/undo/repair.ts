@@ -4,6 +4,7 @@ import { type Database, Real, SqlError, type Transaction } from "../../client/in
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
+import { groupsOf } from "../../std/groups.ts";
 import { CliError, EXIT } from "../result.ts";
 import {
   type ColumnId,
@@ -20,7 +21,8 @@ import {
 } from "./database-state.ts";
 import { undoComment } from "./later-writes.ts";
 import { type PastRow, refusal, tooLarge, type UndoTable } from "./lost-rows.ts";
-import { groupsOf, hasWords, makePlan, type Plan, type PlanInputs, readRows } from "./plan.ts";
+import { hasWords, makePlan, type Plan, type PlanInputs, readRows } from "./plan.ts";
+import { dropTriggers, readTriggers, type Trigger } from "./triggers.ts";
 
 /** A restored value that a trigger has changed. */
 export interface TriggerChange {
@@ -45,7 +47,9 @@ interface WriteGroup {
   readonly rows: readonly PastRow[];
 }
 
+type Failure = { readonly group: WriteGroup; readonly row: PastRow; readonly message: string };
 type Difference = Omit<TriggerChange, "isSetBack">;
+type Expected = Pick<Plan, "writes" | "restored">;
 type Writes = ReadonlyMap<PastRow, readonly ColumnId[]>;
 /** SQLite's message for each row that it has rejected. */
 type Rejections = Map<PastRow, string>;
@@ -100,10 +104,16 @@ export async function repair(
       for (const [row, message] of rejections) rejected.set(row, message);
       if (rejections.size > 0) throw new Rollback(null);
     };
-    stopIfAny(await writeAll(tx, writeGroups(inputs, plan.writes)));
-    const { differences, missing } = await verify(tx, plan);
-    stopIfAny(new Map(missing.map((row) => [row, "a trigger ignores or deletes the row"])));
-    return { kind: "committed", plan, changes: await setBack(tx, inputs, plan, differences) };
+    const createTriggers = await dropTriggers(tx, inputs.withoutTriggers);
+    const { rejections, writes, left } = await writePlan(tx, inputs, plan);
+    stopIfAny(rejections);
+    const expected = { writes, restored: plan.restored };
+    const { differences, missing } = await verify(tx, expected);
+    const ignored = "a trigger or an ON CONFLICT clause rejects the row";
+    stopIfAny(new Map(missing.map((row) => [row, ignored])));
+    const changes = left.concat(await setBack(tx, inputs, expected, differences));
+    await createTriggers();
+    return { kind: "committed", plan, changes };
   };
   for (let count = 0; count < ATTEMPTS_MAX; count += 1) {
     try {
@@ -120,13 +130,42 @@ export async function repair(
 }
 
 /**
- * Orders the writes. Parents are inserted first, because their children's triggers may read them.
- * Updates come last, so that they overwrite the counters that the inserts have raised.
+ * Inserts parents first, because their children's triggers may read them. It then updates children
+ * first, and leaves out each value that a trigger has changed by then, such as a parent's counter.
  */
+async function writePlan(tx: Transaction, inputs: PlanInputs, plan: Plan) {
+  const [writes, left] = [new Map(plan.writes), [] as TriggerChange[]];
+  const groups = writeGroups(inputs, writes);
+  const writer = new RowWriter(tx);
+  const hasTriggers = (await triggersOf(stateIn(tx), inputs, plan)).length > 0;
+  await writer.write(groups.filter(({ verb }) => verb === "INSERT"));
+  for (const table of inputs.lost.tables.toReversed()) {
+    const rows = groups.flatMap((one) =>
+      one.table === table && one.verb === "UPDATE" ? one.rows : [],
+    );
+    for (const [row, values] of hasTriggers && writer.hasWritten
+      ? await readRows(stateIn(tx), rows)
+      : []) {
+      const untouched = (writes.get(row) ?? []).filter((column) => {
+        const at = row.columns.indexOf(column);
+        const value = values?.[at] ?? null;
+        if (values === null || isSame(value, row.after?.[at])) return true;
+        if (!isSame(value, row.before[at])) left.push({ row, column, value, isSetBack: false });
+        return false;
+      });
+      writes.set(row, untouched);
+    }
+    const updates = rows.map((row) => [row, writes.get(row) ?? []] as const);
+    await writer.write(writeGroups(inputs, new Map(updates.filter(([, ids]) => ids.length > 0))));
+  }
+  return { rejections: await writer.retry(), writes, left };
+}
+
+/** Groups the writes by statement, with parents before their children. */
 function writeGroups({ lost }: PlanInputs, writes: Writes, mayInsert = true): WriteGroup[] {
   const verbOf = (row: PastRow) => (mayInsert && row.after === null ? "INSERT" : "UPDATE");
   const byTable = groupsOf(writes.keys(), (row) => row.table);
-  const groups = lost.tables.flatMap((table) => {
+  return lost.tables.flatMap((table) => {
     const kindOf = (row: PastRow) =>
       verbOf(row) === "INSERT" ? null : writes.get(row)?.join("\0");
     return [...groupsOf(byTable.get(table) ?? [], kindOf).values()].map((rows): WriteGroup => {
@@ -134,7 +173,6 @@ function writeGroups({ lost }: PlanInputs, writes: Writes, mayInsert = true): Wr
       return { table, verb: verbOf(first), columns: writes.get(first) ?? [], rows };
     });
   });
-  return groups.sort((one, other) => one.verb.localeCompare(other.verb));
 }
 
 /** Returns the values that a statement binds for a row. */
@@ -149,23 +187,27 @@ function statementOf(group: WriteGroup, rows: readonly PastRow[]) {
   const { sql: source, args } = valuesSql(rows.map((row) => valuesOf(group, row)));
   const value = (at: number) => `v.column${at + 1}`;
   const name = `${quoteName(now.name)} AS t`;
-  // This overrides the table's ON CONFLICT REPLACE, but also the conflict clauses in its triggers.
-  const start = hasWords(now, "on", "conflict") ? `${verb} OR ABORT` : verb;
+  // The table's own clause could replace other rows, or end the transaction.
+  const hasClause = hasWords(now, "on", "conflict");
   if (verb === "UPDATE") {
     const assignments = columns.map((id, at) => `${columnSql(now, id)} = ${value(at)}`);
     const match = matchSql(now, now.key, "t", (_, at) => value(columns.length + at));
-    return { sql: `${start} ${name} SET ${assignments} FROM ${source} AS v WHERE ${match}`, args };
+    const comment = undoComment(columns.length + now.key.length, now.key.length);
+    const update = `${comment} UPDATE ${hasClause ? "OR ABORT " : ""}${name}`;
+    return { sql: `${update} SET ${assignments} FROM ${source} AS v WHERE ${match}`, args };
   }
-  const isFree = (ids: readonly ColumnId[]) =>
-    `NOT EXISTS (SELECT 1 FROM ${name} WHERE ${matchSql(now, ids, "t", (id) => value(columns.indexOf(id)))})`;
-  // A full-text index may refer to the implicit rowid, so the row keeps it if possible.
-  const results = columns.map((id, at) =>
-    id === ROWID && !now.isKeyRowid ? `iif(${isFree([id])}, ${value(at)}, NULL)` : value(at),
+  // A full-text index may refer to the implicit rowid, so a row keeps it if it is free. The others
+  // come last, so that they do not take one of those.
+  const rowid = now.isKeyRowid ? -1 : columns.indexOf(ROWID);
+  const isTaken = `EXISTS (SELECT 1 FROM ${name} WHERE ${columnSql(now, ROWID, "t")} = ${value(rowid)})`;
+  const results = columns.map((_, at) =>
+    at === rowid ? `iif(${isTaken}, NULL, ${value(at)})` : value(at),
   );
-  const into = `INTO ${quoteName(now.name)} (${columns.map((id) => columnSql(now, id))})`;
-  // The key was free, so a row that has it now comes from a trigger, and gets the values later.
-  const select = `SELECT ${results} FROM ${source} AS v WHERE ${isFree(now.key)}`;
-  return { sql: `${undoComment(columns.length)} ${start} ${into} ${select}`, args };
+  const into = `INSERT INTO ${quoteName(now.name)} (${columns.map((id) => columnSql(now, id))})`;
+  const select = `SELECT ${results} FROM ${source} AS v WHERE 1${rowid < 0 ? "" : ` ORDER BY ${isTaken}`}`;
+  // Unlike OR ABORT, this does not override the conflict clauses in triggers.
+  const clause = hasClause ? " ON CONFLICT DO NOTHING" : "";
+  return { sql: `${undoComment(columns.length, 0)} ${into} ${select}${clause}`, args };
 }
 
 /** Returns the triggers that a plan can fire, including those that other triggers fire. */
@@ -173,61 +215,74 @@ export async function triggersOf(
   now: DatabaseState,
   inputs: PlanInputs,
   plan: Plan,
-): Promise<{ name: string; sql: string }[]> {
+): Promise<Trigger[]> {
   const names = new Set<string>();
   for (const group of writeGroups(inputs, plan.writes)) {
     const { sql, args } = statementOf(group, group.rows.slice(0, 1));
     for (const [, opcode, , , , comment] of await now.query(`EXPLAIN ${sql}`, args)) {
       const name = opcode === "Init" ? /^-- TRIGGER (.*)$/s.exec(`${comment}`)?.[1] : undefined;
-      if (name !== undefined) names.add(name);
+      if (name !== undefined && !inputs.withoutTriggers.includes(foldCase(name))) names.add(name);
     }
   }
-  const text = "SELECT name, sql FROM sqlite_schema WHERE type = 'trigger' ORDER BY name";
-  const triggers = (await now.query(text, [])) as [name: string, sql: string][];
-  return triggers.flatMap(([name, sql]) => (names.has(name) ? [{ name, sql }] : []));
+  return (await readTriggers(now)).filter(({ name }) => names.has(name));
 }
 
-async function writeAll(tx: Transaction, groups: readonly WriteGroup[]): Promise<Rejections> {
+/** Writes many rows per statement, and finds those that violate a constraint. */
+class RowWriter {
+  hasWritten = false;
+  readonly #tx: Transaction;
+  readonly #failures: Failure[] = [];
+
+  constructor(tx: Transaction) {
+    this.#tx = tx;
+  }
+
+  async write(groups: readonly WriteGroup[]): Promise<void> {
+    for (const group of groups) {
+      this.hasWritten = true;
+      const rejected: PastRow[][] = [];
+      const chunks = chunksOf(group.rows, (row) => valuesOf(group, row));
+      await inParallel(chunks, async (rows) => {
+        if ((await this.#run(group, rows)) !== null) rejected.push(rows);
+      });
+      await this.#writeEach(rejected.flat().map((row) => ({ group, row })));
+    }
+  }
+
+  /** Repeats the rejected writes while any succeeds, and returns the rest. */
+  async retry(): Promise<Rejections> {
+    for (let pass = 1, count = 0; pass < PASSES_MAX && this.#failures.length !== count; pass += 1) {
+      count = this.#failures.length;
+      // The reverse order undoes a shift of unique values, such as `position + 1`.
+      await this.#writeEach(this.#failures.splice(0).reverse());
+    }
+    return new Map(this.#failures.map(({ row, message }) => [row, message]));
+  }
+
+  async #writeEach(all: readonly Omit<Failure, "message">[]): Promise<void> {
+    for (const chunk of chunksOf(all, ({ row }) => row.before)) {
+      const messages = await Promise.all(chunk.map(({ group, row }) => this.#run(group, [row])));
+      for (const [at, one] of chunk.entries())
+        if (messages[at] != null) this.#failures.push({ ...one, message: messages[at] });
+    }
+  }
+
   /** Returns the message of a violated constraint, or null. */
-  const write = (group: WriteGroup, rows: readonly PastRow[]): Promise<string | null> => {
+  async #run(group: WriteGroup, rows: readonly PastRow[]): Promise<string | null> {
     const { sql, args } = statementOf(group, rows);
-    const rejectionOf = (error: unknown) => {
+    try {
+      await this.#tx.prepare(sql).run(args.map(toParameter));
+      return null;
+    } catch (error) {
       if (error instanceof SqlError && error.code.startsWith("SQLITE_CONSTRAINT"))
         return error.message;
       throw error;
-    };
-    const done = tx.prepare(sql).run(args.map(toParameter));
-    return done.then(() => null, rejectionOf);
-  };
-  type Failure = { readonly group: WriteGroup; readonly row: PastRow; readonly message: string };
-  const writeEach = async (all: readonly Omit<Failure, "message">[]): Promise<Failure[]> => {
-    const failures: Failure[] = [];
-    for (const chunk of chunksOf(all, ({ row }) => row.before)) {
-      const messages = await Promise.all(chunk.map(({ group, row }) => write(group, [row])));
-      for (const [at, one] of chunk.entries())
-        if (messages[at] != null) failures.push({ ...one, message: messages[at] });
     }
-    return failures;
-  };
-  let failures: Failure[] = [];
-  for (const group of groups) {
-    const rejected: PastRow[][] = [];
-    const chunks = chunksOf(group.rows, (row) => valuesOf(group, row));
-    await inParallel(chunks, async (rows) => {
-      if ((await write(group, rows)) !== null) rejected.push(rows);
-    });
-    failures = failures.concat(await writeEach(rejected.flat().map((row) => ({ group, row }))));
   }
-  for (let pass = 1, count = 0; pass < PASSES_MAX && failures.length !== count; pass += 1) {
-    count = failures.length;
-    // The reverse order undoes a shift of unique values, such as `position + 1`.
-    failures = await writeEach(failures.reverse());
-  }
-  return new Map(failures.map(({ row, message }) => [row, message]));
 }
 
 /** Reads the restored values back, and returns those that are not what they were. */
-async function verify(tx: Transaction, { writes, restored }: Plan) {
+async function verify(tx: Transaction, { writes, restored }: Expected) {
   const [differences, missing]: [Difference[], PastRow[]] = [[], []];
   const rows = new Set([...writes.keys(), ...restored.keys()]);
   for (const [row, values] of await readRows(stateIn(tx), rows)) {
@@ -251,7 +306,7 @@ async function verify(tx: Transaction, { writes, restored }: Plan) {
 async function setBack(
   tx: Transaction,
   inputs: PlanInputs,
-  plan: Plan,
+  expected: Expected,
   found: readonly Difference[],
 ): Promise<TriggerChange[]> {
   const changes = new Map<PastRow, Map<ColumnId, TriggerChange>>();
@@ -267,8 +322,8 @@ async function setBack(
       writes.set(row, [...(writes.get(row) ?? []), column]);
     }
     if (writes.size === 0) break;
-    await writeAll(tx, writeGroups(inputs, writes, false));
-    ({ differences } = await verify(tx, plan));
+    await new RowWriter(tx).write(writeGroups(inputs, writes, false));
+    ({ differences } = await verify(tx, expected));
   }
   for (const difference of differences) {
     const { before, now } = difference.row.table;

@@ -2,11 +2,12 @@
 
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { foldCase, quoteText } from "../../model/tokenizer.ts";
+import { groupsOf } from "../../std/groups.ts";
 import { cellText } from "../cell.ts";
 import { boundValue, type ColumnId, type StoredRow, type TableSchema } from "./database-state.ts";
 import type { PastRow } from "./lost-rows.ts";
 import type { TableChange } from "./mistake.ts";
-import { type Conflict, groupsOf, type ParentProblem, type Plan } from "./plan.ts";
+import type { Conflict, ParentProblem, Plan } from "./plan.ts";
 import type { TriggerChange } from "./repair.ts";
 
 /** The most characters or bytes of a value. */

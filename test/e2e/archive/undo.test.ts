@@ -114,7 +114,7 @@ describe("the mistakes of the runbook", () => {
   test("a dropped column gets its values back once it exists again with its type", async () => {
     const schema = `${SHOP} UPDATE customers SET plan = '007' WHERE id = 2`;
     const { db, undo, rows } = await afterMistake(schema, "ALTER TABLE customers DROP COLUMN plan");
-    expect((await undo("customers")).err).toContain("no longer has the columns plan TEXT");
+    expect((await undo("customers")).err).toContain("columns plan. Add them again");
     await db.exec("ALTER TABLE customers ADD COLUMN plan INT");
     expect((await undo("customers")).err).toContain("type INT of its column plan would convert");
     await db.exec(`ALTER TABLE customers DROP COLUMN plan;
@@ -174,6 +174,34 @@ describe("reused ids", () => {
     expect((await rows("SELECT name, is_admin FROM users")).join(" ")).toBe("A,1 b,1 new,0");
   });
 
+  test("a row that the mistake itself has put in another's place is overwritten only on request, and only if it is untouched", async () => {
+    const mistake = "DELETE FROM customers; INSERT INTO customers (email) VALUES ('x'), ('y')";
+    const { db, undo, rows } = await afterMistake(SHOP, mistake);
+    await db.exec("UPDATE customers SET email = 'eve' WHERE id = 1");
+    const all = ["customers", "orders", "--skip-conflicts"];
+    const state = async () =>
+      (
+        await rows(
+          "SELECT email, plan, orders.id FROM customers LEFT JOIN orders ON customer = customers.id",
+        )
+      ).join(" ");
+    await undo(...all);
+    expect(await state()).toBe("eve,, y,, c,team,3");
+    await undo(...all, "--trust-ids");
+    expect(await state()).toBe("eve,, b,pro,2 c,team,3");
+  });
+
+  test("a unique index identifies the rows of a table without a primary key", async () => {
+    const schema = `CREATE TABLE links (a NOT NULL, b NOT NULL, note); CREATE UNIQUE INDEX ab ON links (a, b);
+      INSERT INTO links (a, b) VALUES (1, 1), (1, 2), (1, 3)`;
+    const { db, undo, rows } = await afterMistake(schema, "DELETE FROM links");
+    await db.exec("INSERT INTO links (a, b) VALUES (7, 7), (1, 2)");
+    expect(await undo("links")).toMatchObject({ code: 0 });
+    expect((await rows("SELECT rowid, a, b FROM links ORDER BY 1")).join(" ")).toBe(
+      "1,7,7 2,1,2 3,1,3 4,1,1",
+    );
+  });
+
   test("a child does not attach to a row that has since taken its parent's id or unique value", async () => {
     const schema = `CREATE TABLE a (id INTEGER PRIMARY KEY, code UNIQUE);
       CREATE TABLE b (name PRIMARY KEY, id REFERENCES a, code REFERENCES a (code));
@@ -223,7 +251,7 @@ describe("the transaction", () => {
     const { db, undo, rows } = await afterMistake(schema, "DELETE FROM users");
     await db.exec("INSERT INTO users (email, nick) VALUES ('a', 'B')");
     const { code, out } = await undo("users", "posts");
-    expect(out).toContain("users (id = 1): UNIQUE constraint failed: users.email");
+    expect(out).toContain("users (id = 1): a trigger or an ON CONFLICT clause rejects");
     expect([code, await rows("SELECT id FROM users")]).toEqual([1, [[4]]]);
     await undo("users", "posts", "--skip-conflicts");
     expect((await rows("SELECT id FROM users ORDER BY id")).join()).toBe("3,4");
@@ -244,7 +272,12 @@ describe("the transaction", () => {
     const last = await db.exec(
       "DELETE FROM orders WHERE id = 2; INSERT INTO orders (id) VALUES (7)",
     );
-    const { err, out } = await balsa(...argv(`${index}-${last.index}`), "orders", "--yes");
+    const { err, out } = await balsa(
+      ...argv(`${index}-${last.index}`),
+      "orders",
+      "--yes",
+      "--trust-ids",
+    );
     expect(err).toMatch(/this range has 2 writes .* all count as the mistake/);
     expect(out).toContain("inserted 1 row, which an undo does not delete");
     expect((await rows("SELECT id, day FROM orders")).join(" ")).toBe("1,30 2,10 3,10 7,");
@@ -297,16 +330,53 @@ describe("triggers", () => {
     expect(await rows(query)).toEqual([[2, 2, 2]]);
   });
 
-  test("a row that a trigger creates gets its earlier values, and one that it ignores is a conflict", async () => {
-    const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY);
-      CREATE TABLE settings (user INTEGER PRIMARY KEY REFERENCES users ON DELETE CASCADE, theme);
-      CREATE TRIGGER welcome AFTER INSERT ON users BEGIN INSERT INTO settings VALUES (new.id, 'light'); END;
-      INSERT INTO users VALUES (1), (2); UPDATE settings SET theme = 'dark';
+  test("a counter ends right after later writes, skipped rows and a second run", async () => {
+    const schema = `CREATE TABLE posts (id INTEGER PRIMARY KEY AUTOINCREMENT, likes DEFAULT 0);
+      CREATE TABLE likes (id INTEGER PRIMARY KEY AUTOINCREMENT, post REFERENCES posts ON DELETE CASCADE);
+      CREATE TRIGGER up AFTER INSERT ON likes BEGIN UPDATE posts SET likes = likes + 1 WHERE id = new.post; END;
+      CREATE TRIGGER down AFTER DELETE ON likes BEGIN UPDATE posts SET likes = likes - 1 WHERE id = old.post; END;
+      INSERT INTO posts (id) VALUES (1), (2), (3), (4); INSERT INTO likes (post) VALUES (1), (2), (3), (4), (4)`;
+    const mistake = "DELETE FROM likes; DELETE FROM posts WHERE id = 1";
+    const wrong =
+      "SELECT * FROM posts WHERE likes <> (SELECT count(*) FROM likes WHERE post = posts.id)";
+    const once = await afterMistake(schema, mistake);
+    await once.db.exec("INSERT INTO likes VALUES (NULL, 2), (5, 3)");
+    expect((await once.undo("posts", "likes", "--skip-conflicts")).out).toContain(
+      "likes: 4 deleted rows",
+    );
+    expect(await once.rows(wrong)).toEqual([]);
+    const twice = await afterMistake(schema, mistake);
+    await twice.undo("posts");
+    await twice.db.exec("INSERT INTO likes (post) VALUES (1), (2)");
+    expect((await twice.undo("likes")).out).toContain("likes: 5 deleted rows");
+    expect(await twice.rows(wrong)).toEqual([]);
+  });
+
+  test("one that creates child rows can be kept from firing, and one that ignores a row is a conflict", async () => {
+    const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY ON CONFLICT REPLACE);
+      CREATE TABLE wallets (id INTEGER PRIMARY KEY, user REFERENCES users ON DELETE CASCADE, cents);
+      CREATE TABLE seen (id PRIMARY KEY);
+      CREATE TRIGGER welcome AFTER INSERT ON users BEGIN INSERT INTO wallets VALUES (NULL, new.id, 0); END;
+      CREATE TRIGGER note AFTER INSERT ON users BEGIN INSERT OR IGNORE INTO seen VALUES (new.id); END;
+      INSERT INTO users VALUES (1), (2); UPDATE wallets SET cents = 500;
       CREATE TRIGGER banned BEFORE INSERT ON users WHEN new.id = 2 BEGIN SELECT RAISE(IGNORE); END`;
-    const { undo, rows } = await afterMistake(schema, "DELETE FROM users");
-    const { out } = await undo("users", "settings", "--skip-conflicts");
-    expect(out).toContain("users (id = 2): a trigger ignores or deletes the row");
-    expect(await rows("SELECT * FROM settings")).toEqual([[1, "dark"]]);
+    const { undo, rows, argv, index } = await afterMistake(schema, "DELETE FROM users");
+    const triggers = () => rows("SELECT sql FROM sqlite_schema WHERE type = 'trigger'");
+    const before = await triggers();
+    expect((await balsa(...argv(index), "users")).err).toContain(
+      "welcome makes new rows in wallets",
+    );
+    const both = ["users", "wallets", "--skip-conflicts"];
+    expect(await undo(...both)).toMatchObject({
+      code: 1,
+      err: expect.stringContaining("add --without-trigger welcome"),
+    });
+    const { out } = await undo(...both, "--without-trigger", "Welcome");
+    expect(out).toContain("users (id = 2): a trigger or an ON CONFLICT clause rejects the row");
+    expect([await rows("SELECT * FROM wallets"), await triggers()]).toEqual([
+      [[1, 1, 500]],
+      before,
+    ]);
   });
 });
 
