@@ -5,7 +5,7 @@
 
 import { pragmaSwitchOf } from "../model/control-statement.ts";
 import { LEGACY_ALTER } from "../model/pragma.ts";
-import { tokenize } from "../model/tokenizer.ts";
+import { tokensOf } from "../model/tokenizer.ts";
 
 /**
  * A `write` changes the database, a `returning` statement also returns rows, and anything else is a
@@ -72,7 +72,7 @@ function verbAfterCommonTables(tokens: readonly string[]): string | undefined {
 function topLevelTokens(sql: string): readonly string[] {
   const tokens: string[] = [];
   let depth = 0;
-  for (const { kind, start, end } of tokenize(sql)) {
+  for (const { kind, start, end } of tokensOf(sql)) {
     const sign = kind === "operator" ? sql.slice(start, end) : "";
     if (sign === "(") depth += 1;
     else if (sign === ")") {

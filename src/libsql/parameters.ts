@@ -1,7 +1,7 @@
 /** Binds libSQL arguments, which can be positional, named or both, to a statement's parameters. */
 
 import { IndexedArgs } from "../model/args.ts";
-import { tokenize } from "../model/tokenizer.ts";
+import { tokensOf } from "../model/tokenizer.ts";
 import type { Args, BindValue } from "../model/value.ts";
 
 const PARAMETERS_MAX = 32_766;
@@ -11,7 +11,7 @@ const PREFIX = /^[:@$?]/;
 export function parameterNames(sql: string): (string | null)[] {
   const names: (string | null)[] = [];
   const named = new Set<string>();
-  for (const { kind, start, end } of tokenize(sql)) {
+  for (const { kind, start, end } of tokensOf(sql)) {
     if (kind !== "parameter") continue;
     const name = sql.slice(start, end);
     if (name === "?") names.push(null);

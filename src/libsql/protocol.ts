@@ -7,7 +7,7 @@ import * as v from "valibot";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { checkStatementText, limitExceeded } from "../model/limits.ts";
 import type { StatementResult } from "../model/result.ts";
-import { tokenize, wordOf } from "../model/tokenizer.ts";
+import { tokensOf, wordOf } from "../model/tokenizer.ts";
 import { type Args, type BindValue, Real, type Value } from "../model/value.ts";
 import { argsOf } from "./parameters.ts";
 
@@ -283,7 +283,9 @@ function encodeChanges({ changes, lastInsertRowid }: Result, { sql }: StatementR
 }
 
 function inserts(sql: string): boolean {
-  return /into/i.test(sql) && tokenize(sql).some((token) => wordOf(sql, token) === "into");
+  if (!/into/i.test(sql)) return false;
+  for (const token of tokensOf(sql)) if (wordOf(sql, token) === "into") return true;
+  return false;
 }
 
 /**

@@ -14,7 +14,7 @@ import { controlOf, pragmaSwitchOf, readsPragma, ScriptKeys } from "../model/con
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { limitExceeded } from "../model/limits.ts";
 import { LEGACY_ALTER } from "../model/pragma.ts";
-import { splitStatements } from "../model/tokenizer.ts";
+import { statementTexts } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
 import {
   type BatchStepOutcome,
@@ -200,7 +200,7 @@ export class SqlStream {
   }
 
   async #runScript(script: string): Promise<void> {
-    const texts = splitStatements(script).map(({ text }) => text);
+    const texts = statementTexts(script);
     const needsOneRequest =
       texts.some((text) => CREATE_TEMP.test(text)) && !this.#connection.isInTransaction;
     // A temporary table only lives for one request.

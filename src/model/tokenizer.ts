@@ -63,13 +63,16 @@ function skipTrivia(text: string, at: number): number {
 
 /** Tokenizes a string, which does not have to be valid SQL. */
 export function tokenize(text: string): Token[] {
-  const tokens: Token[] = [];
+  return [...tokensOf(text)];
+}
+
+/** Yields the tokens one at a time. An array of them can need 50 times the memory of the text. */
+export function* tokensOf(text: string): Generator<Token, void> {
   for (let at = skipTrivia(text, 0); at < text.length; ) {
     const token = readToken(text, at);
-    tokens.push(token);
+    yield token;
     at = skipTrivia(text, token.end);
   }
-  return tokens;
 }
 
 function readToken(text: string, start: number): Token {
@@ -227,13 +230,18 @@ export interface PlacedStatement extends SplitStatement {
 
 /**
  * Splits a script at semicolons. CREATE TRIGGER ends only at the semicolon that follows `; END`.
+ * @param tokensMax a longer statement keeps only its first tokens and its last two
  */
-export function* placedStatements(text: string): Generator<PlacedStatement, void> {
+export function* placedStatements(
+  text: string,
+  tokensMax = Infinity,
+): Generator<PlacedStatement, void> {
   let tokens: Token[] = [];
-  for (const token of tokenize(text)) {
+  for (const token of tokensOf(text)) {
     const ends =
       token.kind === "semicolon" && !(isTrigger(text, tokens) && !isClosed(text, tokens));
     if (!ends) {
+      if (tokens.length === tokensMax) tokens.copyWithin(-2, -1).pop();
       tokens.push(token);
     } else if (tokens.length > 0) {
       yield { ...cut(text, tokens), end: token.end };
@@ -241,6 +249,14 @@ export function* placedStatements(text: string): Generator<PlacedStatement, void
     }
   }
   if (tokens.length > 0) yield { ...cut(text, tokens), end: null };
+}
+
+/** Enough tokens to recognize a trigger, a pragma or a transaction's BEGIN. */
+export const HEAD_TOKENS = 16;
+
+/** Splits a script of any size into the texts of its statements, without keeping their tokens. */
+export function statementTexts(script: string): string[] {
+  return Array.from(placedStatements(script, HEAD_TOKENS), ({ text }) => text);
 }
 
 /** Makes the positions of the tokens relative to the statement's text. */

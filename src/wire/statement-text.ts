@@ -4,7 +4,7 @@
  */
 
 import { BalsaError } from "../model/errors.ts";
-import { splitStatements, tokenize } from "../model/tokenizer.ts";
+import { statementTexts, tokenize } from "../model/tokenizer.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import { decodeCall, isCall } from "./procedure-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
@@ -33,7 +33,7 @@ export function textOf({ kind, bytes }: EncodedSql): string | null {
 export function statementAt(batch: Uint8Array, index: number): string | undefined {
   const { statements, script } = decodeBatch(batch);
   if (!script) return statements[index]?.sql;
-  return splitStatements(statements[0]?.sql ?? "")[index]?.text;
+  return statementTexts(statements[0]?.sql ?? "")[index];
 }
 
 /**

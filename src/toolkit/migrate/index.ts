@@ -11,7 +11,7 @@ import { type Database, Databases } from "../../client/index.ts";
 import { type DatabaseOrUrl, withClient } from "../../client/to-database.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
-import { splitStatements } from "../../model/tokenizer.ts";
+import { statementTexts } from "../../model/tokenizer.ts";
 import { performance } from "../../std/timers.ts";
 import { dryRun } from "./dry-run.ts";
 import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
@@ -386,9 +386,7 @@ async function write(
   // The pragma makes the request check for new orphans, and lets it run with foreign keys off if
   // the migration requires it.
   const own =
-    migration === null
-      ? []
-      : [...splitStatements(migration.sql).map(({ text }) => text), "PRAGMA foreign_keys = OFF"];
+    migration === null ? [] : [...statementTexts(migration.sql), "PRAGMA foreign_keys = OFF"];
   // The records come last, so that they do not set last_insert_rowid() for the migration.
   const script = [CREATE, guard, ...own, ...records];
   try {

@@ -4,6 +4,7 @@
  */
 
 import type { ConnectionKeys } from "../../../model/connection.ts";
+import { transactionMarks } from "../../../model/control-statement.ts";
 import { checkStatementCount, type Limits } from "../../../model/limits.ts";
 import { scriptStatements } from "../../../model/tokenizer.ts";
 import type { BoundArgs, BoundBatch } from "../../../wire/statement-codec.ts";
@@ -14,7 +15,7 @@ import type {
 import { checkParameters } from "../../shared/statement/request-limits.ts";
 import { withoutRows } from "../../shared/statement/statement-rules.ts";
 import { shapeOf } from "../../shared/statement/statement-shape.ts";
-import { dropsOf, NO_TEMPORARIES, transactionMarks, withoutTemporary } from "./script.ts";
+import { dropsOf, NO_TEMPORARIES, withoutTemporary } from "./script.ts";
 
 /** A statement that has been checked but not yet executed. */
 export interface RequestStep {

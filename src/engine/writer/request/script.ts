@@ -1,4 +1,4 @@
-/** Rewrites the BEGIN and COMMIT statements and the temporary tables and views in a request. */
+/** Rewrites the temporary tables and views in a request. */
 
 import { BalsaError } from "../../../model/errors.ts";
 import {
@@ -8,37 +8,6 @@ import {
   scriptStatements,
   wordOf,
 } from "../../../model/tokenizer.ts";
-
-const BEGIN = /^begin( (deferred|immediate|exclusive))?( transaction)?$/;
-const COMMIT = /^(commit|end)( transaction)?$/;
-
-/**
- * Returns the positions of the script's BEGIN and COMMIT statements, which are ignored because a
- * script is already a transaction. Dumps contain them, and some migrations start with COMMIT and
- * end with BEGIN. If they do not alternate, the result is empty, and the statement policy rejects
- * them.
- * @throws BalsaError REFUSED if the last BEGIN has no COMMIT
- */
-export function transactionMarks(statements: readonly SplitStatement[]): ReadonlySet<number> {
-  const marks = new Set<number>();
-  let last: "begin" | "commit" | null = null;
-  for (const [at, { text, tokens }] of statements.entries()) {
-    if (tokens.length > 3) continue;
-    const words = tokens.map((token) => wordOf(text, token)).join(" ");
-    const mark = BEGIN.test(words) ? "begin" : COMMIT.test(words) ? "commit" : null;
-    if (mark === null) continue;
-    if (mark === last) return new Set();
-    marks.add(at);
-    last = mark;
-  }
-  if (marks.size % 2 === 0) return marks;
-  if (last === "begin" && statements.length > 1) {
-    const message =
-      "COMMIT is missing: BEGIN is not allowed without it. Add COMMIT or remove BEGIN, since a script is already a transaction";
-    throw new BalsaError("REFUSED", message, { statementIndex: [...marks].at(-1) ?? 0 });
-  }
-  return new Set();
-}
 
 /**
  * The temporary tables and views of a transaction. It maps the kind and name of each to the

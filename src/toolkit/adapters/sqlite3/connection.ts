@@ -11,7 +11,7 @@ import { routeOf } from "../../../client/sql-text.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../../model/errors.ts";
-import { splitStatements } from "../../../model/tokenizer.ts";
+import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
 import { requoteDefinition, withOriginalNames, withQuotedStrings } from "./double-quotes.ts";
@@ -167,7 +167,7 @@ export class Sqlite3Connection {
    * leading and trailing pragmas.
    */
   async exec(script: string): Promise<void> {
-    const texts = splitStatements(script).map(({ text }) => text);
+    const texts = statementTexts(script);
     if (
       this.#isReadOnly ||
       this.sql.isInTransaction ||
