@@ -178,7 +178,7 @@ export interface ClientLimits {
   readonly requestBytes: number;
   /** Maximum size of a text or blob value, in bytes. Default 6 MiB. */
   readonly valueBytes: number;
-  /** Maximum size of the SQL text of a statement or script, in bytes. Default 1 MiB. */
+  /** Maximum size of the SQL text of a statement, in bytes. Default 7 MiB. */
   readonly statementBytes: number;
   /** Maximum number of statements in a batch. Default 10,000. */
   readonly statements: number;

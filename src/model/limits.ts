@@ -67,7 +67,7 @@ export const DEFAULT_LIMITS: Limits = {
   requestBytes: 7 * MIB,
   transactionBytes: 256 * MIB,
   valueBytes: 6 * MIB,
-  statementBytes: 1 * MIB,
+  statementBytes: 7 * MIB,
   statements: 10_000,
   parameters: PARAMETERS_MAX,
   resultBytes: 64 * MIB,
@@ -100,7 +100,8 @@ export function withMemoryLimits(given: Partial<Limits>, hostBytes: number): Par
 }
 
 /**
- * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts.
+ * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts, and
+ * its flag in the message.
  * `subject` names what is too large, with the measured size if it is known: "the request (9000
  * bytes)". Pass that number as `size` too, to include it in the facts.
  */
@@ -111,10 +112,21 @@ export function limitExceeded(
   advice: string,
   { size, ...options }: BalsaErrorOptions & { readonly size?: number } = {},
 ): BalsaError {
-  const message = `${subject} exceeds the ${limit} limit of ${value}; ${advice}`;
+  const message = `${subject} exceeds the ${limit} limit of ${value}; ${advice}${settingOf(limit)}`;
   const measured = size === undefined ? {} : { size: String(size) };
   const facts = { limit, value: String(value), ...measured, ...options.facts };
   return new BalsaError("LIMIT_EXCEEDED", message, { ...options, facts });
+}
+
+/** The limits of a request that the client checks too. */
+const CLIENT_LIMITS = ["requestBytes", "valueBytes", "statementBytes", "statements", "resultBytes"];
+
+/** Names the flag and the option that set a limit, if there are any. */
+function settingOf(limit: string): string {
+  if (!(limit in DEFAULT_LIMITS)) return "";
+  const flag = `--max-${limit.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+  const option = CLIENT_LIMITS.includes(limit) ? `, and the client's limits.${limit}` : "";
+  return ` (the limit is set by balsa serve ${flag}${option})`;
 }
 
 export function requestTooLarge(size: number, bytesMax: number): BalsaError {
@@ -148,7 +160,7 @@ export function checkStatementText(
 ): void {
   const bytes = Buffer.byteLength(sql);
   if (bytes <= bytesMax) return;
-  const advice = "pass values as parameters, and split a long script into shorter scripts";
+  const advice = "split it, or pass its values as parameters";
   throw limitExceeded("statementBytes", bytesMax, `the statement (${bytes} bytes)`, advice, {
     statementIndex,
     size: bytes,

@@ -85,7 +85,8 @@ describe("request limits", () => {
     outcome: "not-applied",
     facts: { limit, value: String(LIMITS[limit]) },
   });
-  const named = (limit: Limit) => new RegExp(`${limit}.*\\b${LIMITS[limit]}\\b`);
+  const named = (limit: Limit) =>
+    new RegExp(`${limit}.*\\b${LIMITS[limit]}\\b.*${flagOf(limit)}\\b`);
   const failureOf = (call: Promise<unknown>): Promise<BalsaError> =>
     call.then(
       (value) => Promise.reject(new Error(`it should have failed: ${JSON.stringify(value)}`)),

@@ -35,7 +35,7 @@ export class StepLog {
     const bytesMax = this.#limits[name];
     if (this.bytes + bytes <= bytesMax) return null;
     const advice = this.#mayHaveParts
-      ? "split it, or raise the limit with balsa serve --max-transaction-bytes"
+      ? "split it"
       : "its statements form a single log entry, so split the transaction";
     return toStatementFailure(limitExceeded(name, bytesMax, "the transaction", advice), 0);
   }

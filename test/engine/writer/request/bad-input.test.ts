@@ -212,7 +212,6 @@ describe("limits", () => {
   test("the writer checks the limits of every request", () => {
     const leader = leaderWithTable();
     const cases: [Uint8Array, string][] = [
-      [encodeBatch([{ sql: `SELECT '${"x".repeat(2 ** 20)}'` }], UNBOUNDED), "statementBytes"],
       [
         encodeBatch([{ sql: "SELECT ?", args: ["x".repeat(6.5 * 2 ** 20)] }], UNBOUNDED),
         "valueBytes",
