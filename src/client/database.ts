@@ -30,6 +30,7 @@ import { type Procedures, proceduresOf } from "./procedures.ts";
 import { Query, type SqlTag, tagOf } from "./query.ts";
 import { routeOf } from "./sql-text.ts";
 import { decodeResults, Statement, toExecResult } from "./statement.ts";
+import { LargeScript } from "./transaction/large-script.ts";
 import { runTransaction } from "./transaction/run-transaction.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 import { type ConnectTarget, toConnectOptions } from "./url.ts";
@@ -121,7 +122,7 @@ export class Database {
   /**
    * Executes a script of semicolon-separated statements as one atomic write. The statements cannot
    * have parameters. Returns the total number of changed rows, the rowid of the last insert, and
-   * the result of each statement.
+   * the result of each statement. A script that is too large for a request runs as a transaction.
    *
    * @throws the same errors as `Statement.run`; `statementIndex` identifies the failed statement
    * @example
@@ -134,6 +135,8 @@ export class Database {
     refuseParameters(sql, options);
     const resolved = resolveCallOptions(this.#options, options);
     return await observe(resolved, "exec", [{ sql }], async (call) => {
+      const large = LargeScript.of(sql, this.#client.requestLimits);
+      if (large !== null) return large.commit(new Database(this.#client, call));
       const response = await this.#client.write(
         encodeScript(sql, this.#client.requestLimits),
         call,

@@ -25,6 +25,7 @@ import type { ResolvedTransactionOptions } from "../options.ts";
 import { Query, type SqlTag, tagOf } from "../query.ts";
 import { toExecResult } from "../statement.ts";
 import type { HeldSteps } from "./held-steps.ts";
+import { LargeScript } from "./large-script.ts";
 import type { OpenCalls } from "./open-calls.ts";
 import { Savepoints } from "./savepoints.ts";
 import { endingError } from "./transaction-call.ts";
@@ -124,8 +125,10 @@ export class Transaction {
     refuseParameters(sql, extra[0]);
     refuseOptions("exec", extra);
     this.#check();
-    const savepoint = this.#savepoints.run(sql);
     const { client, options } = this.#shared;
+    const large = LargeScript.of(sql, client.requestLimits);
+    if (large !== null) return this.#nest((inner) => large.run(inner), [], this.#observed);
+    const savepoint = this.#savepoints.run(sql);
     if (savepoint !== null) {
       await savepoint;
       return toExecResult([emptyResult()], 0, options.call);

@@ -1,0 +1,168 @@
+/**
+ * Runs a script that is too large for one request as the steps of a transaction, so that `exec` and
+ * migrations stay atomic. See docs/decisions/operations.md#files.
+ */
+
+import { controlOf, ScriptKeys, transactionMarks } from "../../model/control-statement.ts";
+import { BalsaError, SqlError, toError, toFailure, withSql } from "../../model/errors.ts";
+import { checkStatementText, type Limits, PART_BYTES } from "../../model/limits.ts";
+import { CHECK_ORPHANS } from "../../model/pragma.ts";
+import type { ExecResult } from "../../model/result.ts";
+import {
+  HEAD_TOKENS,
+  placedStatements,
+  type SplitStatement,
+  tokensOf,
+  wordOf,
+} from "../../model/tokenizer.ts";
+import type { TransactionOptions } from "../options.ts";
+
+interface OpenTransaction {
+  exec(sql: string): Promise<ExecResult>;
+}
+
+interface TransactionSource {
+  readonly seenIndex: number;
+  transaction<T>(run: (tx: OpenTransaction) => Promise<T>, options: TransactionOptions): Promise<T>;
+}
+
+/** Room for the other fields of a request. */
+const OVERHEAD_BYTES = 64;
+/** It starts on a new line, in case a statement ends with a line comment. */
+const SEPARATOR = "\n;";
+/** Replaces BEGIN and COMMIT, so that each statement keeps its index. */
+const NO_EFFECT = "PRAGMA shrink_memory";
+/** A large transaction is not replayed after a failover, but a script can simply run again. */
+const RETRIES = 3;
+/** The script never waits between its steps, so only the nodes' time limits apply. */
+const TIME_MS = 3_600_000;
+const WRITE = /^(insert|update|delete|replace|with)\b/i;
+/** `migrate` appends these to a script. No foreign key refers to their tables. */
+const HISTORY_UPDATE = /^UPDATE (db_migration|_prisma_migrations) /;
+
+export class LargeScript {
+  readonly #texts: readonly string[];
+  /** The indexes of BEGIN and COMMIT. */
+  readonly #marks: ReadonlySet<number>;
+  readonly #limits: Limits;
+
+  private constructor(statements: readonly SplitStatement[], limits: Limits) {
+    this.#texts = statements.map(({ text }) => text);
+    for (const [at, text] of this.#texts.entries())
+      checkStatementText(text, limits.statementBytes, at);
+    this.#marks = transactionMarks(statements);
+    this.#limits = limits;
+  }
+
+  /**
+   * Splits a script into its statements, or returns null if it is to be sent as one request.
+   * @throws BalsaError LIMIT_EXCEEDED for a statement that is too large, or REFUSED if a BEGIN has
+   *   no COMMIT
+   */
+  static of(sql: string, limits: Limits): LargeScript | null {
+    if (typeof sql !== "string") return null;
+    const fits = Buffer.byteLength(sql) <= bytesMaxOf(limits);
+    if (fits && sql.split(";", limits.statements + 1).length <= limits.statements) return null;
+    const statements = [...placedStatements(sql, HEAD_TOKENS)];
+    const isOneRequest = statements.length <= (fits ? limits.statements : 1);
+    return isOneRequest ? null : new LargeScript(statements, limits);
+  }
+
+  /** Runs the script in a transaction of its own, with the foreign key mode that it asks for. */
+  async commit(db: TransactionSource): Promise<ExecResult> {
+    const { isOff, needsOn, forbidsOrphans } = keysOf(this.#texts);
+    const run = async (tx: OpenTransaction) => {
+      const [row = {}] = (await tx.exec("PRAGMA foreign_keys")).results[0]?.rows ?? [];
+      const hasKeys = Number(Object.values(row)[0]) === 1;
+      if (needsOn && !hasKeys) {
+        const message =
+          "the script turns foreign keys on, but they are off for its connection or database: turn them on there first";
+        throw new BalsaError("REFUSED", message);
+      }
+      const result = await this.run(tx);
+      // With foreign keys off, the commit makes this check.
+      if (hasKeys && forbidsOrphans) await tx.exec(`PRAGMA ${CHECK_ORPHANS}`);
+      return result;
+    };
+    const result = await db.transaction(run, {
+      foreignKeys: !isOff,
+      locking: "database",
+      retries: RETRIES,
+      idleMs: TIME_MS,
+      totalMs: TIME_MS,
+    });
+    return { ...result, index: db.seenIndex };
+  }
+
+  /** Runs the statements in an open transaction, which the caller must roll back after an error. */
+  async run(tx: OpenTransaction): Promise<ExecResult> {
+    const texts = this.#texts.map((text, at) => (this.#marks.has(at) ? NO_EFFECT : text));
+    const done: ExecResult[] = [];
+    for (let first = 0, end = 0; first < texts.length; first = end) {
+      end = endOfStep(texts, first, this.#limits);
+      try {
+        done.push(await tx.exec(texts.slice(first, end).join(SEPARATOR)));
+      } catch (error) {
+        if (!(error instanceof SqlError || error instanceof BalsaError)) throw error;
+        const statementIndex = first + error.statementIndex;
+        const placed = toError({ ...toFailure(error), statementIndex });
+        throw withSql(placed, this.#texts[statementIndex]);
+      }
+    }
+    return {
+      changes: done.reduce((sum, { changes }) => sum + changes, 0),
+      lastInsertRowid: done.at(-1)?.lastInsertRowid ?? 0,
+      index: 0,
+      results: done.flatMap(({ results }) => results),
+    };
+  }
+}
+
+/** Returns the index after the last statement of the step that begins at `first`. */
+function endOfStep(texts: readonly string[], first: number, limits: Limits): number {
+  const end = Math.min(texts.length, first + limits.statements);
+  let room = Math.min(PART_BYTES, bytesMaxOf(limits));
+  for (let at = first; at < end; at += 1) {
+    room -= Buffer.byteLength(texts[at] ?? "") + SEPARATOR.length;
+    if (room < 0) return Math.max(at, first + 1);
+  }
+  return end;
+}
+
+function bytesMaxOf({ statementBytes, requestBytes }: Limits): number {
+  return Math.min(statementBytes, requestBytes - OVERHEAD_BYTES);
+}
+
+/**
+ * Chooses one foreign key mode for the whole transaction. If some writes need them on, they are on
+ * for all, and a violation by the others is an error.
+ *
+ * @throws BalsaError REFUSED if one of those others could then fire an action
+ */
+function keysOf(texts: readonly string[]) {
+  const keys = new ScriptKeys();
+  let [hasOff, hasWritesWithKeys, needsOn] = [false, false, false];
+  let unsafe = -1;
+  for (const [at, text] of texts.entries()) {
+    keys.note(controlOf(text));
+    hasOff ||= keys.isOff === true;
+    if (!WRITE.test(text)) continue;
+    hasWritesWithKeys ||= keys.isOff !== true;
+    needsOn ||= keys.isOff === false;
+    if (keys.isOff === true && unsafe < 0 && mayFireAction(text)) unsafe = at;
+  }
+  if (hasWritesWithKeys && unsafe >= 0) {
+    const message =
+      "the script is larger than a request, and writes with foreign keys both off and on: " +
+      "run the statements between OFF and ON as a script of their own";
+    throw new BalsaError("REFUSED", message, { statementIndex: unsafe });
+  }
+  return { isOff: hasOff && !hasWritesWithKeys, needsOn, forbidsOrphans: hasOff };
+}
+
+function mayFireAction(text: string): boolean {
+  if (HISTORY_UPDATE.test(text)) return false;
+  for (const token of tokensOf(text))
+    if (["update", "delete", "replace"].includes(wordOf(text, token) ?? "")) return true;
+  return false;
+}
