@@ -10,17 +10,11 @@ import { CliError, EXIT } from "./result.ts";
 export interface CsvRecord {
   /** The 1-based number of the line on which the record starts. */
   readonly line: number;
-  readonly fields: readonly string[];
+  /** An empty field without quotes is null, as in PostgreSQL. */
+  readonly fields: readonly (string | null)[];
 }
 
 type Chunks = AsyncIterable<Buffer> | Iterable<Buffer>;
-
-const FIELD = /(?:"[^"]*(?:""[^"]*)*"|[^",\r\n][^,\r\n]*)?/.source;
-/**
- * `relax_quotes` is required for `5" disk`, but it also accepts `"a"b` and would import it with the
- * wrong value.
- */
-const WELL_FORMED = new RegExp(`^${FIELD}(?:,${FIELD})*\\r?\\n?$`);
 
 /**
  * Yields the records of a UTF-8 file.
@@ -44,11 +38,29 @@ export async function* readCsv(chunks: Chunks, file: string): AsyncGenerator<Csv
     isMalformed = true;
   });
   for await (const { record, raw } of pipeline(decode(chunks, file), parser, () => {})) {
-    if (!WELL_FORMED.test(raw)) throw malformed(file, line);
-    yield { line, fields: record };
+    const fields = fieldsOf(record, raw);
+    if (fields === null) throw malformed(file, line);
+    yield { line, fields };
     line += record.join("").split("\n").length;
   }
   if (isMalformed) throw malformed(file, line);
+}
+
+/**
+ * Compares parsed values with their text to find the quoted ones. Returns null if the quoting is
+ * malformed: `relax_quotes` is required for `5" disk`, but would import `"a"b` with a wrong value.
+ */
+function fieldsOf(values: readonly string[], raw: string): (string | null)[] | null {
+  const fields: (string | null)[] = [];
+  let at = 0;
+  for (const value of values) {
+    const isQuoted = raw[at] === '"';
+    const text = isQuoted ? `"${value.replaceAll('"', '""')}"` : value;
+    if (isQuoted ? !raw.startsWith(text, at) : value.includes("\r")) return null;
+    fields.push(text === "" ? null : value);
+    at += text.length + 1;
+  }
+  return fields;
 }
 
 function malformed(file: string, line: number): CliError {

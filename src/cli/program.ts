@@ -47,9 +47,8 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     rebuild: ["start a lost cluster from its archive", () => import("./commands/rebuild.ts")],
   },
   "Use the database:": {
-    shell: ["run SQL interactively", () => import("./commands/shell.ts")],
+    shell: ["run SQL interactively, or from a file", () => import("./commands/shell.ts")],
     sql: ["run one SQL statement or a script", () => import("./commands/sql.ts")],
-    load: ["run an SQL file of any size, such as a dump", () => import("./commands/load.ts")],
     migrate: ["apply SQL migration files", () => import("./commands/migrate.ts")],
     database: ["manage named databases and their tokens", () => import("./commands/database.ts")],
     export: ["copy the database into a plain SQLite file", () => import("./commands/export.ts")],
@@ -99,6 +98,11 @@ const OTHER_NAMES: ReadonlyMap<string, string> = new Map([
     "balsa export FILE copies the database now, and balsa serve --archive URL backs it up continuously",
   ],
   ["dump", "echo .dump | balsa shell prints SQL, and balsa export FILE writes a SQLite file"],
+  [
+    "load",
+    "balsa shell < FILE runs an SQL file or a dump. For a dump that is larger than a transaction, " +
+      "run sqlite3 new.db < FILE, and then balsa database import NAME new.db",
+  ],
   ["start", "balsa serve starts one node, and balsa cluster starts three"],
   ["version", "balsa --version prints the version"],
 ]);
@@ -196,7 +200,7 @@ function newProgram({ out, err }: Streams, isJson: boolean): Command {
     new Command("balsa")
       .description("Replicated SQLite for Node services")
       .version(packageVersion("balsa"), "-v, --version", "print the version")
-      // Otherwise `balsa load -v FILE` would print the version and succeed.
+      // Otherwise `balsa export -v FILE` would print the version and succeed.
       .enablePositionalOptions()
       .helpOption("-h, --help", "show this help")
       .commandsGroup("Help:")

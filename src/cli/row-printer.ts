@@ -106,14 +106,10 @@ export class RowPrinter {
     if (this.#mode === "json" && !this.#isFirst) this.#output.data("]\n");
   }
 
-  /**
-   * Writes NULL as an empty field and the empty string as `""`. A single NULL is `""` too, because
-   * readers drop blank lines.
-   */
+  /** Writes NULL as an empty field and the empty string as `""`, as PostgreSQL does. */
   #printCsv(): void {
     const csv: typeof Csv = require("csv-stringify/sync");
-    const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
-    const text = csv.stringify(rows, { quoted_match: /^$|\r/ });
+    const text = csv.stringify(this.#csvRows.splice(0), { quoted_match: /^$|\r/ });
     this.#output.data(text);
     if (this.#hasWarned || !text.includes("\uFFFD")) return;
     this.#hasWarned = true;

@@ -286,10 +286,10 @@ export class SqlConnection {
   }
 
   /** Executes statements atomically, as one request or as one step of the open transaction. */
-  async step(statements: readonly StatementInput[]): Promise<void> {
+  async step(statements: readonly StatementInput[]): Promise<StatementResult[]> {
     if (this.#transition !== null) await this.#afterTransition();
     this.#beforeWrite();
-    await (this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements));
+    return this.#transaction()?.run((tx) => tx.batch(statements)) ?? this.#db.batch(statements);
   }
 
   /** Executes a whole transaction atomically as one request. Rows are returned as arrays. */

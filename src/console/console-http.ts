@@ -225,7 +225,7 @@ async function receive(request: IncomingMessage): Promise<string | Failure> {
         "consoleBodyBytes",
         BODY_BYTES_MAX,
         "the request",
-        "run large scripts with balsa load",
+        "run large scripts with balsa shell < FILE",
       );
     }
     parts.push(part);

@@ -41,8 +41,8 @@ test("BALSA_URL and --url set the client options", () => {
 test("a suggested command repeats the given flags but omits the token", () => {
   const flagsOf = (...argv: string[]) => {
     const program = new Command().enablePositionalOptions();
-    const command = connectionOptions(program.command("load"), "", 1).action(() => {});
-    program.parse(["load", ...argv], { from: "user" });
+    const command = connectionOptions(program.command("sql"), "", 1).action(() => {});
+    program.parse(["sql", ...argv], { from: "user" });
     return connectionFlags(command);
   };
   expect(flagsOf("--endpoints=a:1,b:2", "--tls-ca", "my ca")).toBe(
@@ -55,8 +55,8 @@ test("a suggested command repeats the given flags but omits the token", () => {
 test("--database overrides the path of BALSA_URL, must agree with --url, and is repeated in a suggested command", () => {
   const parse = (...argv: string[]) => {
     const program = new Command().enablePositionalOptions();
-    const command = databaseOptions(program.command("load"), "", 1).action(() => {});
-    program.parse(["load", ...argv], { from: "user" });
+    const command = databaseOptions(program.command("sql"), "", 1).action(() => {});
+    program.parse(["sql", ...argv], { from: "user" });
     return [clientOptions(command.opts()).database, connectionFlags(command)];
   };
   vi.stubEnv("BALSA_URL", "balsa://a/acme");
@@ -120,7 +120,7 @@ test.each([
   ["status", "--endpoints", "$"],
   ["status", "--tls-ca", "$"],
   ["status", "--deadline-ms", "$"],
-  ["load", "$"],
+  ["import", "$", "--node", "1=made"],
   ["status", "--help"],
 ])("balsa %s %s does not print a URL's secrets", async (...words) => {
   const urls = [

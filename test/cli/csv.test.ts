@@ -23,7 +23,7 @@ function write(rows: Value[][], err = (_: string) => {}): string {
 }
 
 test("records survive a round trip through the writer and the reader", async () => {
-  const field = fc.string({ unit: fc.constantFrom(...'a,"\r\n é😀\0') });
+  const field = fc.option(fc.string({ unit: fc.constantFrom(...'a,"\r\n é😀\0') }));
   const records = fc.array(fc.array(field, { minLength: 1, maxLength: 3 }), { maxLength: 4 });
   await fc.assert(
     fc.asyncProperty(records, async (rows) => {
@@ -34,7 +34,7 @@ test("records survive a round trip through the writer and the reader", async () 
 
 test("the writer distinguishes NULL from the empty string and keeps blobs and large integers", () => {
   const row = [null, "", 2n ** 63n - 1n, Uint8Array.of(0, 255)];
-  expect(write([row, [null]])).toBe(`,"",9223372036854775807,x'00ff'\n""\n`);
+  expect(write([row, [null]])).toBe(`,"",9223372036854775807,x'00ff'\n\n`);
   expect(write(new Array(1_001).fill([1]))).toBe("1\n".repeat(1_001));
 });
 
@@ -50,9 +50,17 @@ test("the reader accepts a BOM, mixed line endings, ragged rows and a missing fi
   expect(await fieldsOf('\uFEFF"a",b\r\n1,"x\r\ny"\n\n5" disk\r\n2,')).toEqual([
     ["a", "b"],
     ["1", "x\r\ny"],
-    [""],
+    [null],
     ['5" disk'],
-    ["2", ""],
+    ["2", null],
+  ]);
+});
+
+test("the reader distinguishes NULL from the empty string, also after a BOM", async () => {
+  expect(await fieldsOf('\uFEFF"",,"""",\r\n,""\r\n""')).toEqual([
+    ["", null, '"', null],
+    [null, ""],
+    [""],
   ]);
 });
 

@@ -95,7 +95,8 @@ describe("usage errors", () => {
     [[], /Usage: balsa/],
     [["stauts"], /unknown command 'stauts'[\s\S]*Did you mean status/],
     [["backup"], /balsa export FILE .* balsa serve --archive/],
-    [["load", "-v", "dump.sql"], /unknown option '-v'/],
+    [["export", "-v", "copy.db"], /unknown option '-v'/],
+    [["load", "dump.sql"], /no command load: balsa shell < FILE .* balsa database import/],
     [["status", "--jsn"], /unknown option '--jsn'[\s\S]*Did you mean --json/],
     [
       ["status", "--endpoints", "here"],
@@ -231,7 +232,7 @@ test.each<[string[], string[]]>([
     ["completion", ""],
     ["bash", "zsh", "fish"],
   ],
-  [["load", "--from", "3", ""], []],
+  [["export", "--deadline-ms", "3", ""], []],
 ])("the words %j complete to %j", async (words, expected) => {
   const { out } = await run("__complete", ...words);
   expect(out.match(/^\S+/gm) ?? []).toEqual(expected);
@@ -311,10 +312,8 @@ describe("without a cluster", () => {
   });
 });
 
-test.each([
-  ["load", "none.sql"],
-  ["import", "none.db", "--node", "1=made"],
-])("balsa %s reports a missing file and creates nothing", async (...argv) => {
+test("balsa import reports a missing file and creates nothing", async () => {
+  const argv = ["import", "none.db", "--node", "1=made"];
   const dir = mkdtempSync(join(tmpdir(), "balsa-missing-"));
   const before = process.cwd();
   try {

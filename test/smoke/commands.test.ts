@@ -129,13 +129,6 @@ describe("one cluster", () => {
     await expect(cancelled).rejects.toMatchObject({ code: "CANCELLED" });
   });
 
-  test("balsa load runs an SQL file", async () => {
-    const file = join(home, "dump.sql");
-    writeFileSync(file, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1), (2);\n");
-    await succeeds("", "load", file);
-    await succeeds(/^n\n2\n$/, "sql", "SELECT count(*) AS n FROM loaded");
-  });
-
   test("balsa shell runs statements from standard input", async () => {
     const shell = new RunningCommand(["shell", ...endpoints], "pipe");
     shell.child.stdin?.end("SELECT sum(n) FROM loaded;\n");

@@ -39,7 +39,6 @@ const KEYWORDS = [
 
 const HELP_HINT =
   "Statements end with a semicolon. .help lists the commands, and .quit or Ctrl-D exits.\n";
-const NO_COMMIT = "the input ends before the COMMIT of its transaction, which was rolled back";
 /**
  * Matches commands from other shells. They are not SQL, so the shell would otherwise wait for the
  * rest of a statement.
@@ -48,10 +47,11 @@ const FOREIGN_COMMAND = /^\s*(?:(?:help|exit|quit|\?)\s*;?\s*$|\\)/i;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
-    .description("run SQL interactively; .help in the shell lists its commands")
+    .description("run SQL interactively, or from a file; .help in the shell lists its commands")
     .addHelpText(
       "after",
-      "\nIf the input is not a terminal, the shell stops with status 1 at the first error.",
+      "\nbalsa shell < FILE runs a file, and stops with status 1 at the first error. As in sqlite3, each\n" +
+        "statement commits on its own, unless it is between BEGIN and COMMIT.",
     );
   databaseOptions(command, "for each statement", 60_000);
   command.action(async (options: ConnectionOptions) => {
@@ -60,7 +60,9 @@ export function define(command: Command, output: Output, finish: Finish): void {
       const shell = new Shell(db, output, isInteractive);
       if (isInteractive)
         output.err(greeting(await db.status(), db.databaseName, command) + HELP_HINT);
-      finish(isInteractive ? await runInteractive(shell, db) : await runInput(shell));
+      if (isInteractive) return finish(await runInteractive(shell, db));
+      const found = fstatSync(process.stdin.fd, { bigint: true });
+      await runInput(shell, process.stdin, found.isFile() ? Number(found.size) : null);
     });
   });
 }
@@ -82,27 +84,26 @@ function greeting({ nodes, leader }: ClusterStatus, database: string, command: C
   return `Balsa ${version}, cluster ${clusterId ?? "not formed yet"}: ${size}, ${leads}\nConnected ${to}${user}\n`;
 }
 
-async function runInput(shell: Shell): Promise<ExitCode> {
-  const found = fstatSync(process.stdin.fd, { bigint: true });
-  const bytes = found.isFile() ? Number(found.size) : null;
+/**
+ * Runs standard input as a script, until its end, its first error or a signal.
+ * @param bytes its size, or null if that is unknown
+ */
+export async function runInput(
+  shell: Shell,
+  pieces: AsyncIterable<Buffer>,
+  bytes: number | null,
+): Promise<void> {
   const cancel = () => void shell.cancel();
   const unsubscribe = onStopSignals(cancel, cancel);
   const onOutputEnd = () => shell.signal.aborted || cancel();
   outputEnd.signal.addEventListener("abort", onOutputEnd);
   try {
-    await shell.script({ pieces: process.stdin, name: "the input", place: "line ", bytes });
-    if (shell.isInTransaction) throw new CliError(EXIT.failed, NO_COMMIT);
-    await shell.close();
-    return EXIT.ok;
+    await shell.script({ pieces, name: "the input", place: "line ", bytes });
   } catch (error) {
-    const wasOpen = shell.isInTransaction;
-    // Report the original error rather than a failure to close.
-    await shell.close().catch(() => {});
-    if (!isInterruption(causeOf(error))) throw error;
-    const why = outputEnd.signal.aborted ? "the output was closed: " : "";
-    const undone = wasOpen ? ", but the open transaction was rolled back" : "";
-    throw new CliError(EXIT.failed, why + errorText(error) + undone, error);
+    if (!isInterruption(causeOf(error)) || !outputEnd.signal.aborted) throw error;
+    throw new CliError(EXIT.failed, `the output was closed: ${errorText(error)}`, error);
   } finally {
+    shell.redirect(null);
     unsubscribe();
     outputEnd.signal.removeEventListener("abort", onOutputEnd);
   }

@@ -1,12 +1,12 @@
-/** `balsa sql`: runs one statement or one script and prints its result. */
+/** `balsa sql`: runs one statement, a script or a file, and prints its result. */
 
+import { Readable } from "node:stream";
 import { buffer } from "node:stream/consumers";
 import { type Command, Option } from "commander";
 import type { Database, ExecResult } from "../../client/index.ts";
 import { withKeysOff } from "../../client/options.ts";
 import { routeOf } from "../../client/sql-text.ts";
 import { controlOf } from "../../model/control-statement.ts";
-import { BalsaError } from "../../model/errors.ts";
 import type { RunResult } from "../../model/result.ts";
 import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
@@ -17,9 +17,11 @@ import { type ConnectionOptions, databaseOptions, withDatabase } from "../connec
 import { DAY_MS, parseInteger } from "../options.ts";
 import { callProcedure, isProcedureCall } from "../procedure-call.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
-import { RowPrinter } from "../row-printer.ts";
+import { CliError, EXIT, errorText, exitCodeOf, type Output } from "../result.ts";
+import { type Mode, RowPrinter } from "../row-printer.ts";
+import { Shell } from "../shell/shell.ts";
 import { outputEnd } from "../shutdown.ts";
+import { runInput } from "./shell.ts";
 
 interface SqlOptions extends ConnectionOptions {
   readonly consistency: Consistency;
@@ -28,12 +30,20 @@ interface SqlOptions extends ConnectionOptions {
   readonly watch?: boolean;
 }
 
+/** As in the shell, because a large transaction takes long to commit. */
+const FILE_DEADLINE_MS = 60_000;
+
 export function define(command: Command, output: Output): void {
-  databaseOptions(command, "for the whole command, with retries", 10_000);
+  databaseOptions(
+    command,
+    `for each request, with retries; ${FILE_DEADLINE_MS} for a file`,
+    10_000,
+  );
   command
     .argument(
       "<sql>",
-      "one statement, a script that runs as one transaction, or CALL procedure(JSON, …); - reads standard input",
+      "one statement, a script that runs as one transaction, or CALL procedure(JSON, …); " +
+        "- runs a file from standard input as balsa shell does, so only its BEGIN and COMMIT make it atomic",
     )
     .addOption(
       new Option("--consistency <level>", "consistency of reads")
@@ -54,17 +64,41 @@ export function define(command: Command, output: Output): void {
       "--watch",
       'print the result of a query again whenever it changes; with --json, each result is one line, {"index":…,"rows":[…]}',
     )
-    .action((sql: string, options) => runSql(sql, options, output));
+    .action(async (sql: string, options: SqlOptions) => {
+      if (sql !== "-") return runSql(sql, options, output);
+      const input = await buffer(process.stdin);
+      if (options.watch === true || isProcedureCall(input.toString("utf8", 0, 1024)))
+        return runSql(decodeUtf8(input, "the input"), options, output);
+      const isDefault = command.getOptionValueSource("deadlineMs") === "default";
+      const deadlineMs = isDefault ? FILE_DEADLINE_MS : options.deadlineMs;
+      await runFile(input, { ...options, deadlineMs }, output);
+    });
+}
+
+/** Runs a file in the shell, without dot commands, and prints the results as for an argument. */
+function runFile(input: Buffer, options: SqlOptions, output: Output): Promise<void> {
+  return withDatabase(options, async (db) => {
+    const shell = new Shell(db.with({ maxStalenessMs: options.maxStalenessMs }), output, false);
+    shell.hasCommands = false;
+    shell.consistency = options.consistency;
+    shell.mode = modeOf(options);
+    try {
+      await runInput(shell, Readable.from([input]), null);
+    } catch (error) {
+      if (shell.changes === null) throw error;
+      const kept = "Earlier statements have taken effect: only BEGIN and COMMIT make a file atomic";
+      throw new CliError(exitCodeOf(error), `${errorText(error)}\n${kept}`, error);
+    }
+    const { changes, lastInsertRowid } = shell;
+    if (changes !== null)
+      showResult({ changes, lastInsertRowid, index: db.seenIndex }, options, output);
+  });
 }
 
 /** Runs the SQL and prints its result. @throws SqlError, BalsaError or CliError */
-async function runSql(argument: string, options: SqlOptions, output: Output): Promise<void> {
-  const sql = argument === "-" ? decodeUtf8(await buffer(process.stdin), "the input") : argument;
+async function runSql(sql: string, options: SqlOptions, output: Output): Promise<void> {
   const kind = kindOf(sql);
-  // Piped input, such as a migration file, may contain only comments.
-  if (kind === "nothing" && argument !== "-") {
-    throw new CliError(EXIT.usage, "the argument contains no SQL statement");
-  }
+  if (kind === "nothing") throw new CliError(EXIT.usage, "the argument contains no SQL statement");
   if (options.watch === true && (kind !== "read" || routeOf(sql) !== "read")) {
     throw new CliError(EXIT.usage, "--watch requires a single query that does not write");
   }
@@ -73,20 +107,14 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
     const db = connected.with({ consistency, maxStalenessMs, raw: true });
     if (options.watch === true) await showChanges(db, sql, options, output);
     else if (isProcedureCall(sql)) output.data(`${await callProcedure(db, sql)}\n`);
-    else if (kind === "script" || kind === "nothing") {
+    else if (kind === "script") {
       // A dump that turns foreign keys off may contain orphaned rows.
       const first = controlOf(splitStatements(sql)[0]?.text ?? "");
       const on = first.kind === "keys" && first.isOff ? db.with(withKeysOff()) : db;
-      showScript(await on.exec(sql).catch(adviseLoad), options, output);
+      showScript(await on.exec(sql), options, output);
     } else if (kind === "write") showResult(await db.prepare(sql).run(), options, output);
     else await showRows(db, sql, options, output);
   });
-}
-
-function adviseLoad(error: unknown): never {
-  if (!(error instanceof BalsaError) || error.code !== "LIMIT_EXCEEDED") throw error;
-  const message = `${error.code}: ${error.message}. Use balsa load, which runs SQL files of any size`;
-  throw new CliError(EXIT.failed, message, error);
 }
 
 export type SqlKind = "nothing" | "read" | "write" | "script";
@@ -107,8 +135,12 @@ function showScript(result: ExecResult, options: SqlOptions, output: Output): vo
   showResult(result, options, output);
 }
 
-function printerOf({ json }: SqlOptions, output: Output): RowPrinter {
-  return new RowPrinter(json === true ? "jsonl" : "column", output);
+function modeOf({ json }: SqlOptions): Mode {
+  return json === true ? "jsonl" : "column";
+}
+
+function printerOf(options: SqlOptions, output: Output): RowPrinter {
+  return new RowPrinter(modeOf(options), output);
 }
 
 function showResult(result: RunResult, options: SqlOptions, output: Output): void {

@@ -1,13 +1,14 @@
 /** The dot commands of `balsa shell`, named as in sqlite3. */
 
 import { open } from "node:fs/promises";
+import { parseArgs } from "node:util";
 import type { Database } from "../../client/index.ts";
 import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
 import { formatNodes } from "../commands/status.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
+import { CliError, EXIT } from "../result.ts";
 import { MODES, type Mode } from "../row-printer.ts";
 import { dumpDatabase } from "./dump.ts";
-import { importCsv } from "./import-csv.ts";
+import { type ImportTarget, importCsv } from "./import-csv.ts";
 
 /** A file or stdin, containing statements and dot commands. */
 export interface Script {
@@ -20,17 +21,9 @@ export interface Script {
 }
 
 /** The shell state that dot commands can read and change. */
-export interface ShellState {
-  /** Aborted by Ctrl-C. */
-  readonly signal: AbortSignal;
+export interface ShellState extends ImportTarget {
   /** A database handle that uses the selected consistency and is cancelled by Ctrl-C. */
   readonly db: Database;
-  /**
-   * A database handle that is only cancelled by a second Ctrl-C, so that the first does not leave a
-   * write's outcome unknown.
-   */
-  readonly writeDb: Database;
-  readonly output: Output;
   /** Whether the input comes from a terminal. */
   readonly isInteractive: boolean;
   mode: Mode;
@@ -40,7 +33,6 @@ export interface ShellState {
   hasTimer: boolean;
   /** Set by `.quit`. */
   isOver: boolean;
-  readonly isInTransaction: boolean;
   script(script: Script): Promise<void>;
   /**
    * Redirects results to a new file, or back to stdout if `path` is null. With `isOnce`, only the
@@ -77,7 +69,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   {
     names: [".dump"],
     usage: "?TABLE?",
-    help: "print the database, or one table, as SQL for balsa load or sqlite3",
+    help: "print the database, or one table, as SQL for balsa shell or sqlite3",
     run: (shell, [table]) => {
       requireNoTransaction(shell);
       return dumpDatabase(shell.db, shell.output, table);
@@ -112,8 +104,8 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
   {
     names: [".import"],
-    usage: "?--skip N? FILE TABLE",
-    help: "import a CSV file; a new table takes its column names from the first line",
+    usage: "?OPTIONS? FILE TABLE",
+    help: "import a CSV file; --skip N omits N records, and --no-nulls reads empty fields as ''",
     run: runImport,
   },
   {
@@ -231,19 +223,28 @@ function requireNoTransaction({ isInTransaction }: ShellState): void {
 }
 
 async function runImport(shell: ShellState, given: readonly string[]): Promise<void> {
-  requireNoTransaction(shell);
-  const skipAt = given.indexOf("--skip");
-  const skipped = skipAt < 0 ? 0 : Number(given[skipAt + 1]);
+  const { values, positionals } = parseArgs({
+    args: [...given],
+    allowPositionals: true,
+    // sqlite3 needs --csv, because it supports other formats too.
+    options: {
+      skip: { type: "string" },
+      "no-nulls": { type: "boolean" },
+      csv: { type: "boolean" },
+    },
+  });
+  const skipped = Number(values.skip ?? 0);
   if (!Number.isInteger(skipped) || skipped < 0)
     throw new CliError(EXIT.usage, "--skip requires a number of lines");
-  // Ignore --csv, which sqlite3 needs because it supports other formats too.
-  const [file, table] = given.filter((word, at) => {
-    return word !== "--csv" && (skipAt < 0 || (at !== skipAt && at !== skipAt + 1));
-  });
-  const { writeDb: db, output, signal } = shell;
+  const [file, table, extra] = positionals;
+  if (extra !== undefined) throw new CliError(EXIT.usage, `"${extra}" is unexpected; see .help`);
   const names = { file: needed(file, "a file"), table: needed(table, "a table") };
-  const count = await importCsv({ ...names, skipped, db, output, signal });
-  if (shell.isInteractive) output.err(`${count} rows inserted\n`);
+  const count = await importCsv(shell, {
+    ...names,
+    skipped,
+    hasNulls: values["no-nulls"] !== true,
+  });
+  if (shell.isInteractive) shell.output.err(`${count} rows inserted\n`);
 }
 
 function needed(argument: string | undefined, what: string): string {

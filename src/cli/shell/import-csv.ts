@@ -1,121 +1,146 @@
-/** `.import`: streams the records of a CSV file into a table, in atomic batches. */
+/** `.import`: streams the records of a CSV file into a table. */
 
 import { createReadStream } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
-import { BalsaError, type Database, SqlError } from "../../client/index.ts";
+import { BalsaError, SqlError, type StatementInput, type Value } from "../../client/index.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { type CsvRecord, readCsv } from "../csv.ts";
-import { CliError, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
+import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
+import { LineError, WriteQueue } from "./write-queue.ts";
 
 export interface CsvImport {
   readonly file: string;
   readonly table: string;
   /** Number of leading records to skip. */
   readonly skipped: number;
-  readonly db: Database;
-  readonly output: Output;
-  /** Stops the import after the current request. */
-  readonly signal: AbortSignal;
+  /** Whether an empty field without quotes is NULL, rather than an empty string. */
+  readonly hasNulls: boolean;
 }
 
-/** Maximum rows per request. */
-const ROWS_MAX = 1_000;
+/** The part of the shell that an import uses. */
+export interface ImportTarget {
+  readonly output: Output;
+  /** Aborted by Ctrl-C. */
+  readonly signal: AbortSignal;
+  readonly isInTransaction: boolean;
+  /** Runs a query that sees the open transaction, or else all completed writes. */
+  read(sql: string, args: Value[]): Promise<readonly Value[][]>;
+  /** Executes statements atomically, in the open transaction if there is one. */
+  write(statements: readonly StatementInput[]): Promise<void>;
+}
 
 /**
  * Imports a CSV file and returns the number of inserted rows.
  *
  * @throws CliError that reports which rows were inserted and how to resume
  */
-export async function importCsv(task: CsvImport): Promise<number> {
-  const { file, output, signal } = task;
-  output.progress({ step: `reading ${file}` });
+export async function importCsv(shell: ImportTarget, task: CsvImport): Promise<number> {
+  const { file } = task;
+  shell.output.progress({ step: `reading ${file}` });
+  // A transaction would time out during the first pass, and can be rolled back instead.
+  if (shell.isInTransaction)
+    return insertAll(shell, task, readCsv(createReadStream(file), file), null);
   // The file is read twice, so that a syntax error cannot leave it half imported. A pipe has to be
   // buffered for that.
   const buffered = (await stat(file)).isFile() ? null : [await readFile(file)];
   const read = () => readCsv(buffered ?? createReadStream(file), file);
   let total = 0;
   for await (const _ of read()) {
-    if (signal.aborted) throw new Interrupted("no row was inserted");
+    if (shell.signal.aborted) throw new Interrupted("no row was inserted");
     total += 1;
   }
-  const records = read();
-  return insertRecords(task, records, total).finally(() => records.return());
+  return insertAll(shell, task, read(), total);
 }
 
-async function insertRecords(
+/** @param total the number of records in the file, if it is known */
+async function insertAll(
+  shell: ImportTarget,
   task: CsvImport,
-  records: AsyncGenerator<CsvRecord, void>,
-  recordCount: number,
+  records: AsyncIterable<CsvRecord>,
+  total: number | null,
 ): Promise<number> {
-  const { file, table, db, output, signal } = task;
+  const { file, table, hasNulls } = task;
   let { skipped } = task;
-  for (let at = 0; at < Math.min(skipped, recordCount); at += 1) await records.next();
-  const countColumns = db.prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");
-  let width = (await countColumns.get(table))?.n ?? 0;
-  if (width === 0) {
-    if (signal.aborted) throw new Interrupted("no row was inserted");
-    // Untyped columns preserve values such as 007.
-    const names = (await records.next()).value?.fields ?? [];
-    await db.exec(`CREATE TABLE ${quoteName(table)} (${names.map(quoteName).join(", ")})`);
-    width = names.length;
-    skipped += 1;
-  }
-  const total = recordCount - skipped;
-  const sql = `INSERT INTO ${quoteName(table)} VALUES (${new Array(width).fill("?").join(", ")})`;
-  let count = 0;
-  while (count < total) {
-    const part: CsvRecord[] = [];
-    while (part.length < Math.min(ROWS_MAX, total - count)) {
-      const { value } = await records.next();
-      if (value === undefined)
-        throw new Error(`${file} was truncated after ${count} rows had been inserted`);
-      part.push(value);
-    }
-    const rows = part.map(({ line, fields }) => {
+  let width = (await shell.read("SELECT name FROM pragma_table_info(?)", [table])).length;
+  let [seen, count, sending] = [0, 0, 0];
+  const queue = new WriteQueue({
+    mayCombine: async () => true,
+    send: async (rows) => {
+      sending = rows.length;
+      await shell.write(rows.map(({ input }) => input));
+      count += rows.length;
+      shell.output.progress({
+        step: `importing ${file}`,
+        done: skipped + count,
+        total,
+        unit: "rows",
+      });
+    },
+  });
+  try {
+    for await (const { line, fields } of records) {
+      seen += 1;
+      if (seen <= skipped) continue;
+      if (width === 0) {
+        const columns = fields.map((name) => `${quoteName(name ?? "")} TEXT`);
+        await shell.write([{ sql: `CREATE TABLE ${quoteName(table)} (${columns.join(", ")})` }]);
+        width = columns.length;
+        skipped += 1;
+        continue;
+      }
       if (fields.length !== width) {
         const what =
           fields.length < width ? "filling the rest with NULL" : "ignoring the extra fields";
-        output.err(`${file}:${line}: ${fields.length} fields for ${width} columns: ${what}\n`);
+        shell.output.err(
+          `${file}:${line}: ${fields.length} fields for ${width} columns: ${what}\n`,
+        );
       }
-      return { sql, args: Array.from({ length: width }, (_, at) => fields[at] ?? null) };
-    });
-    output.progress({ step: `importing ${file}`, done: count, total, unit: "rows" });
-    try {
-      if (signal.aborted) throw new Interrupted();
-      await db.batch(rows);
-    } catch (error) {
-      const lines = part.map(({ line }) => line);
-      throw explain(error, task, lines, count, skipped + count);
+      const sql = `INSERT INTO ${quoteName(table)} VALUES (?${", ?".repeat(width - 1)})`;
+      const empty = (at: number) => (hasNulls || at >= fields.length ? null : "");
+      const args = Array.from({ length: width }, (_, at) => fields[at] ?? empty(at));
+      await queue.add({ input: { sql, args }, line });
     }
-    count += rows.length;
+    await queue.flush();
+  } catch (error) {
+    if (!(error instanceof LineError)) throw error;
+    const resume = shell.isInTransaction ? "" : resumeText(error, task, skipped + count, sending);
+    throw explain(error, task, `${count} rows were inserted before this line${resume}`);
   }
-  return count;
+  if (width === 0)
+    throw new CliError(EXIT.failed, `${file} has no line with the names of the columns`);
+  if (seen >= (total ?? 0)) return count;
+  throw new CliError(EXIT.failed, `${file} was truncated after ${count} rows had been inserted`);
+}
+
+function explain(
+  { cause, first }: LineError,
+  { file, hasNulls }: CsvImport,
+  advice: string,
+): CliError {
+  const why = cause instanceof SqlError ? cause.message : errorText(cause);
+  const isNull =
+    hasNulls && cause instanceof SqlError && cause.code === "SQLITE_CONSTRAINT_NOTNULL";
+  const hint = isNull ? " (an empty field is NULL, unless you use --no-nulls)" : "";
+  return new CliError(exitCodeOf(cause), `${file}:${first}: ${why}${hint}; ${advice}`, cause);
 }
 
 /**
- * Builds the error for a failed batch.
+ * Says how to continue after a failure.
  *
- * @param lines the line number of each row in the batch
- * @param count the number of rows inserted so far
- * @param skip the number of records before the batch
+ * @param skip the number of records before the failed request
+ * @param failed the number of rows in that request
  */
-function explain(
-  error: unknown,
-  { file, table }: CsvImport,
-  lines: readonly number[],
-  count: number,
+function resumeText(
+  { cause }: LineError,
+  { file, table, hasNulls }: CsvImport,
   skip: number,
-): CliError {
-  const why =
-    error instanceof SqlError
-      ? `${file}:${lines[error.statementIndex]}: ${error.message}`
-      : errorText(error);
-  const done = `${count} rows were inserted, up to but not including line ${lines[0]}`;
-  const isUnknown = error instanceof BalsaError && error.outcome !== "not-applied";
+  failed: number,
+): string {
+  const isUnknown = cause instanceof BalsaError && cause.outcome !== "not-applied";
   const caveat = isUnknown
-    ? `\nFirst check whether the next ${lines.length} rows were inserted too; if so, use --skip ${skip + lines.length}.`
+    ? `\nFirst check whether the next ${failed} rows were inserted too; if so, use --skip ${skip + failed}.`
     : "";
   const names = [file, table].map((name) => (/[\s']/.test(name) ? `"${name}"` : name)).join(" ");
-  const message = `${why}; ${done}.${caveat}\nTo continue: .import --skip ${skip} ${names}`;
-  return new CliError(exitCodeOf(error), message, error);
+  const command = `.import --skip ${skip}${hasNulls ? "" : " --no-nulls"} ${names}`;
+  return `${caveat}\nTo continue: ${command}`;
 }

@@ -1,32 +1,45 @@
-/** Executes the SQL statements and dot commands of `balsa shell` in order. */
+/**
+ * Executes SQL statements and dot commands in order: typed ones, and the files of `balsa shell`,
+ * `.read` and `balsa sql -`.
+ */
 
 import { appendFileSync, closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { BalsaError, type Database, SqlError } from "../../client/index.ts";
+import {
+  BalsaError,
+  type Database,
+  SqlError,
+  type StatementInput,
+  type Value,
+} from "../../client/index.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
 import { routeOf } from "../../client/sql-text.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import type { Consistency } from "../../model/statement.ts";
-import { placedStatements, type SplitStatement, tokenize } from "../../model/tokenizer.ts";
+import { placedStatements, type SplitStatement, tokensOf } from "../../model/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { utf8Lines } from "../../std/utf8.ts";
 import { colored } from "../colors.ts";
-import { DumpInternals } from "../dump-internals.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { type Mode, RowPrinter } from "../row-printer.ts";
 import { untilInterrupt } from "../shutdown.ts";
+import { boundInsert } from "./bound-insert.ts";
 import { commandOf, type Script, type ShellState } from "./dot-commands.ts";
-import { InsertQueue, LineError, type QueuedInsert } from "./insert-queue.ts";
+import { DumpInternals, IMPORT_ADVICE } from "./dump-internals.ts";
+import { LineError, type QueuedWrite, WriteQueue } from "./write-queue.ts";
 
 const WAITING =
   "other writes wait until COMMIT or ROLLBACK; the transaction is rolled back after 30 s of inactivity\n";
 const NO_END =
   "the statement is not terminated; check for an unclosed quote or comment, or a trigger without END";
+const NO_COMMIT = "the input ends before the COMMIT of this transaction";
+const DEFERRED_ADVICE =
+  "PRAGMA defer_foreign_keys lasts for one transaction, so put PRAGMA foreign_keys=OFF; BEGIN; before a dump from D1, and COMMIT; after it";
 /** Maximum idle time between the statements of a transaction. Nodes enforce their own limit too. */
 const IDLE_MS = 300_000;
-/** How long queued inserts wait for more input before they are sent. */
+/** How long queued writes wait for more input before they are sent. */
 const COLLECT_MS = 200;
 /**
  * Detects schemas in which inserts cannot be batched. A deferred foreign key is checked at the end
@@ -36,15 +49,27 @@ const COLLECT_MS = 200;
 const NEEDS_SINGLE_INSERTS = `SELECT 1 FROM sqlite_schema WHERE (?1 AND sql LIKE '%initially%deferred%')
   OR sql LIKE '%last_insert_rowid%' OR sql LIKE '%changes(%' OR sql LIKE '%changes (%'`;
 
+/** A statement cannot be batched if it returns rows, or reads values that a failed request changes. */
+const UNBATCHABLE = /\b(returning|last_insert_rowid|changes)\b/i;
+const CHANGES_ROWS = /^(insert|replace|update|delete)\b/i;
+/** A longer statement keeps its parameters even if it is sent alone, because it may not fit without. */
+const VERBATIM_LENGTH_MAX = 100_000;
+
+const COMMENT = "/*";
+
 /** The parsing state of an input source, either the terminal or a script. */
 interface Source {
   /** The lines of an incomplete statement. */
   pending: string;
+  /** The quote or `COMMENT` that is open at the end of `pending`, or "". */
+  unclosed: string;
   /** The number of the last line read, and of the line on which the current statement starts. */
   line: number;
   first: number;
   /** Null for terminal input, which is never batched. */
-  readonly queue: InsertQueue | null;
+  readonly queue: WriteQueue | null;
+  /** Whether it has deferred foreign keys outside a transaction, as a dump from D1 does. */
+  hasDeferred?: boolean;
 }
 
 export class Shell implements ShellState {
@@ -55,10 +80,16 @@ export class Shell implements ShellState {
   hasTimer = false;
   isOver = false;
   consistency: Consistency = "linearizable";
+  /** False if the input must be only SQL. */
+  hasCommands = true;
+  /** The number of rows that the statements have changed, or null if there were only queries. */
+  changes: number | null = null;
   /** Runs explicit transactions and tracks per-connection state. */
   readonly #connection: SqlConnection;
   readonly #internals: DumpInternals;
-  readonly #typed: Source = { pending: "", line: 0, first: 0, queue: null };
+  readonly #typed: Source = { pending: "", unclosed: "", line: 0, first: 0, queue: null };
+  /** Where the open transaction, or else the last one, began, and `changes` at that point. */
+  #begun = { source: this.#typed, line: 0, changes: this.changes };
   #isRunning = false;
   #lostCommitsSeen = 0;
   /** Aborted by the first and second Ctrl-C, respectively. */
@@ -96,7 +127,12 @@ export class Shell implements ShellState {
     return this.#connection.db.with({ consistency: this.consistency, signal: this.signal });
   }
 
-  get writeDb(): Database {
+  get lastInsertRowid(): bigint {
+    return this.#connection.state.rowid ?? 0n;
+  }
+
+  /** Only a second Ctrl-C cancels a write, so that the first does not leave its outcome unknown. */
+  get #writeDb(): Database {
     this.#refuseAfterLostCommit();
     return this.#connection.db.with({ signal: this.#abandon.signal });
   }
@@ -164,20 +200,24 @@ export class Shell implements ShellState {
   }
 
   /**
-   * Executes a script until it ends or reaches `.quit`.
+   * Executes a script until it ends or reaches `.quit`. A transaction that it has begun and not
+   * committed is rolled back.
+   *
    * @throws CliError with the line number of the failed statement
    */
   async script(script: Script): Promise<void> {
     const before = this.#executed;
     let bytes = 0;
-    const queue = new InsertQueue({
+    const queue = new WriteQueue({
       mayCombine: () => this.#mayCombine(),
-      insert: async (inserts) => {
-        await this.#insert(inserts);
+      send: async (writes) => {
+        await this.write(writes.map(writes.length === 1 ? verbatim : ({ input }) => input));
+        this.#executed += writes.length;
         this.output.progress({ step: `reading ${script.name}`, done: bytes, total: script.bytes });
       },
     });
-    const source: Source = { pending: "", line: 0, first: 1, queue };
+    const source: Source = { pending: "", unclosed: "", line: 0, first: 1, queue };
+    const ownsTransaction = () => this.isInTransaction && this.#begun.source === source;
     const onPiece = ({ length }: Buffer) => {
       bytes += length;
     };
@@ -186,32 +226,59 @@ export class Shell implements ShellState {
         const pieces = piecesOf(script.pieces, queue, this.signal, onPiece);
         for await (const text of utf8Lines(pieces, script.name)) {
           await this.#line(source, text);
-          if (this.isOver) return;
+          if (this.isOver) break;
         }
         // The last statement needs no semicolon.
         if (source.pending !== "") await this.#line(source, ";");
         if (source.pending !== "") throw new CliError(EXIT.failed, NO_END);
       } finally {
-        // Flush the queued inserts even if reading the input failed.
+        // Flush the queued writes even if reading the input failed.
         await queue.flush();
       }
+      if (ownsTransaction())
+        throw new LineError(new CliError(EXIT.failed, NO_COMMIT), this.#begun.line);
     } catch (error) {
       const found = error instanceof LineError ? error : new LineError(error, source.first);
-      throw scriptError(found, script.place, this.#executed - before);
+      const isUndone = ownsTransaction();
+      // Report the original error rather than a failure to roll back.
+      if (isUndone) await this.#rollBack().catch(() => {});
+      const notes = [
+        ...(isUndone ? [`The transaction from line ${this.#begun.line} was rolled back`] : []),
+        ...adviceFor(found.cause, source),
+      ];
+      throw scriptError(found, script.place, this.#executed - before, notes);
     }
+  }
+
+  async read(sql: string, args: Value[]): Promise<readonly Value[][]> {
+    if (this.isInTransaction) return (await this.#connection.queryRaw(sql, args)).rows;
+    return this.#writeDb.with({ consistency: "linearizable" }).prepare(sql).raw().all(args);
+  }
+
+  async write(statements: readonly StatementInput[]): Promise<void> {
+    if (this.signal.aborted) throw new Interrupted();
+    const results = await (this.isInTransaction
+      ? this.#connection.step(statements)
+      : this.#writeDb.batch(statements));
+    for (const { changes } of results) this.changes = (this.changes ?? 0) + changes;
   }
 
   /** Rolls back an open transaction. */
   async close(): Promise<void> {
     this.redirect(null);
-    if (this.isInTransaction) await this.#connection.query("ROLLBACK");
+    if (this.isInTransaction) await this.#rollBack();
+  }
+
+  async #rollBack(): Promise<void> {
+    this.changes = this.#begun.changes;
+    await this.#connection.query("ROLLBACK");
   }
 
   async #line(source: Source, text: string): Promise<void> {
     const { pending, queue } = source;
     source.line += 1;
     // A line that begins with # is a comment.
-    if (pending === "" && (text.startsWith(".") || text.startsWith("#"))) {
+    if (this.hasCommands && pending === "" && (text.startsWith(".") || text.startsWith("#"))) {
       if (text.startsWith(".")) {
         await queue?.flush();
         await this.#run(() => this.#command(text.trimEnd()));
@@ -220,34 +287,55 @@ export class Shell implements ShellState {
       return;
     }
     const whole = `${pending}${text}\n`;
-    // Only a semicolon or the end of a comment can complete the input. Rescanning it after every
-    // line would be quadratic.
-    if (pending !== "" && !/;|\*\//.test(text)) {
+    // Rescanning a long statement after each of its lines would be quadratic.
+    if (pending !== "") {
+      const wasInComment = source.unclosed === COMMENT;
+      const { hasSemicolon, unclosed } = scan(`${source.unclosed} ${text}\n`);
+      source.unclosed = unclosed;
       source.pending = whole;
-      return;
+      if (!hasSemicolon && !(wasInComment && unclosed === "")) return;
     }
     source.pending = "";
     let end = 0;
     for (const statement of placedStatements(whole)) {
       if (statement.end === null) break;
       end = statement.end;
-      const mayWait = !this.hasTimer && this.#file?.isOnce !== true;
-      if (queue !== null && this.#internals.skips(statement.text)) this.#executed += 1;
-      else if (mayWait && queue?.add(statement, source.first) === true) {
-        if (queue.isFull) await queue.flush();
-      } else {
-        await queue?.flush();
-        await this.#run(() => this.#execute(statement, queue === null));
-        this.#executed += 1;
-      }
+      await this.#statement(source, statement);
       source.first = source.line;
     }
     const rest = whole.slice(end);
-    // Inside an unterminated comment, an appended word does not produce a token.
-    const isComplete =
-      rest === "\n" || (tokenize(rest).length === 0 && tokenize(`${rest}x`).length > 0);
-    if (isComplete) source.first = source.line + 1;
+    const { hasTokens, unclosed } = scan(rest);
+    source.unclosed = unclosed;
+    if (!hasTokens && unclosed === "") source.first = source.line + 1;
     else source.pending = rest;
+  }
+
+  /** Executes a statement, or queues it for a batch. */
+  async #statement(source: Source, statement: SplitStatement): Promise<void> {
+    const { queue, first: line } = source;
+    const { text } = statement;
+    if (queue === null || !this.#internals.skips(text)) {
+      const input = queue === null ? null : this.#batchable(statement);
+      if (input !== null) return queue?.add({ input, text, line });
+      await queue?.flush();
+      const [wasOpen, { changes }] = [this.#connection.isOpen, this];
+      await this.#run(() => this.#execute(statement, queue === null));
+      if (this.#connection.isOpen && !wasOpen) this.#begun = { source, line, changes };
+      if (wasOpen && controlOf(text).kind === "rollback") this.changes = this.#begun.changes;
+      source.hasDeferred ||= this.#connection.defersNext;
+    }
+    this.#executed += 1;
+  }
+
+  /**
+   * Returns a statement in the form for a batch, or null if it must run alone. Outside a
+   * transaction only inserts are batched, because slow statements would keep other writes waiting.
+   */
+  #batchable(statement: SplitStatement): QueuedWrite["input"] | null {
+    const { text: sql } = statement;
+    if (this.hasTimer || this.#file?.isOnce === true || !CHANGES_ROWS.test(sql)) return null;
+    const input = boundInsert(statement) ?? (this.isInTransaction ? { sql, args: [] } : null);
+    return input === null || UNBATCHABLE.test(input.sql) ? null : input;
   }
 
   async #run(task: () => Promise<void>): Promise<void> {
@@ -271,25 +359,11 @@ export class Shell implements ShellState {
   }
 
   async #mayCombine(): Promise<boolean> {
-    // A non-interactive script's transaction is rolled back after any error, so batching cannot
-    // change the result.
-    if (this.isInTransaction && !this.isInteractive) return true;
+    // A script's transaction is rolled back after any error, so batching cannot change the result.
+    if (this.isInTransaction && this.#begun.source !== this.#typed) return true;
+    if (this.#connection.defersNext) return false;
     const hasKeys = !this.isInTransaction && this.#connection.state.keys !== "off";
-    if (!this.isInTransaction)
-      return !(await this.writeDb.prepare(NEEDS_SINGLE_INSERTS).get(hasKeys));
-    return (await this.#connection.query(NEEDS_SINGLE_INSERTS, [hasKeys])).rows.length === 0;
-  }
-
-  async #insert(inserts: readonly QueuedInsert[]): Promise<void> {
-    if (this.signal.aborted) throw new Interrupted();
-    // Send a lone statement verbatim so that its error matches SQLite's, unless its values are so
-    // long that they need parameters.
-    const inputs = inserts.map(({ statement: { text }, input }) => {
-      return inserts.length === 1 && text.length < 100_000 ? { sql: text } : input;
-    });
-    if (this.isInTransaction) await this.#connection.step(inputs);
-    else await this.writeDb.batch(inputs);
-    this.#executed += inserts.length;
+    return (await this.read(NEEDS_SINGLE_INSERTS, [Number(hasKeys)])).length === 0;
   }
 
   /**
@@ -308,11 +382,12 @@ export class Shell implements ShellState {
       for await (const row of rows) printer.add(rows.columns, row);
       return printer.end(rows.columns);
     }
-    const db = isTyped || route === "read" ? this.db : this.writeDb;
+    const db = isTyped || route === "read" ? this.db : this.#writeDb;
     const { columns, rows, changes } = await (this.isInTransaction || isControl
       ? this.#connection.queryRaw(sql)
       : db.prepare(sql).raw().query());
-    if (isQueryPlan(sql)) return this.output.out(queryPlanText(rows));
+    if (columns.length === 0 || changes > 0) this.changes = (this.changes ?? 0) + changes;
+    if (isQueryPlan(sql) && this.mode !== "jsonl") return this.output.out(queryPlanText(rows));
     printer.all(columns, rows);
     if (!isTyped) return;
     if (isControl && this.isInTransaction) this.output.err(WAITING);
@@ -322,13 +397,32 @@ export class Shell implements ShellState {
   }
 }
 
+/** Describes whole lines of SQL, which may end inside a quote or a comment. */
+function scan(lines: string) {
+  const found = { hasTokens: false, hasSemicolon: false, unclosed: COMMENT };
+  // The appended word becomes a token of its own, part of a quoted token, or part of a comment.
+  for (const { kind, start, end } of tokensOf(`${lines}x`)) {
+    if (start === lines.length) return { ...found, unclosed: "" };
+    if (end > lines.length) found.unclosed = lines.charAt(start).replace(/x/i, "'");
+    // Empty statements need not be kept.
+    if (kind === "semicolon") found.hasSemicolon = true;
+    else found.hasTokens = true;
+  }
+  return found;
+}
+
+/** A statement that is sent alone keeps its text, so that its error matches SQLite's. */
+function verbatim({ input, text }: QueuedWrite): StatementInput {
+  return text !== undefined && text.length < VERBATIM_LENGTH_MAX ? { sql: text } : input;
+}
+
 /**
- * Yields a script's chunks, flushing queued inserts while it waits, because the input may be a slow
+ * Yields a script's chunks, flushing queued writes while it waits, because the input may be a slow
  * pipe.
  */
 async function* piecesOf(
   source: AsyncIterable<Buffer>,
-  queue: InsertQueue,
+  queue: WriteQueue,
   signal: AbortSignal,
   onPiece: (piece: Buffer) => void,
 ): AsyncGenerator<Buffer, void> {
@@ -346,28 +440,42 @@ async function* piecesOf(
   }
 }
 
+/** Explains how to load a dump that has failed because of its size or the order of its rows. */
+function adviceFor(error: unknown, { hasDeferred }: Source): string[] {
+  if (error instanceof BalsaError)
+    return ["transactionBytes", "totalMs"].includes(error.facts["limit"] ?? "")
+      ? [IMPORT_ADVICE]
+      : [];
+  const isParentMissing =
+    error instanceof SqlError && /^(foreign key|no such table: main\.)/i.test(error.message);
+  return isParentMissing && hasDeferred === true ? [DEFERRED_ADVICE, IMPORT_ADVICE] : [];
+}
+
 /**
  * Builds the error for a failed script.
  *
  * @param place the prefix for the line number
  * @param executed the number of statements that ran before the failure
+ * @param notes further lines of the message
  */
-function scriptError({ cause, first, last }: LineError, place: string, executed: number): CliError {
+function scriptError(
+  { cause, first, last }: LineError,
+  place: string,
+  executed: number,
+  notes: readonly string[],
+): CliError {
   const status = exitCodeOf(cause) === EXIT.noCluster ? EXIT.noCluster : EXIT.failed;
-  const at = `${place}${first}: `;
+  const message = (text: string) => [`${place}${first}: ${text}`, ...notes].join("\n");
   if (isInterruption(cause)) {
     const kept = `the ${executed} statements before this one were executed`;
-    return new CliError(status, `${at}interrupted; ${kept}`, new Interrupted());
+    return new CliError(status, message(`interrupted; ${kept}`), new Interrupted());
   }
   // Drop the statement's index within the request, which would mislead the user.
   const isFromCluster = cause instanceof BalsaError || cause instanceof SqlError;
   const text = errorText(cause).replace(isFromCluster ? /statement \d+: / : /^/, "");
   const isUnknown = cause instanceof BalsaError && cause.outcome === "unknown" && last > first;
   const together = isUnknown ? `, together with the statements up to line ${last}` : "";
-  const isTooLarge =
-    cause instanceof BalsaError && ["LIMIT_EXCEEDED", "TRANSACTION_TIMEOUT"].includes(cause.code);
-  const advice = isTooLarge ? ". Use balsa load, which runs SQL files of any size" : "";
-  return new CliError(status, `${at}${text}${together}${advice}`, cause);
+  return new CliError(status, message(text + together), cause);
 }
 
 /** Returns whether Ctrl-C stopped a statement before it took effect. */

@@ -46,7 +46,7 @@ test("each command acts on the database in --database or in the URL, and not on 
   fileWith("one/0001_t.sql", "CREATE TABLE t (n)");
   await inAcme("migrate", "up", "--dir", join(cluster.dir, "one"));
   await inAcme("sql", "INSERT INTO t VALUES (1)");
-  await inAcme("load", fileWith("dump.sql", "INSERT INTO t VALUES (2);"));
+  await inAcme("sql", "INSERT INTO t VALUES (2)");
   const shell = new RunningCommand(["shell", "--url", `${cluster.url}/acme`], "pipe");
   shell.child.stdin?.end("BEGIN; INSERT INTO t VALUES (3); COMMIT;\n");
   expect(await shell.ended).toMatchObject({ code: 0 });

@@ -101,7 +101,7 @@ test("a shell transaction takes effect on COMMIT, but not on ROLLBACK or at the 
   expect((await shell("SELECT * FROM u;")).out).toBe("1\n");
   const nested = await shell("BEGIN; INSERT INTO u VALUES (4);\nBEGIN;");
   expect(nested).toMatchObject({ code: 1, err: expect.stringMatching(/within a transaction/) });
-  const beside = await shell("BEGIN;\n.import x.csv u");
+  const beside = await shell("BEGIN;\n.dump u");
   expect(beside).toMatchObject({ code: 1, err: expect.stringMatching(/end it first/) });
   expect(await shell("COMMIT;")).toMatchObject({
     code: 1,
@@ -201,7 +201,7 @@ test(".import keeps leading zeros, pads or truncates ragged rows and reports the
   const file = join(home, "codes.csv");
   writeFileSync(file, "code,name\n007,\n1.50\n3,a,b\n");
   const done = await shell(`.import ${file} codes\nSELECT code, name IS NULL FROM codes;`);
-  expect(done).toMatchObject({ code: 0, out: "007|0\n1.50|1\n3|0\n" });
+  expect(done).toMatchObject({ code: 0, out: "007|1\n1.50|1\n3|0\n" });
   expect(done.err.split("\n")).toEqual([
     `${file}:3: 1 fields for 2 columns: filling the rest with NULL`,
     `${file}:4: 3 fields for 2 columns: ignoring the extra fields`,
@@ -209,7 +209,7 @@ test(".import keeps leading zeros, pads or truncates ragged rows and reports the
   ]);
   writeFileSync(file, "1\n2\n2\n");
   const failed = await shell(`CREATE TABLE codes2 (a UNIQUE);\n.import ${file} codes2`);
-  expect(failed.err).toMatch(/codes\.csv:3: UNIQUE constraint failed: codes2\.a; 0 rows were/);
+  expect(failed.err).toMatch(/codes\.csv:3: UNIQUE constraint failed: codes2\.a; 2 rows were/);
 });
 
 const inserts = (table: string, count: number, value = (at: number) => `${at}`) =>
@@ -270,6 +270,7 @@ test.each<[string, string[]]>([
         break;
       }
     }
+    if (lines.includes("BEGIN;")) expected += "The transaction from line 2 was rolled back\n";
     expect(await shell(lines.join("\n"))).toMatchObject({ code: 1, err: expected });
     const rows = control.prepare("SELECT a FROM c ORDER BY rowid").pluck().all();
     const { out } = await shell("SELECT a FROM c ORDER BY rowid; DROP TABLE c;");

@@ -171,11 +171,9 @@ test("every long-running command shows a progress bar", {
   tags: ["soak"],
   timeout: 300_000,
 }, async () => {
-  const script = join(home, "script.sql");
-  writeFileSync(script, "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1);\n");
+  await db.exec("CREATE TABLE loaded (n)");
   const exported = join(home, "exported.db");
   for (const argv of [
-    ["load", script, ...flags],
     ["export", exported, ...flags],
     ["import", exported, "--node", `1=${join(home, "imported")}`],
     ["verify", ...flags],

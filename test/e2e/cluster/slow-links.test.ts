@@ -27,9 +27,11 @@ describe("machines with slow links", { tags: ["root"] }, () => {
     BALSA_TLS_KEY: file(`${name}.key`),
   });
 
-  async function onClient(...argv: string[]): Promise<string> {
+  const onClient = (...argv: string[]) => runOnClient([process.execPath, ...argv]);
+
+  async function runOnClient(argv: string[]): Promise<string> {
     const env = { ...tlsOf("node-1"), BALSA_ENDPOINTS: ENDPOINTS.join(), BYTES: `${BYTES}` };
-    const command = machines.run("client", env, [process.execPath, ...argv]);
+    const command = machines.run("client", env, argv);
     await command.ended;
     return command.out + command.err;
   }
@@ -88,11 +90,19 @@ describe("machines with slow links", { tags: ["root"] }, () => {
     expect(await scenario("read")).toBe(`${BYTES}\n`);
   });
 
-  test("balsa load finishes", async () => {
+  test("balsa shell loads a dump", async () => {
     const insert = `INSERT INTO dump VALUES ('${"x".repeat(BYTES / 100)}');\n`;
-    writeFileSync(file("dump.sql"), `CREATE TABLE dump (text);\n${insert.repeat(100)}`);
-    expect(await onClient(MAIN, "load", file("dump.sql"))).toContain(
-      "101 statements were executed",
-    );
+    const dump = `BEGIN;\nCREATE TABLE dump (text);\n${insert.repeat(100)}COMMIT;\n`;
+    writeFileSync(file("dump.sql"), `${dump}SELECT count(*) FROM dump;\n`);
+    const shell = [
+      "sh",
+      "-c",
+      'exec "$@" < "$0"',
+      file("dump.sql"),
+      process.execPath,
+      MAIN,
+      "shell",
+    ];
+    expect(await runOnClient(shell)).toBe("100\n");
   });
 });

@@ -137,7 +137,7 @@ test("a job survives a dump and a load into a new cluster", async () => {
   };
   const target = await TestCluster.start({ nodes: 1 });
   onTestFinished(() => target.stop());
-  await pipe(target, await pipe(cluster, ".dump\n", "shell"), "load", "-");
+  await pipe(target, await pipe(cluster, ".dump\n", "shell"), "shell");
   const loaded = new Jobs(target.connect());
   expect(await loaded.add("dumped", null, { key: "7" })).toEqual({ id, added: false });
   const job = await new Promise((resolve) => loaded.work("dumped", {}, resolve));

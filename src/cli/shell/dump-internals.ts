@@ -3,7 +3,7 @@
  * cluster rejects.
  */
 
-import { CliError, EXIT, type Output } from "./result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 
 /** Matches writes to the query planner's statistics, which only ANALYZE may change. */
 const STATISTICS = /^(analyze\s+"?sqlite_|(delete\s+from|insert\s+into)\s+"?sqlite_stat\d)/i;
@@ -15,6 +15,10 @@ const REDUNDANT =
   /^(pragma\s+writable_schema\s*=\s*(on|off|0|1)$|create\s+table\s+if\s+not\s+exists\s+sqlite_sequence\b)/i;
 const VIRTUAL_TABLE = /^insert\s+into\s+"?sqlite_(schema|master)\b.*'create virtual table/is;
 
+/** The way in for any dump that the shell cannot run. */
+export const IMPORT_ADVICE =
+  "To load a dump of a whole database, run sqlite3 new.db < FILE, and then balsa database import NAME new.db";
+
 export class DumpInternals {
   readonly #output: Pick<Output, "err">;
   #hadStatistics = false;
@@ -25,15 +29,13 @@ export class DumpInternals {
 
   /**
    * Returns whether to skip a statement.
-   * @throws CliError for a virtual table, with `place` as the message prefix
+   * @throws CliError for a virtual table
    */
-  skips(text: string, place = ""): boolean {
+  skips(text: string): boolean {
     if (VIRTUAL_TABLE.test(text)) {
-      const message =
-        "the dump creates virtual tables by writing to the schema, which a cluster does not allow. " +
-        "Load it with sqlite3 into a new file " +
-        "and create a cluster from that (balsa import), or replace these lines with CREATE VIRTUAL TABLE";
-      throw new CliError(EXIT.failed, place + message);
+      const why =
+        "the dump creates virtual tables by writing to the schema, which a cluster does not allow";
+      throw new CliError(EXIT.failed, `${why}. ${IMPORT_ADVICE}`);
     }
     if (!STATISTICS.test(text)) return REDUNDANT.test(text);
     if (!this.#hadStatistics) {
