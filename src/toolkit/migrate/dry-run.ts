@@ -51,6 +51,8 @@ export async function dryRun(
       foreignKeys,
       deadlineMs,
       totalMs,
+      // Parsing a large migration can take seconds.
+      idleMs: totalMs,
       longRunning: true,
     } as const;
     await db

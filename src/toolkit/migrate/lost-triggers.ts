@@ -4,7 +4,7 @@
  */
 
 import type { Database, Transaction } from "../../client/index.ts";
-import { foldCase, nameAt, splitStatements, wordOf } from "../../model/tokenizer.ts";
+import { foldCase, HEAD_TOKENS, nameAt, placedStatements, wordOf } from "../../model/tokenizer.ts";
 import type { Migration } from "./migration-files.ts";
 
 interface SchemaObject {
@@ -71,7 +71,7 @@ export class LostTriggers {
 
 /** Returns the names in a migration's DROP statements, in lower case. */
 function droppedBy({ sql }: Migration, type: "table" | "trigger"): string[] {
-  return splitStatements(sql).flatMap(({ text, tokens }) => {
+  return [...placedStatements(sql, HEAD_TOKENS)].flatMap(({ text, tokens }) => {
     const isDrop = wordOf(text, tokens[0]) === "drop" && wordOf(text, tokens[1]) === type;
     return isDrop ? (nameAt(text, tokens.at(-1)) ?? []) : [];
   });

@@ -6,7 +6,7 @@ import { createHash } from "node:crypto";
 import { readdir, readFile, realpath, stat } from "node:fs/promises";
 import { basename, join } from "node:path";
 import { BalsaError } from "../../model/errors.ts";
-import { splitStatements } from "../../model/tokenizer.ts";
+import { placedStatements, statementTexts } from "../../model/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { isRollback, NUMBERED, nameRefusal } from "./file-names.ts";
@@ -186,7 +186,7 @@ function sqlRefusal(
   // Drizzle and Prisma create empty migrations on purpose.
   if (tool !== null)
     return sql === text ? null : "has a down section, which Drizzle or Prisma would run: remove it";
-  const statements = splitStatements(sql).map((statement) => statement.text);
+  const statements = statementTexts(sql);
   // So do the users of tools with up and down parts, but the newest may just be unwritten.
   const mayBeEmpty =
     (sql !== text || /\Wup\.sql$/i.test(entry)) && names.some((other) => other > name);
@@ -259,7 +259,8 @@ export function checksumsOfParts({ sql }: Migration): Set<string> {
 }
 
 function normalizedStatements(sql: string): string[] {
-  return splitStatements(sql).map(
+  return Array.from(
+    placedStatements(sql),
     ({ text, tokens }) =>
       `${tokens.map(({ start, end }) => `${text.slice(start, end)}\0`).join("")}\0`,
   );

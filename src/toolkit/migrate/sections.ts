@@ -1,6 +1,6 @@
 /** Finds the part of a file that migrates forward, in formats that also hold its rollback. */
 
-import { placedStatements, tokenize } from "../../model/tokenizer.ts";
+import { HEAD_TOKENS, placedStatements, tokensOf } from "../../model/tokenizer.ts";
 import { Schema } from "./statements.ts";
 
 /** The SQL to run, with its line numbers unchanged, or the reason why the file is refused. */
@@ -41,7 +41,7 @@ export function upSection(sql: string): UpSection {
   if (unended !== undefined)
     return refuse(unended, "which ends in a carriage return alone: convert the line endings");
 
-  const statements = [...placedStatements(sql)];
+  const statements = [...placedStatements(sql, HEAD_TOKENS)];
   const firstStart = statements[0]?.start ?? sql.length;
   let at = 0;
   const between = comments.filter(({ start }) => {
@@ -59,7 +59,8 @@ export function upSection(sql: string): UpSection {
   const up = isSplit ? withoutDown(sql, markers) : sql;
   if (isSplit && hasToolMarkers) return { sql: up };
 
-  const lastToken = tokenize(up).at(-1)?.start ?? 0;
+  let lastToken = 0;
+  for (const { start } of tokensOf(up)) lastToken = start;
   const suspect = [...toolMarkers, ...between].find(({ text, start }) => {
     // Prose above the first statement describes the file.
     const isHeader = start < firstStart && !isPaired && markers.every((each) => each.start > start);
@@ -106,14 +107,17 @@ function withoutDown(sql: string, markers: readonly Marker[]): string {
 function commentsOf(sql: string): Comment[] {
   const comments: Comment[] = [];
   let from = 0;
-  for (const token of [...tokenize(sql), { start: sql.length, end: sql.length }]) {
-    const gap = sql.slice(from, token.start);
-    for (const { 0: text, index } of gap.matchAll(/--[^\n]*|\/\*.*?(?:\*\/|$)/gs)) {
+  const addGap = (to: number) => {
+    for (const { 0: text, index } of sql.slice(from, to).matchAll(/--[^\n]*|\/\*.*?(?:\*\/|$)/gs)) {
       const start = from + index;
       const startsLine = sql.slice(sql.lastIndexOf("\n", start) + 1, start).trim() === "";
       comments.push({ text, start, startsLine });
     }
-    from = token.end;
+  };
+  for (const { start, end } of tokensOf(sql)) {
+    if (start > from) addGap(start);
+    from = end;
   }
+  addGap(sql.length);
   return comments;
 }

@@ -1,7 +1,7 @@
 /** The errors of a migration's statements, which a run and a dry run report alike. */
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
-import { placedStatements } from "../../model/tokenizer.ts";
+import { HEAD_TOKENS, placedStatements } from "../../model/tokenizer.ts";
 import type { Migration } from "./migration-files.ts";
 
 type StatementError = SqlError | BalsaError;
@@ -22,7 +22,7 @@ export function withLocation(
   first: number,
 ): StatementError {
   const statementIndex = error.statementIndex - first;
-  const start = [...placedStatements(sql)][statementIndex]?.start;
+  const start = [...placedStatements(sql, HEAD_TOKENS)][statementIndex]?.start;
   const line = start === undefined ? "" : `:${sql.slice(0, start).split("\n").length}`;
   const message = `${path}${line}: ${error.message}`;
   if (error instanceof SqlError) return new SqlError(error.code, message, statementIndex);

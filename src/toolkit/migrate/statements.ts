@@ -7,8 +7,8 @@ import {
   foldCase,
   isOperator,
   nameAt,
+  placedStatements,
   type SplitStatement,
-  splitStatements,
   wordOf,
 } from "../../model/tokenizer.ts";
 
@@ -46,7 +46,7 @@ export class Schema {
   readonly tables = new Map<string, Set<string>>();
 
   apply(sql: string): this {
-    for (const statement of splitStatements(sql)) {
+    for (const statement of placedStatements(sql)) {
       const head = headOf(statement);
       if (head !== null && !head.isTemporary) this.#apply(head);
     }
@@ -97,7 +97,7 @@ function columnsOf(words: readonly string[]): string[] {
 /** Returns the temporary objects that the statements leave behind. */
 export function temporaryObjects(sql: string): Pick<Head, "type" | "name">[] {
   const left = new Map<string, Head>();
-  for (const head of splitStatements(sql).map(headOf)) {
+  for (const head of Array.from(placedStatements(sql), headOf)) {
     if (head?.isTemporary === true) left.set(head.name, head);
     else if (head?.verb === "drop") left.delete(head.name);
   }
@@ -113,7 +113,7 @@ export function temporaryObjects(sql: string): Pick<Head, "type" | "name">[] {
  */
 export function keysOf(sql: string): "on" | "off" | "either" {
   let [isOff, hasOff, mayFireAction] = [false, false, false];
-  for (const statement of splitStatements(sql)) {
+  for (const statement of placedStatements(sql)) {
     const control = controlOf(statement.text);
     if (control.kind === "keys") isOff = control.isOff;
     hasOff ||= isOff;

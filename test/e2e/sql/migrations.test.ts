@@ -149,9 +149,9 @@ test("a migration that cannot be recorded fails instead of being retried forever
   await expect(migrate(db, folder)).rejects.toThrow(/1\.sql: table db_migration has 4 columns/);
 });
 
-test("the error for an oversized migration names its file", async () => {
-  write("1.sql", `SELECT '${"x".repeat(2_000_000)}'`);
-  await expect(migrate(db, folder)).rejects.toThrow(/1\.sql: the statement \(200\d{4} bytes\)/);
+test("the error for an oversized statement in a migration names its file and line", async () => {
+  write("1.sql", `SELECT 1;\nSELECT '${"x".repeat(8_000_000)}'`);
+  await expect(migrate(db, folder)).rejects.toThrow(/1\.sql:2: the statement \(200\d{4} bytes\)/);
 });
 
 test("down migrations are not applied", async () => {
