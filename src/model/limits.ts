@@ -160,7 +160,7 @@ export function checkStatementText(
 ): void {
   const bytes = Buffer.byteLength(sql);
   if (bytes <= bytesMax) return;
-  const advice = "split it, or pass its values as parameters";
+  const advice = "pass values as parameters, or split the statement";
   throw limitExceeded("statementBytes", bytesMax, `the statement (${bytes} bytes)`, advice, {
     statementIndex,
     size: bytes,

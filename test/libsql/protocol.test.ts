@@ -26,7 +26,7 @@ test("a result blob is not padded, because libSQL's Go client would read a padde
 });
 
 test("an oversized statement is rejected before it is tokenized", () => {
-  const sql = "a ".repeat(600_000);
+  const sql = "a ".repeat(4_000_000);
   const refusal = expect.objectContaining({ code: "LIMIT_EXCEEDED" });
   const store = { type: "store_sql", sql_id: 1, sql };
   for (const request of [{ type: "sequence", sql }, { type: "describe", sql }, store]) {

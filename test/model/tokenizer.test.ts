@@ -4,7 +4,7 @@ import Database from "better-sqlite3";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { shapeOf } from "../../src/engine/shared/statement/statement-shape.ts";
-import { splitStatements, tokenize } from "../../src/model/tokenizer.ts";
+import { splitStatements, statementTexts, tokenize } from "../../src/model/tokenizer.ts";
 import { cases } from "../support/cases.ts";
 
 const kinds = (text: string) =>
@@ -220,4 +220,10 @@ describe("parameters", () => {
     );
     database.close();
   });
+});
+
+test("a script is split at the same places if its tokens are not kept", () => {
+  const trigger = `CREATE TEMP TRIGGER g AFTER INSERT ON t BEGIN ${"SELECT CASE WHEN 1 THEN 2 END; ".repeat(5)}END`;
+  const insert = `INSERT INTO t VALUES ${"(';'), ".repeat(20)}(1)`;
+  expect(statementTexts(`${trigger}; ${insert}; -- ;\nEND`)).toEqual([trigger, insert, "END"]);
 });

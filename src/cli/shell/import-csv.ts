@@ -6,7 +6,7 @@ import { BalsaError, SqlError, type StatementInput, type Value } from "../../cli
 import { quoteName } from "../../model/tokenizer.ts";
 import { type CsvRecord, readCsv } from "../csv.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
-import { LineError, WriteQueue } from "./write-queue.ts";
+import { LineError, WriteBatcher } from "./write-batcher.ts";
 
 export interface CsvImport {
   readonly file: string;
@@ -63,18 +63,18 @@ async function insertAll(
   let { skipped } = task;
   let width = (await shell.read("SELECT name FROM pragma_table_info(?)", [table])).length;
   let [seen, count, sending] = [0, 0, 0];
-  const queue = new WriteQueue({
+  const queue = new WriteBatcher({
     mayCombine: async () => true,
     send: async (rows) => {
       sending = rows.length;
-      await shell.write(rows.map(({ input }) => input));
-      count += rows.length;
       shell.output.progress({
         step: `importing ${file}`,
         done: skipped + count,
         total,
         unit: "rows",
       });
+      await shell.write(rows.map(({ input }) => input));
+      count += rows.length;
     },
   });
   try {

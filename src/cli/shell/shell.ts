@@ -28,7 +28,7 @@ import { untilInterrupt } from "../shutdown.ts";
 import { boundInsert } from "./bound-insert.ts";
 import { commandOf, type Script, type ShellState } from "./dot-commands.ts";
 import { DumpInternals, IMPORT_ADVICE } from "./dump-internals.ts";
-import { LineError, type QueuedWrite, WriteQueue } from "./write-queue.ts";
+import { LineError, type QueuedWrite, WriteBatcher } from "./write-batcher.ts";
 
 const WAITING =
   "other writes wait until COMMIT or ROLLBACK; the transaction is rolled back after 30 s of inactivity\n";
@@ -36,7 +36,8 @@ const NO_END =
   "the statement is not terminated; check for an unclosed quote or comment, or a trigger without END";
 const NO_COMMIT = "the input ends before the COMMIT of this transaction";
 const DEFERRED_ADVICE =
-  "PRAGMA defer_foreign_keys lasts for one transaction, so put PRAGMA foreign_keys=OFF; BEGIN; before a dump from D1, and COMMIT; after it";
+  "PRAGMA defer_foreign_keys lasts for one transaction, " +
+  "so put PRAGMA foreign_keys=OFF; BEGIN; before a dump from D1, and COMMIT; after it";
 /** Maximum idle time between the statements of a transaction. Nodes enforce their own limit too. */
 const IDLE_MS = 300_000;
 /** How long queued writes wait for more input before they are sent. */
@@ -49,10 +50,10 @@ const COLLECT_MS = 200;
 const NEEDS_SINGLE_INSERTS = `SELECT 1 FROM sqlite_schema WHERE (?1 AND sql LIKE '%initially%deferred%')
   OR sql LIKE '%last_insert_rowid%' OR sql LIKE '%changes(%' OR sql LIKE '%changes (%'`;
 
-/** A statement cannot be batched if it returns rows, or reads values that a failed request changes. */
+/** Statements that return rows, or read values that a failed request changes. */
 const UNBATCHABLE = /\b(returning|last_insert_rowid|changes)\b/i;
 const CHANGES_ROWS = /^(insert|replace|update|delete)\b/i;
-/** A longer statement keeps its parameters even if it is sent alone, because it may not fit without. */
+/** A longer statement is always sent with parameters, because its text may not fit in a request. */
 const VERBATIM_LENGTH_MAX = 100_000;
 
 const COMMENT = "/*";
@@ -67,7 +68,7 @@ interface Source {
   line: number;
   first: number;
   /** Null for terminal input, which is never batched. */
-  readonly queue: WriteQueue | null;
+  readonly queue: WriteBatcher | null;
   /** Whether it has deferred foreign keys outside a transaction, as a dump from D1 does. */
   hasDeferred?: boolean;
 }
@@ -208,7 +209,7 @@ export class Shell implements ShellState {
   async script(script: Script): Promise<void> {
     const before = this.#executed;
     let bytes = 0;
-    const queue = new WriteQueue({
+    const queue = new WriteBatcher({
       mayCombine: () => this.#mayCombine(),
       send: async (writes) => {
         await this.write(writes.map(writes.length === 1 ? verbatim : ({ input }) => input));
@@ -422,7 +423,7 @@ function verbatim({ input, text }: QueuedWrite): StatementInput {
  */
 async function* piecesOf(
   source: AsyncIterable<Buffer>,
-  queue: WriteQueue,
+  queue: WriteBatcher,
   signal: AbortSignal,
   onPiece: (piece: Buffer) => void,
 ): AsyncGenerator<Buffer, void> {

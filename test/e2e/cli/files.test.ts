@@ -145,6 +145,27 @@ test("a statement may be nearly as large as a request, on any number of lines", 
   expect((await shell(`SELECT '${"x".repeat(7 * MIB)}';`)).err).toContain("--max-statement-bytes");
 });
 
+test("quotes and comments that span lines hide semicolons and dot commands", async () => {
+  const lines = [
+    "SELECT",
+    "'a",
+    "'';",
+    ".print no",
+    "' /* ';",
+    "*/ AS [;",
+    "'];",
+    "/*",
+    ".print no",
+    "*/",
+    ".print yes",
+  ];
+  expect(await shell(lines.join("\n"))).toEqual({
+    code: 0,
+    out: "a\n';\n.print no\n\nyes\n",
+    err: "",
+  });
+});
+
 describe("dumps", () => {
   const CHILD =
     "CREATE TABLE child (id INTEGER PRIMARY KEY AUTOINCREMENT, up REFERENCES parent(id));";
@@ -158,7 +179,8 @@ INSERT INTO ${quote}sqlite_sequence${quote} VALUES('child',5);\n`;
     `PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n${text}COMMIT;\n`;
   const D1 = `PRAGMA defer_foreign_keys=TRUE;\n${rows('"')}`;
   const READ =
-    "SELECT name || seq FROM (SELECT parent.name FROM child JOIN parent ON up = parent.id), (SELECT seq FROM sqlite_sequence)";
+    "SELECT name || seq FROM (SELECT parent.name FROM child JOIN parent ON up = parent.id), " +
+    "(SELECT seq FROM sqlite_sequence)";
   const ADVICE = "sqlite3 new.db < FILE, and then balsa database import NAME new.db";
 
   test.each([

@@ -39,7 +39,7 @@ export class LineError extends Error {
   }
 }
 
-/** Batches are small, in statements and in bytes, because other writes wait while a request runs. */
+/** Batches are small because other writes wait while a request runs. */
 const STATEMENTS_MAX = 2_000;
 /** Per-statement and per-parameter overhead in a request. */
 const STATEMENT_BYTES = 32;
@@ -51,7 +51,7 @@ const STATEMENT_ERRORS: ReadonlySet<string> = new Set([
   "INVALID_ARGUMENT",
 ]);
 
-export class WriteQueue {
+export class WriteBatcher {
   readonly #target: WriteTarget;
   #writes: QueuedWrite[] = [];
   #bytes = 0;
