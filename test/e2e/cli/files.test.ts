@@ -154,6 +154,7 @@ test("quotes and comments that span lines hide semicolons and dot commands", asy
     "' /* ';",
     "*/ AS [;",
     "'];",
+    ".print one",
     "/*",
     ".print no",
     "*/",
@@ -161,7 +162,7 @@ test("quotes and comments that span lines hide semicolons and dot commands", asy
   ];
   expect(await shell(lines.join("\n"))).toEqual({
     code: 0,
-    out: "a\n';\n.print no\n\nyes\n",
+    out: "a\n';\n.print no\n\none\nyes\n",
     err: "",
   });
 });
@@ -213,7 +214,8 @@ INSERT INTO ${quote}sqlite_sequence${quote} VALUES('child',5);\n`;
 
   test("a dump with a virtual table has no effect, and can be imported as its error says", async () => {
     const dump = enclosed(`${rows("")}PRAGMA writable_schema=ON;
-INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)VALUES('table','box','box',0,'CREATE VIRTUAL TABLE box USING rtree(id, x0, x1)');
+INSERT INTO sqlite_schema(type,name,tbl_name,rootpage,sql)
+VALUES('table','box','box',0,'CREATE VIRTUAL TABLE box USING rtree(id, x0, x1)');
 CREATE TABLE IF NOT EXISTS "box_rowid"(rowid INTEGER PRIMARY KEY,nodeno);
 CREATE TABLE IF NOT EXISTS "box_node"(nodeno INTEGER PRIMARY KEY,data);
 INSERT INTO box_node VALUES(1,zeroblob(820));

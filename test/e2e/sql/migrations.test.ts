@@ -151,7 +151,7 @@ test("a migration that cannot be recorded fails instead of being retried forever
 
 test("the error for an oversized statement in a migration names its file and line", async () => {
   write("1.sql", `SELECT 1;\nSELECT '${"x".repeat(8_000_000)}'`);
-  await expect(migrate(db, folder)).rejects.toThrow(/1\.sql:2: the statement \(200\d{4} bytes\)/);
+  await expect(migrate(db, folder)).rejects.toThrow(/1\.sql:2: the statement \(800\d{4} bytes\)/);
 });
 
 test("down migrations are not applied", async () => {
