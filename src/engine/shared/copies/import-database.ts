@@ -218,7 +218,10 @@ function checkSchema(database: Database.Database, undeclared: UndeclaredNames | 
   const parsed = objects.map(({ type, name, sql }) => schemaObject([type, name, sql ?? ""]));
   refuseOverFts5Index(findFts5Indexes(parsed));
   refuseCursorIdAsContent(database, findFts5Cursors(parsed));
-  for (const { name, sql } of objects) {
+  for (const { type, name, sql } of objects) {
+    // SQLite loads an object with a type such as 'TABLE', but VACUUM would drop it.
+    if (!["table", "index", "view", "trigger"].includes(type))
+      throw new Error(`${name} has the unknown type ${type} in sqlite_schema`);
     if (/^balsa_/i.test(name)) {
       throw new Error(
         `${name}: names that begin with balsa_ are reserved. If this is a node's main.db, convert it with balsa export`,
