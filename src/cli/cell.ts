@@ -1,6 +1,11 @@
-/** Formats SQLite values for tables and JSON without losing precision. */
+/**
+ * Formats SQLite values for tables and JSON without losing precision. Integers must have been read
+ * as bigints, because a number is a REAL.
+ */
 
 import type { Value } from "../model/value.ts";
+import { realText } from "../std/real-text.ts";
+import { terminalText } from "../std/terminal-text.ts";
 
 /** Control characters would break the table or the terminal. */
 // biome-ignore lint/suspicious/noControlCharactersInRegex: the pattern is meant to match control characters
@@ -12,9 +17,9 @@ const CONTROL = /[\u0000-\u001f\u007f-\u009f]/g;
  */
 export function cellText(value: Value): string {
   if (value === null) return "NULL";
-  if (typeof value === "string") return value.replaceAll(CONTROL, escapeControl);
+  if (typeof value === "string") return terminalText(value.replaceAll(CONTROL, escapeControl));
   if (typeof value === "object") return `x'${Buffer.from(value).toString("hex")}'`;
-  return String(value);
+  return typeof value === "number" ? realText(value) : `${value}`;
 }
 
 function escapeControl(character: string): string {
@@ -29,10 +34,7 @@ function escapeControl(character: string): string {
  */
 export function jsonText(value: Value): string {
   if (typeof value === "bigint") return value.toString();
-  if (typeof value === "number" && !Number.isFinite(value)) {
-    if (Number.isNaN(value)) return "null";
-    return value > 0 ? "9e999" : "-9e999";
-  }
+  if (typeof value === "number") return Number.isNaN(value) ? "null" : realText(value);
   if (typeof value === "object" && value !== null) {
     return `{"base64":${JSON.stringify(Buffer.from(value).toString("base64"))}}`;
   }

@@ -12,7 +12,7 @@ import { CliError, EXIT, type Output } from "./result.ts";
 export async function confirm(consequence: string, name: string, output: Output): Promise<void> {
   if (process.stdin.isTTY !== true)
     throw new CliError(EXIT.usage, `${consequence}: to confirm, repeat the command with --yes`);
-  output.err(`${consequence}\nType ${name} to confirm: `);
+  output.err([`${consequence}\n`, `Type ${name} to confirm: `]);
   const lines = createInterface({ input: process.stdin, terminal: false });
   const { value } = await lines[Symbol.asyncIterator]().next();
   lines.close();

@@ -6,6 +6,7 @@ import type { Entry } from "../raft/entry.ts";
 import { type ConfigurationChange, decodeChange } from "../raft/membership.ts";
 import { messageOf } from "../std/error-message.ts";
 import { unreachable } from "../std/invariant.ts";
+import type { Lines } from "../std/terminal-text.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
 import { recordReplacer } from "../wire/configuration-codec.ts";
 import type { LoggedStep } from "../wire/generated/messages.ts";
@@ -15,10 +16,10 @@ import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
 import { cellText, jsonText } from "./cell.ts";
 
 /** Formats an entry as text, with a trailing newline. */
-export function entryText(entry: Entry, onUndecodable = (): void => {}): string {
+export function entryText(entry: Entry, onUndecodable = (): void => {}): Lines {
   const head = `${entry.index} term ${entry.term} ${entry.kind}`;
   try {
-    if (entry.kind === "command") return `${head} ${commandText(entry.payload)}`;
+    if (entry.kind === "command") return [`${head} `, commandText(entry.payload)];
     if (entry.kind === "configuration")
       return `${head} ${changeText(knownChange(entry.payload))}\n`;
     return `${head}\n`;
@@ -28,7 +29,7 @@ export function entryText(entry: Entry, onUndecodable = (): void => {}): string 
   }
 }
 
-function commandText(payload: Uint8Array): string {
+function commandText(payload: Uint8Array): Lines {
   const { timeMs, session, sequence, user, writeOptions, action } = decodeCommand(payload);
   const sender = user === ANONYMOUS ? "" : ` user ${user}`;
   const name = writeOptions?.database;
@@ -38,16 +39,16 @@ function commandText(payload: Uint8Array): string {
   switch (action.kind) {
     case "batch": {
       const { statements, script } = decodeBatch(action.batch);
-      return `${time} ${owner}${script ? " script" : ""}\n${statements.map(statementText).join("")}`;
+      return [`${time} ${owner}${script ? " script" : ""}\n`, statements.map(statementText)];
     }
     case "transaction": {
       const what =
         action.procedure === undefined ? "transaction" : `procedure ${cellText(action.procedure)}`;
       const parts = action.parts === undefined ? "" : `, after its ${action.parts} parts`;
-      return `${time} ${owner} ${what}${parts}\n${statementsOf(action.steps).map(statementText).join("")}`;
+      return [`${time} ${owner} ${what}${parts}\n`, statementsOf(action.steps).map(statementText)];
     }
     case "part":
-      return `part of a transaction\n${statementsOf(stepsOfPart(payload)).map(statementText).join("")}`;
+      return ["part of a transaction\n", statementsOf(stepsOfPart(payload)).map(statementText)];
     case "openSession":
       return `${time} opens a session\n`;
     case "resolveTransaction":
@@ -78,10 +79,10 @@ function statementsOf(steps: readonly LoggedStep[]): readonly BoundStatement[] {
   });
 }
 
-function statementText({ sql, args }: BoundStatement): string {
+function statementText({ sql, args }: BoundStatement): Lines {
   const text = sql.trim().replaceAll(/\s*\n\s*/g, " ");
   const shown = cellText(parametersText(args));
-  return `    ${cellText(text)}\n${shown === "" ? "" : `      ${shown}\n`}`;
+  return [`    ${cellText(text)}\n`, shown === "" ? "" : `      ${shown}\n`];
 }
 
 function knownChange(payload: Uint8Array): ConfigurationChange {

@@ -40,8 +40,9 @@ function parseArguments(list: string): unknown[] {
   }
 }
 
-/** Like `JSON.stringify`, but encodes numbers, bigints and buffers as in rows. */
+/** Like `JSON.stringify`, but encodes infinities, bigints and buffers as in rows. */
 function toJson(value: unknown): string {
+  if (Number.isInteger(value)) return JSON.stringify(value);
   if (typeof value === "number" || typeof value === "bigint" || Buffer.isBuffer(value))
     return jsonText(value);
   if (typeof value !== "object" || value === null || value instanceof Date)

@@ -8,6 +8,7 @@ import { bindingFailure, checkBindingVersion } from "../engine/shared/sqlite/nat
 import { isServiceVariable, variableWarnings } from "../model/environment-names.ts";
 import { packageVersion } from "../std/package-files.ts";
 import { hideSecrets } from "../std/secrets.ts";
+import { linesOf, terminalText } from "../std/terminal-text.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { openOutput } from "./output.ts";
 import {
@@ -205,7 +206,7 @@ function newProgram({ out, err }: Streams, isJson: boolean): Command {
       .configureHelp({ subcommandTerm: (command) => command.name() })
       .configureOutput({
         writeOut: out,
-        writeErr: isJson ? () => {} : (text) => err(hideSecrets(text)),
+        writeErr: isJson ? () => {} : (text) => err(terminalText(linesOf(hideSecrets(text)))),
       })
       .showHelpAfterError(
         "Run balsa --help to list the commands, or balsa COMMAND --help for a command's options.",

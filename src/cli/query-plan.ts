@@ -2,6 +2,7 @@
 
 import { tokenize, wordOf } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
+import type { Lines } from "../std/terminal-text.ts";
 import { cellText } from "./cell.ts";
 
 export function isQueryPlan(sql: string): boolean {
@@ -13,14 +14,13 @@ export function isQueryPlan(sql: string): boolean {
 /**
  * Formats a query plan. Each row holds an id, the parent's id, an unused value and the description.
  */
-export function queryPlanText(rows: readonly (readonly Value[])[]): string {
-  const below = (parent: number, indent: string): string => {
+export function queryPlanText(rows: readonly (readonly Value[])[]): Lines {
+  const below = (parent: number, indent: string): Lines => {
     const children = rows.filter((row) => Number(row[1]) === parent && Number(row[0]) > parent);
-    const lines = children.map(([id, , , detail = null], at) => {
+    return children.map(([id, , , detail = null], at) => {
       const [branch, more] = at === children.length - 1 ? ["`--", "   "] : ["|--", "|  "];
-      return `${indent}${branch}${cellText(detail)}\n${below(Number(id), indent + more)}`;
+      return [`${indent}${branch}${cellText(detail)}\n`, below(Number(id), indent + more)];
     });
-    return lines.join("");
   };
-  return rows.length === 0 ? "" : `QUERY PLAN\n${below(0, "")}`;
+  return rows.length === 0 ? "" : ["QUERY PLAN\n", below(0, "")];
 }

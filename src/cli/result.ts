@@ -4,6 +4,7 @@ import type { Command } from "commander";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
+import { joinLines, type Lines } from "../std/terminal-text.ts";
 import type { Color } from "./colors.ts";
 import type { ProgressUpdate } from "./progress-bar.ts";
 
@@ -13,15 +14,18 @@ export interface Streams {
   err(text: string): void;
 }
 
-/** Escapes control characters, because any text may come from a user of the cluster. */
+/**
+ * Escapes control characters and the line breaks inside a string, because any text may come from a
+ * user of the cluster. To print several lines, pass an array.
+ */
 export interface Output {
-  out(text: string): void;
-  err(text: string, color?: Color): void;
+  out(text: Lines): void;
+  err(text: Lines, color?: Color): void;
   /**
    * Prints rows or SQL to standard output. Unlike `out`, it leaves the text unchanged unless that
    * is a terminal.
    */
-  data(text: string, color?: Color): void;
+  data(text: Lines, color?: Color): void;
   /** Prints an error, followed by an optional hint. */
   error(error: unknown, hint?: string): void;
   /**
@@ -51,8 +55,8 @@ export class CliError extends Error {
   override readonly name = "CliError";
   readonly exitCode: ExitCode;
 
-  constructor(exitCode: ExitCode, message: string, cause?: unknown) {
-    super(message, cause === undefined ? {} : { cause });
+  constructor(exitCode: ExitCode, message: Lines, cause?: unknown) {
+    super(joinLines(message), cause === undefined ? {} : { cause });
     this.exitCode = exitCode;
   }
 }
@@ -83,13 +87,17 @@ export function failLocally(error: unknown): never {
   throw new CliError(status, error.message, error);
 }
 
-/** Formats any error for the user. */
+/**
+ * Formats any error for the user. Only a CliError can have several lines, so the result is safe for
+ * `linesOf`.
+ */
 export function errorText(error: unknown): string {
-  if (error instanceof BalsaError || error instanceof SqlError) {
-    const at = error.statementIndex;
-    return hideSecrets(`${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${error.message}`);
-  }
-  return hideSecrets(messageOf(error));
+  const text = hideSecrets(messageOf(error));
+  if (error instanceof CliError) return text;
+  const message = text.replaceAll("\n", "\\n");
+  if (!(error instanceof BalsaError || error instanceof SqlError)) return message;
+  const at = error.statementIndex;
+  return `${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${message}`;
 }
 
 /** Unwraps a CliError to its underlying cause. Other errors are returned unchanged. */

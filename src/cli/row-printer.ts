@@ -3,6 +3,7 @@
 import { createRequire } from "node:module";
 import type * as Csv from "csv-stringify/sync";
 import type { Value } from "../model/value.ts";
+import { type Lines, linesOf } from "../std/terminal-text.ts";
 import { cellText, jsonRow } from "./cell.ts";
 import type { Color } from "./colors.ts";
 import type { Output } from "./result.ts";
@@ -76,12 +77,14 @@ export class RowPrinter {
     this.#output = output;
   }
 
+  /** @param row its integers must be bigints */
   add(columns: readonly string[], row: readonly Value[]): void {
     if (isOf(TABLES, this.#mode)) {
       this.#waiting.push(row.map(cellText));
       if (this.#waiting.length >= MEASURED_ROWS) this.#printTable(TABLES[this.#mode], columns);
       return;
     }
+    this.#warnOfReplacement(row);
     if (this.#mode === "csv") {
       if (this.#isFirst && this.#hasHeaders) this.#csvRows.push([...columns]);
       if (this.#csvRows.push(row.map(plainText)) >= MEASURED_ROWS) this.#printCsv();
@@ -113,9 +116,13 @@ export class RowPrinter {
   #printCsv(): void {
     const csv: typeof Csv = require("csv-stringify/sync");
     const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
-    const text = csv.stringify(rows, { quoted_match: /^$|\r/ });
-    this.#output.data(text);
-    if (this.#hasWarned || !text.includes("\uFFFD")) return;
+    // Quotes show which line breaks belong to a value, and protect U+FEFF at the start of a file.
+    this.#output.data(linesOf(csv.stringify(rows, { quoted_match: /^$|^\uFEFF|\r/ })));
+  }
+
+  #warnOfReplacement(row: readonly Value[]): void {
+    const isSuspect = (value: Value) => typeof value === "string" && value.includes("\uFFFD");
+    if (this.#hasWarned || !row.some(isSuspect)) return;
     this.#hasWarned = true;
     this.#output.err(
       "warning: the result contains U+FFFD, which may have replaced invalid UTF-8: " +
@@ -127,22 +134,22 @@ export class RowPrinter {
     mode: Exclude<Mode, keyof typeof TABLES | "csv">,
     columns: readonly string[],
     row: readonly Value[],
-  ): string {
+  ): Lines {
     switch (mode) {
       case "list":
       case "tabs": {
         const rows = [...(this.#isFirst && this.#hasHeaders ? [columns] : []), row.map(plainText)];
-        return rows.map((fields) => `${fields.join(SEPARATORS[mode])}\n`).join("");
+        return rows.map((fields) => `${fields.join(SEPARATORS[mode])}\n`);
       }
       case "line": {
         const width = Math.max(...columns.map(({ length }) => length));
         const lines = columns.map((column, at) => {
           return `${column.padStart(width)} = ${plainText(row[at] ?? null) ?? ""}\n`;
         });
-        return (this.#isFirst ? "" : "\n") + lines.join("");
+        return [this.#isFirst ? "" : "\n", lines];
       }
       case "json":
-        return (this.#isFirst ? "[" : ",\n") + jsonRow(columns, row);
+        return [this.#isFirst ? "[" : ",\n", jsonRow(columns, row)];
       case "jsonl":
         return `${jsonRow(columns, row)}\n`;
     }
@@ -165,7 +172,7 @@ export class RowPrinter {
         this.#output.data(this.#rule(rules[1]));
       }
     }
-    this.#output.data(this.#waiting.map(line).join(""));
+    this.#output.data(this.#waiting.map(line));
     this.#waiting = [];
   }
 

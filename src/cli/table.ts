@@ -2,6 +2,7 @@
 
 import { createRequire } from "node:module";
 import type stringWidth from "string-width";
+import { cellText } from "./cell.ts";
 
 const require = createRequire(import.meta.url);
 
@@ -14,14 +15,15 @@ export function right(title: string): Column {
 
 const GAP = "  ";
 
-/** Formats the header and rows, one per line, without trailing spaces. */
+/** Formats the header and rows, one per line, with escaped cells and without trailing spaces. */
 export function formatTable(
   columns: readonly Column[],
-  rows: readonly (readonly string[])[],
-): string {
+  unescaped: readonly (readonly string[])[],
+): string[] {
+  const rows = unescaped.map((row) => row.map(cellText));
   const titles = columns.map((column) => (typeof column === "string" ? column : column.right));
   const widths = columnWidths([titles, ...rows], columns.length);
-  return [titles, ...rows].map((cells) => formatLine(columns, widths, cells)).join("");
+  return [titles, ...rows].map((cells) => formatLine(columns, widths, cells));
 }
 
 export function columnWidths(rows: readonly (readonly string[])[], count: number): number[] {

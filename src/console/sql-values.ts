@@ -5,6 +5,7 @@
 
 import { limitExceeded } from "../model/limits.ts";
 import type { Value } from "../model/value.ts";
+import { realText } from "../std/real-text.ts";
 import type { ConsoleValue, SqlResult } from "./protocol.ts";
 
 /** Longer text and blobs are shortened. */
@@ -44,7 +45,7 @@ export class BoundedRows {
 function encodeValue(value: Value, bytesMax: number): ConsoleValue {
   if (value === null) return null;
   if (typeof value === "bigint") return { integer: `${value}` };
-  if (typeof value === "number") return { real: realText(value) };
+  if (typeof value === "number") return { real: realText(value, "Inf") };
   const bytes = Buffer.byteLength(value);
   const truncated = bytes > bytesMax;
   if (typeof value !== "string")
@@ -79,15 +80,8 @@ function quoted(field: string | null): string {
 
 function csvField(value: Value): string | null {
   if (value === null || typeof value === "string") return value;
-  if (typeof value === "number") return realText(value);
+  if (typeof value === "number") return realText(value, "Inf");
   return typeof value === "bigint" ? `${value}` : hexOf(value);
-}
-
-/** Formats a REAL with the shortest digits that identify it, and never like an integer. */
-function realText(value: number): string {
-  if (!Number.isFinite(value)) return value > 0 ? "Inf" : "-Inf";
-  const text = Object.is(value, -0) ? "-0" : `${value}`;
-  return /[.e]/.test(text) ? text : `${text}.0`;
 }
 
 function hexOf(bytes: Uint8Array): string {

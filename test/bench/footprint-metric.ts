@@ -46,7 +46,9 @@ export async function footprint(_: Settings, print: (figure: object) => void): P
   const figures = Object.fromEntries(ROWS.map(([name]) => [name, middle(name)]));
   print({ metric: "footprint", emptyMs: rounded(middle("emptyMs")), ...figures });
   const rows = ROWS.map(([name, title, target]) => [title, `${middle(name)}`, `${target}`]);
-  console.log(formatTable(["three nodes", right(`median of ${RUNS}`), right("target")], rows));
+  console.log(
+    formatTable(["three nodes", right(`median of ${RUNS}`), right("target")], rows).join(""),
+  );
 }
 
 /** Returns the least CPU time that a new process needs to run the module. */

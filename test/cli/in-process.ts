@@ -3,6 +3,8 @@
  * command.ts for those that do.
  */
 
+import { Readable } from "node:stream";
+import { vi } from "vitest";
 import { runProgram } from "../../src/cli/program.ts";
 
 /** Runs a command to completion. */
@@ -13,4 +15,11 @@ export async function balsa(...argv: readonly string[]) {
   };
   const code = await runProgram(argv, { out: collect("out"), err: collect("err") });
   return { code, ...printed };
+}
+
+/** Runs a command with this text as its standard input. */
+export async function balsaWithInput(input: string, ...argv: readonly string[]) {
+  const stream = Object.assign(Readable.from([Buffer.from(input)]), { fd: 0 });
+  const stdin = vi.spyOn(process, "stdin", "get").mockReturnValue(stream as never);
+  return balsa(...argv).finally(() => stdin.mockRestore());
 }

@@ -2,6 +2,7 @@
 
 import { afterEach, expect, test } from "vitest";
 import { openOutput } from "../../src/cli/output.ts";
+import { CliError, EXIT } from "../../src/cli/result.ts";
 import { MODES, RowPrinter } from "../../src/cli/row-printer.ts";
 
 const HOSTILE = "\x1b]52;c;aGk=\x07 \x9b2J \r \b \x7f \u202e";
@@ -28,6 +29,29 @@ test("messages and errors are escaped even in a pipe, except for tabs and line e
   expect(printed).toEqual([`${ESCAPED}\té\r\n`, ESCAPED, `balsa: ${ESCAPED}\n`]);
 });
 
+test("a string is one line, and only an array has several", () => {
+  const { output, printed } = open({});
+  output.out("a\nb\n");
+  output.err(["a\r\nb\n", ["c\u2028\n"]]);
+  output.error(new Error("a\nb\n"), "\nhint");
+  output.error(new CliError(EXIT.failed, ["a\nb\n", "c"]));
+  expect(printed).toEqual([
+    "a\\nb\n",
+    "a\\u000d\\nb\nc\\u2028\n",
+    "balsa: a\\nb\\n\nhint\n",
+    "balsa: a\\nb\nc\n",
+  ]);
+});
+
+test.each(MODES.filter((mode) => mode !== "csv"))(
+  "a value cannot forge a row on a terminal in the mode %s",
+  (mode) => {
+    const { output, printed } = open({ isTerminal: true });
+    new RowPrinter(mode, output, true).all(["a\nb"], [["a\nb"]]);
+    expect(printed.join("")).not.toContain("a\nb");
+  },
+);
+
 test("escaped JSON has the same value", () => {
   const { output, printed } = open({ isJson: true });
   output.out(JSON.stringify({ notice: `\\${HOSTILE}` }));
@@ -44,6 +68,6 @@ test.each(MODES)("values and column names in the mode %s are escaped on a termin
 
 test.each(["csv", "list", "tabs", "line"] as const)("%s output to a pipe is exact", (mode) => {
   const { output, printed } = open({});
-  new RowPrinter(mode, output).all(["a"], [[HOSTILE]]);
-  expect(printed.join("")).toContain(HOSTILE);
+  new RowPrinter(mode, output).all(["a"], [[`${HOSTILE}\na`]]);
+  expect(printed.join("")).toContain(`${HOSTILE}\na`);
 });

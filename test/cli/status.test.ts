@@ -22,7 +22,7 @@ test("balsa status shows the new version even if the leader has not applied the 
     ["new", "old"],
     ["new", "new"],
   ]);
-  expect(engineText(cluster)).toBe(
+  expect(engineText(cluster).join("")).toBe(
     "engine version new\nnode 1 runs old, and cannot become leader\n",
   );
 });
@@ -32,7 +32,7 @@ test("balsa status does not mark an old-version node as unable to lead while it 
     ["old", "new"],
     ["new", "new"],
   ]);
-  expect(engineText(cluster)).toBe("engine version new\nnode 1 runs old\n");
+  expect(engineText(cluster).join("")).toBe("engine version new\nnode 1 runs old\n");
 });
 
 test("balsa status --json prints a null lag for a node that has not caught up since it started", () => {
@@ -40,7 +40,9 @@ test("balsa status --json prints a null lag for a node that has not caught up si
     const status = { id: 1, lagMs, members: [] as const } as unknown as NodeStatus;
     return { endpoint: "", status, error: null };
   });
-  const printed = JSON.parse(formatJson({ leader: null, nodes, problems: [], canLose: 0 }));
+  const printed = JSON.parse(
+    formatJson({ leader: null, nodes, problems: [], canLose: 0 }).join(""),
+  );
   expect(printed.nodes).toMatchObject([{ lagMs: null }, { lagMs: 7 }]);
 });
 

@@ -7,7 +7,7 @@ import { formatLogRecord, parseLogRecord } from "../../src/server/logging/log-li
 
 describe("values", () => {
   test("values are printed as SQL literals, with escaped control characters", () => {
-    const values = [null, 1, 2n ** 63n - 1n, 1.5, "é", "a\nb\u001b[1m", new Uint8Array([0, 255])];
+    const values = [null, 1n, 2n ** 63n - 1n, 1.5, "é", "a\nb\u001b[1m", new Uint8Array([0, 255])];
     expect(values.map(cellText)).toEqual([
       "NULL",
       "1",
@@ -26,8 +26,8 @@ describe("values", () => {
     expect(JSON.parse(jsonText(Number.NEGATIVE_INFINITY))).toBe(Number.NEGATIVE_INFINITY);
     expect(jsonRow(['a"b', "n"], ["x\n", null])).toBe('{"a\\"b":"x\\n","n":null}');
     expect(jsonRow([], [])).toBe("{}");
-    expect(jsonRow(["id", "id", "id"], [1, 2, 3])).toBe('{"id":1,"id:1":2,"id:2":3}');
-    expect(jsonRow(["a", "a", "a:1"], [1, 2, 3])).toBe('{"a":1,"a:2":2,"a:1":3}');
+    expect(jsonRow(["id", "id", "id"], [1n, 2n, 3n])).toBe('{"id":1,"id:1":2,"id:2":3}');
+    expect(jsonRow(["a", "a", "a:1"], [1n, 2n, 3n])).toBe('{"a":1,"a:2":2,"a:1":3}');
   });
 });
 
@@ -38,7 +38,7 @@ describe("tables", () => {
       ["東京", "7", "a"],
       ["Sa\u0303o", "1234", ""],
     ];
-    expect(formatTable(columns, rows).split("\n")).toEqual([
+    expect(formatTable(columns, rows).join("").split("\n")).toEqual([
       "NAME     N  X",
       "東京     7  a",
       "Sa\u0303o   1234",
@@ -56,7 +56,11 @@ describe("tables", () => {
   });
 
   test("a table without rows shows its header", () => {
-    expect(formatTable(["A", "B"], [])).toBe("A  B\n");
+    expect(formatTable(["A", "B"], [])).toEqual(["A  B\n"]);
+  });
+
+  test("a cell cannot forge a row or a column", () => {
+    expect(formatTable(["A"], [["a\nb\tc\u202e\n"]])).toEqual(["A\n", "a\\nb\\tc\\u202e\\n\n"]);
   });
 });
 

@@ -111,14 +111,14 @@ test.each(SITUATIONS)(
     const codes = health.problems.map(({ code }) => code).join(" ");
     const exitCode = healthExitCode(health);
     expect([codes, health.canLose, exitCode]).toEqual(expected);
-    const isReassuring = /can survive|single voter/.test(healthText(health));
+    const isReassuring = /can survive|single voter/.test(healthText(health).join(""));
     expect(isReassuring).toBe(exitCode === 0 || exitCode === 4);
   },
 );
 
 test("the health report for a cluster without a majority suggests balsa recover", () => {
   const nodes = { 1: { role: "candidate", leader: 0 }, 2: DOWN, 3: DOWN } as const;
-  expect(healthText(assess({ nodes }))).toMatch(
+  expect(healthText(assess({ nodes })).join("")).toMatch(
     /1 of 3 voters responded, 2 are needed\n.*balsa recover/,
   );
 });
@@ -128,7 +128,7 @@ test("without a leader, the voters are counted in the newest configuration", () 
   const lost = { role: "candidate", leader: 0 } as const;
   const stale = { ...lost, configurationIndex: 0, members: voters(1, 8, 9) };
   const current = { ...lost, configurationIndex: 7, members: voters(1, 2, 3) };
-  const text = healthText(assess({ nodes: { 1: stale, 2: current, 3: DOWN } }));
+  const text = healthText(assess({ nodes: { 1: stale, 2: current, 3: DOWN } })).join("");
   expect(text).toContain("2 of 3 voters responded");
   expect(text).not.toContain("balsa recover");
 });
@@ -136,13 +136,13 @@ test("without a leader, the voters are counted in the newest configuration", () 
 test("the health report does not blame the network when the nodes of a new cluster reject each other's connections", () => {
   const blank = { role: "blank", leader: 0, clusterId: undefined } as const;
   const text = (third: Partial<NodeStatus>) =>
-    healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } }));
+    healthText(assess({ nodes: { 1: blank, 2: blank, 3: { ...blank, ...third } } })).join("");
   expect(text({})).toContain("once all 3 nodes reach each other");
   expect(text(STOPPED)).toMatch(/cannot form yet.*\n.*fix the other problems first/);
 });
 
 test("the health report warns that writes may fail when all disks are full", () => {
-  expect(healthText(assess({ nodes: FULL }))).toContain("writes may fail: 0 of 3 voters");
+  expect(healthText(assess({ nodes: FULL })).join("")).toContain("writes may fail: 0 of 3 voters");
 });
 
 test("a member does not count as healthy if another node answers at its address", () => {

@@ -2,8 +2,8 @@
 
 import type { Command } from "commander";
 import type { Activity } from "../../client/index.ts";
-import { cellText } from "../cell.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
+import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Finish, type Output } from "../result.ts";
 import { formatTable, right } from "../table.ts";
 
@@ -29,7 +29,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--json", "print a JSON array with one object for each request")
     .action(async (options: ActivityOptions) => {
       const { requests, omitted, missing } = await withAdmin(options, (admin) => admin.activity());
-      if (options.json === true) output.out(`${JSON.stringify(requests, null, 2)}\n`);
+      if (options.json === true) output.out(indentedJson(requests));
       else if (requests.length > 0) output.out(formatTable(COLUMNS, requests.map(rowOf)));
       else if (missing.length === 0) output.err("no statement or transaction is running\n");
       if (omitted > 0) output.err(`${omitted} more requests are not shown\n`);
@@ -49,7 +49,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
 function rowOf(request: Activity): string[] {
   const { id, kind, state, ageMs, blocks, user, client, sql, hidden } = request;
   const blocked = `${blocks} ${kind.startsWith("read") ? "read" : "write"}${blocks === 1 ? "" : "s"}`;
-  const text = (value = "-") => (hidden ? "(hidden)" : cellText(value));
+  const text = (value = "-") => (hidden ? "(hidden)" : value);
   const age = `${(ageMs / 1_000).toFixed(1)} s`;
   return [
     id,
@@ -59,7 +59,7 @@ function rowOf(request: Activity): string[] {
     text(user),
     text(client),
     blocks === 0 ? "-" : blocked,
-    cellText(request.database),
+    request.database,
     text(sql),
   ];
 }

@@ -31,6 +31,7 @@ import {
   URL_TEXT,
 } from "../chosen-archive.ts";
 import { archiveKeyOption, extensionOption } from "../options.ts";
+import { indentedJson } from "../output.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { contextOption } from "../saved-cluster.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
@@ -83,9 +84,9 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
     const coverage = await readCoverage(archive);
     if (hasProblems(coverage)) status = EXIT.failed;
     if (options.json === true) found.push(statusOf(archive, coverage));
-    else output.out(statusText(archive, coverage) + indented(markedLines(coverage)));
+    else output.out([statusText(archive, coverage), indented(markedLines(coverage))]);
   }
-  if (options.json === true) output.out(`${JSON.stringify(found, null, 2)}\n`);
+  if (options.json === true) output.out(indentedJson(found));
   else
     output.out("based on object names and sizes only; balsa archive verify checks the contents\n");
   return status;
@@ -109,7 +110,7 @@ function firstTime({ bases: [first] }: ArchiveCoverage["parts"][number]): string
   return formatTime(first === undefined ? 0 : timeOfCopy(first));
 }
 
-function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
+function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string[] {
   const { parts, gaps, damaged, forks } = coverage;
   const ranges = parts.map((part) => {
     const to = `entry ${part.last} (${formatTime(part.lastTimeMs)})`;
@@ -129,11 +130,11 @@ function statusText({ cluster }: Archive, coverage: ArchiveCoverage): string {
   if (damaged.length > 0 && gaps.length === 0 && parts.length > 0) {
     lines.push("a restore skips damaged objects");
   }
-  return `cluster ${cluster}\n${indented(lines)}`;
+  return [`cluster ${cluster}\n`, ...indented(lines)];
 }
 
-function indented(lines: readonly string[]): string {
-  return lines.map((line) => `  ${line}\n`).join("");
+function indented(lines: readonly string[]): string[] {
+  return lines.map((line) => `  ${line}\n`);
 }
 
 async function list(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
@@ -150,7 +151,7 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
       return { cluster, index, time: formatTime(timeOfCopy(copy)), bytes, engineVersion };
     });
   if (options.json === true) {
-    output.out(`${JSON.stringify(found, null, 2)}\n`);
+    output.out(indentedJson(found));
     return EXIT.ok;
   }
   const columns = ["CLUSTER", right("ENTRY"), "TIME", right("BYTES")];
@@ -185,7 +186,7 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
         const found = await withFileWorker({ dir, extensions, signal }, (worker) =>
           verifyArchive(archive, { path, extensions, worker, progress }),
         );
-        output.out(statusText(archive, found) + indented(checkedLines(found, extensions)));
+        output.out([statusText(archive, found), indented(checkedLines(found, extensions))]);
         if (hasProblems(found)) status = EXIT.failed;
       }
     });

@@ -8,6 +8,7 @@ import { pipeline } from "node:stream/promises";
 import type { Command } from "commander";
 import type { BlobInfo } from "../../client/index.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { checkTarget } from "../files.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -75,7 +76,7 @@ async function getBlob(
         const bytes = db.blob.createReadStream(name);
         if (path === null && process.stdout.isTTY) {
           for await (const text of addAbortSignal(signal, bytes).setEncoding("utf8"))
-            output.data(text);
+            output.data(linesOf(text));
           return;
         }
         if (path === null) {

@@ -1,7 +1,6 @@
 /** `balsa cancel`: cancels a statement or transaction listed by `balsa activity`. */
 
 import type { Command } from "commander";
-import { cellText } from "../cell.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import type { Output } from "../result.ts";
 
@@ -11,6 +10,6 @@ export function define(command: Command, output: Output): void {
     .argument("<id>", "id shown by balsa activity")
     .action(async (id: string, options: ConnectionOptions) => {
       const { kind, client } = await withAdmin(options, (admin) => admin.cancel(id));
-      output.out(`cancelled ${kind} ${id} of ${cellText(client)}\n`);
+      output.out(`cancelled ${kind} ${id} of ${client}\n`);
     });
 }

@@ -350,7 +350,7 @@ class Cluster {
     this.#output.out(`-- ${text}\n`);
   }
 
-  #introduction(): string {
+  #introduction(): string[] {
     const columns = ["NODE", "ADDRESS", "PID", "DATA"];
     const rows = this.#nodes.map(({ id, endpoint, pid, dir }) => {
       return [`${id}`, endpoint, `${pid}`, relative(".", dir) || "."];
@@ -362,17 +362,15 @@ class Cluster {
     if (this.#console !== null && dir !== null) {
       page.push(`sign in   ${commandLine(["user", "token", FIRST_ADMIN, "--url", url])}`);
     }
-    return [
-      "",
-      formatTable(columns, rows),
+    const advice = [
       ...page,
       `url       ${url}`,
       `connect   connect("${url}")`,
       `query     ${commandLine(["sql", "SELECT sqlite_version()", "--url", url])}`,
       `status    ${commandLine(["status", "--url", url])}`,
       "stop      Ctrl-C",
-      "\n",
-    ].join("\n");
+    ];
+    return ["\n", ...formatTable(columns, rows), "\n", ...advice.map((line) => `${line}\n`), "\n"];
   }
 }
 

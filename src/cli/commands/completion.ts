@@ -4,6 +4,7 @@
  */
 
 import { Argument, type Command } from "commander";
+import { linesOf } from "../../std/terminal-text.ts";
 import type { Output } from "../result.ts";
 
 /**
@@ -46,7 +47,7 @@ export function define(command: Command, output: Output): void {
   command
     .addArgument(new Argument("<shell>", "your shell").choices(Object.keys(SCRIPTS)))
     .addHelpText("after", HELP_END)
-    .action((shell: keyof typeof SCRIPTS) => output.out(SCRIPTS[shell]));
+    .action((shell: keyof typeof SCRIPTS) => output.out(linesOf(SCRIPTS[shell])));
 }
 
 type Candidate = readonly [word: string, description?: string];
@@ -56,7 +57,7 @@ type Candidate = readonly [word: string, description?: string];
  *
  * @param words the words after `balsa`, the last of which is being typed
  */
-export function completions(program: Command, words: readonly string[]): string {
+export function completions(program: Command, words: readonly string[]): string[] {
   // bash splits --name=value into three words.
   const typed = words.at(-1) === "=" ? "" : (words.at(-1) ?? "");
   const before = words.slice(0, -1).filter((word) => word !== "=");
@@ -64,8 +65,7 @@ export function completions(program: Command, words: readonly string[]): string 
   const prefix = flag === undefined ? "" : `${flag}=`;
   return candidates(program, flag === undefined ? before : [...before, flag], value)
     .filter(([word]) => word.startsWith(value))
-    .map(([word, description]) => `${prefix}${word}${description ? `\t${description}` : ""}\n`)
-    .join("");
+    .map(([word, description]) => `${prefix}${word}${description ? `\t${description}` : ""}\n`);
 }
 
 function candidates(program: Command, before: readonly string[], typed: string): Candidate[] {

@@ -102,12 +102,12 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
   reportRestore(`${to}: the database ${name}`, restored, {}, output);
   if (!replace) {
     const flags = connectionFlags(command, CONNECTION_FLAGS);
-    return output.out(
-      `${name} is unchanged. The copy is read-only, so its jobs and schedules do not run.\n` +
-        `To query it: ${PROGRAM} shell --database ${to}${flags}\n` +
-        `To enable it: ${PROGRAM} database limit ${to} --read-only off${flags}\n` +
-        `To delete it: ${PROGRAM} database drop ${to}${flags}\n`,
-    );
+    return output.out([
+      `${name} is unchanged. The copy is read-only, so its jobs and schedules do not run.\n`,
+      `To query it: ${PROGRAM} shell --database ${to}${flags}\n`,
+      `To enable it: ${PROGRAM} database limit ${to} --read-only off${flags}\n`,
+      `To delete it: ${PROGRAM} database drop ${to}${flags}\n`,
+    ]);
   }
   output.out(`${name} was replaced\n`);
   if (flushed === null || (await flush(name, options, output)) === null) return;

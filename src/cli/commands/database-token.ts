@@ -7,6 +7,7 @@ import type { ClusterAdmin } from "../../client/index.ts";
 import { DATABASE_ROLES, type DatabaseRole } from "../../model/database-tokens.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { parseInteger } from "../options.ts";
+import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 import { expiryAfter, expiryText, printToken, tokenIdOf } from "./user.ts";
@@ -61,7 +62,7 @@ async function run(
     throw new CliError(EXIT.usage, "specify --role read, --role write, --list or --remove ID");
   const tokens = await admin.databaseTokens(name);
   if (remove === undefined) {
-    if (json === true) return output.out(`${JSON.stringify(tokens, null, 2)}\n`);
+    if (json === true) return output.out(indentedJson(tokens));
     const rows = tokens.map((one) => [tokenIdOf(one), one.role, expiryText(one.expiresMs)]);
     return output.out(formatTable(["TOKEN", "ROLE", "EXPIRES"], rows));
   }

@@ -82,11 +82,11 @@ async function list(options: ListOptions, output: Output): Promise<void> {
   const { prefix, json = false, long = process.stdout.isTTY } = options;
   if (!json && !long) {
     const names = await withDatabases(options, (db) => db.databases.list({ prefix }));
-    return output.out(names.map((name) => `${name}\n`).join(""));
+    return output.out(names.map((name) => `${name}\n`));
   }
   const all = await withDatabases(options, (db) => db.databases.status({ prefix }));
   const named = all.filter(({ name }) => name !== MAIN);
-  if (json) return output.out(named.map((one) => `${JSON.stringify(one)}\n`).join(""));
+  if (json) return output.out(named.map((one) => `${JSON.stringify(one)}\n`));
   const rows = named.map(({ name, state, bytes, limits, readsPerSecond, writesPerSecond }) => [
     name,
     [state, ...(["protected", "untrusted"] as const).filter((flag) => limits[flag])].join(", "),

@@ -93,13 +93,14 @@ async function init(addresses: string[], options: InitOptions, output: Output): 
     rmSync(part, { recursive: true, force: true }),
   );
   const folder = shellWord(relative(".", dir));
-  output.out(
-    `Keep a copy of ${folder} away from the machines and the archive, for example in a password manager.\n` +
-      `Without its ${SAVED_FILES.archiveKey} no backup can be read, ` +
-      `and without ${SAVED_FILES.certificates}/ca.key no machine can be added.\n` +
-      "Anyone who has the folder, or a machine's file, can read and change all data.\n\n" +
-      installText(dir, machines),
-  );
+  output.out([
+    `Keep a copy of ${folder} away from the machines and the archive, for example in a password manager.\n`,
+    `Without its ${SAVED_FILES.archiveKey} no backup can be read, ` +
+      `and without ${SAVED_FILES.certificates}/ca.key no machine can be added.\n`,
+    "Anyone who has the folder, or a machine's file, can read and change all data.\n",
+    "\n",
+    installText(dir, machines),
+  ]);
 }
 
 function requireNew(dir: string): void {

@@ -12,6 +12,7 @@ import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { sleep } from "../../std/timers.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import {
@@ -150,7 +151,7 @@ class Installer {
   async #step(text: string, change: () => unknown, details = ""): Promise<void> {
     const { dryRun = false } = this.#options;
     this.#output.out(
-      dryRun ? `would ${text}\n${details.replace(/^(?=.)/gm, "    ")}` : `${text}\n`,
+      dryRun ? [`would ${text}\n`, linesOf(details.replace(/^(?=.)/gm, "    "))] : `${text}\n`,
     );
     if (!dryRun) await change();
   }
@@ -354,7 +355,7 @@ class Installer {
     const copying = status.nodes.find((node) => node.status?.id === file.machine.id)?.status
       ?.copying;
     if (copying === undefined || status.problems.length === 0)
-      return output.out(`the node is running\n${healthText(status)}`);
+      return output.out(["the node is running\n", healthText(status)]);
     output.out(`the node is running, and is ${copying}; balsa status shows its progress\n`);
   }
 }

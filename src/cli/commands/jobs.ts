@@ -3,7 +3,6 @@
 import { type Command, Option } from "commander";
 import { type JobInfo, type JobListOptions, Jobs } from "../../toolkit/jobs/index.ts";
 import { JOB_STATES } from "../../toolkit/jobs/job.ts";
-import { cellText } from "../cell.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -51,8 +50,7 @@ const COLUMNS = [right("id"), "name", "state", right("failures"), "key", "error"
 function cellsOf({ id, name, state, progress, failures, key, error }: JobInfo): string[] {
   const percent = state === "running" && progress !== null ? ` ${Math.floor(progress * 100)}%` : "";
   const [summary = ""] = (error ?? "").split("\n");
-  const cells = [`${id}`, name, state + percent, `${failures}`, key ?? "", summary];
-  return cells.map((cell) => cellText(cell));
+  return [`${id}`, name, state + percent, `${failures}`, key ?? "", summary];
 }
 
 /** Changes every job that it can, and fails at the end if any were left unchanged. */

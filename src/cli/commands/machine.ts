@@ -82,10 +82,11 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
       output.out(`Removed node ${removed.id} on ${machinesText([removed])}. ${stop}\n`);
     }
     const hosts = record.machines.map(({ address }) => address).join(",");
-    output.out(
-      `Running apps follow the change. Update the hosts in their URL to ${hosts}\n${UPDATE_COPY}`,
-    );
-    if (toInstall.length > 0) output.out(`\n${installText(saved.dir, toInstall)}`);
+    output.out([
+      `Running apps follow the change. Update the hosts in their URL to ${hosts}\n`,
+      UPDATE_COPY,
+    ]);
+    if (toInstall.length > 0) output.out(["\n", installText(saved.dir, toInstall)]);
   });
 }
 

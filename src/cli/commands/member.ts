@@ -15,6 +15,7 @@ import {
 } from "../connection-options.ts";
 import { healthText, problemText } from "../health-text.ts";
 import { parseHostPort, parseId } from "../options.ts";
+import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable, right } from "../table.ts";
 
@@ -83,7 +84,7 @@ async function listMembers(
     const { problems, canLose } = await admin.status();
     if (options.json === true) {
       const facts = { configurationIndex, leader: leader.id, canLose, problems, members };
-      output.out(`${JSON.stringify(facts, null, 2)}\n`);
+      output.out(indentedJson(facts));
     } else {
       output.out(
         formatTable(
@@ -195,7 +196,7 @@ async function removeMember(options: MemberOptions, output: Output): Promise<voi
     output.out(removalText(id, others));
     // If the leader was removed, a new one has not been elected yet.
     const left = healthOf(others, []).problems.filter(({ code }) => MEMBER_PROBLEMS.includes(code));
-    output.err(left.map(problemText).join(""));
+    output.err(left.map(problemText));
     await updateDirectory(members, options, output);
   });
 }

@@ -21,6 +21,7 @@ import {
   withDatabases,
 } from "../connection-options.ts";
 import { DAY_MS } from "../options.ts";
+import { indentedJson } from "../output.ts";
 import type { ProgressUpdate } from "../progress-bar.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
@@ -120,7 +121,7 @@ export function define(migrations: Command, output: Output): void {
     .option("--json", "print the result as JSON")
     .action(async (options: MigrateOptions & { readonly json?: boolean }) => {
       const found = await withDatabase(options, (db) => migrationStatus(db, folderOf(options)));
-      output.out(options.json === true ? `${JSON.stringify(found, null, 2)}\n` : format(found));
+      output.out(options.json === true ? indentedJson(found) : format(found));
     });
 }
 
@@ -233,7 +234,7 @@ function createMigration(dir: string, name: string): string {
   return path;
 }
 
-function format(migrations: readonly MigrationStatus[]): string {
+function format(migrations: readonly MigrationStatus[]): string[] {
   const rows = migrations.map(({ name, appliedAt, file }) => {
     return [name, appliedAt ?? "pending", file === "present" ? "" : file];
   });

@@ -72,5 +72,5 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
   const machines = addresses.map((address, at) => ({ id: firstId + at, address }));
   const nextId = firstId + machines.length;
   await saveCluster(dir, before, { ...before, machines, nextId, founding }, machines);
-  output.out(`${installText(dir, machines)}Then restart your apps. ${UPDATE_COPY}`);
+  output.out([installText(dir, machines), `Then restart your apps. ${UPDATE_COPY}`]);
 }

@@ -46,5 +46,5 @@ async function renew(options: RenewOptions, output: Output): Promise<void> {
     output.err("warning: the cluster does not respond, so the folder's list of machines is used\n");
   const current = members === undefined ? before : withMembers(before, members);
   await saveCluster(dir, before, { ...current, archive: options.archive }, current.machines);
-  output.out(installText(dir, current.machines) + UPDATE_COPY);
+  output.out([installText(dir, current.machines), UPDATE_COPY]);
 }

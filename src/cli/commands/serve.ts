@@ -20,6 +20,7 @@ import {
   openLogger,
 } from "../../server/logging/logger.ts";
 import { checkNetwork, serveNode } from "../../server/serve-node.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import {
   acceptOption,
@@ -245,10 +246,10 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
   if (isEnvTrue("BALSA_INSECURE")) given.push("BALSA_INSECURE");
   if (given.length === 0) {
     const { id, dir, listen } = DEVELOPMENT;
-    output.err(
-      `starting a single development node, without replication or TLS; its data is in ${resolve(dir)}\n` +
-        `connect to balsa://${listen}, or run: ${PROGRAM} shell\n`,
-    );
+    output.err([
+      `starting a single development node, without replication or TLS; its data is in ${resolve(dir)}\n`,
+      `connect to balsa://${listen}, or run: ${PROGRAM} shell\n`,
+    ]);
     return { ...options, ...DEVELOPMENT, peers: new Map([[id, listen]]) };
   }
   const { id, dir, listen, peers } = options;
@@ -260,7 +261,7 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
     "a node needs --id, --dir, --listen, and either --peers with the initial members of a new cluster " +
     "(such as 1=127.0.0.1:4001), or --join to be added to a running cluster.\n" +
     `For a development node with a different port or directory, run: ${PROGRAM} cluster --nodes 1 --port PORT --dir DIR`;
-  throw new CliError(EXIT.usage, message);
+  throw new CliError(EXIT.usage, linesOf(message));
 }
 
 /** Returns the option name for a limit: `requestBytes` becomes `maxRequestBytes`. */

@@ -1,6 +1,7 @@
 /** `balsa shards`: spreads named databases over several clusters. */
 
 import { type Command, Option } from "commander";
+import { joinLines, linesOf } from "../../std/terminal-text.ts";
 import { type MoveOptions, ShardAdmin } from "../../toolkit/shards/index.ts";
 import { type ConnectionOptions, clientOptions, connectionOptions } from "../connection-options.ts";
 import { parseInteger } from "../options.ts";
@@ -133,7 +134,8 @@ async function status({ admin, options, output }: Context): Promise<void> {
         `${database} is moving from ${from} to ${to}; if that was interrupted, run balsa shards move ${database} --abort\n`,
       );
   }
-  if (found.problems.length > 0) throw new CliError(EXIT.failed, found.problems.join("\n"));
+  if (found.problems.length > 0)
+    throw new CliError(EXIT.failed, linesOf(found.problems.join("\n")));
 }
 
 async function move(context: Context, database: string): Promise<void> {
@@ -161,9 +163,11 @@ async function rebalance(context: Context, drained?: string): Promise<void> {
   if (skipped.length > 0)
     throw new CliError(
       EXIT.failed,
-      skipped
-        .map(({ database, error }) => `${database} was not moved: ${error.message}`)
-        .join("\n"),
+      linesOf(
+        skipped
+          .map(({ database, error }) => `${database} was not moved: ${joinLines(error.message)}`)
+          .join("\n"),
+      ),
     );
 }
 

@@ -8,7 +8,8 @@ import type { Command } from "commander";
 import { BalsaError, type ClusterStatus, type Database } from "../../client/index.ts";
 import { isMain } from "../../model/databases.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
-import { terminalText } from "../../std/terminal-text.ts";
+import { linesOf } from "../../std/terminal-text.ts";
+import { cellText } from "../cell.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import {
   CliError,
@@ -59,7 +60,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
       const isInteractive = process.stdin.isTTY === true;
       const shell = new Shell(db, output, isInteractive);
       if (isInteractive)
-        output.err(greeting(await db.status(), db.databaseName, command) + HELP_HINT);
+        output.err(linesOf(greeting(await db.status(), db.databaseName, command) + HELP_HINT));
       finish(isInteractive ? await runInteractive(shell, db) : await runInput(shell));
     });
   });
@@ -135,7 +136,7 @@ async function runInteractive(shell: Shell, db: Database): Promise<ExitCode> {
     if (shell.cancel()) return;
     const hasText = input.line !== "";
     shell.output.err(
-      shell.discard() || hasText ? "\n" : "\nuse .quit or Ctrl-D to exit the shell\n",
+      shell.discard() || hasText ? "\n" : ["\n", "use .quit or Ctrl-D to exit the shell\n"],
     );
     input.write(null, { ctrl: true, name: "u" });
     input.setPrompt(shell.prompt);
@@ -184,7 +185,7 @@ function showError(shell: Shell, thrown: unknown): void {
   const text = isInterruption(thrown)
     ? "interrupted"
     : errorText(thrown) + (deadlineHint(thrown) ?? "");
-  shell.output.err(`${shell.signal.aborted ? "\n" : ""}${text}\n`, "red");
+  shell.output.err(linesOf(`${shell.signal.aborted ? "\n" : ""}${text}\n`), "red");
   const error = causeOf(thrown);
   const isAborted =
     error instanceof BalsaError &&
@@ -217,7 +218,7 @@ async function completionsOf(db: Database, line: string): Promise<[string[], str
     UNION SELECT c.name FROM sqlite_schema AS t, pragma_table_info(t.name) AS c WHERE t.type IN ('table', 'view')`;
   const rows = await db.with({ consistency: "stale" }).prepare<{ name: string }>(text).all();
   // Readline prints the names itself.
-  const printable = rows.map(({ name }) => name).filter((name) => terminalText(name) === name);
-  const names = [...printable.filter((name) => !name.includes("\n")), ...KEYWORDS];
+  const printable = rows.map(({ name }) => name).filter((name) => cellText(name) === name);
+  const names = [...printable, ...KEYWORDS];
   return [names.filter((name) => name.toLowerCase().startsWith(word.toLowerCase())), word];
 }

@@ -11,8 +11,8 @@ import type { RunResult } from "../../model/result.ts";
 import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
+import { exactText, type Lines, linesOf } from "../../std/terminal-text.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
-import { jsonText } from "../cell.ts";
 import { type ConnectionOptions, databaseOptions, withDatabase } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { callProcedure, isProcedureCall } from "../procedure-call.ts";
@@ -70,9 +70,10 @@ async function runSql(argument: string, options: SqlOptions, output: Output): Pr
   }
   const { consistency, maxStalenessMs } = options;
   await withDatabase(options, async (connected) => {
-    const db = connected.with({ consistency, maxStalenessMs, raw: true });
+    const db = connected.with({ consistency, maxStalenessMs, raw: true, integers: "bigint" });
     if (options.watch === true) await showChanges(db, sql, options, output);
-    else if (isProcedureCall(sql)) output.data(`${await callProcedure(db, sql)}\n`);
+    else if (isProcedureCall(sql))
+      output.data(`${await callProcedure(db.with({ integers: "auto" }), sql)}\n`);
     else if (kind === "script" || kind === "nothing") {
       // A dump that turns foreign keys off may contain orphaned rows.
       const first = controlOf(splitStatements(sql)[0]?.text ?? "");
@@ -114,8 +115,7 @@ function printerOf({ json }: SqlOptions, output: Output): RowPrinter {
 function showResult(result: RunResult, options: SqlOptions, output: Output): void {
   const { changes, lastInsertRowid, index } = result;
   if (options.json === true) {
-    const rowid = jsonText(lastInsertRowid);
-    output.out(`{"changes":${changes},"lastInsertRowid":${rowid},"index":${index}}\n`);
+    output.out(`{"changes":${changes},"lastInsertRowid":${lastInsertRowid},"index":${index}}\n`);
   } else {
     output.out(`ok: ${changes} ${changes === 1 ? "row" : "rows"} changed\n`);
   }
@@ -132,12 +132,12 @@ async function showChanges(
   try {
     for await (const { columns, rows, index } of db.prepare(sql).with({ signal }).raw().watch()) {
       let text = "";
-      const data = (part: string): void => {
-        text += part;
+      const data = (part: Lines): void => {
+        text += exactText(part);
       };
       printerOf(options, { ...output, data }).all(columns, rows);
       const count = `${rows.length} ${rows.length === 1 ? "row" : "rows"}`;
-      if (options.json !== true) output.data(`-- ${count} at index ${index}\n${text}\n`);
+      if (options.json !== true) output.data(linesOf(`-- ${count} at index ${index}\n${text}\n`));
       else output.data(`{"index":${index},"rows":[${text.trimEnd().replaceAll("\n", ",")}]}\n`);
     }
   } catch (error) {

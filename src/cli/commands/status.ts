@@ -8,7 +8,6 @@ import { type ClusterStatement, slowestStatements } from "../../client/admin/slo
 import { summarize } from "../../client/admin/status.ts";
 import type { ClusterStatus, EndpointStatus, NodeStatus } from "../../client/index.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
-import { cellText } from "../cell.ts";
 import {
   type ConnectionOptions,
   connectionOptions,
@@ -16,6 +15,7 @@ import {
   withDatabase,
 } from "../connection-options.ts";
 import { healthExitCode, healthText } from "../health-text.ts";
+import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 
@@ -46,10 +46,16 @@ async function showStatus(options: StatusOptions, output: Output, command: Comma
   const isAnswered = status.nodes.some((node) => node.status !== null);
   output.out(options.json === true ? formatJson(status) : formatNodes(status.nodes));
   if (isAnswered && options.json !== true) {
-    output.out(
-      engineText(status) + proceduresText(status) + settingsText(status) + backupText(status),
-    );
-    output.out(longWritesText(status) + copyingText(status) + healthText(status));
+    const parts = [
+      engineText,
+      proceduresText,
+      settingsText,
+      backupText,
+      longWritesText,
+      copyingText,
+      healthText,
+    ];
+    output.out(parts.map((part) => part(status)));
   }
   if (!isAnswered) reportNoAnswer(status, options, output, command);
   return healthExitCode(status);
@@ -107,23 +113,22 @@ export function backupText({ nodes }: ClusterStatus): string {
 /**
  * Describes the cluster's engine version, and lists any nodes that are running a different version.
  */
-export function engineText(cluster: ClusterStatus): string {
+export function engineText(cluster: ClusterStatus): string[] {
   const engineVersion = newestOf(cluster)?.engineVersion;
-  if (engineVersion === undefined) return "";
+  if (engineVersion === undefined) return [];
   const lines = cluster.nodes.map(({ status }) => {
     if (status === null || status.ownEngineVersion === engineVersion) return "";
     const { id, ownEngineVersion: own } = status;
     // During an upgrade, the old leader remains leader until another node takes over.
     return `node ${id} runs ${own}${id === cluster.leader?.id ? "" : ", and cannot become leader"}\n`;
   });
-  return `engine version ${engineVersion}\n${lines.join("")}`;
+  return [`engine version ${engineVersion}\n`, ...lines];
 }
 
-function copyingText({ nodes }: ClusterStatus): string {
-  const lines = nodes.map(({ status }) =>
+function copyingText({ nodes }: ClusterStatus): string[] {
+  return nodes.map(({ status }) =>
     status?.copying === undefined ? "" : `node ${status.id} is ${status.copying}\n`,
   );
-  return lines.join("");
 }
 
 /**
@@ -136,9 +141,9 @@ function proceduresText({ nodes }: ClusterStatus): string {
 }
 
 /** Explains the lag of the followers that are applying a long write, such as a migration. */
-function longWritesText({ nodes }: ClusterStatus): string {
+function longWritesText({ nodes }: ClusterStatus): string[] {
   const seconds = (ms: number) => `${Math.ceil(ms / 1_000)} s`;
-  const lines = nodes.map(({ status }) => {
+  return nodes.map(({ status }) => {
     if (status?.longWrite === undefined) return "";
     const { index, leaderMs, elapsedMs } = status.longWrite;
     const what =
@@ -147,12 +152,11 @@ function longWritesText({ nodes }: ClusterStatus): string {
         : "is catching up after a long write";
     return `node ${status.id} ${what} (log entry ${index}, ${seconds(leaderMs)} on the leader)\n`;
   });
-  return lines.join("");
 }
 
 /** Lists the settings that differ from their defaults. */
-function settingsText(cluster: ClusterStatus): string {
-  return (newestOf(cluster)?.settings ?? []).map((setting) => `setting ${setting}\n`).join("");
+function settingsText(cluster: ClusterStatus): string[] {
+  return (newestOf(cluster)?.settings ?? []).map((setting) => `setting ${setting}\n`);
 }
 
 /**
@@ -177,7 +181,7 @@ const COLUMNS = [
   right("LEADER"),
 ];
 
-export function formatNodes(nodes: readonly EndpointStatus[]): string {
+export function formatNodes(nodes: readonly EndpointStatus[]): string[] {
   return formatTable(COLUMNS, nodes.map(rowOf));
 }
 
@@ -204,7 +208,7 @@ function rowOf({ endpoint, status, error }: EndpointStatus): string[] {
 const WITHOUT_MEMBERS = { members: undefined, configurationIndex: undefined };
 
 /** Formats the status as JSON. Unreachable nodes have only `endpoint` and `error`. */
-export function formatJson(cluster: ClusterStatus): string {
+export function formatJson(cluster: ClusterStatus): string[] {
   const nodes = cluster.nodes.map(({ endpoint, status, error }) => {
     if (status !== null) {
       const lagMs = status.lagMs === LAG_NEVER ? null : status.lagMs;
@@ -214,7 +218,7 @@ export function formatJson(cluster: ClusterStatus): string {
   });
   const { problems, canLose, leader } = cluster;
   const healthy = problems.length === 0;
-  return `${JSON.stringify({ healthy, problems, canLose, leader, nodes }, null, 2)}\n`;
+  return indentedJson({ healthy, problems, canLose, leader, nodes });
 }
 
 const SLOW_COLUMNS = [
@@ -233,7 +237,7 @@ async function showSlowStatements(options: StatusOptions, output: Output): Promi
       const message = `no slow statements from ${endpoint}: ${error.message}`;
       output.error(new CliError(EXIT.failed, message, error));
     }
-    if (options.json === true) output.out(`${JSON.stringify(shown, null, 2)}\n`);
+    if (options.json === true) output.out(indentedJson(shown));
     else if (shown.length > 0) output.out(formatTable(SLOW_COLUMNS, shown.map(slowRowOf)));
     else if (answers > 0) output.err("no statement has taken 10 ms or more\n");
     return answers > 0 ? EXIT.ok : EXIT.noCluster;
@@ -249,12 +253,5 @@ function slowRowOf({
   database,
 }: ClusterStatement): string[] {
   const mean = Math.round(totalMs / count);
-  return [
-    `${slowestMs} ms`,
-    `${mean} ms`,
-    `${count}`,
-    nodes.join(","),
-    cellText(database),
-    cellText(text),
-  ];
+  return [`${slowestMs} ms`, `${mean} ms`, `${count}`, nodes.join(","), database, text];
 }

@@ -7,6 +7,7 @@ import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
+import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
@@ -54,7 +55,7 @@ export function define(user: Command, output: Output): void {
     .option("--json", "print the result as JSON")
     .action(async (options: ConnectionOptions & { readonly json?: boolean }) => {
       const users = await withAdmin(options, (admin) => admin.users());
-      output.out(options.json === true ? `${JSON.stringify(users, null, 2)}\n` : format(users));
+      output.out(options.json === true ? indentedJson(users) : format(users));
     });
 }
 
@@ -140,7 +141,7 @@ function findUser(users: readonly UserStatus[], name: string): UserStatus {
 const ID_DIGITS = 12;
 const COLUMNS = ["USER", "ROLE", "TOKEN", "EXPIRES"];
 
-function format(users: readonly UserStatus[]): string {
+function format(users: readonly UserStatus[]): string[] {
   const rows = users.flatMap(({ name, role, tokens }) => {
     if (tokens.length === 0) return [[name, role, "-", ""]];
     return tokens.map((token) => [name, role, tokenIdOf(token), expiryText(token.expiresMs)]);

@@ -12,6 +12,7 @@ import {
 import { CATALOG_NAME, SCHEMA_NAME } from "../../engine/shared/content/round-file.ts";
 import type { CheckResultResponse } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, securityOf } from "../connection-options.ts";
+import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { untilInterrupt, withInterrupt } from "../shutdown.ts";
 
@@ -76,7 +77,7 @@ function report(
       unchecked,
     }));
     const result = { same: isSame, index, tables, damage };
-    output.out(`${JSON.stringify(result, null, 2)}\n`);
+    output.out(indentedJson(result));
   } else {
     for (const table of differing) output.out(`${differenceText(table)}\n`);
     for (const { name, nodes } of unreadable)

@@ -9,6 +9,7 @@ import type { ClusterAdmin, MemberStatus } from "../../client/index.ts";
 import { toAddress } from "../../client/options.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_FILE, syncPath } from "../../std/files.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
 import { hostsOf } from "../../tls/identity.ts";
 import { withAdmin } from "../connection-options.ts";
@@ -114,7 +115,7 @@ export async function saveCredentials(dir: string, path: string): Promise<void> 
     const message =
       "--archive-credentials needs a file with these lines, and no other profile:\n" +
       "[default]\naws_access_key_id = …\naws_secret_access_key = …";
-    throw new CliError(EXIT.usage, message);
+    throw new CliError(EXIT.usage, linesOf(message));
   }
   await writePrivateFile(join(dir, SAVED_FILES.archiveCredentials), text);
 }
@@ -211,11 +212,11 @@ function fileNameOf({ address }: Machine): string {
 export const UPDATE_COPY = "Update your safe copy of the folder.\n";
 
 /** Tells the user what to do with the machines' files. */
-export function installText(dir: string, machines: readonly Machine[]): string {
+export function installText(dir: string, machines: readonly Machine[]): string[] {
   const lines = machines.map((machine) => {
     const name = fileNameOf(machine);
     const path = shellWord(relative(".", join(dir, name)));
     return `  copy ${path} to ${parseAddress(machine.address).host}, and run there: sudo balsa install ${name}\n`;
   });
-  return `Next:\n${lines.join("")}`;
+  return ["Next:\n", ...lines];
 }

@@ -12,6 +12,7 @@ import { ObjectMissing } from "../../archive/store.ts";
 import type { ClusterStatus } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { fileSeed } from "../commands/import.ts";
 import { reportLost, reportRestore, restoreCluster } from "../commands/restore.ts";
 import { withAdmin } from "../connection-options.ts";
@@ -217,6 +218,6 @@ function choosePeriod(
   const what = found.length === 0 ? "no backup; is it mounted?" : `only:${found.join("")}`;
   throw new CliError(
     EXIT.failed,
-    `the cluster cannot be rebuilt as requested: ${location} has ${what}`,
+    linesOf(`the cluster cannot be rebuilt as requested: ${location} has ${what}`),
   );
 }

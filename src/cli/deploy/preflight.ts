@@ -11,6 +11,7 @@ import { isAddress } from "../../client/options.ts";
 import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
 import { demandLocalDisk } from "../../server/local-disk.ts";
 import { messageOf } from "../../std/error-message.ts";
+import type { Lines } from "../../std/terminal-text.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { type ClusterRecord, type Machine, machinesText, SAVED_FILES } from "../saved-cluster.ts";
 import { namesIn } from "../seed-directories.ts";
@@ -25,7 +26,7 @@ const TMPFS = 0x0102_1994;
 /** The directories that the unit hides from the node. */
 const HIDDEN = /^\/(home|root|run\/user|tmp|var\/tmp)(\/|$)/;
 
-function refuse(message: string): never {
+function refuse(message: Lines): never {
   throw new CliError(EXIT.failed, message);
 }
 
@@ -237,6 +238,6 @@ export async function checkArchive(
       archiveDirectory(record.archive) === null
         ? "To give the machines credentials or another location, use balsa renew --archive-credentials FILE or --archive URL"
         : `All machines must share that directory, and its owner must be the user ${USER}, with one uid everywhere`;
-    refuse(`this machine cannot use the archive ${store.name}: ${messageOf(error)}\n${advice}`);
+    refuse([`this machine cannot use the archive ${store.name}: ${messageOf(error)}\n`, advice]);
   }
 }

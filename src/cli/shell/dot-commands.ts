@@ -3,9 +3,11 @@
 import { open } from "node:fs/promises";
 import type { Database } from "../../client/index.ts";
 import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { formatNodes } from "../commands/status.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { MODES, type Mode } from "../row-printer.ts";
+import { readDefinitions } from "./definitions.ts";
 import { dumpDatabase } from "./dump.ts";
 import { importCsv } from "./import-csv.ts";
 
@@ -107,7 +109,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
       const lines = DOT_COMMANDS.map(({ names, usage, help }) => {
         return `${[names.join(", "), usage].join(" ").padEnd(32)}${help}\n`;
       });
-      output.out(lines.join(""));
+      output.out(lines);
     },
   },
   {
@@ -168,10 +170,8 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     usage: "?TABLE?",
     help: "print the CREATE statements",
     run: async ({ db, output }, [table = null]) => {
-      const text = `SELECT sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'
-        AND (?1 IS NULL OR tbl_name LIKE ?1) ORDER BY tbl_name, type DESC, name`;
-      const rows = await db.prepare<{ sql: string }>(text).all(table);
-      output.out(rows.map(({ sql }) => `${sql};\n`).join(""));
+      const definitions = await readDefinitions(db, "tbl_name LIKE ?1", table, output);
+      output.data(definitions.map(({ sql }) => linesOf(sql)));
     },
   },
   {
@@ -218,7 +218,7 @@ async function printNames(
   const text = `SELECT name FROM sqlite_schema WHERE type IN ('${types.join("', '")}')
     AND name NOT GLOB 'sqlite_*' AND ${column} LIKE ? ORDER BY name`;
   const rows = await db.prepare<{ name: string }>(text).all(pattern);
-  output.out(rows.map(({ name }) => `${name}\n`).join(""));
+  output.out(rows.map(({ name }) => `${name}\n`));
 }
 
 /**

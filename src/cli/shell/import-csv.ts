@@ -4,6 +4,7 @@ import { createReadStream } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
 import { quoteName } from "../../model/tokenizer.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { type CsvRecord, readCsv } from "../csv.ts";
 import { CliError, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 
@@ -50,7 +51,9 @@ async function insertRecords(
   const { file, table, db, output, signal } = task;
   let { skipped } = task;
   for (let at = 0; at < Math.min(skipped, recordCount); at += 1) await records.next();
-  const countColumns = db.prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");
+  const countColumns = db
+    .with({ integers: "auto" })
+    .prepare<{ n: number }>("SELECT count(*) AS n FROM pragma_table_info(?)");
   let width = (await countColumns.get(table))?.n ?? 0;
   if (width === 0) {
     if (signal.aborted) throw new Interrupted("no row was inserted");
@@ -117,5 +120,5 @@ function explain(
     : "";
   const names = [file, table].map((name) => (/[\s']/.test(name) ? `"${name}"` : name)).join(" ");
   const message = `${why}; ${done}.${caveat}\nTo continue: .import --skip ${skip} ${names}`;
-  return new CliError(exitCodeOf(error), message, error);
+  return new CliError(exitCodeOf(error), linesOf(message), error);
 }

@@ -1,6 +1,6 @@
 /** Executes the SQL statements and dot commands of `balsa shell` in order. */
 
-import { appendFileSync, closeSync, openSync } from "node:fs";
+import { closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import { BalsaError, type Database, SqlError } from "../../client/index.ts";
 import { SqlConnection } from "../../client/sql-connection.ts";
@@ -10,9 +10,11 @@ import { controlOf } from "../../model/control-statement.ts";
 import type { Consistency } from "../../model/statement.ts";
 import { placedStatements, type SplitStatement, tokenize } from "../../model/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { utf8Lines } from "../../std/utf8.ts";
 import { colored } from "../colors.ts";
 import { DumpInternals } from "../dump-internals.ts";
+import { redirected } from "../output.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { type Mode, RowPrinter } from "../row-printer.ts";
@@ -73,12 +75,13 @@ export class Shell implements ShellState {
     // An aborted signal would also cancel all later transactions, so only use it for a script,
     // which exits afterwards.
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
-    this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
+    this.#connection = new SqlConnection(db.with({ integers: "bigint" }), {
+      idleMs: IDLE_MS,
+      totalMs: IDLE_MS,
+      ...signal,
+    });
     this.#internals = new DumpInternals(output);
-    // Everything that the shell prints to standard output is a result, such as a dump.
-    const data: Output["data"] = (text, color) =>
-      this.#file === null ? output.data(text, color) : appendFileSync(this.#file.fd, text);
-    this.output = { ...output, out: data, data };
+    this.output = redirected(output, () => this.#file?.fd ?? null);
     this.isInteractive = isInteractive;
     this.mode = isInteractive ? "column" : "list";
     this.#isRunning = !isInteractive;
@@ -367,7 +370,7 @@ function scriptError({ cause, first, last }: LineError, place: string, executed:
   const isTooLarge =
     cause instanceof BalsaError && ["LIMIT_EXCEEDED", "TRANSACTION_TIMEOUT"].includes(cause.code);
   const advice = isTooLarge ? ". Use balsa load, which runs SQL files of any size" : "";
-  return new CliError(status, `${at}${text}${together}${advice}`, cause);
+  return new CliError(status, linesOf(`${at}${text}${together}${advice}`), cause);
 }
 
 /** Returns whether Ctrl-C stopped a statement before it took effect. */

@@ -12,6 +12,7 @@ import type { Logger } from "../../ports/environment.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { messageOf } from "../../std/error-message.ts";
+import { terminalText } from "../../std/terminal-text.ts";
 import type { Access } from "../access/access.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { isAllowedHost } from "./allowed-hosts.ts";
@@ -234,7 +235,7 @@ function healthAnswer(checks: readonly HealthCheck[]): Answer {
     problem === null ? `[+]${name} ok\n` : `[-]${name} failed: ${problem}\n`,
   );
   const isHealthy = checks.every(({ problem }) => problem === null);
-  return { status: isHealthy ? 200 : 503, body: lines.join("") };
+  return { status: isHealthy ? 200 : 503, body: terminalText(lines) };
 }
 
 function pathOf({ url = "" }: IncomingMessage): string {

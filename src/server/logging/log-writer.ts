@@ -42,7 +42,7 @@ export class LogWriter {
   }
 
   /**
-   * Escapes control characters, because a log quotes users and is read on a terminal sooner or
+   * Escapes control characters and line breaks, because a log quotes users and is read on a terminal sooner or
    * later.
    */
   write(line: string): void {

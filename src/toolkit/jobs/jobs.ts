@@ -7,6 +7,7 @@ import { checkSameDatabase, MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
 import { messageOf, toError } from "../../std/error-message.ts";
+import { terminalText } from "../../std/terminal-text.ts";
 import { queueMicrotask } from "../../std/timers.ts";
 import { AllDatabases, type LoopPlan } from "./all-databases.ts";
 import { describeFailure } from "./error-text.ts";
@@ -400,11 +401,11 @@ function addStatements(name: string, jobs: readonly NewJob[]): StatementInput[] 
 function warnOfFailure(error: unknown, { id, database, name, attempt }: FailedAttempt): void {
   const [reason] = describeFailure(error).split("\n");
   const message = `attempt ${attempt} of job ${id} (${name}) in the database "${database}" failed: ${reason}`;
-  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_JOB_FAILED" });
+  process.emitWarning(terminalText(message), { type: "BalsaWarning", code: "BALSA_JOB_FAILED" });
 }
 
 function warn(error: Error, database: string | null): void {
   const action = database === null ? "list the databases" : `use the database "${database}"`;
   const message = `a job worker or schedule could not ${action}: ${messageOf(error)}`;
-  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_JOBS" });
+  process.emitWarning(terminalText(message), { type: "BalsaWarning", code: "BALSA_JOBS" });
 }

@@ -5,6 +5,7 @@
 
 import type { Database, Transaction } from "../../client/index.ts";
 import { foldCase, nameAt, splitStatements, wordOf } from "../../model/tokenizer.ts";
+import { terminalText } from "../../std/terminal-text.ts";
 import type { Migration } from "./migration-files.ts";
 
 interface SchemaObject {
@@ -54,7 +55,10 @@ export class LostTriggers {
         "add a migration that creates the trigger again, or that confirms the loss with DROP TRIGGER IF EXISTS";
       if (emitted.has(message)) continue;
       emitted.add(message);
-      process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_LOST_TRIGGER" });
+      process.emitWarning(terminalText(message), {
+        type: "BalsaWarning",
+        code: "BALSA_LOST_TRIGGER",
+      });
     }
   }
 

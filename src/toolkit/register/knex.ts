@@ -10,6 +10,7 @@ import { routeOf } from "../../client/sql-text.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
+import { terminalText } from "../../std/terminal-text.ts";
 import type { FileRoutes, Redirection } from "./files.ts";
 import { checked } from "./statements.ts";
 
@@ -54,7 +55,7 @@ export function reportFailedCommits(prototype: KnexTransaction): void {
     const committed = commitOrFail.call(this, connection, value);
     // The application may not await its commit, and must not crash because of that.
     committed.catch((error: Error) =>
-      console.error(`balsa/register: a transaction has failed: ${error.message}`),
+      console.error(terminalText(`balsa/register: a transaction has failed: ${error.message}`)),
     );
     return committed;
   };

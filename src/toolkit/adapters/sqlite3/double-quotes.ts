@@ -18,6 +18,7 @@ import {
   wordOf,
 } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
+import { terminalText } from "../../../std/terminal-text.ts";
 
 const UNRESOLVED = /no such column: "(.*)" - should this be a string literal in single-quotes\?$/s;
 /** A statement that fails, so that its batch is rolled back. */
@@ -130,7 +131,7 @@ export async function requoteDefinition(connection: SqlConnection, given: string
   });
   if (latest !== given) {
     const message = `names in double quotes that are not columns now have become strings for good: ${latest}`;
-    process.emitWarning(message, { code: "BALSA_DOUBLE_QUOTES" });
+    process.emitWarning(terminalText(message), { code: "BALSA_DOUBLE_QUOTES" });
   }
   return latest;
 }
