@@ -2,22 +2,34 @@
 
 import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
-import { nameOf, placedStatements, quoteName, tokenize } from "../../model/tokenizer.ts";
-import type { Value } from "../../model/value.ts";
+import { foldCase, quoteName, quoteText, tokenize, wordOf } from "../../model/tokenizer.ts";
+import { realText } from "../../std/real-text.ts";
+import { isPrintable, linesOf } from "../../std/terminal-text.ts";
 import { DAY_MS } from "../options.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
+import {
+  type Definition,
+  type Encoding,
+  encodingOf,
+  readDefinitions,
+  toUtf8,
+} from "./definitions.ts";
 
-interface SchemaObject {
-  readonly type: string;
+/** Text as its stored bytes, a REAL as a number, and any other value as an SQL literal. */
+type Stored = Buffer | number | string;
+
+/** The rowid, if the table has one, followed by the columns. */
+type StoredRow = [rowid: bigint | null, ...values: Stored[]];
+
+interface Table {
   readonly name: string;
-  readonly sql: string;
+  /** The quoted names of the columns that are not generated. */
+  readonly columns: readonly string[];
+  /** A name for the rowid, or null if there is none or columns shadow all its names. */
+  readonly rowid: string | null;
+  /** Whether a column is the rowid. */
+  readonly hasIntegerKey: boolean;
 }
-
-/**
- * The rowid (or null), followed by each column: text as raw bytes, and any other value as an SQL
- * literal.
- */
-type PageRow = [key: Value, ...values: (Buffer | string)[]];
 
 /** Number of rows to read per query. */
 const PAGE_ROWS = 2_000;
@@ -37,7 +49,7 @@ async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void
   // Printing a page can take long, and a dump blocks nobody, so only the nodes' limits apply.
   const options = { readOnly: true, idleMs: DAY_MS, totalMs: DAY_MS };
   try {
-    await db.transaction(print, options);
+    await db.with({ integers: "bigint" }).transaction(print, options);
   } catch (error) {
     if (!(error instanceof BalsaError && TOO_SLOW.includes(error.code))) throw error;
     const advice = "Use balsa export, which copies databases of any size";
@@ -46,127 +58,126 @@ async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void
 }
 
 async function dump(tx: Transaction, output: Output, only: string | null): Promise<void> {
-  const objects = await readSchema(tx, only);
-  if (objects.some(({ sql }) => /^CREATE VIRTUAL/i.test(sql))) {
+  const objects = await readDefinitions(tx, "tbl_name = ?1 COLLATE NOCASE", only, output);
+  if (objects.length === 0 && only !== null)
+    throw new CliError(EXIT.failed, `there is no table ${only}`);
+  if (objects.some(({ kind }) => kind === "virtual table")) {
     const message = "virtual tables cannot be written as SQL: use balsa export, or .dump TABLE";
     throw new CliError(EXIT.failed, message);
   }
-  const tables = objects.filter(({ type }) => type === "table");
-  output.out("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
-  for (const table of tables) {
-    output.out(terminated(table.sql));
-    await dumpRows(tx, table.name, output);
-  }
-  await dumpSequences(tx, tables, output);
-  for (const { type, sql } of objects) if (type !== "table") output.out(terminated(sql));
-  output.out("COMMIT;\n");
-}
-
-async function readSchema(tx: Transaction, only: string | null): Promise<SchemaObject[]> {
-  // The dump has tables first, then views, triggers and indexes in creation order.
-  const text = `SELECT type, name, sql FROM sqlite_schema WHERE sql IS NOT NULL AND name NOT GLOB 'sqlite_*'
-    AND (?1 IS NULL OR tbl_name = ?1 COLLATE NOCASE)`;
-  const objects = await tx.prepare<{ type: string; name: string; sql: string }>(text).all(only);
-  if (objects.length > 0 || only === null) return objects;
-  throw new CliError(EXIT.failed, `there is no table ${only}`);
-}
-
-/**
- * Appends a semicolon. SQLite stores views and indexes with their trailing comments, which could
- * swallow it.
- */
-function terminated(sql: string): string {
-  const isComplete = (text: string) => placedStatements(text).next().value?.end != null;
-  return [`${sql};\n`, `${sql}\n;\n`].find(isComplete) ?? `${sql}*/;\n`;
-}
-
-/**
- * Dumps the counters of AUTOINCREMENT tables only, because sqlite_sequence does not exist unless
- * there is such a table.
- */
-async function dumpSequences(
-  tx: Transaction,
-  tables: readonly SchemaObject[],
-  output: Output,
-): Promise<void> {
-  const text = `SELECT quote(name) AS name, quote(seq) AS seq FROM sqlite_sequence WHERE name = ?`;
+  const print = (sql: string) => output.data(linesOf(sql));
+  const encoding = await encodingOf(tx);
+  const tables = objects.filter(({ kind }) => kind === "table");
+  print("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
   for (const { name, sql } of tables) {
-    if (
-      !tokenize(sql).some(
-        (token) => token.kind === "word" && nameOf(sql, token) === "autoincrement",
-      )
-    )
-      continue;
-    const row = await tx.prepare<{ name: string; seq: string }>(text).get(name);
-    if (row === undefined) continue;
-    output.out(`DELETE FROM sqlite_sequence WHERE name = ${row.name};\n`);
-    output.out(`INSERT INTO "sqlite_sequence" VALUES(${row.name},${row.seq});\n`);
+    print(sql);
+    await dumpRows(tx, await describe(tx, name), encoding, print);
   }
+  for (const { name } of tables.filter(hasCounter)) {
+    const select = `SELECT ${stored("seq")} FROM sqlite_sequence WHERE name = ? ORDER BY rowid`;
+    const key = quoteText(name);
+    print(`DELETE FROM sqlite_sequence WHERE name = ${key};\n`);
+    for (const seq of (await tx.prepare(select).pluck().all(name)) as Stored[])
+      print(`INSERT INTO "sqlite_sequence" VALUES(${key},${literalOf(seq, encoding)});\n`);
+  }
+  // Views, triggers and indexes follow in the order of their creation.
+  for (const { kind, sql } of objects) if (kind !== "table") print(sql);
+  print("COMMIT;\n");
 }
 
-/**
- * Formats a value as a literal. quote() would truncate text at NUL, and shells alter carriage
- * returns and invalid UTF-8.
- */
-function literalOf(value: Buffer | string): string {
-  if (typeof value === "string") return value;
-  const isPlain = isUtf8(value) && !value.includes(0) && !value.includes("\r");
-  return isPlain
-    ? `'${value.toString().replaceAll("'", "''")}'`
-    : `CAST(X'${value.toString("hex")}' AS TEXT)`;
+function hasCounter({ sql }: Definition): boolean {
+  return tokenize(sql).some((token) => wordOf(sql, token) === "autoincrement");
 }
 
-async function dumpRows(tx: Transaction, table: string, output: Output): Promise<void> {
-  const columns = await tx
-    .prepare<{ name: string }>("SELECT name FROM pragma_table_info(?)")
-    .all(table);
-  const names = columns.map(({ name }) => name);
-  const key = await rowidOf(tx, table, names);
-  // An imported file may store its text as UTF-16.
-  const encoding = (await tx.prepare("PRAGMA encoding").get())?.["encoding"];
-  const inUtf8 = (value: Buffer | string) => {
-    if (typeof value === "string" || encoding === "UTF-8") return value;
-    return Buffer.from((encoding === "UTF-16be" ? value.swap16() : value).toString("utf16le"));
+/** Uses PRAGMA statements, because a table can have the name of a pragma's function. */
+async function describe(tx: Transaction, name: string): Promise<Table> {
+  const pragma = (pragma: string) => tx.prepare(`PRAGMA ${pragma}(${quoteText(name)})`).all();
+  // Unlike table_info, this lists generated columns, which can shadow the rowid too.
+  const all = await pragma("table_xinfo");
+  const taken = all.map((column) => foldCase(`${column["name"]}`));
+  const hasRowid = (await pragma("table_list")).every(({ wr }) => wr === 0n);
+  const rowid = ["rowid", "_rowid_", "oid"].find((one) => hasRowid && !taken.includes(one)) ?? null;
+  const hasKeyIndex = (await pragma("index_list")).some(({ origin }) => origin === "pk");
+  const hasIntegerKey = !hasKeyIndex && all.some(({ pk }) => pk !== 0n);
+  const columns = all
+    .filter(({ hidden }) => hidden === 0n)
+    .map((one) => quoteName(`${one["name"]}`));
+  return { name, columns, rowid, hasIntegerKey };
+}
+
+async function dumpRows(
+  tx: Transaction,
+  table: Table,
+  encoding: Encoding,
+  print: (sql: string) => void,
+): Promise<void> {
+  const name = quoteName(table.name);
+  let next = 1n;
+  // Applications and full-text indexes can refer to rowids, so write those that SQLite would not
+  // choose again.
+  const insert = ([rowid, ...row]: StoredRow) => {
+    const values = row.map((value) => literalOf(value, encoding)).join();
+    const isImplied = rowid === null || rowid === next || table.hasIntegerKey;
+    next = (rowid ?? 0n) + 1n;
+    if (isImplied) return `INSERT INTO ${name} VALUES(${values});\n`;
+    return `INSERT INTO ${name}(${table.rowid},${table.columns.join()}) VALUES(${rowid},${values});\n`;
   };
-  const values = names
-    .map(quoteName)
-    .map((name) => `iif(typeof(${name}) = 'text', CAST(${name} AS BLOB), quote(${name}))`);
-  const select = `SELECT ${key ?? "NULL"}, ${values.join(", ")} FROM ${quoteName(table)}`;
-  const order = key === null ? "" : `ORDER BY ${key}`;
-  let last: Value = null;
+  for await (const rows of pagesOf(tx, table)) print(rows.map(insert).join(""));
+}
+
+async function* pagesOf(
+  tx: Transaction,
+  { name, columns, rowid }: Table,
+): AsyncGenerator<StoredRow[], void> {
+  // An index could change the order of the rows.
+  const select = `SELECT ${rowid ?? "NULL"}, ${columns.map(stored).join()} FROM ${quoteName(name)} NOT INDEXED`;
+  const order = rowid === null ? "" : `ORDER BY ${rowid}`;
+  let last: bigint | null = null;
   let size = PAGE_ROWS;
   for (let count = 0; ; ) {
     // OFFSET rescans all earlier rows, so use it only for tables without a rowid.
-    const [after, offset]: [string, Value] = last === null ? ["", count] : [`WHERE ${key} > ?2`, 0];
-    const text = `${select} ${after} ${order} LIMIT ${size} OFFSET ?1`;
-    const page = tx.prepare(text).raw();
-    let rows: PageRow[];
+    const [after, offset]: [string, number] =
+      last === null ? ["", count] : [`WHERE ${rowid} > ?2`, 0];
+    const page = tx.prepare(`${select} ${after} ${order} LIMIT ${size} OFFSET ?1`).raw();
+    let rows: StoredRow[];
     try {
-      rows = (await page.all(offset, ...(last === null ? [] : [last]))) as PageRow[];
+      rows = (await page.all(offset, ...(last === null ? [] : [last]))) as StoredRow[];
     } catch (error) {
       if (!(error instanceof BalsaError && error.code === "LIMIT_EXCEEDED") || size === 1)
         throw error;
       size = Math.ceil(size / 2);
       continue;
     }
-    const insert = ([, ...row]: PageRow) =>
-      `INSERT INTO ${quoteName(table)} VALUES(${row.map(inUtf8).map(literalOf).join()});\n`;
-    output.out(rows.map(insert).join(""));
+    yield rows;
     last = rows.at(-1)?.[0] ?? null;
     count += rows.length;
     if (rows.length < size) return;
   }
 }
 
-/** Returns a name for the table's rowid, or null if it has none or columns shadow all its names. */
-async function rowidOf(
-  tx: Transaction,
-  table: string,
-  columns: readonly string[],
-): Promise<string | null> {
-  const text =
-    "SELECT 1 FROM pragma_table_list WHERE schema = 'main' AND name = ? COLLATE NOCASE AND wr = 0";
-  if ((await tx.prepare(text).get(table)) === undefined) return null;
-  const taken = columns.map((name) => name.toLowerCase());
-  return ["rowid", "_rowid_", "oid"].find((name) => !taken.includes(name)) ?? null;
+/** Selects a column as `Stored`. quote() would cut text at NUL, and drop the sign of -0.0. */
+function stored(column: string): string {
+  return `CASE typeof(${column}) WHEN 'text' THEN CAST(${column} AS BLOB) WHEN 'real' THEN ${column} ELSE quote(${column}) END`;
+}
+
+function literalOf(value: Stored, encoding: Encoding): string {
+  if (typeof value === "string") return value;
+  return typeof value === "number" ? realLiteral(value) : textLiteral(toUtf8(value, encoding));
+}
+
+/** Uses hex for text that a shell could alter, or that could control a terminal. */
+function textLiteral(bytes: Buffer): string {
+  const text = bytes.toString();
+  const isPlain = isUtf8(bytes) && !text.includes("\r") && isPrintable(text);
+  return isPlain ? quoteText(text) : `CAST(X'${bytes.toString("hex")}' AS TEXT)`;
+}
+
+/**
+ * Older versions of SQLite misread some of the shortest forms, and any form of the smallest numbers.
+ * Dividing by a power of two is exact.
+ */
+function realLiteral(value: number): string {
+  if (value !== 0 && Math.abs(value) < 1e-280)
+    return `${realLiteral(value * 2 ** 62)}/${2n ** 62n}`;
+  return Number(value.toPrecision(15)) === value ? realText(value) : value.toExponential(16);
 }
