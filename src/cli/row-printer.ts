@@ -109,13 +109,10 @@ export class RowPrinter {
     if (this.#mode === "json" && !this.#isFirst) this.#output.data("]\n");
   }
 
-  /**
-   * Writes NULL as an empty field and the empty string as `""`. A single NULL is `""` too, because
-   * readers drop blank lines.
-   */
+  /** Writes NULL as an empty field and the empty string as `""`, as PostgreSQL does. */
   #printCsv(): void {
     const csv: typeof Csv = require("csv-stringify/sync");
-    const rows = this.#csvRows.splice(0).map((row) => (row.length === 1 ? [row[0] ?? ""] : row));
+    const rows = this.#csvRows.splice(0);
     // Quotes show which line breaks belong to a value, and protect U+FEFF at the start of a file.
     this.#output.data(linesOf(csv.stringify(rows, { quoted_match: /^$|^\uFEFF|\r/ })));
   }

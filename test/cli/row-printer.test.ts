@@ -3,17 +3,18 @@
 import { expect, test } from "vitest";
 import { MODES, type Mode, RowPrinter } from "../../src/cli/row-printer.ts";
 import type { Value } from "../../src/model/value.ts";
+import { exactText, type Lines } from "../../src/std/terminal-text.ts";
 
 const ROWS: readonly (readonly Value[])[] = [
-  [1, "東京"],
-  [20, null],
+  [1n, "東京"],
+  [20n, null],
 ];
 
 function print(mode: Mode, rows = ROWS, hasHeaders?: boolean): string {
   let text = "";
   const output = {
-    data: (more: string) => {
-      text += more;
+    data: (more: Lines) => {
+      text += exactText(more);
     },
     err: () => {},
   };
@@ -56,7 +57,7 @@ test.each(MODES)("results are printed in %s mode", (mode) => {
 
 test("column names can be enabled for line-based formats and disabled for tables", () => {
   expect(print("csv", ROWS, true)).toBe("id,name\n1,東京\n20,\n");
-  expect(print("table", [[1, 2]], false)).toBe("+---+---+\n| 1 | 2 |\n+---+---+\n");
+  expect(print("table", [[1n, 2n]], false)).toBe("+---+---+\n| 1 | 2 |\n+---+---+\n");
 });
 
 test("CSV distinguishes the empty string from NULL", () => {
@@ -69,7 +70,7 @@ test("an empty result prints only the header in table mode and nothing in JSON m
 });
 
 test("a table prints all rows, including those after the rows used to measure column widths", () => {
-  const rows = Array.from({ length: 1_200 }, (_, at) => [at, "x"] as const);
+  const rows = Array.from({ length: 1_200 }, (_, at) => [BigInt(at), "x"] as const);
   const lines = print("column", rows).split("\n");
   expect(lines).toHaveLength(1_202);
   expect(lines.at(-2)).toBe("1199  x");
