@@ -93,9 +93,9 @@ export function tlsOf({ tlsCa: ca, tlsCert: cert, tlsKey: key }: TlsFlags): {
   throw new CliError(EXIT.usage, message);
 }
 
-/** Quotes a string as a single shell word. */
+/** Quotes a string as a single shell word. In fish, a backslash could escape the closing quote. */
 export function shellWord(text: string): string {
-  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replaceAll("'", "'\\''")}'`;
+  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replace(/['\\]/g, "'\\$&'")}'`;
 }
 
 function invalidValue(text: string, expected: string): InvalidArgumentError {

@@ -131,7 +131,9 @@ describe("one cluster", () => {
 
   test("balsa shell runs statements from standard input", async () => {
     const shell = new RunningCommand(["shell", ...endpoints], "pipe");
-    shell.child.stdin?.end("CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1), (2);\nSELECT sum(n) FROM loaded;\n");
+    shell.child.stdin?.end(
+      "CREATE TABLE loaded (n);\nINSERT INTO loaded VALUES (1), (2);\nSELECT sum(n) FROM loaded;\n",
+    );
     expect(await shell.ended).toEqual({ code: 0, signal: null });
     expect(shell.out).toBe("3\n");
   });

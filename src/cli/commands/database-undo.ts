@@ -255,6 +255,8 @@ async function checkTables(
   );
   if (names.length === 0)
     throw new CliError(EXIT.failed, "it has changed no row that can be restored");
+  // A table can be named like an option, such as --yes.
+  if (names.some((name) => /^'?-/.test(name))) names.unshift("--");
   throw new CliError(
     EXIT.usage,
     `repeat the command with the tables to restore: ${names.join(" ")}`,

@@ -336,3 +336,17 @@ test("rows do not go into another database that has taken the name", async () =>
   await root.database(db.databaseName).exec(`${SHOP} DELETE FROM order_items`);
   expect((await undo("order_items")).err).toMatch(/has dropped the database .* database rewind/);
 });
+
+test("the suggested table names cannot become options or shell commands", async () => {
+  const tables = ['"--yes"', `"a\\';b"`];
+  const { argv, index } = await afterMistake(
+    tables
+      .map(
+        (name) => `CREATE TABLE ${name} (id INTEGER PRIMARY KEY); INSERT INTO ${name} VALUES (1);`,
+      )
+      .join(""),
+    tables.map((name) => `DELETE FROM ${name};`).join(""),
+  );
+  const { err } = await balsa(...argv(index));
+  expect(err).toContain(String.raw`to restore: -- --yes 'a'\\''\'';b'`);
+});

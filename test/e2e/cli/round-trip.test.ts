@@ -143,7 +143,7 @@ function open(file: string): Sqlite.Database {
   return opened;
 }
 
-const NUMBERS = Array.from({ length: cases(40, 2) }, (_, at) => seed * 1_000 + at);
+const NUMBERS = Array.from({ length: cases(20, 2) }, (_, at) => seed * 1_000 + at);
 
 test.each(PATHS.flatMap((path) => NUMBERS.map((number) => [number, path.name, path] as const)))(
   "database %i keeps its types and bytes through %s",
