@@ -224,8 +224,8 @@ export interface Readable {
 }
 
 /**
- * Returns the schema and each table's rows in their stored order, with rowids and generated columns.
- * Each value is its type and its bytes, or the number itself for a REAL.
+ * Returns the schema and each table's rows in their stored order, with rowids and generated
+ * columns. Each value is its type and its bytes, or the number itself for a REAL.
  */
 export async function exactContent(db: Readable): Promise<Record<string, unknown[][]>> {
   const all = async (sql: string) => (await db.prepare(sql).raw().all()) as unknown[][];

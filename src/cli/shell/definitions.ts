@@ -65,8 +65,8 @@ export async function readDefinitions(
 }
 
 /**
- * Returns the first statement with its semicolon, which a trailing comment must not swallow. Returns
- * null if it is incomplete, or has a parameter, in which sqlite3 would ignore quotes.
+ * Returns the first statement with its semicolon, which a trailing comment must not swallow.
+ * Returns null if it is incomplete, or has a parameter, in which sqlite3 would ignore quotes.
  */
 function firstStatement(stored: string): string | null {
   for (const text of [`${stored};`, `${stored}\n;`, `${stored}*/;`]) {

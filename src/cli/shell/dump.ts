@@ -173,8 +173,8 @@ function textLiteral(bytes: Buffer): string {
 }
 
 /**
- * Older versions of SQLite misread some of the shortest forms, and any form of the smallest numbers.
- * Dividing by a power of two is exact.
+ * Older versions of SQLite misread some of the shortest forms, and any form of the smallest
+ * numbers. Dividing by a power of two is exact.
  */
 function realLiteral(value: number): string {
   if (value !== 0 && Math.abs(value) < 1e-280)

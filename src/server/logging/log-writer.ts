@@ -42,8 +42,8 @@ export class LogWriter {
   }
 
   /**
-   * Escapes control characters and line breaks, because a log quotes users and is read on a terminal sooner or
-   * later.
+   * Escapes control characters and line breaks, because a log quotes users and is read on a
+   * terminal sooner or later.
    */
   write(line: string): void {
     this.#destination.write(terminalText(withSourcePositions(line)));
