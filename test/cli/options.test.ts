@@ -3,7 +3,6 @@
 import { InvalidArgumentError } from "commander";
 import { describe, expect, test } from "vitest";
 import {
-  formatExtension,
   parseEndpoints,
   parseExtensions,
   parseHostPort,
@@ -11,6 +10,7 @@ import {
   parsePeers,
   parseTime,
 } from "../../src/cli/options.ts";
+import { formatExtension } from "../../src/model/extension.ts";
 
 describe("addresses", () => {
   test("host names, IPv4 addresses and IPv6 addresses are accepted", () => {
