@@ -193,7 +193,7 @@ test("balsa serve without options starts a single node on loopback and prints a 
     peers: new Map([[1, "127.0.0.1:4001"]]),
     logLevel: "warn",
   });
-  expect(err).toHaveBeenCalledWith(expect.stringMatching(/single development node.*balsa-data/));
+  expect(err.mock.calls.join()).toMatch(/single development node.*balsa-data/);
 });
 
 test.each<[string[], string, RegExp]>([

@@ -4,6 +4,7 @@ import { createReadStream } from "node:fs";
 import { readFile, stat } from "node:fs/promises";
 import { BalsaError, SqlError, type StatementInput, type Value } from "../../client/index.ts";
 import { quoteName } from "../../model/tokenizer.ts";
+import { joinLines, linesOf } from "../../std/terminal-text.ts";
 import { type CsvRecord, readCsv } from "../csv.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { LineError, WriteBatcher } from "./write-batcher.ts";
@@ -117,11 +118,15 @@ function explain(
   { file, hasNulls }: CsvImport,
   advice: string,
 ): CliError {
-  const why = cause instanceof SqlError ? cause.message : errorText(cause);
+  const why = cause instanceof SqlError ? joinLines(cause.message) : errorText(cause);
   const isNull =
     hasNulls && cause instanceof SqlError && cause.code === "SQLITE_CONSTRAINT_NOTNULL";
   const hint = isNull ? " (an empty field is NULL, unless you use --no-nulls)" : "";
-  return new CliError(exitCodeOf(cause), `${file}:${first}: ${why}${hint}; ${advice}`, cause);
+  return new CliError(
+    exitCodeOf(cause),
+    linesOf(`${file}:${first}: ${why}${hint}; ${advice}`),
+    cause,
+  );
 }
 
 /**

@@ -3,7 +3,7 @@
  * `.read` and `balsa sql -`.
  */
 
-import { appendFileSync, closeSync, openSync } from "node:fs";
+import { closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
 import {
   BalsaError,
@@ -19,8 +19,10 @@ import { controlOf } from "../../model/control-statement.ts";
 import type { Consistency } from "../../model/statement.ts";
 import { placedStatements, type SplitStatement, tokensOf } from "../../model/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import { utf8Lines } from "../../std/utf8.ts";
 import { colored } from "../colors.ts";
+import { redirected } from "../output.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
 import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from "../result.ts";
 import { type Mode, RowPrinter } from "../row-printer.ts";
@@ -105,12 +107,13 @@ export class Shell implements ShellState {
     // An aborted signal would also cancel all later transactions, so only use it for a script,
     // which exits afterwards.
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
-    this.#connection = new SqlConnection(db, { idleMs: IDLE_MS, totalMs: IDLE_MS, ...signal });
+    this.#connection = new SqlConnection(db.with({ integers: "bigint" }), {
+      idleMs: IDLE_MS,
+      totalMs: IDLE_MS,
+      ...signal,
+    });
     this.#internals = new DumpInternals(output);
-    // Everything that the shell prints to standard output is a result, such as a dump.
-    const data: Output["data"] = (text, color) =>
-      this.#file === null ? output.data(text, color) : appendFileSync(this.#file.fd, text);
-    this.output = { ...output, out: data, data };
+    this.output = redirected(output, () => this.#file?.fd ?? null);
     this.isInteractive = isInteractive;
     this.mode = isInteractive ? "column" : "list";
     this.#isRunning = !isInteractive;
@@ -466,7 +469,7 @@ function scriptError(
   notes: readonly string[],
 ): CliError {
   const status = exitCodeOf(cause) === EXIT.noCluster ? EXIT.noCluster : EXIT.failed;
-  const message = (text: string) => [`${place}${first}: ${text}`, ...notes].join("\n");
+  const message = (text: string) => linesOf([`${place}${first}: ${text}`, ...notes].join("\n"));
   if (isInterruption(cause)) {
     const kept = `the ${executed} statements before this one were executed`;
     return new CliError(status, message(`interrupted; ${kept}`), new Interrupted());
