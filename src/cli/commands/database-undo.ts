@@ -36,7 +36,7 @@ import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { LaterWrites, tablesWrittenBy, type WriteRange } from "../undo/later-writes.ts";
 import { readLostRows } from "../undo/lost-rows.ts";
 import { Mistake, type TableChange } from "../undo/mistake.ts";
-import { type Conflict, makePlan, type Plan, type PlanInputs } from "../undo/plan.ts";
+import { type Conflict, makePlan, type PlanInputs, type UndoPlan } from "../undo/plan.ts";
 import { repair, stateIn, triggersOf } from "../undo/repair.ts";
 import { changeText, conflictText, countText, planLines, triggerLines } from "../undo/report.ts";
 import { checkTriggers, readTriggers, requireTriggers } from "../undo/triggers.ts";
@@ -213,7 +213,7 @@ async function preview(
   later: LaterWrites,
   request: UndoRequest,
   signal: AbortSignal,
-): Promise<{ inputs: PlanInputs; shown: Plan }> {
+): Promise<{ inputs: PlanInputs; shown: UndoPlan }> {
   const { tables, options, output } = request;
   const changes = await mistake.changes(async (done, total) => {
     output.progress({ step: "comparing before and after", done, total, unit: "tables" });
@@ -308,7 +308,7 @@ function refuseConflicts(conflicts: readonly Conflict[]): void {
 }
 
 /** Runs the repair, and reports how it differs from the preview. */
-async function write(db: Database, inputs: PlanInputs, shown: Plan, request: UndoRequest) {
+async function write(db: Database, inputs: PlanInputs, shown: UndoPlan, request: UndoRequest) {
   const { options, output } = request;
   const skips = options.skipConflicts === true;
   output.progress({ step: "writing" });

@@ -25,7 +25,7 @@ export interface TableColumn {
   readonly isGenerated: boolean;
 }
 
-export interface ForeignKey {
+export interface DeclaredForeignKey {
   readonly columns: readonly ColumnId[];
   readonly parent: string;
   /** Null if the key references the parent's primary key without naming it. */
@@ -47,7 +47,7 @@ export interface TableSchema {
   readonly collations: ReadonlyMap<ColumnId, string>;
   /** Whether the key is the rowid, under any name. */
   readonly isKeyRowid: boolean;
-  readonly foreignKeys: readonly ForeignKey[];
+  readonly foreignKeys: readonly DeclaredForeignKey[];
 }
 
 export type StoredRow = readonly StoredValue[];
@@ -134,7 +134,7 @@ export class DatabaseState {
     const rowid = ROWID_NAMES.find((one) => declared.every(([name]) => foldCase(name) !== one));
     if (rowid !== undefined && withoutRowid.length === 0 && !(isKeyRowid && primary.length > 0))
       columns.set(ROWID, { name: rowid, type: "", defaultSql: null, isGenerated: false });
-    const foreignKeys = [...new Set(references.map(([id]) => id))].map((id): ForeignKey => {
+    const foreignKeys = [...new Set(references.map(([id]) => id))].map((id): DeclaredForeignKey => {
       const parts = references.filter((part) => part[0] === id);
       const [, parent = "", , to, onDelete] = parts[0] ?? [];
       return {

@@ -14,7 +14,7 @@ import {
   type ColumnId,
   chunksOf,
   type DatabaseState,
-  type ForeignKey,
+  type DeclaredForeignKey,
   fingerprintOf,
   ROWID,
   type StoredRow,
@@ -50,7 +50,7 @@ export interface PastRow {
 
 /** The rows that referenced one parent before the mistake, and have lost that reference. */
 export interface Reference {
-  readonly foreignKey: ForeignKey;
+  readonly foreignKey: DeclaredForeignKey;
   readonly children: PastRow[];
   readonly values: StoredRow;
   /** The parent's columns that have these values. */
@@ -88,9 +88,10 @@ export function tooLarge(what: string): CliError {
 
 /** @param schema the statements that defined the table before the mistake */
 export function refusal(table: string, why: string, schema: readonly string[] = []): CliError {
-  const was = schema.length === 0 ? "" : `. It was: ${schema.map((sql) => `${sql};`).join(" ")}`;
-  const message = `nothing was changed, because ${table} cannot be restored: ${why}${was}`;
-  return new CliError(EXIT.failed, message);
+  const message = `nothing was changed, because ${table} cannot be restored: ${why}`;
+  if (schema.length === 0) return new CliError(EXIT.failed, message);
+  const lines = schema.flatMap((sql) => `${sql};`.split("\n")).map((line) => `  ${line}\n`);
+  return new CliError(EXIT.failed, [`${message}. It was:\n`, lines]);
 }
 
 class LostRowReader {
@@ -216,7 +217,7 @@ class LostRowReader {
   }
 
   /** Finds the parents that the table's lost rows had through one foreign key. */
-  async #references(table: UndoTable, foreignKey: ForeignKey): Promise<Reference[]> {
+  async #references(table: UndoTable, foreignKey: DeclaredForeignKey): Promise<Reference[]> {
     const { before: past } = this.#mistake;
     const { columns } = foreignKey;
     if (!columns.every((id) => table.before.columns.has(id))) return [];

@@ -40,7 +40,7 @@ export interface Conflict {
   readonly cause: ConflictCause;
 }
 
-export interface Plan {
+export interface UndoPlan {
   /** The columns to write in each row. A row that the mistake has deleted is inserted. */
   readonly writes: ReadonlyMap<PastRow, readonly ColumnId[]>;
   /**
@@ -78,7 +78,7 @@ export async function makePlan(
   inputs: PlanInputs,
   now: DatabaseState,
   rejected: ReadonlyMap<PastRow, string> = new Map(),
-): Promise<Plan> {
+): Promise<UndoPlan> {
   const planner = new Planner(inputs, now);
   for (const table of inputs.lost.tables) await planner.locate(table);
   planner.compareValues();
@@ -106,7 +106,7 @@ export function hasWords({ sql }: TableSchema, ...wanted: readonly string[]): bo
   return words.some((_, start) => wanted.every((word, at) => words[start + at] === word));
 }
 
-class Planner implements Plan {
+class Planner implements UndoPlan {
   readonly writes = new Map<PastRow, readonly ColumnId[]>();
   readonly restored = new Map<PastRow, readonly ColumnId[]>();
   readonly conflicts: Conflict[] = [];

@@ -21,7 +21,7 @@ import {
 } from "./database-state.ts";
 import { undoComment } from "./later-writes.ts";
 import { type PastRow, refusal, tooLarge, type UndoTable } from "./lost-rows.ts";
-import { hasWords, makePlan, type Plan, type PlanInputs, readRows } from "./plan.ts";
+import { hasWords, makePlan, type PlanInputs, readRows, type UndoPlan } from "./plan.ts";
 import { dropTriggers, readTriggers, type Trigger } from "./triggers.ts";
 
 /** A restored value that a trigger has changed. */
@@ -35,9 +35,13 @@ export interface TriggerChange {
 }
 
 export type RepairOutcome =
-  | { readonly kind: "committed"; readonly plan: Plan; readonly changes: readonly TriggerChange[] }
+  | {
+      readonly kind: "committed";
+      readonly plan: UndoPlan;
+      readonly changes: readonly TriggerChange[];
+    }
   /** Nothing was changed, because of conflicts or because there was nothing to write. */
-  | { readonly kind: "unchanged"; readonly plan: Plan };
+  | { readonly kind: "unchanged"; readonly plan: UndoPlan };
 
 /** The rows that one kind of statement writes. */
 interface WriteGroup {
@@ -49,7 +53,7 @@ interface WriteGroup {
 
 type Failure = { readonly group: WriteGroup; readonly row: PastRow; readonly message: string };
 type Difference = Omit<TriggerChange, "isSetBack">;
-type Expected = Pick<Plan, "writes" | "restored">;
+type Expected = Pick<UndoPlan, "writes" | "restored">;
 type Writes = ReadonlyMap<PastRow, readonly ColumnId[]>;
 /** SQLite's message for each row that it has rejected. */
 type Rejections = Map<PastRow, string>;
@@ -133,7 +137,7 @@ export async function repair(
  * Inserts parents first, because their children's triggers may read them. It then updates children
  * first, and leaves out each value that a trigger has changed by then, such as a parent's counter.
  */
-async function writePlan(tx: Transaction, inputs: PlanInputs, plan: Plan) {
+async function writePlan(tx: Transaction, inputs: PlanInputs, plan: UndoPlan) {
   const [writes, left] = [new Map(plan.writes), [] as TriggerChange[]];
   const groups = writeGroups(inputs, writes);
   const writer = new RowWriter(tx);
@@ -214,7 +218,7 @@ function statementOf(group: WriteGroup, rows: readonly PastRow[]) {
 export async function triggersOf(
   now: DatabaseState,
   inputs: PlanInputs,
-  plan: Plan,
+  plan: UndoPlan,
 ): Promise<Trigger[]> {
   const names = new Set<string>();
   for (const group of writeGroups(inputs, plan.writes)) {

@@ -7,7 +7,7 @@ import { cellText } from "../cell.ts";
 import { boundValue, type ColumnId, type StoredRow, type TableSchema } from "./database-state.ts";
 import type { PastRow } from "./lost-rows.ts";
 import type { TableChange } from "./mistake.ts";
-import type { Conflict, ParentProblem, Plan } from "./plan.ts";
+import type { Conflict, ParentProblem, UndoPlan } from "./plan.ts";
 import type { TriggerChange } from "./repair.ts";
 
 /** The most characters or bytes of a value. */
@@ -72,7 +72,7 @@ export function changeText(change: TableChange): string {
 }
 
 /** Returns a line for each table, such as `orders: 3 deleted rows, and note in 1 row`. */
-export function planLines({ writes }: Plan): string[] {
+export function planLines({ writes }: UndoPlan): string[] {
   return [...groupsOf(writes.keys(), (row) => row.table)].map(([{ now }, rows]) => {
     const updated = rows.filter(({ after }) => after !== null);
     const columns = new Set(updated.flatMap((row) => writes.get(row) ?? []));

@@ -68,7 +68,8 @@ export function checkTriggers(
       if (changes.named.includes(change))
         throw refusal(
           before.name,
-          `the trigger ${name} inserts into it too. To get the earlier rows, ${flag}; to let the trigger make new ones, leave the table out`,
+          `the trigger ${name} inserts into it too. To get the earlier rows, ${flag}; ` +
+            "to let the trigger make new ones, leave the table out",
         );
       if (!maintained.includes(id))
         warnings.push(

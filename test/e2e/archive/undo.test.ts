@@ -126,7 +126,9 @@ describe("the mistakes of the runbook", () => {
 
   test("a dropped table gets its rows back once it exists again", async () => {
     const { db, undo, rows } = await afterMistake(SHOP, "DROP TABLE customers");
-    expect((await undo("customers")).err).toContain("It was: CREATE TABLE customers (id INTEGER");
+    expect((await undo("customers")).err).toContain(
+      "It was:\n  CREATE TABLE customers (id INTEGER",
+    );
     await db.exec(`CREATE TABLE customers (plan TEXT, vip DEFAULT 0, email TEXT, id INTEGER PRIMARY KEY);
       INSERT INTO customers (email) VALUES ('new')`);
     const { out } = await undo("customers", "--skip-conflicts");
@@ -174,7 +176,7 @@ describe("reused ids", () => {
     expect((await rows("SELECT name, is_admin FROM users")).join(" ")).toBe("A,1 b,1 new,0");
   });
 
-  test("a row that the mistake itself has put in another's place is overwritten only on request, and only if it is untouched", async () => {
+  test("a row that the mistake has put in another's place is overwritten only on request, and if untouched", async () => {
     const mistake = "DELETE FROM customers; INSERT INTO customers (email) VALUES ('x'), ('y')";
     const { db, undo, rows } = await afterMistake(SHOP, mistake);
     await db.exec("UPDATE customers SET email = 'eve' WHERE id = 1");

@@ -7,6 +7,7 @@ import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { type Database, Real } from "../../../src/client/index.ts";
+import { quoteName } from "../../../src/model/tokenizer.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, balsaWithInput } from "../../cli/in-process.ts";
@@ -27,6 +28,8 @@ interface Source extends OddDatabase {
   /** An unused name, for a database or a file. */
   readonly copy: string;
 }
+
+type Table = OddDatabase["tables"][number];
 
 interface Path {
   readonly name: string;
@@ -101,6 +104,28 @@ const PATHS: readonly Path[] = [
       return db.database(copy);
     },
   },
+  ...Object.entries({
+    DELETE: ({ name }: Table) => `DELETE FROM ${quoteName(name)}`,
+    UPDATE: ({ name, columns }: Table) =>
+      `UPDATE ${quoteName(name)} SET ${columns.filter((one) => one !== "id").map((one) => `${one} = 1`)}`,
+  }).map(
+    ([verb, mistakeIn]): Path => ({
+      name: `${verb} and database undo`,
+      // An insert rewrites the generated values of sqlite_sequence, as in SQLite.
+      without: ["counters"],
+      async travel({ name, tables }) {
+        // An undo refuses the last table, whose rows nothing identifies.
+        const lost = [...tables.slice(0, -1), { name: "search", columns: ["body"] }];
+        await db.database(name).batch(lost.map((table) => ({ sql: mistakeIn(table) })));
+        const names = lost.map((table) => table.name);
+        const flags = ["--yes", "--url", cluster.url, "--"];
+        const write = `${db.database(name).seenIndex}`;
+        const { code, err } = await balsa("database", "undo", ...flags, name, write, ...names);
+        expect(code, err).toBe(0);
+        return db.database(name);
+      },
+    }),
+  ),
 ];
 
 const home = mkdtempSync(join(tmpdir(), "balsa-round-trip-"));
@@ -112,6 +137,7 @@ beforeAll(async () => {
   mkdirSync(join(home, "archive"));
   cluster = await TestCluster.start({ nodes: 1, args: ["--archive", `file://${home}/archive`] });
   db = cluster.connect({ deadlineMs: 60_000 });
+  await db.archived((await db.exec("CREATE TABLE first (a)")).index);
 });
 afterAll(async () => {
   await cluster?.stop();

@@ -172,7 +172,7 @@ test("a repeated install keeps the data, the id and the operator's settings", as
 
 test("the runbook for deleted rows works as printed", async () => {
   const blocks = blocksOf("docs/operating/runbooks.md").filter(
-    ({ heading, kind }) => heading === "Rows were deleted by mistake" && kind === "commands",
+    ({ heading, kind }) => /by mistake$|^An earlier state/.test(heading) && kind === "commands",
   );
   const [search = "", ...steps] = blocks.map(({ text }) => text.replaceAll("npx ", ""));
   const all = "SELECT group_concat(id || quote(CAST(note AS BLOB)) || typeof(note)) FROM orders";
@@ -183,8 +183,8 @@ test("the runbook for deleted rows works as printed", async () => {
     /(\d+) .* main +shop +19 +DELETE FROM orders/.exec(await site.run(search)) ?? [];
   expect(steps).toHaveLength(3);
   for (const step of steps) {
-    await site.run(step.replaceAll("812", `${write}`).replace("--replace", "$& --yes"));
-    if (step !== steps[0]) expect(await query(all)).toBe(before);
+    await site.run(step.replaceAll("812", `${write}`).replace(/undo .*|--replace/, "$& --yes"));
+    expect(await query(all)).toBe(before);
   }
   await site.run(
     "balsa archive verify && balsa archive drill && balsa restore ../past.db --latest",
