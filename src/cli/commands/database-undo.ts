@@ -18,6 +18,7 @@ import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { foldCase } from "../../model/tokenizer.ts";
+import { linesOf } from "../../std/terminal-text.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
 import { confirm } from "../confirm.ts";
@@ -124,15 +125,15 @@ async function undo(request: UndoRequest): Promise<void> {
         return preview(db, mistake, later, request, signal);
       });
       if (shown.writes.size === 0 && shown.conflicts.length === 0) return;
-      if (options.skipConflicts !== true) refuseConflicts(shown.conflicts);
+      if (options.skipConflicts !== true) refuseConflicts(shown.conflicts, options);
       const question = `this writes ${countText(shown.writes.size, "row")} to the database ${name}`;
       if (options.yes !== true && shown.writes.size > 0) {
         const kept = "nothing was changed";
         await withInterrupt(kept, (signal) =>
           untilInterrupt(signal, confirm(question, name, output)),
         );
-        await readLater();
       }
+      await readLater();
       await write(db, inputs, shown, request);
     });
   } finally {
@@ -229,12 +230,13 @@ async function preview(
   requireTriggers(all, withoutTriggers);
   const chosen = { all: changes, named: changes.filter(isNamed) };
   const lost = await readLostRows(mistake, chosen, now, later);
-  const inputs = { lost, after: mistake.after, later, trustsIds, withoutTriggers };
+  const inputs = { lost, mistake, later, trustsIds, withoutTriggers };
   const shown = await makePlan(inputs, now);
   const triggers = await triggersOf(now, inputs, shown);
   const warnings = checkTriggers({ all, firing: triggers }, chosen);
   if (shown.writes.size >= MANY_ROWS)
     warnings.push("other writes to the database wait for the repair, and may time out");
+  warnings.push(...(await adoptionWarnings(mistake, shown)));
   const written = triggers.flatMap(({ sql }) => tablesWrittenBy(sql));
   const others = changes
     .filter((change) => !isNamed(change) && change.deleted + change.changed > 0)
@@ -282,29 +284,47 @@ async function checkTables(
   );
 }
 
+/** `DROP TABLE` keeps the children, so new rows that have taken the old ids have them now. */
+async function adoptionWarnings(mistake: Mistake, { conflicts }: UndoPlan): Promise<string[]> {
+  const taken = conflicts.filter(
+    ({ row, cause }) => row.table.after === null && cause.kind === "reused",
+  );
+  const children = `SELECT DISTINCT name FROM sqlite_schema, pragma_foreign_key_list(name)
+    WHERE sqlite_schema.type = 'table' AND "table" = ? COLLATE NOCASE`;
+  const warnings: string[] = [];
+  for (const parent of new Set(taken.map(({ row }) => row.table.now.name)))
+    for (const [child] of await mistake.after.query(children, [parent]))
+      warnings.push(
+        `older rows of ${child} still reference the keys that new rows of ${parent} have taken. ` +
+          "Give the new rows other keys, and repeat the command",
+      );
+  return warnings;
+}
+
 function printList(output: Output, title: string, lines: readonly string[]): void {
   if (lines.length > 0) output.out(`${title}\n`);
   for (const line of lines) output.out(`  ${line}\n`);
 }
 
-function refuseConflicts(conflicts: readonly Conflict[]): void {
+function refuseConflicts(conflicts: readonly Conflict[], { trustIds }: UndoOptions): void {
   if (conflicts.length === 0) return;
-  const isDoubtful = conflicts.some(
-    ({ cause }) => (cause.kind === "parent" ? cause.problem : cause.kind) === "doubtful",
+  const kinds = new Set(
+    conflicts.map(({ cause }) => (cause.kind === "parent" ? cause.problem : cause.kind)),
   );
-  const trust = isDoubtful
-    ? '. To treat those that "may be" other rows as the earlier ones, add --trust-ids'
-    : "";
-  const isFilled = conflicts.some(
-    ({ row, cause }) =>
-      cause.kind === "written" && row.table.after?.columns.has(cause.column) === false,
-  );
-  const reset = isFilled
-    ? ". If a migration has filled the new column, first set it to its default, or to NULL if that is an expression"
-    : "";
-  const advice = `To leave them as they are and restore the rest, add --skip-conflicts${trust}${reset}`;
-  const count = countText(conflicts.length, "conflict");
-  throw new CliError(EXIT.failed, `nothing was changed, because of ${count}. ${advice}`);
+  const isFilled = ({ row, cause }: Conflict) =>
+    cause.kind === "written" && row.table.after?.columns.has(cause.column) === false;
+  const lines = [
+    `nothing was changed, because of ${countText(conflicts.length, "conflict")}.`,
+    "To leave them as they are and restore the rest, add --skip-conflicts.",
+    kinds.has("doubtful") &&
+      trustIds !== true &&
+      'To treat those that "may be" other rows as the earlier ones, add --trust-ids.',
+    kinds.has("rejected") &&
+      "If a trigger has violated the constraint, for example by raising a counter, add --without-trigger.",
+    conflicts.some(isFilled) &&
+      "If a migration has filled the new column, first set it to its default, or to NULL if that is an expression.",
+  ].filter((line) => line !== false);
+  throw new CliError(EXIT.failed, linesOf(lines.join("\n")));
 }
 
 /** Runs the repair, and reports how it differs from the preview. */
@@ -325,13 +345,16 @@ async function write(db: Database, inputs: PlanInputs, shown: UndoPlan, request:
   const known = new Set(shown.conflicts.map(conflictText));
   const found = conflicts.map(conflictText).filter((line) => !known.has(line));
   printList(output, "Conflicts that the transaction has found:", found);
-  if (!skips) refuseConflicts(conflicts);
+  if (!skips) refuseConflicts(conflicts, options);
   if (outcome.kind === "committed") {
     for (const line of triggerLines(outcome.changes)) output.out(`${line}\n`);
-    if (conflicts.length > 0 && outcome.changes.some(({ isSetBack }) => isSetBack))
-      output.err(
-        "warning: a counter that was set back still counts the skipped rows; recount it\n",
-      );
+    const counted = (await readTriggers(inputs.mistake.before)).flatMap(({ sql }) =>
+      tablesWrittenBy(sql),
+    );
+    const tables = new Set([...outcome.plan.writes.keys()].map(({ table }) => table.now.name));
+    for (const table of conflicts.length > 0 ? tables : [])
+      if (counted.includes(foldCase(table)))
+        output.err(`warning: if ${table} has a counter, it may include skipped rows; recount it\n`);
     printList(output, "Restored:", planLines(outcome.plan));
   } else output.out("Nothing was restored.\n");
   if (conflicts.length > 0) output.out(`Skipped ${countText(conflicts.length, "conflict")}.\n`);

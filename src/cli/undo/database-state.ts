@@ -180,6 +180,22 @@ export class DatabaseState {
     );
   }
 
+  /** Yields all rows of a table that has a rowid, and no column of that name. */
+  async *pages(table: string, columns: readonly string[]): AsyncGenerator<StoredRow[]> {
+    const rest = `FROM ${table} WHERE rowid > ? ORDER BY rowid LIMIT ?`;
+    for (let [last, size] = [0n, BigInt(CHUNK.rows)]; ; ) {
+      const page = await this.select(["rowid", ...columns], rest, [last, size]).catch((error) => {
+        if (!isLimit(error, "resultBytes") || size === 1n) throw error;
+        size /= 2n;
+        return null;
+      });
+      if (page === null) continue;
+      if (page.length === 0) return;
+      last = page.at(-1)?.[0] as bigint;
+      yield page.map((row) => row.slice(1));
+    }
+  }
+
   /**
    * Looks up a row for each of `keys`, which are values of the columns `by`.
    * @returns the values of `columns`, or null where there is no row
@@ -230,6 +246,16 @@ function identifyingIndex(
   // Every state of the database must choose the same one.
   const textOf = (index: IndexPart[]) => `${index.map(([, , column]) => column)}`;
   return indexes.sort((one, other) => textOf(one).localeCompare(textOf(other)))[0] ?? [];
+}
+
+/** Keeps the rowid as the key of a table that has since got a unique index. */
+export function withKeyOf(earlier: TableSchema, table: TableSchema | null): TableSchema | null {
+  if (table === null || !earlier.key.includes(ROWID) || !table.columns.has(ROWID)) return table;
+  return { ...table, key: [ROWID], isKeyRowid: true };
+}
+
+export function isVirtual({ sql }: Pick<TableSchema, "sql">): boolean {
+  return /^CREATE VIRTUAL/i.test(sql);
 }
 
 /** Returns the columns that a write can set. */

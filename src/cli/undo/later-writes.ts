@@ -31,7 +31,10 @@ const UNDO_COMMENT = /^\/\* balsa database undo \(([1-9]\d*), (\d+)\) \*\//;
 /** The words before the name of a table that a statement deletes rows from, or writes. */
 const DELETES = ["delete from", "replace into", "update or replace"];
 const DROPS = ["drop table if exists", "drop table"];
-const WRITES = [...DELETES, "into", "update or abort", "update"];
+const UPDATES = ["", " or abort", " or fail", " or ignore", " or rollback"].map(
+  (or) => `update${or}`,
+);
+const WRITES = [...DELETES, "into", ...UPDATES];
 
 /** Returns the tables, in lower case, whose names follow one of these phrases. */
 function tablesAfter(sql: string, phrases: readonly string[]): string[] {
@@ -42,6 +45,7 @@ function tablesAfter(sql: string, phrases: readonly string[]): string[] {
     return words.flatMap((_, start) => {
       if (!wanted.every((word, at) => words[start + at] === word)) return [];
       const at = start + wanted.length;
+      if (words[at] === "or" && wanted.at(-1) === "update") return [];
       const hasSchema = isOperator(sql, tokens[at + 1], ".");
       return nameAt(sql, tokens[hasSchema ? at + 2 : at]) ?? [];
     });
@@ -73,8 +77,12 @@ export class LaterWrites {
   /** The newest write that deletes from each table. */
   readonly #deletes = new Map<string, LogIndex>();
   readonly #dropped = new Set<string>();
-  /** The tables that the mistake's own statements delete from, and insert into. */
-  readonly ofMistake = { deletes: new Set<string>(), inserts: new Set<string>() };
+  /** The tables that the mistake's own statements delete from, empty, and insert into. */
+  readonly ofMistake = {
+    deletes: new Set<string>(),
+    empties: new Set<string>(),
+    inserts: new Set<string>(),
+  };
   readonly #parsed = new Set<string>();
   /** The newest write that has restored each row or value. */
   readonly #restored = new Map<string, LogIndex>();
@@ -115,8 +123,10 @@ export class LaterWrites {
       !this.#parsed.has(sql)
     ) {
       this.#parsed.add(sql);
-      for (const table of tablesAfter(sql, ["delete from", ...DROPS]))
+      for (const table of tablesAfter(sql, ["delete from", ...DROPS])) {
         this.ofMistake.deletes.add(table);
+        if (!/\bwhere\b/i.test(sql)) this.ofMistake.empties.add(table);
+      }
       for (const table of tablesInsertedBy(sql)) this.ofMistake.inserts.add(table);
     }
     if (!/\b(delete|replace|drop|rename)\b/i.test(sql)) return;
@@ -143,6 +153,11 @@ export class LaterWrites {
     }
   }
 
+  /** Whether all writes since the mistake are known. */
+  get isComplete(): boolean {
+    return this.#unknownIndex === 0;
+  }
+
   /** Whether a statement after this write may have deleted rows of the table. */
   mayHaveDeleted(table: string, after = this.#mistake.last): boolean {
     return Math.max(this.#unknownIndex, this.#deletes.get(foldCase(table)) ?? 0) > after;
@@ -150,7 +165,7 @@ export class LaterWrites {
 
   /** Whether the mistake or a later write may have put another table in this one's place. */
   mayHaveRebuilt(table: string): boolean {
-    return this.#unknownIndex > 0 || this.#dropped.has(foldCase(table));
+    return !this.isComplete || this.#dropped.has(foldCase(table));
   }
 
   /**

@@ -20,6 +20,7 @@ import {
   type StoredRow,
   storedColumns,
   type TableSchema,
+  withKeyOf,
 } from "./database-state.ts";
 import type { LaterWrites } from "./later-writes.ts";
 import type { Mistake, TableChange } from "./mistake.ts";
@@ -158,17 +159,24 @@ class LostRowReader {
     const { name } = before;
     const known = this.#tables.get(foldCase(name));
     if (known !== undefined) return known;
-    const [after, now] = [await this.#mistake.after.table(name), await this.#now.table(name)];
+    const after = withKeyOf(before, await this.#mistake.after.table(name));
+    const now = withKeyOf(before, await this.#now.table(name));
     if (now === null) {
-      const text =
-        "SELECT sql FROM sqlite_schema WHERE tbl_name = ? COLLATE NOCASE AND sql NOT NULL";
-      const schema = (await this.#mistake.before.query(text, [name])).map(([sql]) => `${sql}`);
-      const advice = "Create it again, or rename it back, and repeat the command";
-      throw refusal(name, `it does not exist now. ${advice}`, schema);
+      const advice =
+        "Rename it back, or stop the app so that new rows do not take the old ids, and create it again";
+      throw refusal(
+        name,
+        `it does not exist now. ${advice}`,
+        await this.#mistake.definitionOf(name),
+      );
     }
     const isSameKey = ({ key }: TableSchema) => key.length > 0 && `${key}` === `${before.key}`;
     if (!isSameKey(now) || !isSameKey(after ?? now))
-      throw refusal(name, "its primary key or unique index is no longer the same", [before.sql]);
+      throw refusal(
+        name,
+        `its primary key or unique index is no longer the same. Change that back, or ${OTHERWISE}`,
+        [before.sql],
+      );
     const columns = storedColumns(before).filter((id) => storedColumns(now).includes(id));
     const table = { before, after, now, columns, rows: new Map() };
     this.#tables.set(foldCase(name), table);
@@ -261,12 +269,8 @@ class LostRowReader {
     const survivors = keys.filter((_, at) => found[at] != null);
     await this.#add(table, deleted, null, false);
     const changed = this.#changes.find(({ before }) => before === table.before)?.columns ?? [];
-    await this.#add(
-      table,
-      survivors,
-      changed.filter((id) => table.columns.includes(id)),
-      false,
-    );
+    const columns = changed.filter((id) => table.columns.includes(id));
+    await this.#add(table, survivors, columns, false);
   }
 }
 

@@ -10,12 +10,14 @@ import {
   type ColumnId,
   columnSql,
   DatabaseState,
+  isVirtual,
   matchSql,
   ROWID,
   type StoredRow,
   storedColumns,
   type TableColumn,
   type TableSchema,
+  withKeyOf,
 } from "./database-state.ts";
 
 /** What a mistake has done to one table. */
@@ -81,8 +83,9 @@ export class Mistake {
 
   /** Returns null if the table has not changed. */
   readonly #compare = async ([name = ""]: readonly string[]): Promise<TableChange | null> => {
-    const [before, after] = [await this.before.table(name), await this.after.table(name)];
+    const before = await this.before.table(name);
     if (before === null) return null;
+    const after = withKeyOf(before, await this.after.table(name));
     const refused = (obstacle: string) => ({ before, after, ...NO_ROWS, obstacle });
     if (isIndexOnly(before.sql))
       return refused("it is a full-text index, which follows from the table that it indexes");
@@ -132,6 +135,24 @@ export class Mistake {
     return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
   }
 
+  /** Returns the highest rowid that the mistake has neither deleted nor changed, if there is one. */
+  highestUntouched(before: TableSchema, after: TableSchema): bigint | undefined {
+    const id = columnSql(before, before.key[0] ?? ROWID, "b");
+    const sql = `SELECT ${id} ${joinSql(before, after, "NOT").from} ORDER BY ${id} DESC LIMIT 1`;
+    return this.#both.prepare<[], bigint>(sql).pluck().safeIntegers().get();
+  }
+
+  /** Returns the statements that would create a table as it was, and keep its old ids unused. */
+  async definitionOf(table: string): Promise<string[]> {
+    const schema =
+      "SELECT sql FROM sqlite_schema WHERE tbl_name = ?1 COLLATE NOCASE AND sql NOT NULL";
+    const counter = `SELECT format('INSERT INTO sqlite_sequence VALUES (%Q, %d)', name, seq)
+      FROM sqlite_sequence WHERE name = ?1`;
+    const hasCounters = (await this.before.table("sqlite_sequence")) !== null;
+    const sql = hasCounters ? `${schema} UNION ALL ${counter}` : schema;
+    return this.#both.prepare<[object], string>(sql).pluck().all({ 1: table });
+  }
+
   /**
    * Returns the value that existing rows get when this column is added, or NULL if its default is
    * an expression.
@@ -161,7 +182,7 @@ function stateOf(file: File): DatabaseState {
 
 /** Whether this creates an FTS5 table that does not store its own text. */
 function isIndexOnly(sql: string): boolean {
-  if (!/^CREATE VIRTUAL/i.test(sql) || foldCase(moduleOf(sql) ?? "") !== "fts5") return false;
+  if (!isVirtual({ sql }) || foldCase(moduleOf(sql) ?? "") !== "fts5") return false;
   const tokens = tokenize(sql);
   return tokens.some(
     (token, at) => nameAt(sql, token) === "content" && isOperator(sql, tokens[at + 1], "="),
@@ -172,7 +193,7 @@ function isIndexOnly(sql: string): boolean {
  * Joins each row `b` that the mistake has deleted or changed with the row `a` that has its key
  * afterwards. `from` ends with a WHERE clause, and `comparisons` says whether each column differs.
  */
-function joinSql(before: TableSchema, after: TableSchema) {
+function joinSql(before: TableSchema, after: TableSchema, negation: "" | "NOT" = "") {
   const name = quoteName(before.name);
   const [first = ROWID] = before.key;
   const match = matchSql(after, before.key, "a", (id) => columnSql(before, id, "b"));
@@ -189,5 +210,9 @@ function joinSql(before: TableSchema, after: TableSchema) {
   // Unlike a chain of OR, this stays within SQLite's limit on the depth of an expression.
   const cases = [isDeleted, ...comparisons.values()].map((one) => `WHEN ${one} THEN 1`).join(" ");
   const join = `main.${name} AS b LEFT JOIN later.${name} AS a ON ${match}`;
-  return { from: `FROM ${join} WHERE ${hasKey} AND CASE ${cases} END`, isDeleted, comparisons };
+  return {
+    from: `FROM ${join} WHERE ${hasKey} AND ${negation} CASE ${cases} ELSE 0 END`,
+    isDeleted,
+    comparisons,
+  };
 }

@@ -14,12 +14,14 @@ import {
   type DatabaseState,
   fingerprintOf,
   isSame,
+  isVirtual,
   ROWID,
   type StoredRow,
   type TableSchema,
 } from "./database-state.ts";
 import { type LaterWrites, tablesDeletedBy } from "./later-writes.ts";
 import type { LostRows, PastRow, Reference, UndoTable } from "./lost-rows.ts";
+import type { Mistake } from "./mistake.ts";
 
 /** Why a row, or some of its values, cannot be restored. */
 export type ConflictCause =
@@ -43,18 +45,14 @@ export interface Conflict {
 export interface UndoPlan {
   /** The columns to write in each row. A row that the mistake has deleted is inserted. */
   readonly writes: ReadonlyMap<PastRow, readonly ColumnId[]>;
-  /**
-   * The columns that an earlier undo has restored, which triggers must not change: such a counter
-   * already includes the rows that this undo adds. In these rows, `before` has the present values.
-   */
-  readonly restored: ReadonlyMap<PastRow, readonly ColumnId[]>;
+  /** The deleted rows that have no key, and get a new rowid because theirs has been taken. */
+  readonly displaced: ReadonlySet<PastRow>;
   readonly conflicts: readonly Conflict[];
 }
 
 export interface PlanInputs {
   readonly lost: LostRows;
-  /** The database just after the mistake. */
-  readonly after: DatabaseState;
+  readonly mistake: Mistake;
   readonly later: LaterWrites;
   /** Whether to assume that a doubtful id still belongs to the same row. */
   readonly trustsIds: boolean;
@@ -65,7 +63,7 @@ export interface PlanInputs {
 /** What has become of a row. If it is `present`, `values` has its `columns`. */
 type RowFate =
   | { readonly kind: "present"; readonly values: StoredRow }
-  | { readonly kind: "missing" | "deleted" | "reused" | "doubtful" };
+  | { readonly kind: "missing" | "displaced" | "deleted" | "reused" | "doubtful" };
 
 /** The number of rows in the first and the largest page of the search for reused ids. */
 const TAIL_ROWS = { first: 16, max: 2_000 };
@@ -108,7 +106,7 @@ export function hasWords({ sql }: TableSchema, ...wanted: readonly string[]): bo
 
 class Planner implements UndoPlan {
   readonly writes = new Map<PastRow, readonly ColumnId[]>();
-  readonly restored = new Map<PastRow, readonly ColumnId[]>();
+  readonly displaced = new Set<PastRow>();
   readonly conflicts: Conflict[] = [];
   readonly #inputs: PlanInputs;
   readonly #now: DatabaseState;
@@ -128,40 +126,54 @@ class Planner implements UndoPlan {
     if ((await this.#now.table(name))?.sql !== sql)
       throw new CliError(EXIT.failed, `the table ${name} was just altered: repeat the command`);
     const doubtful = await this.#doubtfulIds(table);
-    const { deletes, inserts } = later.ofMistake;
-    // Then what looks like a changed row may be another one, as after a script that seeds a table.
-    const isRefilled =
-      isKeyRowid &&
-      inserts.has(foldCase(name)) &&
-      (await this.#mayLoseRows(name, (source) => deletes.has(source)));
+    const refilledAbove = await this.#refilledAbove(table);
+    // Nothing refers to such a rowid, and only the log shows whether a row has been restored.
+    const mayMove = table.now.key.includes(ROWID) && !isVirtual(table.now) && later.isComplete;
     const mayBeReused = new Map<LogIndex, boolean>();
     for (const [row, values] of await readRows(this.#now, table.rows.values())) {
       const restoredAt = row.after === null ? later.restoredAt(name, row.before) : null;
       if (restoredAt !== null && !mayBeReused.has(restoredAt))
         mayBeReused.set(restoredAt, await this.#mayReuseIds(table, restoredAt));
       const fateOf = (): RowFate["kind"] => {
+        if (mayMove && restoredAt !== null) return "present";
         if (values === null)
           return row.after === null && restoredAt === null ? "missing" : "deleted";
-        const { before, after } = row;
-        const has = (state: StoredRow) => state.every((value, at) => isSame(value, values[at]));
-        const isChanged = after?.some((value, at) => !isSame(value, before[at])) === true;
-        if (after !== null && isRefilled && isChanged && !has(before)) {
-          if (!trustsIds) return "doubtful";
-          if (!has(after)) return "reused";
+        const { before, after, key } = row;
+        if (after !== null) {
+          const has = (state: StoredRow) => state.every((value, at) => isSame(value, values[at]));
+          const isChanged = after.some((value, at) => !isSame(value, before[at]));
+          const isRefilled = refilledAbove !== null && (key[0] as bigint) > refilledAbove;
+          if (isRefilled && isChanged && !has(before) && !(trustsIds && has(after)))
+            return "doubtful";
+          return doubtful.has(key[0]) ? "doubtful" : "present";
         }
-        if (after !== null) return doubtful.has(row.key[0]) ? "doubtful" : "present";
         const isEqual = row.columns.every(
           (id, at) => id === ROWID || isSame(values[at], row.before[at]),
         );
         if (restoredAt !== null)
           return isEqual || !mayBeReused.get(restoredAt) ? "present" : "doubtful";
-        if (!isEqual) return "reused";
+        if (!isEqual) return mayMove ? "displaced" : "reused";
         // A new row can get both the id and, by its defaults, the values of a deleted one.
         return isKeyRowid && !trustsIds ? "doubtful" : "present";
       };
       const kind = fateOf();
       this.#fates.set(row, kind === "present" ? { kind, values: values ?? [] } : { kind });
     }
+  }
+
+  /**
+   * Returns the id above which the mistake may have replaced rows with others, as a script that
+   * seeds a table does, or null if it cannot have.
+   */
+  async #refilledAbove({ before, after, now }: UndoTable): Promise<bigint | null> {
+    const { deletes, empties, inserts } = this.#inputs.later.ofMistake;
+    const name = foldCase(now.name);
+    if (after === null || !now.isKeyRowid || !inserts.has(name)) return null;
+    const all = -(2n ** 64n);
+    if (empties.has(name)) return all;
+    if (hasWords(now, "autoincrement")) return null;
+    if (!(await this.#mayLoseRows(name, (source) => deletes.has(source)))) return null;
+    return this.#inputs.mistake.highestUntouched(before, after) ?? all;
   }
 
   /**
@@ -183,7 +195,7 @@ class Planner implements UndoPlan {
     let highest = 2n ** 63n - 1n;
     for (let size = TAIL_ROWS.first; highest >= lowest; size = Math.min(4 * size, TAIL_ROWS.max)) {
       const args = [lowest, highest, BigInt(size)];
-      const page = await this.#inputs.after.select(expressions, rest, args);
+      const page = await this.#inputs.mistake.after.select(expressions, rest, args);
       const keys = page.map((row) => row.slice(0, 1));
       const present = await this.#now.find(table.now, keys, columns);
       for (const [at, [id, ...values]] of page.entries()) {
@@ -224,26 +236,24 @@ class Planner implements UndoPlan {
     for (const [row, fate] of this.#fates) {
       if (fate.kind === "present") this.#compare(row, fate.values);
       else if (!row.isWanted) continue;
-      else if (fate.kind === "missing") this.writes.set(row, row.columns);
-      else this.conflicts.push({ row, cause: { kind: fate.kind } });
+      else if (fate.kind === "missing" || fate.kind === "displaced") {
+        this.writes.set(row, row.columns);
+        if (fate.kind === "displaced") this.displaced.add(row);
+      } else this.conflicts.push({ row, cause: { kind: fate.kind } });
     }
   }
 
   #compare(row: PastRow, values: StoredRow): void {
-    const [restored, writes]: [ColumnId[], ColumnId[]] = [[], []];
     const { before, after, key, table } = row;
+    if (after === null || !row.isWanted) return;
+    const writes: ColumnId[] = [];
     for (const [at, column] of row.columns.entries()) {
       const [was, now] = [before[at] ?? null, values[at] ?? null];
-      if (after !== null && isSame(was, after[at])) continue;
-      const isRestored =
-        after === null ||
-        this.#inputs.later.restoredAt(table.now.name, [column, was, ...key]) !== null;
-      if (isRestored) restored.push(column);
-      if (after === null || !row.isWanted || isSame(now, was)) continue;
-      if (isSame(now, after[at]) && !isRestored) writes.push(column);
+      if (isSame(was, after[at]) || isSame(was, now)) continue;
+      const restoredAt = this.#inputs.later.restoredAt(table.now.name, [column, was, ...key]);
+      if (isSame(now, after[at]) && restoredAt === null) writes.push(column);
       else this.conflicts.push({ row, cause: { kind: "written", column, now } });
     }
-    if (restored.length > 0) this.restored.set({ ...row, before: values }, restored);
     if (writes.length > 0)
       this.writes.set(row, writes.length === row.columns.length ? row.columns : writes);
   }
@@ -307,7 +317,7 @@ class Planner implements UndoPlan {
   #problemOf(parent: PastRow, reference: Reference, moved: Set<Reference>): ParentProblem | null {
     const { kind } = this.#fates.get(parent) as RowFate;
     const writes = this.writes.get(parent);
-    if (kind === "missing") {
+    if (kind === "missing" || kind === "displaced") {
       if (!parent.isWanted) return "notNamed";
       return writes === undefined ? "skipped" : null;
     }

@@ -22,9 +22,10 @@ import {
 import { undoComment } from "./later-writes.ts";
 import { type PastRow, refusal, tooLarge, type UndoTable } from "./lost-rows.ts";
 import { hasWords, makePlan, type PlanInputs, readRows, type UndoPlan } from "./plan.ts";
+import { recordSideEffects } from "./side-effects.ts";
 import { dropTriggers, readTriggers, type Trigger } from "./triggers.ts";
 
-/** A restored value that a trigger has changed. */
+/** A value that a trigger has changed from the one in `row.before`. */
 export interface TriggerChange {
   readonly row: PastRow;
   readonly column: ColumnId;
@@ -49,11 +50,12 @@ interface WriteGroup {
   readonly verb: "INSERT" | "UPDATE";
   readonly columns: readonly ColumnId[];
   readonly rows: readonly PastRow[];
+  /** Whether the rows get new rowids. */
+  readonly isDisplaced: boolean;
 }
 
 type Failure = { readonly group: WriteGroup; readonly row: PastRow; readonly message: string };
 type Difference = Omit<TriggerChange, "isSetBack">;
-type Expected = Pick<UndoPlan, "writes" | "restored">;
 type Writes = ReadonlyMap<PastRow, readonly ColumnId[]>;
 /** SQLite's message for each row that it has rejected. */
 type Rejections = Map<PastRow, string>;
@@ -109,13 +111,19 @@ export async function repair(
       if (rejections.size > 0) throw new Rollback(null);
     };
     const createTriggers = await dropTriggers(tx, inputs.withoutTriggers);
-    const { rejections, writes, left } = await writePlan(tx, inputs, plan);
+    const triggers = await triggersOf(stateIn(tx), inputs, plan);
+    const sideEffects = await recordSideEffects(tx, stateIn(tx), inputs, triggers);
+    const { rejections, writes } = await writePlan(tx, inputs, plan, triggers.length > 0);
     stopIfAny(rejections);
-    const expected = { writes, restored: plan.restored };
-    const { differences, missing } = await verify(tx, expected);
+    const { unwanted, left } = await sideEffects(writes);
+    for (const row of plan.displaced) writes.delete(row);
+    for (const [row, columns] of unwanted) writes.set(row, columns);
+    const { differences, missing } = await verify(tx, writes);
     const ignored = "a trigger or an ON CONFLICT clause rejects the row";
     stopIfAny(new Map(missing.map((row) => [row, ignored])));
-    const changes = left.concat(await setBack(tx, inputs, expected, differences));
+    const changes = await setBack(tx, writes, differences);
+    for (const one of (await verify(tx, left)).differences)
+      changes.push({ ...one, isSetBack: false });
     await createTriggers();
     return { kind: "committed", plan, changes };
   };
@@ -137,46 +145,55 @@ export async function repair(
  * Inserts parents first, because their children's triggers may read them. It then updates children
  * first, and leaves out each value that a trigger has changed by then, such as a parent's counter.
  */
-async function writePlan(tx: Transaction, inputs: PlanInputs, plan: UndoPlan) {
-  const [writes, left] = [new Map(plan.writes), [] as TriggerChange[]];
-  const groups = writeGroups(inputs, writes);
+async function writePlan(
+  tx: Transaction,
+  inputs: PlanInputs,
+  plan: UndoPlan,
+  hasTriggers: boolean,
+) {
+  const writes = new Map(plan.writes);
+  const groups = plannedGroups(inputs, plan);
   const writer = new RowWriter(tx);
-  const hasTriggers = (await triggersOf(stateIn(tx), inputs, plan)).length > 0;
   await writer.write(groups.filter(({ verb }) => verb === "INSERT"));
-  for (const table of inputs.lost.tables.toReversed()) {
-    const rows = groups.flatMap((one) =>
-      one.table === table && one.verb === "UPDATE" ? one.rows : [],
-    );
-    for (const [row, values] of hasTriggers && writer.hasWritten
-      ? await readRows(stateIn(tx), rows)
-      : []) {
-      const untouched = (writes.get(row) ?? []).filter((column) => {
-        const at = row.columns.indexOf(column);
-        const value = values?.[at] ?? null;
-        if (values === null || isSame(value, row.after?.[at])) return true;
-        if (!isSame(value, row.before[at])) left.push({ row, column, value, isSetBack: false });
-        return false;
-      });
-      writes.set(row, untouched);
+  const updates = groups.filter(({ verb }) => verb === "UPDATE").reverse();
+  for (const ofTable of groupsOf(updates, ({ table }) => table).values()) {
+    const rows = ofTable.flatMap((group) => group.rows);
+    const present = hasTriggers && writer.hasWritten ? await readRows(stateIn(tx), rows) : [];
+    for (const [row, values] of present) {
+      const isUntouched = (at: number) => values === null || isSame(values[at], row.after?.[at]);
+      writes.set(row, writes.get(row)?.filter((id) => isUntouched(row.columns.indexOf(id))) ?? []);
     }
-    const updates = rows.map((row) => [row, writes.get(row) ?? []] as const);
-    await writer.write(writeGroups(inputs, new Map(updates.filter(([, ids]) => ids.length > 0))));
+    await writer.write(updateGroups(rows, writes));
   }
-  return { rejections: await writer.retry(), writes, left };
+  return { rejections: await writer.retry(), writes };
 }
 
 /** Groups the writes by statement, with parents before their children. */
-function writeGroups({ lost }: PlanInputs, writes: Writes, mayInsert = true): WriteGroup[] {
-  const verbOf = (row: PastRow) => (mayInsert && row.after === null ? "INSERT" : "UPDATE");
+function plannedGroups({ lost }: PlanInputs, { writes, displaced }: UndoPlan): WriteGroup[] {
   const byTable = groupsOf(writes.keys(), (row) => row.table);
   return lost.tables.flatMap((table) => {
-    const kindOf = (row: PastRow) =>
-      verbOf(row) === "INSERT" ? null : writes.get(row)?.join("\0");
-    return [...groupsOf(byTable.get(table) ?? [], kindOf).values()].map((rows): WriteGroup => {
-      const first = rows[0] as PastRow;
-      return { table, verb: verbOf(first), columns: writes.get(first) ?? [], rows };
+    const all = byTable.get(table) ?? [];
+    // Displaced rows come last, so that they do not take the rowids of the others.
+    const inserts = [false, true].map((isDisplaced): WriteGroup => {
+      const rows = all.filter((row) => row.after === null && displaced.has(row) === isDisplaced);
+      return { table, verb: "INSERT", columns: table.columns, rows, isDisplaced };
     });
+    const changed = all.filter(({ after }) => after !== null);
+    return [...inserts.filter(({ rows }) => rows.length > 0), ...updateGroups(changed, writes)];
   });
+}
+
+function updateGroups(all: Iterable<PastRow>, writes: Writes): WriteGroup[] {
+  return [...groupsOf(all, (row) => row.table)].flatMap(([table, ofTable]) =>
+    [...groupsOf(ofTable, (row) => writes.get(row)?.join("\0")).values()].flatMap(
+      (rows): WriteGroup[] => {
+        const columns = writes.get(rows[0] as PastRow) ?? [];
+        return columns.length === 0
+          ? []
+          : [{ table, verb: "UPDATE", columns, rows, isDisplaced: false }];
+      },
+    ),
+  );
 }
 
 /** Returns the values that a statement binds for a row. */
@@ -202,7 +219,7 @@ function statementOf(group: WriteGroup, rows: readonly PastRow[]) {
   }
   // A full-text index may refer to the implicit rowid, so a row keeps it if it is free. The others
   // come last, so that they do not take one of those.
-  const rowid = now.isKeyRowid ? -1 : columns.indexOf(ROWID);
+  const rowid = now.isKeyRowid && !group.isDisplaced ? -1 : columns.indexOf(ROWID);
   const isTaken = `EXISTS (SELECT 1 FROM ${name} WHERE ${columnSql(now, ROWID, "t")} = ${value(rowid)})`;
   const results = columns.map((_, at) =>
     at === rowid ? `iif(${isTaken}, NULL, ${value(at)})` : value(at),
@@ -221,7 +238,7 @@ export async function triggersOf(
   plan: UndoPlan,
 ): Promise<Trigger[]> {
   const names = new Set<string>();
-  for (const group of writeGroups(inputs, plan.writes)) {
+  for (const group of plannedGroups(inputs, plan)) {
     const { sql, args } = statementOf(group, group.rows.slice(0, 1));
     for (const [, opcode, , , , comment] of await now.query(`EXPLAIN ${sql}`, args)) {
       const name = opcode === "Init" ? /^-- TRIGGER (.*)$/s.exec(`${comment}`)?.[1] : undefined;
@@ -286,48 +303,45 @@ class RowWriter {
 }
 
 /** Reads the restored values back, and returns those that are not what they were. */
-async function verify(tx: Transaction, { writes, restored }: Expected) {
+async function verify(tx: Transaction, expected: Writes) {
   const [differences, missing]: [Difference[], PastRow[]] = [[], []];
-  const rows = new Set([...writes.keys(), ...restored.keys()]);
-  for (const [row, values] of await readRows(stateIn(tx), rows)) {
-    if (values === null && writes.has(row)) missing.push(row);
+  for (const [row, values] of await readRows(stateIn(tx), expected.keys())) {
+    if (values === null) missing.push(row);
     for (const [at, value] of values?.entries() ?? []) {
       const column = row.columns[at] as ColumnId;
       if (column === ROWID || isSame(value, row.before[at])) continue;
-      if (writes.get(row)?.includes(column) || restored.get(row)?.includes(column))
-        differences.push({ row, column, value });
+      if (expected.get(row)?.includes(column)) differences.push({ row, column, value });
     }
   }
   return { differences, missing };
 }
 
 /**
- * Writes each value that a trigger has changed once more, because a restored counter already
- * includes the rows whose triggers have just raised it.
+ * Writes the values that triggers have changed again, as long as that leaves fewer of them. A
+ * restored counter, for example, already includes the rows whose triggers have just raised it.
  *
  * @throws CliError if it was a column's new type that has changed a value
  */
 async function setBack(
   tx: Transaction,
-  inputs: PlanInputs,
-  expected: Expected,
+  expected: Writes,
   found: readonly Difference[],
 ): Promise<TriggerChange[]> {
   const changes = new Map<PastRow, Map<ColumnId, TriggerChange>>();
   const note = (change: TriggerChange) =>
     changes.set(change.row, (changes.get(change.row) ?? new Map()).set(change.column, change));
   let differences = found;
-  for (let round = 0; round < SET_BACKS_MAX; round += 1) {
+  for (let round = 0; round < SET_BACKS_MAX && differences.length > 0; round += 1) {
     const writes = new Map<PastRow, ColumnId[]>();
+    const { length } = differences;
     for (const difference of differences) {
       const { row, column } = difference;
-      if (changes.get(row)?.has(column) === true) continue;
-      note({ ...difference, isSetBack: true });
+      if (changes.get(row)?.has(column) !== true) note({ ...difference, isSetBack: true });
       writes.set(row, [...(writes.get(row) ?? []), column]);
     }
-    if (writes.size === 0) break;
-    await new RowWriter(tx).write(writeGroups(inputs, writes, false));
+    await new RowWriter(tx).write(updateGroups(writes.keys(), writes));
     ({ differences } = await verify(tx, expected));
+    if (round > 0 && differences.length >= length) break;
   }
   for (const difference of differences) {
     const { before, now } = difference.row.table;

@@ -125,7 +125,7 @@ export function triggerLines(changes: readonly TriggerChange[]): string[] {
     const examples = group.slice(0, EXAMPLES_MAX).map((one) => {
       return `  ${keyText(one.row)}: from ${earlierText(one.row, column)} to ${valueText(one.value)}`;
     });
-    const rows = countText(group.length, "restored row");
+    const rows = countText(group.length, "row");
     return [`A trigger changed ${name} in ${rows}, and ${result}:`, ...examples];
   });
 }

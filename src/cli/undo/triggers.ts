@@ -57,6 +57,10 @@ export function checkTriggers(
   const maintained = triggers.all.flatMap(({ sql }) => tablesDeletedBy(sql));
   for (const { name, table, sql } of triggers.firing) {
     const flag = `add --without-trigger ${shellWord(name)}`;
+    const changed = changes.all.map(({ before }) => foldCase(before.name));
+    for (const other of new Set(tablesDeletedBy(sql)))
+      if (!changed.includes(other))
+        warnings.push(`the trigger ${name} can delete rows of ${other}. To prevent that, ${flag}`);
     for (const change of changes.all) {
       const { before, after, deleted } = change;
       const id = foldCase(before.name);

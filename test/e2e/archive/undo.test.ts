@@ -131,8 +131,9 @@ describe("the mistakes of the runbook", () => {
     );
     await db.exec(`CREATE TABLE customers (plan TEXT, vip DEFAULT 0, email TEXT, id INTEGER PRIMARY KEY);
       INSERT INTO customers (email) VALUES ('new')`);
-    const { out } = await undo("customers", "--skip-conflicts");
+    const { out, err } = await undo("customers", "--skip-conflicts");
     expect(out).toContain("customers (id = 1): another row has this key now");
+    expect(err).toContain("older rows of orders still reference the keys");
     expect((await rows("SELECT * FROM customers")).join(" ")).toBe(",0,new,1 pro,0,b,2 team,0,c,3");
   });
 });
@@ -202,6 +203,15 @@ describe("reused ids", () => {
     expect((await rows("SELECT rowid, a, b FROM links ORDER BY 1")).join(" ")).toBe(
       "1,7,7 2,1,2 3,1,3 4,1,1",
     );
+  });
+
+  test("a row without any key gets a new rowid if its own is taken, and is restored only once", async () => {
+    const schema = "CREATE TABLE log (line); INSERT INTO log VALUES ('a'), ('b'), ('c')";
+    const { db, undo, rows } = await afterMistake(schema, "DELETE FROM log");
+    await db.exec("INSERT INTO log VALUES ('new'); CREATE UNIQUE INDEX lines ON log (line)");
+    expect((await undo("log")).out).toContain("log: 3 deleted rows");
+    expect((await undo("log")).out).toContain("nothing to restore");
+    expect((await rows("SELECT line FROM log ORDER BY rowid")).join()).toBe("new,b,c,a");
   });
 
   test("a child does not attach to a row that has since taken its parent's id or unique value", async () => {
@@ -325,8 +335,8 @@ describe("triggers", () => {
     const { out } = await undo("authors", "posts");
     expect(out).toContain("Triggers that will fire: added, edited\n");
     expect(out).toContain("totals (triggers write to it)");
-    expect(out).toMatch(/authors.posts in 1 restored row, and it was set back:\n.* from 2 to 4\n/);
-    expect(out).toMatch(/posts.version in 1 restored row, .* REMAINS:\n.* from 8 to 9\n/);
+    expect(out).toMatch(/authors.posts in 1 row, and it was set back:\n.* from 2 to 4\n/);
+    expect(out).toMatch(/posts.version in 1 row, .* REMAINS:\n.* from 8 to 9\n/);
     const query =
       "SELECT posts, n, words.rowid FROM authors, totals, words WHERE words MATCH 'blue'";
     expect(await rows(query)).toEqual([[2, 2, 2]]);
@@ -352,6 +362,34 @@ describe("triggers", () => {
     await twice.db.exec("INSERT INTO likes (post) VALUES (1), (2)");
     expect((await twice.undo("likes")).out).toContain("likes: 5 deleted rows");
     expect(await twice.rows(wrong)).toEqual([]);
+  });
+
+  test("they change no value that the mistake has left alone, also in a second run", async () => {
+    const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY, spent DEFAULT 0, last_order);
+      CREATE TABLE shops (name PRIMARY KEY, income) WITHOUT ROWID; INSERT INTO shops VALUES ('a', 0);
+      CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, user REFERENCES users ON DELETE CASCADE);
+      CREATE TABLE items (id INTEGER PRIMARY KEY AUTOINCREMENT, of REFERENCES orders ON DELETE CASCADE);
+      CREATE TRIGGER ordered AFTER INSERT ON orders BEGIN UPDATE users SET last_order = new.id WHERE id = new.user; END;
+      CREATE TRIGGER bought AFTER INSERT ON items BEGIN
+        UPDATE users SET spent = spent + 10 WHERE id = (SELECT user FROM orders WHERE id = new.of); END;
+      CREATE TRIGGER earned AFTER UPDATE OF spent ON users BEGIN
+        UPDATE OR IGNORE shops SET income = income + new.spent - old.spent; END;
+      INSERT INTO users (id) VALUES (1), (2); INSERT INTO orders (user) VALUES (1), (2);
+      INSERT INTO items (of) VALUES (1), (2), (2)`;
+    const { db, undo, rows } = await afterMistake(
+      schema,
+      "DELETE FROM users WHERE id = 2; DELETE FROM orders",
+    );
+    const schemaBefore = await rows("SELECT sql FROM sqlite_schema");
+    await db.exec("INSERT INTO orders (user) VALUES (1)");
+    expect((await undo("users", "orders")).out).toMatch(
+      /users.last_order in 1 row, and it was set back/,
+    );
+    expect((await undo("items")).out).toContain("items: 3 deleted rows");
+    expect((await rows("SELECT users.*, income FROM users, shops")).join(" ")).toBe(
+      "1,10,3,30 2,20,2,30",
+    );
+    expect(await rows("SELECT sql FROM sqlite_schema")).toEqual(schemaBefore);
   });
 
   test("one that creates child rows can be kept from firing, and one that ignores a row is a conflict", async () => {
