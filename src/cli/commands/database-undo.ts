@@ -250,8 +250,7 @@ async function preview(
     output.out(
       `Triggers that will fire: ${triggers.map(({ name }) => cellText(name)).join(", ")}\n`,
     );
-  if (others.length > 0)
-    output.out(`NOT restored, unless you name them too: ${others.join(", ")}\n`);
+  if (others.length > 0) output.out(`NOT named, so left as they are: ${others.join(", ")}\n`);
   if (shown.writes.size === 0 && shown.conflicts.length === 0)
     output.out("There is nothing to restore in the named tables.\n");
   for (const warning of warnings) output.err(`warning: ${cellText(warning)}\n`);

@@ -171,11 +171,14 @@ export class LaterWrites {
   /**
    * Returns the write in which an undo has restored something, or null if none has.
    * @param row an inserted row, or an updated column followed by its value and the key of its row
+   * @param ignoresRewinds whether an undo counts although the database has been replaced since
    */
-  restoredAt(table: string, row: StoredRow): LogIndex | null {
+  restoredAt(table: string, row: StoredRow, ignoresRewinds = false): LogIndex | null {
     if (this.#restored.size === 0) return null;
     const index = this.#restored.get(rowHash(foldCase(table), row)) ?? 0;
-    return index > Math.max(this.#unknownIndex, this.#mistake.last) ? index : null;
+    return index > Math.max(ignoresRewinds ? 0 : this.#unknownIndex, this.#mistake.last)
+      ? index
+      : null;
   }
 }
 

@@ -128,7 +128,8 @@ async function classify(
       ];
       if (own.includes(column) || isSame(value, start)) return false;
       // A row or value that an earlier undo has restored already includes its children.
-      if (after == null || later.restoredAt(table.now.name, [column, was, ...row.key]) !== null)
+      const cell = [column, was, ...row.key];
+      if (after == null || later.restoredAt(table.now.name, cell, isSame(start, was)) !== null)
         return true;
       const changedTo = after[kept.indexOf(column)];
       if (changedTo === undefined || isSame(was, changedTo)) return true;

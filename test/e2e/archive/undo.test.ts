@@ -72,7 +72,7 @@ describe("the mistakes of the runbook", () => {
     const asked = await balsa(...argv(index), "orders");
     expect(asked).toMatchObject({ code: 2, err: expect.stringContaining("with --yes") });
     expect(asked.out).toContain("To be restored:\n  orders: 2 deleted rows\n");
-    expect(asked.out).toContain("NOT restored, unless you name them too: order_items\n");
+    expect(asked.out).toContain("NOT named, so left as they are: order_items\n");
     expect(await rows("SELECT id FROM orders")).toEqual([[1], [9]]);
     expect(await undo("order_items", "ORDERS")).toMatchObject({ code: 0 });
     expect(await rows("SELECT * FROM orders")).toEqual([
