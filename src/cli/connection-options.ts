@@ -33,6 +33,8 @@ export interface ConnectionOptions extends TlsFlags {
   readonly database?: string;
   /** Options from the URL that have no equivalent flag. */
   readonly fromUrl?: ConnectOptions;
+  /** Whether to ignore `BALSA_TOKEN`. */
+  readonly usesCertificate?: boolean;
 }
 
 const DEFAULT_ENDPOINTS = ["127.0.0.1:4001", "127.0.0.1:4002", "127.0.0.1:4003"];
@@ -154,7 +156,8 @@ export function clientOptions(options: ConnectionOptions): ConnectOptions {
 export function securityOf(options: ConnectionOptions): SecurityOptions {
   const { tls } = tlsOf(options);
   // A cluster without TLS needs no credentials.
-  const variable = tls === undefined ? undefined : process.env["BALSA_TOKEN"];
+  const variable =
+    tls === undefined || options.usesCertificate ? undefined : process.env["BALSA_TOKEN"];
   return { tls, token: options.fromUrl?.token ?? variable };
 }
 

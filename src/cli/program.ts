@@ -44,7 +44,8 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     init: ["prepare a production cluster", () => import("./commands/init.ts")],
     install: ["set up this machine's node", () => import("./commands/install.ts")],
     machine: ["add, replace or remove a machine", () => import("./commands/machine.ts")],
-    renew: ["renew the machines' certificates", () => import("./commands/renew.ts")],
+    renew: ["change settings, and renew the certificates", () => import("./commands/renew.ts")],
+    rotate: ["replace all secrets after a leak", () => import("./commands/rotate.ts")],
     rebuild: ["start a lost cluster from its archive", () => import("./commands/rebuild.ts")],
   },
   "Use the database:": {

@@ -4,7 +4,7 @@
  */
 
 import { existsSync, readFileSync, statSync } from "node:fs";
-import { join, resolve } from "node:path";
+import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { RestoreTarget } from "../archive/coverage.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
@@ -16,10 +16,24 @@ export const SAVED_FILES = {
   record: "balsa-cluster.json",
   certificates: "certs",
   archiveKey: "archive.key",
+  /** The keys of the locations that the cluster has left. */
+  formerKeys: "former-archives.key",
   archiveCredentials: "archive-credentials",
+  archiveCa: "archive-ca.pem",
+  procedures: "procedures.mjs",
 } as const;
 
-export const SAVED_FORMAT = 1;
+/** The files that not every cluster has, with the variable that gives a node the path of each. */
+export const OPTIONAL_FILES = {
+  [SAVED_FILES.archiveCredentials]: "AWS_SHARED_CREDENTIALS_FILE",
+  [SAVED_FILES.archiveCa]: "AWS_CA_BUNDLE",
+  [SAVED_FILES.procedures]: "BALSA_PROCEDURES",
+} as const;
+
+export type OptionalFile = keyof typeof OPTIONAL_FILES;
+
+/** Format 1 is that of 0.3.0, which would drop the settings if it accepted a later folder. */
+export const SAVED_FORMAT = 2;
 
 export interface Machine {
   readonly id: number;
@@ -54,6 +68,15 @@ export interface ClusterRecord {
   readonly archive: string;
   /** The paths are relative to the folder. */
   readonly extensions: readonly ExtensionOptions[];
+  /** Environment variables for all nodes. */
+  readonly settings: { readonly [name: string]: string };
+  readonly optionalFiles: readonly OptionalFile[];
+  /** Names each configuration that the folder has had, ending with the current one. */
+  readonly revisions: readonly string[];
+  /** The digests of all values in those configurations (deploy/configuration.ts). */
+  readonly digests: readonly string[];
+  /** The ids of the keys that the folder keeps for former archives. */
+  readonly formerKeyIds: readonly string[];
   /** Null once the cluster has been seen running. */
   readonly founding: Founding | null;
   /** The name of the certificate that commands present, such as `client-admin`. */
@@ -85,7 +108,6 @@ export function readSavedCluster(folder: string): SavedCluster | null {
   const dir = resolve(folder);
   const path = join(dir, SAVED_FILES.record);
   if (!existsSync(path)) return null;
-  // The record names native code to load, so one that came with a download is not trusted.
   if ((statSync(path).mode & 0o027) !== 0) {
     const fix = `if the folder is yours, run: chmod -R go= ${shellWord(dir)}`;
     throw new CliError(EXIT.failed, `other users have access to ${path}; ${fix}`);
@@ -93,10 +115,18 @@ export function readSavedCluster(folder: string): SavedCluster | null {
   return { dir, record: parseRecord(readFileSync(path, "utf8"), path) };
 }
 
+/** The fields that format 1 lacks. */
+export const NO_HISTORY = { settings: {}, revisions: [], digests: [], formerKeyIds: [] };
+
 function parseRecord(text: string, path: string): ClusterRecord {
   try {
     const record: ClusterRecord = JSON.parse(text);
     if (record.format === SAVED_FORMAT) return record;
+    const optionalFiles = [SAVED_FILES.archiveCredentials].filter((name) =>
+      existsSync(join(dirname(path), name)),
+    );
+    if (record.format === 1)
+      return { ...record, ...NO_HISTORY, optionalFiles, format: SAVED_FORMAT };
   } catch (error) {
     throw new CliError(EXIT.failed, `${path} is damaged: get it back from your copy`, error);
   }
@@ -147,6 +177,7 @@ export function useSavedCluster(command: Command): SavedCluster | null {
     const message = `${resolve(context)} is not a folder of balsa init, or this user cannot read it`;
     throw new CliError(EXIT.usage, message);
   }
+  if (context === undefined) requireHarmless(saved, (name) => has(name) && !isGiven(name));
   const { dir, record } = saved;
   const { ca, cert, key } = savedTls(saved);
   const variable = context === undefined ? process.env["BALSA_ARCHIVE"] : undefined;
@@ -165,11 +196,57 @@ export function useSavedCluster(command: Command): SavedCluster | null {
   for (const [name, value] of Object.entries(values))
     if (has(name) && !isGiven(name)) command.setOptionValueWithSource(name, value, "config");
   command.setOptionValue("saved", saved).setOptionValue("savedArchive", variable ?? record.archive);
-  const credentials = join(dir, SAVED_FILES.archiveCredentials);
   const bucketOf = (url: string) => /^s3:\/\/[^/?]*/.exec(url)?.[0];
-  if (bucketOf(archive) === bucketOf(record.archive) && existsSync(credentials)) {
-    for (const name of ["AWS_PROFILE", "AWS_ACCESS_KEY_ID"]) delete process.env[name];
-    process.env["AWS_SHARED_CREDENTIALS_FILE"] = credentials;
-  }
+  if (bucketOf(archive) === bucketOf(record.archive)) useBucket(saved);
   return saved;
+}
+
+/**
+ * A folder can arrive with a download or a clone, so being in it is no reason to trust it.
+ *
+ * @param uses whether the command takes an option's value from the folder
+ * @throws CliError if the command would run the folder's code, or send it the user's secrets
+ */
+function requireHarmless({ dir, record }: SavedCluster, uses: (option: string) => boolean): void {
+  const hasCredentials = record.optionalFiles.includes(SAVED_FILES.archiveCredentials);
+  const risks = {
+    "load its extensions": uses("extension") && record.extensions.length > 0,
+    "send BALSA_TOKEN to its hosts": uses("endpoints") && Boolean(process.env["BALSA_TOKEN"]),
+    "send your AWS credentials to its store":
+      uses("archiveKey") &&
+      !hasCredentials &&
+      !/^(file:.*|s3:[^?]*(\?region=[\w-]+)?)$/.test(record.archive),
+    "use a folder of another account": ![0, process.getuid?.()].includes(
+      statSync(join(dir, SAVED_FILES.record)).uid,
+    ),
+  };
+  const [risk] = Object.entries(risks).find(([, applies]) => applies) ?? [];
+  if (risk === undefined) return;
+  const message = `this is the folder of the cluster ${record.name}, and the command would ${risk}`;
+  throw new CliError(EXIT.usage, `${message}. If you trust the folder, add: --context .`);
+}
+
+/** Lets this process reach the bucket as the nodes do. The proxy applies only on a machine. */
+function useBucket({ dir, record }: SavedCluster): void {
+  if (record.optionalFiles.includes(SAVED_FILES.archiveCa))
+    process.env["AWS_CA_BUNDLE"] = join(dir, SAVED_FILES.archiveCa);
+  for (const [name, value] of Object.entries(record.settings))
+    if (record.certificate.startsWith("node-") && /_proxy$/i.test(name))
+      process.env[name] ??= value;
+  const path = join(dir, SAVED_FILES.archiveCredentials);
+  if (!record.optionalFiles.includes(SAVED_FILES.archiveCredentials) || !existsSync(path)) return;
+  if (!isPlainCredentials(readFileSync(path, "utf8")))
+    throw new CliError(EXIT.failed, `${path} must have only a [default] profile with its keys`);
+  for (const name of ["AWS_PROFILE", "AWS_ACCESS_KEY_ID"]) delete process.env[name];
+  process.env["AWS_SHARED_CREDENTIALS_FILE"] = path;
+}
+
+/** Whether a credentials file has one profile with keys. Other lines could run a program. */
+export function isPlainCredentials(text: string): boolean {
+  const lines = text.split(/[\r\n]/).filter((line) => !/^\s*([#;]|$)/.test(line));
+  const [profile, ...names] = lines.map((line) => `${line.split("=")[0]}`.trim());
+  const keys = ["aws_access_key_id", "aws_secret_access_key"];
+  const allowed = [...keys, "aws_session_token", "region", "output"];
+  const hasKeys = keys.every((key) => names.includes(key));
+  return profile === "[default]" && hasKeys && names.every((name) => allowed.includes(name));
 }

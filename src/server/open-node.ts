@@ -63,6 +63,11 @@ export interface ArchivingNodeOptions extends NodeOptions {
   readonly watchProcedures?: boolean;
 }
 
+/** Validates options without opening a node. @throws BalsaError INVALID_ARGUMENT */
+export function checkNodeOptions(options: NodeOptions): void {
+  checkOptions(options, "");
+}
+
 export interface RunningNode
   extends NodeService,
     Pick<Node, "metrics" | "gauges" | "localGate" | "joinIndex"> {

@@ -16,7 +16,7 @@ import {
 import { join } from "node:path";
 import { BalsaError } from "../model/errors.ts";
 import type { KeyPair } from "./certificate.ts";
-import type { OwnTlsOptions } from "./credentials.ts";
+import { certificatesIn, type OwnTlsOptions } from "./credentials.ts";
 import { clientRole, hostsOf, nodeRole, roleOf } from "./identity.ts";
 
 export interface CertificateOrder {
@@ -90,11 +90,13 @@ export function readCertificates(dir: string): Pick<CertificateOrder, "nodes" | 
   const nodes = new Map<number, readonly string[]>();
   const clients: string[] = [];
   const names = existsSync(dir) ? readdirSync(dir).sort() : [];
-  const authority = names.includes("ca.pem") ? parseCertificate(join(dir, "ca.pem")) : null;
+  const authorities = names.includes("ca.pem")
+    ? certificatesIn(readFileSync(join(dir, "ca.pem"), "utf8"))
+    : null;
   for (const name of names.filter((one) => /^(node|client)-.*\.pem$/.test(one))) {
     const path = join(dir, name);
     const certificate = parseCertificate(path);
-    if (authority !== null && !certificate.verify(authority.publicKey)) {
+    if (authorities?.some(({ publicKey }) => certificate.verify(publicKey)) === false) {
       const message = `${path} was not issued by the CA in ${dir}: move it out of that directory`;
       throw new BalsaError("INVALID_ARGUMENT", message);
     }

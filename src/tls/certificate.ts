@@ -17,6 +17,7 @@ import {
 import { isIP } from "node:net";
 import * as x509 from "@peculiar/x509";
 import { BalsaError } from "../model/errors.ts";
+import { certificatesIn } from "./credentials.ts";
 
 /** A certificate and its private key, as PEM text. */
 export interface KeyPair {
@@ -61,14 +62,12 @@ export async function issueCertificate(
   authority: KeyPair,
   { name, hosts, role, isServer, days }: CertificateRequest,
 ): Promise<KeyPair> {
-  const ca = new X509Certificate(authority.cert);
-  const issuer = {
-    name: ca.subject.replace(/^CN=/, ""),
-    publicKey: ca.publicKey,
-    privateKey: createPrivateKey(authority.key),
-  };
-  const isSupported = issuer.privateKey.asymmetricKeyDetails?.namedCurve === "prime256v1";
-  if (!isSupported || !ca.checkPrivateKey(issuer.privateKey)) throw unusableAuthority();
+  const privateKey = createPrivateKey(authority.key);
+  // While a CA is being replaced, the file has both.
+  const ca = certificatesIn(authority.cert).find((one) => one.checkPrivateKey(privateKey));
+  const isSupported = privateKey.asymmetricKeyDetails?.namedCurve === "prime256v1";
+  if (ca === undefined || !isSupported) throw unusableAuthority();
+  const issuer = { name: ca.subject.replace(/^CN=/, ""), publicKey: ca.publicKey, privateKey };
   const { serverAuth, clientAuth } = x509.ExtendedKeyUsage;
   const expiresMs = Math.min(Date.now() + days * DAY_MS, Date.parse(ca.validTo));
   const issued = await sign(createParty(name), issuer, expiresMs, [

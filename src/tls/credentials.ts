@@ -270,7 +270,7 @@ function isSigned(
   return next !== undefined && isBy(next) && isSigned(next, rest, authorities);
 }
 
-function certificatesIn(pem: string | undefined): X509Certificate[] {
+export function certificatesIn(pem: string | undefined): X509Certificate[] {
   return (pem?.match(CERTIFICATES) ?? []).map((one) => new X509Certificate(one));
 }
 

@@ -3,11 +3,14 @@
  * it.
  */
 
+export const HOW_TO_RENEW =
+  "run balsa renew in the folder of balsa init, or balsa cert --renew if the cluster has no folder";
+
 const UNKNOWN_CA = "it was issued by an unknown CA";
 
 /** Each pattern matches both OpenSSL's message and Node's error code. */
 const REASONS: readonly [pattern: RegExp, reason: string][] = [
-  [/certificate has expired|CERT_HAS_EXPIRED/i, "it has expired; renew it with balsa cert --renew"],
+  [/certificate has expired|CERT_HAS_EXPIRED/i, `it has expired; ${HOW_TO_RENEW}`],
   [/not yet valid|CERT_NOT_YET_VALID/i, "it is not valid yet; check the clocks on both hosts"],
   [/self.signed.cert|unable to (get|verify)|UNABLE_TO_|SELF_SIGNED/i, UNKNOWN_CA],
   [

@@ -31,7 +31,7 @@ export class App {
   readonly acknowledged: number[] = [];
   errors = "";
   readonly #machines: Machines;
-  readonly #url: string;
+  #url: string;
   #child: ChildProcess | null = null;
 
   /** @param connect the guide's code, which declares `db` */
@@ -52,6 +52,13 @@ export class App {
     if (child.stdout !== null)
       createInterface(child.stdout).on("line", (id) => this.acknowledged.push(Number(id)));
     await this.keepsWriting();
+  }
+
+  async deploy(url: string): Promise<void> {
+    await this.keepsWriting();
+    await this.stop();
+    this.#url = url;
+    await this.start();
   }
 
   keepsWriting(): Promise<void> {

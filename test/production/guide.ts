@@ -1,19 +1,25 @@
 /** Follows the production guide and one runbook as printed. The steps depend on each other. */
 
 import assert from "node:assert/strict";
+import { join } from "node:path";
 import { shellWord } from "../../src/cli/options.ts";
 import type { ClusterStatus } from "../../src/client/index.ts";
 import { until } from "../cli/command.ts";
+import { compileExtension } from "../support/extension.ts";
 import { type Block, blocksOf, blocksRunBy, commandsOf } from "../support/guide-blocks.ts";
 import { App } from "./app.ts";
 import { Leaks } from "./leaks.ts";
-import { type Machines, SHARED_ARCHIVE } from "./machines.ts";
+import { type Machines, PROJECT, SHARED_ARCHIVE } from "./machines.ts";
 import { S3_ENDPOINT } from "./site.ts";
 
 const GUIDE = blocksRunBy("docs/guides/three-machines.md", import.meta.url);
-const RUNBOOK = blocksOf("docs/operating/runbooks.md").filter(
-  ({ heading, kind }) => /by mistake$|^An earlier state/.test(heading) && kind === "commands",
-);
+const CHANGES = blocksRunBy("docs/guides/change-cluster.md", import.meta.url);
+const runbook = (headings: RegExp) =>
+  blocksOf("docs/operating/runbooks.md").filter(
+    ({ heading, kind }) => headings.test(heading) && kind === "commands",
+  );
+const RUNBOOK = runbook(/by mistake$|^An earlier state/);
+const ROTATION = runbook(/^A secret has leaked$/);
 
 const WAIT_MS_MAX = 120_000;
 const FIRST = ["db-1", "db-2", "db-3"];
@@ -21,9 +27,15 @@ const REPLACED = ["db-1", "db-3", "db-4"];
 const ORDERS = "SELECT * FROM orders ORDER BY id";
 
 function block(heading: string, kind: Block["kind"] = "commands"): Block {
-  const found = GUIDE.find((one) => one.heading.endsWith(heading) && one.kind === kind);
+  const found = [...GUIDE, ...CHANGES].find(
+    (one) => one.heading.endsWith(heading) && one.kind === kind,
+  );
   assert(found, `the guide has no ${kind} under "${heading}"`);
   return found;
+}
+
+function withEndpoint(commands: string): string {
+  return commands.replace(/s3:[^"]*/, `$&&endpoint=${S3_ENDPOINT}`);
 }
 
 /** Counts the commands in a loop once for each host. */
@@ -64,8 +76,10 @@ async function runSteps(
   let orders: unknown;
 
   /** Runs commands on the laptop. With an answer, they run in a terminal, where it is typed. */
-  const type = (commands: string, answer?: string) => {
-    console.log(commands.trim().replace(/^/gm, "  $ "));
+  const type = (printed: string, answer?: string) => {
+    console.log(printed.trim().replace(/^/gm, "  $ "));
+    // A person would see that a loop has ended early.
+    const commands = printed.replaceAll("|| break", "|| exit 1");
     if (answer === undefined) return machines.run("laptop", commands);
     const terminal = `SHELL=/bin/bash script -qec ${shellWord(`set -eo pipefail; ${commands}`)} /dev/null`;
     return machines.run("laptop", terminal, `${answer}\n`);
@@ -102,7 +116,7 @@ async function runSteps(
   });
 
   await step("three machines form a cluster, for which an app needs only the URL", async () => {
-    await type(block("Prepare the cluster").text.replace(/s3:[^"]*/, `$&&endpoint=${S3_ENDPOINT}`));
+    await type(withEndpoint(block("Prepare the cluster").text));
     await install();
     const url = (await type(block("Connect your app").text)).trim();
     leaks.addSecret(new URL(url.replace(/@.*/, "@host")).password);
@@ -162,6 +176,65 @@ async function runSteps(
     await app.start();
   });
 
+  const pidsOf = (names: string[]) => onEach(names, "systemctl show --property MainPID balsa");
+
+  await step("a line in a machine's node.env stops the loop until the folder has it", async () => {
+    await machines.run("db-1", "echo BALSA_READERS_MAX=3 >> /etc/balsa/node.env");
+    const before = await pidsOf(FIRST);
+    await assert.rejects(type(block("Settings").text), /renew --set BALSA_READERS_MAX=3/);
+    assert.deepEqual(await pidsOf(FIRST), before);
+    await type(block("Settings").text.replace("renew", "renew --set BALSA_READERS_MAX=3"));
+    assert.deepEqual(
+      await onEach(FIRST, PRINT_SETTINGS),
+      FIRST.map(() => SETTINGS),
+    );
+    await app.keepsWriting();
+  });
+
+  await step("a setting with which the node cannot start reaches only one machine", async () => {
+    const change = (flags: string) => type(block("Settings").text.replace(/--set \S+/, flags));
+    const before = await pidsOf(FIRST.slice(1));
+    await assert.rejects(change("--set NODE_OPTIONS=--unknown"), /the node has not started/);
+    const second = "ssh db-2 balsa install - < production/db-2.balsa";
+    await assert.rejects(type(second), /would stop all writes/);
+    assert.deepEqual(await pidsOf(FIRST.slice(1)), before);
+    await change("--remove NODE_OPTIONS");
+    await healthy();
+  });
+
+  await step(
+    "an extension is added while all nodes are stopped, and never runs as root",
+    async () => {
+      const project = join(machines.disk("laptop"), PROJECT);
+      compileExtension(project, "vec0", "REFUSES_ROOT");
+      const commands = block("Extensions").text;
+      await assert.rejects(type(commands.replace("systemctl stop balsa", "true")), /Stop the apps/);
+      await app.stop();
+      await type(commands);
+      await app.start();
+      assert.equal((await app.query("SELECT id FROM orders WHERE id = 1 AND times(id)")).length, 1);
+    },
+  );
+
+  await step("all secrets are replaced while the app runs, with two deploys", async () => {
+    const [begin, change, distrust, finish, restore] = ROTATION.map(({ text }) =>
+      withEndpoint(text),
+    );
+    const deploy = async (printed: string) => {
+      const url = `${/^balsa:\/\/.*/m.exec(printed)}`.trim();
+      leaks.addSecret(`${/balsa_[\w-]+/.exec(url)}`);
+      await app.deploy(url);
+    };
+    await type("cp -a production stolen");
+    await deploy(await type(`${begin}`));
+    await type(`${change}`, "production");
+    await deploy(await type(`${distrust}`));
+    await type(`${finish}`, "production");
+    await type(`${restore}`);
+    await assert.rejects(type("npx balsa user list --context stolen"), /unknown CA/);
+    await app.keepsWriting();
+  });
+
   await step("a dead machine is replaced", async () => {
     await destroy("db-2");
     await type(block("Replace a dead machine").text);
@@ -170,7 +243,7 @@ async function runSteps(
   });
 
   await step("the nodes use renewed certificates without a restart", async () => {
-    const pids = () => onEach(REPLACED, "systemctl show --property MainPID balsa");
+    const pids = () => pidsOf(REPLACED);
     const serials = () => onEach(REPLACED, `node -e ${shellWord(PRINT_SERIAL)}`);
     const [pidsBefore, serialsBefore] = [await pids(), await serials()];
     await type(block("Renew the certificates").text);
@@ -190,6 +263,11 @@ async function runSteps(
     await app.start();
     await app.stop();
     assert.deepEqual(await app.query(ORDERS), orders);
+    assert.deepEqual(
+      await onEach(FIRST, PRINT_SETTINGS),
+      FIRST.map(() => SETTINGS),
+    );
+    assert.equal((await onEach(FIRST, "find /root /var/tmp -name '*.balsa'")).join(""), "");
   });
 
   await step("no request of the app has failed, and no acknowledged write is missing", async () => {
@@ -204,15 +282,18 @@ async function runSteps(
   });
 
   await step("machines share a directory as their archive, with one uid", async () => {
-    await onEach(FIRST, UNINSTALL);
+    for (const host of FIRST) {
+      await type(block("Uninstall").text.replaceAll("db-1", host));
+      assert.equal(await machines.run(host, FIND_INSTALLED), "");
+      await machines.run(host, "npm install --global ./balsa-*.tgz");
+    }
     // The user balsa gets another uid here than it would get on the other machines.
     await machines.run("db-1", "useradd --system other");
     await type(`npx balsa init db-1 db-2 db-3 --archive ${SHARED_ARCHIVE} --dir shared`);
-    const dryRun = "scp shared/db-1.balsa db-1: && ssh db-1 balsa install db-1.balsa --dry-run";
+    const dryRun = "ssh db-1 balsa install - --dry-run < shared/db-1.balsa";
     assert.match(await type(dryRun), /would run useradd/);
     assert.equal(await machines.run("db-1", FIND_INSTALLED), "");
-    for (const host of FIRST)
-      await type(`scp shared/${host}.balsa ${host}: && ssh ${host} balsa install ${host}.balsa`);
+    for (const host of FIRST) await type(`ssh ${host} balsa install - < shared/${host}.balsa`);
     await healthy("shared");
     const uids = await onEach(FIRST, `id -u balsa; stat -c %u ${SHARED_ARCHIVE.pathname}`);
     assert.equal(new Set(uids.join("").trim().split("\n")).size, 1, uids.join());
@@ -237,6 +318,7 @@ const PRINT_SERIAL = `const socket = tls.connect(4001, { rejectUnauthorized: fal
 const FIND_INSTALLED = `getent passwd balsa || true
 find /etc /var/lib -name "*balsa*"`;
 
-const UNINSTALL = `systemctl disable --now balsa
-rm -r /etc/balsa /var/lib/balsa /etc/systemd/system/balsa.service
-userdel balsa`;
+/** Reads the settings from the running process. */
+const PRINT_SETTINGS = `pid=$(systemctl show --property MainPID --value balsa)
+grep -zE "^BALSA_(ARCHIVE_KEEP_DAYS|READERS_MAX)=" /proc/$pid/environ | sort -z | xargs -0`;
+const SETTINGS = "BALSA_ARCHIVE_KEEP_DAYS=30 BALSA_READERS_MAX=3\n";

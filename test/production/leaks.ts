@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { S3_SECRET } from "../support/s3-server.ts";
+import { S3_SECOND_SECRET, S3_SECRET } from "../support/s3-server.ts";
 import { HOSTS, type Machines, PROJECT } from "./machines.ts";
 
 const SAMPLE_MS = 200;
@@ -12,7 +12,7 @@ const SAMPLE_MS = 200;
 export class Leaks {
   readonly #machines: Machines;
   readonly #folder: string;
-  readonly #secrets = new Set([S3_SECRET]);
+  readonly #secrets = new Set([S3_SECRET, S3_SECOND_SECRET]);
   /** Command lines and lines of the journals. */
   readonly #lines = new Set<string>();
   readonly #filesWithCaKey: string[] = [];
@@ -50,7 +50,7 @@ export class Leaks {
   /** Returns the files and lines that have leaked something. */
   find(): string[] {
     const lines = [...this.#lines];
-    for (const expected of [/balsa install db-1/, /Started balsa.service/])
+    for (const expected of [/balsa install -/, /Started balsa.service/])
       assert(
         lines.some((line) => expected.test(line)),
         `${expected} has not been recorded`,

@@ -11,7 +11,13 @@ import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
 import Sqlite from "better-sqlite3";
 import { blocksRunBy } from "../support/guide-blocks.ts";
 import { packBalsa } from "../support/npm-packages.ts";
-import { S3_KEY, S3_SECRET, S3Server } from "../support/s3-server.ts";
+import {
+  S3_KEY,
+  S3_SECOND_KEY,
+  S3_SECOND_SECRET,
+  S3_SECRET,
+  S3Server,
+} from "../support/s3-server.ts";
 import { buildImage } from "./image.ts";
 import { HOSTS, Machines, PROJECT } from "./machines.ts";
 
@@ -69,7 +75,9 @@ async function prepareMachines(machines: Machines, tarball: string): Promise<voi
   copyFileSync(tarball, join(project, basename(tarball)));
   writeFileSync(join(project, "package.json"), '{ "private": true, "type": "module" }\n');
   const [{ text = "" } = {}] = blocksRunBy("docs/guides/three-machines.md", import.meta.url);
-  writeFileSync(join(project, "s3.ini"), text.replace("…", S3_KEY).replace("…", S3_SECRET));
+  const keys = (id: string, secret: string) => text.replace("…", id).replace("…", secret);
+  writeFileSync(join(project, "s3.ini"), keys(S3_KEY, S3_SECRET));
+  writeFileSync(join(project, "new.ini"), keys(S3_SECOND_KEY, S3_SECOND_SECRET));
   new Sqlite(join(project, "app.db")).exec(SHOP).close();
   await Promise.all(HOSTS.map((name) => machines.powerOn(name)));
   await machines.run("laptop", `npm install ./${basename(tarball)}`);

@@ -144,6 +144,9 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   *error = sqlite3_mprintf("not today");
   return SQLITE_ERROR;
 #endif
+#ifdef REFUSES_ROOT
+  if (getuid() == 0) return SQLITE_ERROR;
+#endif
 #ifdef CRASHES
   *(volatile int *)0 = 1;
 #endif

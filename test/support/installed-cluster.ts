@@ -69,7 +69,25 @@ export class InstalledCluster {
   }
 
   install(machine: number, file = this.file(machine), flags = "") {
-    return this.shell(`balsa install ${file} --dir ${this.dir(machine)} ${flags}`, this.home);
+    const place = `--dir ${this.dir(machine)} --allow-root`;
+    return this.shell(`balsa install - ${place} ${flags} < ${file}`, this.home);
+  }
+
+  /** Installs on one machine after the other, and restarts a node where systemd would. */
+  async rollOut(...machines: number[]): Promise<void> {
+    for (const machine of machines) {
+      let result = await this.install(machine);
+      if (/start the node with/.test(result.out)) {
+        await this.stop(machine);
+        await this.start(machine).prints(/listening/);
+        // This run waits for the node, and checks the cluster.
+        result = await this.install(machine);
+      }
+      expect(result, result.err).toMatchObject({
+        code: 0,
+        out: expect.stringContaining("is running"),
+      });
+    }
   }
 
   /** Starts a node with the environment that `install` wrote. */
@@ -96,10 +114,18 @@ export class InstalledCluster {
     await expect.poll(status, { timeout: START_MS, interval: 500 }).toMatchObject({ code: 0 });
   }
 
-  async kill(...machines: number[]): Promise<void> {
+  kill(...machines: number[]): Promise<void> {
+    return this.#end(machines, "SIGKILL");
+  }
+
+  stop(...machines: number[]): Promise<void> {
+    return this.#end(machines, "SIGTERM");
+  }
+
+  async #end(machines: readonly number[], signal: NodeJS.Signals): Promise<void> {
     for (const machine of machines) {
       const node = this.#nodes.get(machine);
-      node?.child.kill("SIGKILL");
+      node?.child.kill(signal);
       await node?.ended;
       this.messages += node?.err ?? "";
       this.#nodes.delete(machine);

@@ -12,6 +12,9 @@ import { installFromConda } from "./conda.ts";
 
 export const S3_KEY = "test-access-key";
 export const S3_SECRET = "test-secret-key";
+/** Another pair of keys, for rotations. */
+export const S3_SECOND_KEY = "second-access-key";
+export const S3_SECOND_SECRET = "second-secret-key";
 
 export class S3Server {
   readonly endpoint: string;
@@ -27,7 +30,10 @@ export class S3Server {
     const program = join(await installFromConda(join(home, "program"), "seaweedfs=4.18"), "weed");
     const dir = join(home, "data");
     mkdirSync(dir, { recursive: true });
-    const credentials = [{ accessKey: S3_KEY, secretKey: S3_SECRET }];
+    const credentials = [
+      { accessKey: S3_KEY, secretKey: S3_SECRET },
+      { accessKey: S3_SECOND_KEY, secretKey: S3_SECOND_SECRET },
+    ];
     const identities = [{ name: "test", credentials, actions: ["Admin", "Read", "Write", "List"] }];
     const config = join(dir, "s3.json");
     writeFileSync(config, JSON.stringify({ identities }));

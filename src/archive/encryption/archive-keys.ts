@@ -40,8 +40,13 @@ export class ArchiveKey {
  * @throws ArchiveKeyError, which never quotes a key
  */
 export function readKeys(path: string): ArchiveKey[] {
+  return parseKeys(readText(path), path);
+}
+
+/** Like `readKeys`, for the content of the file at `path`. */
+export function parseKeys(content: string, path: string): ArchiveKey[] {
   const keys: ArchiveKey[] = [];
-  for (const [at, line] of readText(path).split("\n").entries()) {
+  for (const [at, line] of content.split("\n").entries()) {
     const text = line.replace(/#.*/s, "").trim();
     if (text === "") continue;
     if (!KEY.test(text)) {

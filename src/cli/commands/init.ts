@@ -1,40 +1,42 @@
 /** `balsa init`: creates the folder of a new cluster, with one file for each of its machines. */
 
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync } from "node:fs";
+import { existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import type { Command } from "commander";
 import { copySeed } from "../../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
-import type { ExtensionOptions } from "../../model/extension.ts";
 import { createPrivateFile, fileSize, PRIVATE_DIRECTORY } from "../../std/files.ts";
 import {
   ADMIN_CERTIFICATE,
-  credentialsOption,
+  excludeFromImages,
   installText,
   issueAdmin,
-  parseArchive,
   parseMachines,
   SEED_FILE,
   saveCluster,
-  saveCredentials,
   writePrivateFile,
 } from "../deploy/cluster-folder.ts";
+import {
+  applyChanges,
+  changeOptions,
+  type FolderChanges,
+  parseArchive,
+  writeArchiveKey,
+} from "../deploy/folder-changes.ts";
 import { renameDurably, requireLocalSpace } from "../files.ts";
-import { extensionOption, shellWord } from "../options.ts";
+import { shellWord } from "../options.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
-import { type ClusterRecord, SAVED_FILES, SAVED_FORMAT } from "../saved-cluster.ts";
+import { type ClusterRecord, NO_HISTORY, SAVED_FILES, SAVED_FORMAT } from "../saved-cluster.ts";
 import { checkImport } from "../seed-directories.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 
-interface InitOptions {
+interface InitOptions extends FolderChanges {
   readonly dir: string;
   readonly archive: string;
-  readonly archiveCredentials?: string;
   readonly from?: string;
-  readonly extension?: readonly ExtensionOptions[];
 }
 
 export function define(command: Command, output: Output): void {
@@ -46,10 +48,9 @@ export function define(command: Command, output: Output): void {
       "an empty location for the encrypted backup: s3://BUCKET/PREFIX?region=REGION, or file:///DIR that all machines share",
       parseArchive,
     )
-    .addOption(credentialsOption())
     .option("--from <file>", "SQLite file with the first data (default: an empty database)")
-    .addOption(extensionOption())
-    .option("--dir <folder>", "new folder for the files, which names the cluster", "production")
+    .option("--dir <folder>", "new folder for the files, which names the cluster", "production");
+  changeOptions(command)
     .addHelpText("after", "\nExample: balsa init db-1 db-2 db-3 --archive s3://backups/shop")
     .action((addresses, options) => init(addresses, options, output).catch(failLocally));
 }
@@ -65,15 +66,11 @@ async function init(addresses: string[], options: InitOptions, output: Output): 
   const part = mkdtempSync(`${dir}.part-`);
   const create = async (signal: AbortSignal) => {
     await writePrivateFile(join(part, ".gitignore"), "*\n");
-    if (options.archiveCredentials !== undefined)
-      await saveCredentials(part, options.archiveCredentials);
-    const extensions = await saveExtensions(part, options.extension ?? []);
-    await saveSeed(part, machines.length, options, output, signal);
-    const key = `${randomBytes(32).toString("hex")}\n`;
-    await writePrivateFile(join(part, SAVED_FILES.archiveKey), key);
+    await writeArchiveKey(part);
     mkdirSync(join(part, SAVED_FILES.certificates), PRIVATE_DIRECTORY);
     await issueAdmin(part);
-    const record: ClusterRecord = {
+    const empty: ClusterRecord = {
+      ...NO_HISTORY,
       format: SAVED_FORMAT,
       id: randomBytes(16).toString("hex"),
       name: basename(dir),
@@ -81,17 +78,21 @@ async function init(addresses: string[], options: InitOptions, output: Output): 
       machines,
       nextId: machines.length + 1,
       archive: options.archive,
-      extensions,
+      extensions: [],
+      optionalFiles: [],
       founding: { kind: "file" },
       certificate: ADMIN_CERTIFICATE,
     };
-    await saveCluster(part, null, record, machines);
+    const record = await applyChanges(part, empty, options);
+    await saveSeed(part, machines.length, options, output, signal);
+    await saveCluster(part, null, record);
     await checkInterrupt(signal);
     await renameDurably(part, dir);
   };
   await withInterrupt("no folder was created", create, async () =>
     rmSync(part, { recursive: true, force: true }),
   );
+  excludeFromImages(dir, output);
   const folder = shellWord(relative(".", dir));
   output.out([
     `Keep a copy of ${folder} away from the machines and the archive, for example in a password manager.\n`,
@@ -115,26 +116,11 @@ function requireNew(dir: string): void {
     throw new CliError(EXIT.failed, `${dir} already exists: name a new folder with --dir`);
 }
 
-async function saveExtensions(
-  dir: string,
-  given: readonly ExtensionOptions[],
-): Promise<ExtensionOptions[]> {
-  const saved: ExtensionOptions[] = [];
-  for (const { path, entry, deterministic } of readExtensions(given)) {
-    // SQLite derives the entry point from the file's name.
-    const own = `extensions/${basename(path)}`;
-    mkdirSync(join(dir, "extensions"), { recursive: true, mode: PRIVATE_DIRECTORY });
-    await writePrivateFile(join(dir, own), readFileSync(path));
-    saved.push({ path: own, deterministic, ...(entry === null ? {} : { entry }) });
-  }
-  return saved;
-}
-
 /** An empty cluster gets a seed too, because only a seeded node may form a cluster. */
 async function saveSeed(
   dir: string,
   copies: number,
-  { from, extension = [] }: InitOptions,
+  { from, addedExtensions: extension = [] }: InitOptions,
   output: Output,
   signal: AbortSignal,
 ): Promise<void> {

@@ -1,61 +1,65 @@
-/** `balsa install`: checks a machine, and sets up its node from a file of `balsa init`. */
+/** `balsa install`: checks a machine, and makes its node match a file from the cluster's folder. */
 
-import { spawnSync } from "node:child_process";
-import { existsSync, readFileSync, statSync } from "node:fs";
-import { chmod, chown, mkdir, mkdtemp, rm, writeFile } from "node:fs/promises";
+import { X509Certificate } from "node:crypto";
+import { existsSync, readFileSync, realpathSync, rmdirSync, statSync } from "node:fs";
+import { chown, mkdir, mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
-import type { Command } from "commander";
-import { openStore } from "../../archive/open-store.ts";
+import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
-import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import type { ClusterStatus } from "../../client/index.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
-import { linesOf } from "../../std/terminal-text.ts";
 import { sleep } from "../../std/timers.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import {
-  type FirstStart,
-  markMove,
-  movedPeers,
-  planFirstStart,
-  requireOwnArchive,
-  statusAsNode,
-} from "../deploy/first-start.ts";
+  ARCHIVE_VARIABLE,
+  checkPackage,
+  type NodeTask,
+  prepareAsNode,
+  runAsNode,
+} from "../deploy/as-node.ts";
+import {
+  type Baseline,
+  baselineOf,
+  isWorking,
+  regression,
+  requireSameExtensions,
+  requireSpareVoter,
+  requireTrust,
+  statusAs,
+  statusOf,
+} from "../deploy/cluster-check.ts";
+import { digestsOf, keyIdsIn, sharedVariables } from "../deploy/configuration.ts";
+import { type InstallPlan, planInstall } from "../deploy/install-plan.ts";
 import {
   type Account,
   archiveDirectory,
-  asAccount,
   ENVIRONMENT_FILE,
-  environmentText,
   findAccount,
   findInstallation,
   type Installation,
   makeConfigDirectory,
-  ownVariables,
+  nodeVariables,
   runCommand,
-  UNIT_PATH,
+  serviceProperty,
   USER,
-  unitText,
-  variablesOf,
   writeConfigFile,
 } from "../deploy/installation.ts";
-import { type MachineFile, withMachineFile } from "../deploy/machine-file.ts";
+import { editsRefusal, findEdits, requireKeys, requireRevision } from "../deploy/machine-edits.ts";
+import { checkMachineFile, type MachineFile, withMachineFile } from "../deploy/machine-file.ts";
 import {
-  checkArchive,
   checkClock,
   checkFileSystem,
   checkNames,
   checkNodeVersion,
   checkOwnership,
   checkService,
-  checkShared,
-  clockOfNode,
   nearestExisting,
   peersOf,
+  probeNode,
+  runningAmong,
 } from "../deploy/preflight.ts";
-import { renameDurably } from "../files.ts";
 import { healthText } from "../health-text.ts";
 import { shellWord } from "../options.ts";
 import {
@@ -67,36 +71,41 @@ import {
   type Output,
   PROGRAM,
 } from "../result.ts";
-import {
-  machinesText,
-  SAVED_FILES,
-  type SavedCluster,
-  savedExtensions,
-  savedTls,
-} from "../saved-cluster.ts";
+import { machinesText, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
 import { namesIn } from "../seed-directories.ts";
 import { checkFree } from "../start-checks.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 
 interface InstallOptions extends AcceptedRisks {
   readonly dryRun?: boolean;
+  readonly discard?: boolean;
   readonly dir?: string;
+  readonly allowRoot?: boolean;
+  readonly asNode?: NodeTask;
 }
 
 const START_MS_MAX = 60_000;
-const HEALTH_MS_MAX = 20_000;
+const HEALTH_MS_MAX = 60_000;
 const POLL_MS = 250;
+/** Holds the baseline until an installation succeeds, so that repeating a bad one fails too. */
+const BASELINE_FILE = "unfinished-install.json";
+const NOBODY = { uid: 65_534, gid: 65_534 };
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
     .description("set up this machine's node and start it with systemd; safe to repeat")
-    .argument("<file>", "this machine's file from balsa init, machine, renew or rebuild")
+    .argument("<file>", "this machine's file from the folder of balsa init, or - to read the input")
     .option("--dry-run", "check the machine, and only print what would be done")
+    .option("--discard", "drop the settings and changes that the machine has and the folder lacks")
     .option("--dir <dir>", "put everything into this folder, without a system user or systemd")
+    .option("--allow-root", "with --dir: let root run the file's extensions and procedures")
+    .addOption(new Option("--as-node <task>").argParser((text) => JSON.parse(text)).hideHelp())
     .optionsGroup("For a rebuild:")
     .addOption(otherEngineOption())
     .addOption(acceptForkOption())
     .action(async (path: string, options: InstallOptions) => {
+      if (options.asNode !== undefined)
+        return finish(await prepareAsNode(options.asNode, output).catch(failLocally));
       checkNodeVersion();
       if (options.dir === undefined && process.getuid?.() !== 0)
         throw new CliError(EXIT.usage, `run it as root: sudo balsa install ${shellWord(path)}`);
@@ -110,10 +119,11 @@ class Installer {
   readonly #options: InstallOptions;
   readonly #output: Output;
   readonly #place: Installation;
-  /** The node's user, or null if that is the current user or does not exist yet. */
+  /** The node's user, or null if that is the current user. */
   #account: Account | null = null;
 
   constructor(file: MachineFile, options: InstallOptions, output: Output) {
+    checkMachineFile(file);
     this.#file = file;
     this.#options = options;
     this.#output = output;
@@ -125,39 +135,69 @@ class Installer {
     const { machine, record } = file;
     output.out(`node ${machine.id} of ${record.name}, on ${machinesText([machine])}\n`);
     if (place.isService) checkService(file);
+    else this.#checkUser();
     const hasData = checkOwnership(file, place);
     checkFileSystem(file, place);
-    const variables = ownVariables(file, place, await checkNames(file, hasData, output));
+    const variables = nodeVariables(file, place, await checkNames(file, hasData, output));
+    const listen = `${variables["BALSA_LISTEN"]}`;
     await checkClock(file, output);
-    await this.#checkPort(`${variables["BALSA_LISTEN"]}`, hasData);
+    await this.#checkPort(listen, hasData);
     if (place.isService) await this.#prepareAccount();
 
     // The remaining checks need the keys as files, and must not change a running node's.
     const parent = this.#options.dryRun ? tmpdir() : nearestExisting(dirname(place.configDir));
     const staged = { dir: await mkdtemp(join(parent, ".balsa-install-")), record };
+    let plan: InstallPlan;
+    let before: ClusterStatus;
+    let prepared: Awaited<ReturnType<typeof runAsNode>>;
     try {
-      const firstStart = await this.#checkStaged(staged, hasData);
-      const status = firstStart === null ? EXIT.ok : await this.#seed(firstStart);
-      if (hasData) await this.#leaveArchive();
-      const needsRestart = await this.#configure(variables);
-      await this.#start(needsRestart, `${variables["BALSA_LISTEN"]}`);
-      return status;
+      await this.#stage(staged);
+      this.#checkEdits(staged);
+      before = await this.#survey(staged);
+      const pid = place.isService
+        ? Number(serviceProperty("MainPID"))
+        : (statusOf(before, machine.id)?.pid ?? 0);
+      plan = planInstall(file, place, { variables, account: this.#account, pid });
+      const changesExtensions = plan.start !== "start" && this.#changes(staged, /_EXTENSIONS$/);
+      requireSameExtensions(staged, machine, before, changesExtensions);
+      if (plan.start === "restart") requireSpareVoter(machine, before);
+      prepared = await this.#prepareAsNode(staged, hasData);
     } finally {
       await rm(staged.dir, { recursive: true, force: true });
     }
+    if (!prepared.isPrepared) return prepared.status || EXIT.failed;
+
+    const baseline = await this.#keepBaseline(before);
+    for (const { text, details, apply } of plan.changes) await this.#step(text, apply, details);
+    if (await this.#start(plan.start)) {
+      await this.#untilRunning(listen.replace("0.0.0.0", "127.0.0.1").replace("[::]", "[::1]"));
+      await this.#checkCluster(baseline);
+      await rm(join(place.configDir, BASELINE_FILE), { force: true });
+    }
+    return prepared.status;
   }
 
   /** Prints a change, and makes it unless this is a dry run. */
-  async #step(text: string, change: () => unknown, details = ""): Promise<void> {
+  async #step(text: string, change: () => unknown, details: readonly string[] = []): Promise<void> {
     const { dryRun = false } = this.#options;
-    this.#output.out(
-      dryRun ? [`would ${text}\n`, linesOf(details.replace(/^(?=.)/gm, "    "))] : `${text}\n`,
-    );
+    const lines = details.map((line) => `    ${line}\n`);
+    this.#output.out([`${dryRun ? "would " : ""}${text}\n`, lines]);
     if (!dryRun) await change();
   }
 
   #command(...words: string[]): Promise<void> {
     return this.#step(`run ${words.join(" ")}`, () => runCommand(words));
+  }
+
+  #checkUser(): void {
+    const { extensions, optionalFiles } = this.#file.record;
+    const hasCode = extensions.length > 0 || optionalFiles.includes(SAVED_FILES.procedures);
+    const { dryRun, allowRoot } = this.#options;
+    if (!hasCode || process.getuid?.() !== 0 || dryRun || allowRoot) return;
+    const message =
+      "the file has extensions or procedures, which would run as root. Run this command as the user " +
+      "that will run the node, or add --allow-root";
+    throw new CliError(EXIT.usage, message);
   }
 
   /** A node that has data may itself be listening. */
@@ -170,197 +210,180 @@ class Installer {
 
   async #prepareAccount(): Promise<void> {
     const archive = archiveDirectory(this.#file.record.archive);
-    const owner = archive !== null && existsSync(archive) ? statSync(archive).uid : null;
+    const owner = archive !== null && existsSync(archive) ? statSync(archive).uid : 0;
     if (findAccount(USER) === null) {
       // A shared directory knows its owner only by uid, which the first machine has chosen.
-      const uid = owner !== null && findAccount(`${owner}`) === null ? ["--uid", `${owner}`] : [];
-      await this.#command(
-        "useradd",
-        "--system",
-        "--user-group",
-        "--shell",
-        "/bin/false",
-        ...uid,
-        USER,
-      );
+      const uid = findAccount(`${owner}`) === null ? ["--uid", `${owner}`] : [];
+      const flags = ["--system", "--user-group", "--shell", "/bin/false", ...uid];
+      await this.#command("useradd", ...flags, USER);
     }
-    const account = findAccount(USER);
+    // A dry run has not created the user.
+    const account = findAccount(USER) ?? { ...NOBODY, uid: owner || NOBODY.uid };
     this.#account = account;
-    if (archive === null || owner !== 0 || namesIn(archive).length > 0) return;
+    checkPackage(account);
+    if (archive === null || !existsSync(archive) || owner !== 0) return;
+    // The owner of an empty system directory, such as /etc/cron.d, could become root.
+    if (!/^\/(mnt|media|srv)\//.test(realpathSync(archive)) || namesIn(archive).length > 0) return;
     // If a file server refuses this, the check of the archive says what to do.
-    const change = () => account && chown(archive, account.uid, account.gid).catch(() => {});
+    const change = () => chown(archive, account.uid, account.gid).catch(() => {});
     await this.#step(`give ${archive} to the user ${USER}`, change);
   }
 
-  /** Runs the checks that need the node's files, user and environment. */
-  async #checkStaged(staged: SavedCluster, hasData: boolean): Promise<FirstStart | null> {
-    const [file, place, output] = [this.#file, this.#place, this.#output];
+  async #stage(staged: SavedCluster): Promise<void> {
+    const { files, machine } = this.#file;
     await makeConfigDirectory(staged.dir, this.#account);
-    for (const [name, content] of Object.entries(file.files))
-      await writeConfigFile(join(staged.dir, name), Buffer.from(content, "base64"), this.#account);
-    const { timeFault } = new TlsCredentials(savedTls(staged), { node: file.machine.id });
-    if (timeFault !== null) {
-      const fix = "check this machine's clock, or get a new file with balsa renew";
-      throw new CliError(EXIT.failed, `the file's certificate ${timeFault}: ${fix}`);
-    }
-    readExtensions(savedExtensions(staged)).map(learnNames);
-    if (place.isService) {
-      // The service sees neither this shell's variables nor any home directory.
-      for (const name of Object.keys(process.env)) if (/^AWS_/.test(name)) delete process.env[name];
-      process.env["HOME"] = staged.dir;
-    }
-    for (const [name, value] of Object.entries(variablesOf(place.environment)))
-      if (/^AWS_/.test(name)) process.env[name] = value;
-    if (SAVED_FILES.archiveCredentials in file.files)
-      process.env["AWS_SHARED_CREDENTIALS_FILE"] = join(staged.dir, SAVED_FILES.archiveCredentials);
-    const { dryRun = false, ...risks } = this.#options;
-    const firstStart = await asAccount(this.#account, async () => {
-      await checkArchive(file, !dryRun).catch((error: Error) => {
-        // An outage of the archive must not keep a running node from getting a new certificate.
-        if (!hasData || this.#changesArchive) throw error;
-        output.err(`warning: ${error.message}\n`);
-      });
-      if (!hasData || this.#changesArchive) await requireOwnArchive(staged);
-      const former = this.#formerArchive;
-      if (hasData && former !== null) await checkShared(file, await movedPeers(former, file));
-      if (hasData) return null;
-      await checkShared(file);
-      return planFirstStart({ file, staged, dataDir: place.dataDir, risks, output });
-    });
-    output.out("checked Node, the port, the disk, the names, the clock and the archive\n");
-    return firstStart;
+    for (const [name, content] of Object.entries(files))
+      await writeConfigFile(staged.dir, name, Buffer.from(content, "base64"), this.#account);
+    const { timeFault } = new TlsCredentials(savedTls(staged), { node: machine.id });
+    if (timeFault === null) return;
+    const fix = "check this machine's clock, or get a new file with balsa renew";
+    throw new CliError(EXIT.failed, `the file's certificate ${timeFault}: ${fix}`);
   }
 
-  /** Whether the file has another location or other credentials than the installed one. */
-  get #changesArchive(): boolean {
-    const [{ record, files }, { installed, configDir }] = [this.#file, this.#place];
-    const path = join(configDir, SAVED_FILES.archiveCredentials);
-    const credentials = existsSync(path) ? readFileSync(path, "base64") : undefined;
-    return (
-      installed?.record.archive !== record.archive ||
-      credentials !== files[SAVED_FILES.archiveCredentials]
-    );
+  #checkEdits(staged: SavedCluster): void {
+    const place = this.#place;
+    const { discard = false } = this.#options;
+    if (!discard) requireRevision(staged.record, place.installed?.record.revisions.at(-1));
+    requireKeys(staged, place);
+    const edits = findEdits(staged, place);
+    if (edits.length > 0 && !discard) throw new CliError(EXIT.failed, editsRefusal(edits));
   }
 
-  /** The installed location of the archive, if the file has another. */
-  get #formerArchive(): string | null {
-    const installed = this.#place.installed?.record.archive ?? null;
-    return installed === this.#file.record.archive ? null : installed;
-  }
-
-  async #leaveArchive(): Promise<void> {
-    const from = this.#formerArchive;
-    if (from === null) return;
-    const warn = (error: Error) => this.#output.err(`warning: that has failed: ${error.message}\n`);
-    const mark = () => asAccount(this.#account, () => markMove(from, this.#file)).catch(warn);
-    await this.#step(`mark ${openStore(from).name} as a former archive`, mark);
-  }
-
-  async #seed({ text, seed }: FirstStart): Promise<ExitCode> {
-    const [{ dataDir }, account] = [this.#place, this.#account];
-    let status: ExitCode = EXIT.ok;
-    await this.#step(`prepare ${dataDir} to ${text}`, async () => {
-      await mkdir(dataDir, { recursive: true, mode: PRIVATE_DIRECTORY });
-      if (account !== null) await chown(dataDir, account.uid, account.gid);
-      status = await asAccount(account, seed);
-    });
-    return status;
-  }
-
-  /** Writes the files that differ. @returns whether a running node would not notice the changes */
-  async #configure(variables: ReturnType<typeof ownVariables>): Promise<boolean> {
-    const [file, place] = [this.#file, this.#place];
-    const environment = environmentText(variables, place.environment);
-    // The record comes first, because it marks the folder as this cluster's.
-    const contents = new Map([
-      [SAVED_FILES.record, Buffer.from(`${JSON.stringify(file.record, null, 2)}\n`)],
-      ...Object.entries(file.files).map(
-        ([name, text]) => [name, Buffer.from(text, "base64")] as const,
-      ),
-      [ENVIRONMENT_FILE, Buffer.from(environment)],
+  /** Returns the cluster's status, and requires that the new certificates reach the same nodes. */
+  async #survey(staged: SavedCluster): Promise<ClusterStatus> {
+    const { installed } = this.#place;
+    const [withNew, withOld] = await Promise.all([
+      statusAs(staged, this.#endpoints),
+      // The installed files may be what needs the repair.
+      installed && statusAs(installed, this.#endpoints).catch(() => null),
     ]);
-    // A node reloads its certificates, and learns its peers from the cluster.
-    const withoutPeers = (text: string | null) => text?.replace(/^BALSA_PEERS=.*/m, "");
-    let needsRestart = withoutPeers(environment) !== withoutPeers(place.environment);
-    for (const [name, content] of contents) {
-      const path = join(place.configDir, name);
-      if (existsSync(path) && readFileSync(path).equals(content)) continue;
-      needsRestart ||= name in file.files && !name.startsWith(`${SAVED_FILES.certificates}/`);
-      // The operator's own lines may hold secrets.
-      const details = name === ENVIRONMENT_FILE ? environmentText(variables, null) : "";
-      const write = async () => {
-        await makeConfigDirectory(place.configDir, this.#account);
-        await writeConfigFile(path, content, this.#account);
-      };
-      await this.#step(`write ${path}`, write, details);
-    }
-    if (!place.isService) return needsRestart;
-    const unit = unitText(file, place);
-    if (existsSync(UNIT_PATH) && readFileSync(UNIT_PATH, "utf8") === unit) return needsRestart;
-    const write = async () => {
-      await writeFile(`${UNIT_PATH}.part`, unit);
-      await chmod(`${UNIT_PATH}.part`, 0o644);
-      await renameDurably(`${UNIT_PATH}.part`, UNIT_PATH);
+    if (withOld !== null) requireTrust(this.#file.machine, withOld, withNew);
+    return withNew;
+  }
+
+  get #endpoints(): string[] {
+    return this.#file.record.machines.map(({ address }) => address);
+  }
+
+  /** Whether the file changes the value of a variable, or the content of the file that it names. */
+  #changes(staged: SavedCluster, names: RegExp): boolean {
+    const [before, after] = [this.#place.variables, sharedVariables(staged)].map((variables) =>
+      Object.entries(variables)
+        .flatMap(([name, value]) => (names.test(name) ? digestsOf(name, value) : []))
+        .sort()
+        .join(),
+    );
+    return before !== after;
+  }
+
+  async #prepareAsNode(staged: SavedCluster, hasData: boolean) {
+    const [{ dataDir, variables }, account] = [this.#place, this.#account];
+    const { dryRun = false, discard = false } = this.#options;
+    const { allowOtherEngine = false, acceptFork = false } = this.#options;
+    const { BALSA_ARCHIVE: archive = staged.record.archive, BALSA_ARCHIVE_KEY: keys } = variables;
+    const formerArchive = archive === staged.record.archive ? null : archive;
+    const [firstKey = ""] = keyIdsIn(join(staged.dir, SAVED_FILES.archiveKey));
+    const knownKeys = keyIdsIn(keys);
+    const task: NodeTask = {
+      ...{ stagedDir: staged.dir, dataDir, hasData, formerArchive, dryRun, discard },
+      changesArchive: [ARCHIVE_VARIABLE, /_ARCHIVE(_KEY)?$/].some((one) =>
+        this.#changes(staged, one),
+      ),
+      hasUnknownKey:
+        hasData && formerArchive === null && knownKeys.length > 0 && !knownKeys.includes(firstKey),
+      risks: { allowOtherEngine, acceptFork },
     };
-    await this.#step(`write ${UNIT_PATH}`, write, unit);
-    return true;
+    if (dryRun || hasData) return runAsNode(this.#file, task, account);
+    const created = await mkdir(dataDir, { recursive: true, mode: PRIVATE_DIRECTORY });
+    if (account !== null) await chown(dataDir, account.uid, account.gid);
+    const prepared = await runAsNode(this.#file, task, account);
+    if (!prepared.isPrepared && created !== undefined && namesIn(dataDir).length === 0)
+      for (let dir = dataDir; dir.startsWith(created); dir = dirname(dir)) rmdirSync(dir);
+    return prepared;
   }
 
-  async #start(needsRestart: boolean, listen: string): Promise<void> {
-    const { isService, configDir, installed } = this.#place;
-    if (!isService) {
-      const path = shellWord(join(configDir, ENVIRONMENT_FILE));
-      const what = installed !== null && needsRestart ? "restart" : "start";
-      return this.#output.out(`${what} the node with: (set -a; . ${path}; ${PROGRAM} serve)\n`);
+  /** Returns the health before the first attempt to install this revision. */
+  async #keepBaseline(before: ClusterStatus): Promise<Baseline> {
+    const { configDir, installed } = this.#place;
+    const [path, revision] = [join(configDir, BASELINE_FILE), this.#file.record.revisions.at(-1)];
+    const kept = existsSync(path) ? JSON.parse(readFileSync(path, "utf8")) : null;
+    if (kept !== null && kept.revision === revision) return kept;
+    const baseline = baselineOf(before);
+    const isChange = installed !== null && installed.record.revisions.at(-1) !== revision;
+    if (isChange && before.leader !== null && this.#options.dryRun !== true) {
+      const content = Buffer.from(JSON.stringify({ ...baseline, revision }));
+      await writeConfigFile(configDir, BASELINE_FILE, content, this.#account);
     }
-    await this.#command("systemctl", "daemon-reload");
-    await this.#command("systemctl", "enable", "balsa");
-    await this.#command("systemctl", needsRestart ? "restart" : "start", "balsa");
-    if (this.#options.dryRun === true) return;
-    await this.#untilRunning(listen.replace("0.0.0.0", "127.0.0.1").replace("[::]", "[::1]"));
-    await this.#reportCluster();
+    return baseline;
   }
 
+  /** @returns whether the node now runs with its new configuration */
+  async #start(start: InstallPlan["start"]): Promise<boolean> {
+    const { isService, configDir } = this.#place;
+    if (isService) {
+      await this.#command("systemctl", "daemon-reload");
+      await this.#command("systemctl", "enable", "balsa");
+      if (start !== "none") await this.#command("systemctl", start, "balsa");
+    } else if (start !== "none") {
+      const path = shellWord(join(configDir, ENVIRONMENT_FILE));
+      this.#output.out(`${start} the node with: (set -a; . ${path}; ${PROGRAM} serve)\n`);
+      return false;
+    }
+    return this.#options.dryRun !== true;
+  }
+
+  /** Waits until the node presents its new certificate. */
   async #untilRunning(address: string): Promise<void> {
+    const [file, { isService, configDir }] = [this.#file, this.#place];
+    const path = savedTls({ dir: configDir, record: file.record }).cert;
+    const { fingerprint256 } = new X509Certificate(readFileSync(path));
     const endMs = performance.now() + START_MS_MAX;
-    while ((await clockOfNode(address, this.#file)) === null) {
-      if (performance.now() > endMs || serviceProperty("SubState") === "auto-restart") {
-        const message =
-          "the node has not started; its log says why: sudo journalctl -u balsa -n 20";
+    while ((await probeNode(address, file))?.certificate?.fingerprint256 !== fingerprint256) {
+      if (
+        performance.now() > endMs ||
+        (isService && serviceProperty("SubState") === "auto-restart")
+      ) {
+        const log = isService ? ": sudo journalctl -u balsa -n 20" : "";
+        const message = `the node has not started with the new files; its log says why${log}`;
         throw new CliError(EXIT.failed, message);
       }
       await sleep(POLL_MS);
     }
   }
 
-  /** Waits briefly for a healthy cluster, unless it needs machines that are not running. */
-  async #reportCluster(): Promise<void> {
+  /** Waits until the node has joined the others. @throws CliError if the cluster is worse off */
+  async #checkCluster(baseline: Baseline): Promise<void> {
     const [file, output] = [this.#file, this.#output];
     const saved = { dir: this.#place.configDir, record: file.record };
-    const endpoints = file.record.machines.map(({ address }) => address);
-    const clocks = await Promise.all(
-      peersOf(file).map(({ address }) => clockOfNode(address, file)),
-    );
-    const silent = peersOf(file).filter((_, at) => clocks[at] === null);
-    const endMs = performance.now() + (silent.length > 0 ? 0 : HEALTH_MS_MAX);
-    let status = await statusAsNode(saved, endpoints);
-    while (status.problems.length > 0 && performance.now() < endMs) {
-      await sleep(POLL_MS);
-      status = await statusAsNode(saved, endpoints);
+    const running = await runningAmong(peersOf(file), file);
+    const silent = peersOf(file).filter(({ id }) => !running.some((one) => one.id === id));
+    for (const endMs = performance.now() + HEALTH_MS_MAX; ; await sleep(POLL_MS)) {
+      const status = await statusAs(saved, this.#endpoints);
+      const worse = regression(baseline, status);
+      const isLate = performance.now() > endMs;
+      const { copying } = statusOf(status, file.machine.id) ?? {};
+      if (worse === null && status.leader === null && silent.length > 0) {
+        const advice = "install there, or check that the firewall lets this machine reach the port";
+        return output.out(
+          `the node is running, and waits for ${machinesText(silent)}: ${advice}\n`,
+        );
+      }
+      const isSettling =
+        silent.length === 0 && status.problems.some(({ code }) => code.startsWith("NODE_"));
+      if (worse === null && isWorking(status, file.machine.id) && (isLate || !isSettling))
+        return output.out(["the node is running\n", healthText(status)]);
+      if (!isLate) continue;
+      if (worse === null && copying !== undefined)
+        return output.out(
+          `the node is running, and is ${copying}; balsa status shows its progress\n`,
+        );
+      output.out(healthText(status));
+      const what =
+        worse === null
+          ? "the node does not work with the others"
+          : `the cluster is worse off: ${worse}`;
+      const advice = "Fix the problem, or undo the change in the folder, and install here again";
+      throw new CliError(EXIT.failed, `${what}. Do not install on another machine. ${advice}`);
     }
-    if (status.leader === null && silent.length > 0) {
-      const advice = "install there, or check that the firewall lets this machine reach the port";
-      return output.out(`the node is running, and waits for ${machinesText(silent)}: ${advice}\n`);
-    }
-    const copying = status.nodes.find((node) => node.status?.id === file.machine.id)?.status
-      ?.copying;
-    if (copying === undefined || status.problems.length === 0)
-      return output.out(["the node is running\n", healthText(status)]);
-    output.out(`the node is running, and is ${copying}; balsa status shows its progress\n`);
   }
-}
-
-function serviceProperty(name: string): string {
-  const query = ["show", `--property=${name}`, "--value", "balsa"];
-  return spawnSync("systemctl", query, { encoding: "utf8" }).stdout.trim();
 }

@@ -3,6 +3,7 @@
 import type { Command } from "commander";
 import type { MemberChange } from "../../client/index.ts";
 import {
+  compareWithArchive,
   type FolderOptions,
   folderOf,
   folderOptions,
@@ -42,8 +43,9 @@ export function define(machine: Command, output: Output): void {
 function change(wanted: MachineChange, options: FolderOptions, output: Output): Promise<void> {
   const saved = folderOf(options);
   return withFolderAdmin(saved, options, async (admin) => {
+    const nextId = await compareWithArchive(saved, output);
     const { members, configurationIndex: expected } = await admin.leader();
-    const before = withMembers(saved.record, members);
+    const before = withMembers({ ...saved.record, nextId }, members);
     const memberAt = (address: string | null) => {
       const machine = before.machines.find((one) => one.address === address);
       const member = members.find(({ id }) => id === machine?.id);
@@ -76,10 +78,15 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
     const kept = before.machines.filter(({ id }) => id !== removed?.id);
     const record = withMembers(before, [...kept, ...added]);
     const toInstall = record.machines.filter(({ address }) => address === wanted.add);
-    await saveCluster(saved.dir, saved.record, record, toInstall);
+    await saveCluster(saved.dir, saved.record, record);
     if (removed !== undefined) {
       const stop = "If it is running or comes back, run there: sudo systemctl disable --now balsa";
-      output.out(`Removed node ${removed.id} on ${machinesText([removed])}. ${stop}\n`);
+      output.out([
+        `Removed node ${removed.id} on ${machinesText([removed])}. ${stop}\n`,
+        "Its disk still has your data, the keys to all past and future backups, and a certificate with which it can pose " +
+          "as a node to apps whose URL names it. Erase the disk. If you cannot, rotate the secrets: " +
+          "docs/operating/runbooks.md#a-secret-has-leaked\n",
+      ]);
     }
     const hosts = record.machines.map(({ address }) => address).join(",");
     output.out([

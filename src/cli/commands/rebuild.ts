@@ -3,6 +3,7 @@
 import type { Command } from "commander";
 import { confirm } from "../confirm.ts";
 import {
+  compareWithArchive,
   type FolderOptions,
   folderOf,
   folderOptions,
@@ -54,6 +55,7 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
       "that are not archived yet, first run on each: sudo systemctl disable --now balsa";
     throw new CliError(EXIT.failed, message);
   }
+  const unusedId = await compareWithArchive(saved, output);
   if (options.yes !== true) {
     const question =
       `no node responds on ${machinesText(before.machines)}. If they are only unreachable from here, a rebuild ` +
@@ -68,9 +70,9 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
     former: possibleAddresses(before),
   };
   // New ids keep the old nodes out. This folder may be a copy that lacks the latest of them.
-  const firstId = Math.ceil(before.nextId / ID_STEP) * ID_STEP + 1;
+  const firstId = Math.ceil(unusedId / ID_STEP) * ID_STEP + 1;
   const machines = addresses.map((address, at) => ({ id: firstId + at, address }));
   const nextId = firstId + machines.length;
-  await saveCluster(dir, before, { ...before, machines, nextId, founding }, machines);
+  await saveCluster(dir, before, { ...before, machines, nextId, founding });
   output.out([installText(dir, machines), `Then restart your apps. ${UPDATE_COPY}`]);
 }

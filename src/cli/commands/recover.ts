@@ -36,7 +36,7 @@ async function recover(options: RecoverOptions, output: Output): Promise<void> {
   const { id, clusterId, lastIndex } = await recoverNode(dir, acceptChangedFile).catch(failLocally);
   output.out([
     `node ${id} is the only member of the new cluster ${clusterId}, with all log entries up to ${lastIndex}.\n`,
-    `Start it as before or with --peers ${id}=HOST:PORT, then add nodes with balsa member add.\n`,
+    `Start it as before or with --peers ${id}=HOST:PORT, then add nodes with balsa machine add or balsa member add.\n`,
     "Do not start the other nodes with their old directories, and restart your apps.\n",
   ]);
 }

@@ -1,50 +1,61 @@
-/** `balsa renew`: writes the machines' files again, with new certificates. */
+/** `balsa renew`: changes the folder, and rewrites the machines' files with new certificates. */
 
 import type { Command } from "commander";
-import { ofOneCluster } from "../../client/admin/status.ts";
 import {
-  credentialsOption,
+  compareWithArchive,
+  excludeFromImages,
   type FolderOptions,
   folderOf,
   folderOptions,
   installText,
   issueAdmin,
-  parseArchive,
   saveCluster,
-  saveCredentials,
   UPDATE_COPY,
-  withFolderAdmin,
-  withMembers,
+  withRunningMembers,
 } from "../deploy/cluster-folder.ts";
+import {
+  applyChanges,
+  changeOptions,
+  collect,
+  type FolderChanges,
+  parseArchive,
+} from "../deploy/folder-changes.ts";
 import { failLocally, type Output } from "../result.ts";
-import { possibleAddresses } from "../saved-cluster.ts";
 
-interface RenewOptions extends FolderOptions {
+interface RenewOptions extends FolderOptions, FolderChanges {
   readonly archive: string;
-  readonly archiveCredentials?: string;
 }
+
+const STOP_FIRST =
+  "The extensions have changed, so stop the apps and then all nodes before you install: " +
+  "docs/guides/change-cluster.md#extensions\n";
 
 export function define(command: Command, output: Output): void {
   folderOptions(command)
-    .description("write the machines' files again, with certificates for another year")
-    .option("--archive <url>", "back up to this location from now on", parseArchive)
-    .addOption(credentialsOption())
+    .description("write the machines' files again, with any changes and certificates for a year")
+    .option("--archive <url>", "back up to this location from now on", parseArchive);
+  changeOptions(command)
+    .option(
+      "--remove <name>",
+      "remove a setting or an extension by its name, or procedures, archive-credentials or archive-ca",
+      collect,
+    )
+    .addHelpText("after", "\nExample: balsa renew --set BALSA_ARCHIVE_KEEP_DAYS=30")
     .action((options) => renew(options, output).catch(failLocally));
 }
 
 async function renew(options: RenewOptions, output: Output): Promise<void> {
   const saved = folderOf(options);
   const { dir, record: before } = saved;
-  if (options.archiveCredentials !== undefined)
-    await saveCredentials(dir, options.archiveCredentials);
   await issueAdmin(dir);
-  // The cluster may not be installed yet, or its certificates may have expired.
-  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.status());
-  const own = ofOneCluster(nodes, possibleAddresses(before));
-  const members = own.find(({ status }) => status?.id === leader?.id)?.status?.members;
-  if (members === undefined)
-    output.err("warning: the cluster does not respond, so the folder's list of machines is used\n");
-  const current = members === undefined ? before : withMembers(before, members);
-  await saveCluster(dir, before, { ...current, archive: options.archive }, current.machines);
-  output.out([installText(dir, current.machines), UPDATE_COPY]);
+  const [current] = await Promise.all([
+    withRunningMembers(saved, options, output),
+    compareWithArchive(saved, output),
+  ]);
+  const record = await applyChanges(dir, { ...current, archive: options.archive }, options);
+  await saveCluster(dir, before, record);
+  excludeFromImages(dir, output);
+  if (JSON.stringify(record.extensions) !== JSON.stringify(before.extensions))
+    output.out(STOP_FIRST);
+  output.out([installText(dir, record.machines), UPDATE_COPY]);
 }

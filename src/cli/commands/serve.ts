@@ -5,10 +5,11 @@
 
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
-import { type Command, Option } from "commander";
+import { Command, Option } from "commander";
 import { noteNodeInProcess } from "../../client/connection/lease-witness.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { LogMissingError } from "../../log/errors.ts";
+import { variableWarnings } from "../../model/environment-names.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../../model/limits.ts";
 import type { NodeOptions } from "../../node/config.ts";
@@ -19,6 +20,7 @@ import {
   type LogLevel,
   openLogger,
 } from "../../server/logging/logger.ts";
+import { checkNodeOptions } from "../../server/open-node.ts";
 import { checkNetwork, serveNode } from "../../server/serve-node.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
@@ -143,6 +145,31 @@ interface ServeOptions
 }
 
 export function define(command: Command, output: Output, finish: Finish): void {
+  addOptions(command).addHelpText("after", HELP_END);
+  command.action(async () => finish(await serve(completeOptions(command, output), output)));
+}
+
+/** Checks that a node would start with these environment variables. @throws CliError, BalsaError */
+export function checkSettings(variables: { readonly [name: string]: string }): void {
+  const { options } = addOptions(new Command());
+  const given = Object.entries(variables).flatMap(([name, text]) => {
+    if (!/^balsa/i.test(name)) return [];
+    const option = options.find(({ envVar }) => envVar === name);
+    if (option === undefined) {
+      const unknown = `${name} is not among the variables in balsa serve --help`;
+      throw new CliError(EXIT.usage, variableWarnings({ [name]: text })[0] ?? unknown);
+    }
+    try {
+      return [[option.attributeName(), option.parseArg?.(text, undefined) ?? text]];
+    } catch (error) {
+      throw new CliError(EXIT.usage, `${name} is invalid. ${(error as Error).message}`);
+    }
+  });
+  const node = nodeOptions({ ...DEVELOPMENT, join: true, ...Object.fromEntries(given) });
+  checkNodeOptions({ ...node, advertise: DEVELOPMENT.listen });
+}
+
+function addOptions(command: Command): Command {
   const add = (
     flags: string,
     what: string,
@@ -212,8 +239,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     const max = LIMITS_MAX[name] ?? 2 ** 40;
     addInteger("Request limits:", limitOption(name), [what, DEFAULT_LIMITS[name], 1, max]);
   }
-  command.addHelpText("after", HELP_END);
-  command.action(async () => finish(await serve(completeOptions(command, output), output)));
+  return command;
 }
 
 const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0.1:4001" };

@@ -1,21 +1,30 @@
 /** Changes the folder of `balsa init`, which holds a cluster's CA and a file for each machine. */
 
 import { X509Certificate } from "node:crypto";
-import { chmodSync, existsSync, readFileSync, rmSync, writeFileSync } from "node:fs";
-import { join, relative } from "node:path";
-import { type Command, InvalidArgumentError, Option } from "commander";
-import { openStore } from "../../archive/open-store.ts";
+import {
+  appendFileSync,
+  chmodSync,
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { dirname, join, relative } from "node:path";
+import { setTimeout } from "node:timers/promises";
+import { type Command, InvalidArgumentError } from "commander";
+import { parseKeys, readKeys } from "../../archive/encryption/archive-keys.ts";
+import { ofOneCluster } from "../../client/admin/status.ts";
 import type { ClusterAdmin, MemberStatus } from "../../client/index.ts";
 import { toAddress } from "../../client/options.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_FILE, syncPath } from "../../std/files.ts";
-import { linesOf } from "../../std/terminal-text.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
 import { hostsOf } from "../../tls/identity.ts";
-import { withAdmin } from "../connection-options.ts";
+import { type ConnectionOptions, withAdmin } from "../connection-options.ts";
 import { renameDurably } from "../files.ts";
 import { DAY_MS, parseInteger, shellWord } from "../options.ts";
-import { CliError, EXIT } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import {
   type ClusterRecord,
   type ContextOptions,
@@ -26,11 +35,16 @@ import {
   type SavedCluster,
   savedTls,
 } from "../saved-cluster.ts";
-import { writeMachineFile } from "./machine-file.ts";
+import { readFolderMark } from "./archive-marks.ts";
+import { allDigests, digest, keyIdsIn, sharedVariables } from "./configuration.ts";
+import { fileNamesOf, withMachineFile, writeMachineFile } from "./machine-file.ts";
 
 export const SEED_FILE = "seed.db";
 export const ADMIN_CERTIFICATE = "client-admin";
+const AUTHORITY_KEY = `${SAVED_FILES.certificates}/ca.key`;
 const CERTIFICATE_DAYS = 365;
+const ARCHIVE_MS_MAX = 3_000;
+const PROJECT_FILE = /^(package\.json|\.git)$|(Docker|Container)file|\.dockerignore$/;
 
 export interface FolderOptions extends ContextOptions {
   readonly deadlineMs: number;
@@ -50,26 +64,77 @@ export function folderOf({ saved }: FolderOptions): SavedCluster {
       "run this command in the folder that balsa init made, or name that folder with --context";
     throw new CliError(EXIT.usage, message);
   }
-  const certificates = ["ca.pem", "ca.key"].map((name) => join(SAVED_FILES.certificates, name));
-  for (const name of [...certificates, SAVED_FILES.archiveKey]) {
-    const path = join(saved.dir, name);
+  const { dir, record } = saved;
+  const own = fileNamesOf(record).filter((name) => !name.includes(ADMIN_CERTIFICATE));
+  for (const name of [AUTHORITY_KEY, ...own]) {
+    const path = join(dir, name);
     if (!existsSync(path))
       throw new CliError(
         EXIT.failed,
         `${path} is missing: get it back from your copy of the folder`,
       );
   }
-  return saved;
+  // The machines of a folder from 0.3.0 have what the folder has before its first change.
+  return record.revisions.length === 0 ? { dir, record: withRevision(saved) } : saved;
+}
+
+/** Adds the folder's current configuration to the record's history, unless it is the latest. */
+function withRevision(saved: SavedCluster): ClusterRecord {
+  const { dir, record } = saved;
+  const digests = allDigests(sharedVariables(saved)).sort();
+  const content = digest(digests.join() + readFileSync(join(dir, AUTHORITY_KEY), "utf8"));
+  const isLatest = record.revisions.at(-1)?.endsWith(content) === true;
+  return {
+    ...record,
+    revisions: [
+      ...record.revisions,
+      ...(isLatest ? [] : [`${record.revisions.length + 1}-${content}`]),
+    ],
+    digests: [...new Set([...record.digests, ...digests])],
+    formerKeyIds: keyIdsIn(join(dir, SAVED_FILES.formerKeys)),
+  };
+}
+
+/**
+ * Warns if the archive shows that the folder is an old copy. `install` refuses such a copy's files,
+ * so the archive need not be within the laptop's reach.
+ *
+ * @returns the lowest id that no machine has had, as far as the folder and the archive know
+ */
+export async function compareWithArchive(
+  { record }: SavedCluster,
+  output: Output,
+): Promise<number> {
+  const mayRead =
+    record.archive.startsWith("file:") ||
+    record.optionalFiles.includes(SAVED_FILES.archiveCredentials);
+  const read = mayRead ? readFolderMark(record).catch(() => null) : null;
+  const mark = await Promise.race([read, setTimeout(ARCHIVE_MS_MAX, null, { ref: false })]);
+  if (mark !== null && !record.revisions.includes(mark.revision)) {
+    output.err(
+      `warning: this is an old copy of the folder, without the installed revision ${mark.revision}. ` +
+        "install will refuse its files. Use the current folder, and do not overwrite that with this one\n",
+    );
+  }
+  return Math.max(record.nextId, mark?.nextId ?? 0);
+}
+
+export function folderConnection(
+  saved: SavedCluster,
+  { deadlineMs }: FolderOptions,
+  { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved),
+): ConnectionOptions {
+  const endpoints = possibleAddresses(saved.record);
+  // The certificate is the administrator's, and a token would take its place.
+  return { endpoints, deadlineMs, tlsCa, tlsCert, tlsKey, usesCertificate: true };
 }
 
 export function withFolderAdmin<T>(
   saved: SavedCluster,
-  { deadlineMs }: FolderOptions,
+  options: FolderOptions,
   run: (admin: ClusterAdmin) => Promise<T>,
 ): Promise<T> {
-  const { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved);
-  const endpoints = possibleAddresses(saved.record);
-  return withAdmin({ endpoints, deadlineMs, tlsCa, tlsCert, tlsKey }, run);
+  return withAdmin(folderConnection(saved, options), run);
 }
 
 /** Parses `HOST` or `HOST:PORT` into `HOST:PORT`. */
@@ -84,40 +149,6 @@ export function parseMachines(text: string, before: readonly string[] = []): str
   const address = parseMachine(text);
   if (before.includes(address)) throw new InvalidArgumentError(`${text} is listed twice.`);
   return [...before, address];
-}
-
-/** Validates an archive's URL, and adds a region that the machines would not know otherwise. */
-export function parseArchive(text: string): string {
-  try {
-    openStore(text);
-  } catch (error) {
-    // Commander would quote the argument, which may contain credentials.
-    throw new CliError(EXIT.usage, (error as Error).message);
-  }
-  const region = process.env["AWS_REGION"];
-  if (!text.startsWith("s3:") || !region || /[?&]region=/.test(text)) return text;
-  return `${text}${text.includes("?") ? "&" : "?"}region=${region}`;
-}
-
-export function credentialsOption(): Option {
-  const text =
-    "give the machines this file of AWS credentials, with one [default] profile (default: their IAM role)";
-  return new Option("--archive-credentials <file>", text);
-}
-
-/** Copies credentials into the folder, unless the file also has those of other profiles. */
-export async function saveCredentials(dir: string, path: string): Promise<void> {
-  const text = existsSync(path) ? readFileSync(path, "utf8") : "";
-  const profiles = text.match(/^\s*\[.*/gm)?.map((line) => line.trim());
-  const hasKeys =
-    /^\s*aws_access_key_id\s*=/m.test(text) && /^\s*aws_secret_access_key/m.test(text);
-  if (profiles?.join() !== "[default]" || !hasKeys) {
-    const message =
-      "--archive-credentials needs a file with these lines, and no other profile:\n" +
-      "[default]\naws_access_key_id = …\naws_secret_access_key = …";
-    throw new CliError(EXIT.usage, linesOf(message));
-  }
-  await writePrivateFile(join(dir, SAVED_FILES.archiveCredentials), text);
 }
 
 export async function writePrivateFile(path: string, content: string | Buffer): Promise<void> {
@@ -160,8 +191,8 @@ async function issue(folder: string, machines: readonly Machine[], clients: stri
 }
 
 /**
- * Stores the record, and writes the files of the given machines with new certificates. Deletes the
- * files of former machines, and a seed that is no longer needed.
+ * Stores the record, and writes each machine's file with a new certificate. Deletes the files of
+ * former machines, and a seed that is no longer needed.
  *
  * @returns the paths of the machines' files
  */
@@ -169,9 +200,11 @@ export async function saveCluster(
   dir: string,
   before: ClusterRecord | null,
   changed: ClusterRecord,
-  machines: readonly Machine[],
 ): Promise<string[]> {
-  const record = { ...changed, writtenAtMs: Math.max(Date.now(), changed.writtenAtMs + 1) };
+  await requireEarlierKeys(dir, changed);
+  const writtenAtMs = Math.max(Date.now(), changed.writtenAtMs + 1);
+  const record = { ...withRevision({ dir, record: changed }), writtenAtMs };
+  await issue(dir, record.machines);
   await writePrivateFile(join(dir, SAVED_FILES.record), `${JSON.stringify(record, null, 2)}\n`);
   for (const former of before?.machines ?? []) {
     if (record.machines.some(({ id }) => id === former.id)) continue;
@@ -180,26 +213,78 @@ export async function saveCluster(
   }
   const seed = record.founding?.kind === "file" ? join(dir, SEED_FILE) : null;
   if (seed === null) rmSync(join(dir, SEED_FILE), { force: true });
-  await issue(dir, machines);
   const paths: string[] = [];
-  for (const machine of machines) {
-    const certificate = `node-${machine.id}`;
-    const names = [
-      ...["ca.pem", `${certificate}.pem`, `${certificate}.key`].map(
-        (name) => `${SAVED_FILES.certificates}/${name}`,
-      ),
-      SAVED_FILES.archiveKey,
-      ...[SAVED_FILES.archiveCredentials].filter((name) => existsSync(join(dir, name))),
-      ...record.extensions.map(({ path }) => path),
-    ];
+  for (const machine of record.machines) {
+    const own = { ...record, certificate: `node-${machine.id}` };
     const files = Object.fromEntries(
-      names.map((name) => [name, readFileSync(join(dir, name), "base64")]),
+      fileNamesOf(own).map((name) => [name, readFileSync(join(dir, name), "base64")]),
     );
     const path = join(dir, fileNameOf(machine));
-    await writeMachineFile(path, { machine, record: { ...record, certificate }, files }, seed);
+    await writeMachineFile(path, { machine, record: own, files }, seed);
     paths.push(path);
   }
   return paths;
+}
+
+/** Keeps the machines' files from being overwritten while they have the only copy of a key. */
+async function requireEarlierKeys(dir: string, record: ClusterRecord): Promise<void> {
+  const path = join(dir, SAVED_FILES.archiveKey);
+  const current = readKeys(path).map(({ id }) => id);
+  const former = keyIdsIn(join(dir, SAVED_FILES.formerKeys));
+  for (const name of readdirSync(dir).filter((one) => one.endsWith(".balsa"))) {
+    const earlier = await withMachineFile(join(dir, name), async (file) => file).catch(() => null);
+    if (earlier?.record.id !== record.id) continue;
+    const text = Buffer.from(earlier.files[SAVED_FILES.archiveKey] ?? "", "base64").toString();
+    const kept = earlier.record.archive === record.archive ? current : [...current, ...former];
+    const lost = parseKeys(text, name).filter(({ id }) => !kept.includes(id));
+    if (lost.length === 0) continue;
+    const rescued = `${path}.previous`;
+    await writePrivateFile(rescued, text);
+    const message =
+      `${path} has lost the key ${lost.map(({ id }) => id).join(", ")}, without which backups cannot be restored. ` +
+      `Put the lines of ${rescued} back at its top. To stop using a key, see balsa rotate --help`;
+    throw new CliError(EXIT.failed, message);
+  }
+}
+
+/** Returns the record with the members of the running cluster, or warns that there is none. */
+export async function withRunningMembers(
+  saved: SavedCluster,
+  options: FolderOptions,
+  output: Output,
+): Promise<ClusterRecord> {
+  const { record } = saved;
+  // The cluster may not be installed yet, or its certificates may have expired.
+  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.status());
+  const own = ofOneCluster(nodes, possibleAddresses(record));
+  const members = own.find(({ status }) => status?.id === leader?.id)?.status?.members;
+  if (members !== undefined) return withMembers(record, members);
+  output.err("warning: the cluster does not respond, so the folder's list of machines is used\n");
+  return record;
+}
+
+/**
+ * Lists the folder in the project's `.dockerignore` files, so that `COPY . .` omits its keys.
+ * Unlike git, Docker reads that file only at the top of a build.
+ */
+export function excludeFromImages(dir: string, output: Output): void {
+  const above = [dirname(dir)];
+  while (dirname(`${above.at(-1)}`) !== above.at(-1)) above.push(dirname(`${above.at(-1)}`));
+  const top = above.findIndex((one) => existsSync(join(one, ".git")));
+  for (const project of above.slice(0, Math.max(0, top) + 1)) {
+    const names = readdirSync(project);
+    if (!names.some((name) => PROJECT_FILE.test(name))) continue;
+    const others = names.filter((name) => /\.(docker|container)ignore$/.test(name));
+    for (const path of new Set([".dockerignore", ...others].map((name) => join(project, name)))) {
+      const [line, text] = [
+        relative(project, dir),
+        existsSync(path) ? readFileSync(path, "utf8") : "",
+      ];
+      if (text.split(/\r?\n/).includes(line)) continue;
+      appendFileSync(path, `${/[^\n]$/.test(text) ? "\n" : ""}${line}\n`);
+      output.err(`added ${line} to ${relative(".", path)}, to keep its keys out of your images\n`);
+    }
+  }
 }
 
 function fileNameOf({ address }: Machine): string {
@@ -214,9 +299,8 @@ export const UPDATE_COPY = "Update your safe copy of the folder.\n";
 /** Tells the user what to do with the machines' files. */
 export function installText(dir: string, machines: readonly Machine[]): string[] {
   const lines = machines.map((machine) => {
-    const name = fileNameOf(machine);
-    const path = shellWord(relative(".", join(dir, name)));
-    return `  copy ${path} to ${parseAddress(machine.address).host}, and run there: sudo balsa install ${name}\n`;
+    const path = shellWord(relative(".", join(dir, fileNameOf(machine))));
+    return `  ssh root@${parseAddress(machine.address).host} balsa install - < ${path}\n`;
   });
-  return ["Next:\n", ...lines];
+  return ["Next, install on one machine after the other, and stop at a failure:\n", ...lines];
 }

@@ -5,32 +5,29 @@
 
 import { join, resolve } from "node:path";
 import { Archive, isClusterId } from "../../archive/archive.ts";
-import { formatTime, listCopies, readRanges } from "../../archive/coverage.ts";
+import { formatTime, readRanges } from "../../archive/coverage.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import { ObjectMissing } from "../../archive/store.ts";
-import type { ClusterStatus } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { fileSeed } from "../commands/import.ts";
 import { reportLost, reportRestore, restoreCluster } from "../commands/restore.ts";
-import { withAdmin } from "../connection-options.ts";
 import { requireLocalSpace } from "../files.ts";
 import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
 import {
   type Founding,
-  type Machine,
   machinesText,
   possibleAddresses,
   SAVED_FILES,
   type SavedCluster,
   savedExtensions,
-  savedTls,
 } from "../saved-cluster.ts";
 import { seedDirectories } from "../seed-directories.ts";
+import { type FolderMark, installedAddresses } from "./archive-marks.ts";
+import { statusAs } from "./cluster-check.ts";
 import type { MachineFile } from "./machine-file.ts";
-import { installedAddresses, nearestExisting, peersOf } from "./preflight.ts";
+import { nearestExisting, peersOf } from "./preflight.ts";
 
 export interface FirstStart {
   /** Completes the sentence "the node will …". */
@@ -45,22 +42,15 @@ interface FirstStartParts {
   readonly staged: SavedCluster;
   readonly dataDir: string;
   readonly risks: AcceptedRisks;
+  readonly mark: FolderMark | null;
   readonly output: Output;
 }
 
-const MOVED = "moved-to";
 const REBUILD = "If all machines are lost, run balsa rebuild in the folder of balsa init";
-
-/** Asks the given nodes and their members, with a node's own certificate. */
-export function statusAsNode(saved: SavedCluster, endpoints: string[]): Promise<ClusterStatus> {
-  const { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved);
-  const options = { endpoints, deadlineMs: 5_000, tlsCa, tlsCert, tlsKey };
-  return withAdmin(options, (admin) => admin.status());
-}
 
 /** Changes nothing. @throws CliError if the node can neither join nor found a cluster */
 export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart> {
-  const { file, staged, dataDir, risks, output } = parts;
+  const { file, staged, dataDir, risks, mark, output } = parts;
   const { machine, record } = file;
   if (await isMemberOfRunningCluster(file, staged))
     return { text: "copy the data from the running cluster", seed: async () => EXIT.ok };
@@ -76,7 +66,7 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
   const store = openStore(record.archive, undefined, join(staged.dir, SAVED_FILES.archiveKey));
   const archives = (await store.folders()).filter(isClusterId).map((id) => new Archive(store, id));
   const places = new Map([[machine.id, resolve(dataDir)]]);
-  const extensions = readExtensions(savedExtensions(staged)).map(learnNames);
+  const loadExtensions = () => readExtensions(savedExtensions(staged)).map(learnNames);
 
   if (founding.kind === "file") {
     if (archives.length > 0) {
@@ -90,7 +80,7 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     const source = async (scratch: string) => {
       const path = join(scratch, "seed.db");
       await file.extractSeed(path);
-      return fileSeed(path, extensions, output);
+      return fileSeed(path, loadExtensions(), output);
     };
     const seed = () => seedDirectories(places, source, output).then(() => EXIT.ok);
     return { text: "start a new cluster", seed };
@@ -102,12 +92,14 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     throw outdated(
       `the archive has writes from ${formatTime(newest.toMs)}, after balsa rebuild ran`,
     );
+  if (mark !== null && machine.id < mark.nextId && mark.rebuiltAtMs !== founding.requestedAtMs)
+    throw outdated(`an earlier machine may have had the id ${machine.id}, which its folder lacks`);
   const { archive, toMs } = choosePeriod(periods, founding, store.name);
   // The cluster is gone, so nothing more will be archived.
   const isAfterEnd = founding.target.kind === "time" && founding.target.timeMs > toMs;
   const target = isAfterEnd ? ({ kind: "latest" } as const) : founding.target;
-  const task = { ...risks, archive, target, extensions };
   const seed = async () => {
+    const task = { ...risks, archive, target, extensions: loadExtensions() };
     const restored = await restoreCluster(task, places, output);
     reportRestore("rebuilt the data", restored, {}, output);
     return reportLost(restored, [], output);
@@ -125,7 +117,7 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
   const all = new Set([...possibleAddresses(record), ...others]);
   const endpoints = [...all].filter((address) => address !== ownAddress);
   if (endpoints.length === 0) return false;
-  const { nodes } = await statusAsNode(staged, endpoints);
+  const { nodes } = await statusAs(staged, endpoints);
   const formed = nodes.flatMap(({ status }) => (status?.members.length ? status : []));
   const own = formed.flatMap(({ members }) => members.filter((member) => member.id === id));
   if (own.some(({ connected }) => connected)) {
@@ -143,41 +135,6 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
     `a cluster without node ${id} is running on ${refusing.map(({ endpoint }) => endpoint).join(", ")}. ` +
     "To join it, get a new file with balsa machine add. For a rebuild, stop the old nodes first; " +
     "to cancel one, run balsa renew";
-  throw new CliError(EXIT.failed, message);
-}
-
-/** Keeps an old copy of the folder from using an archive that the cluster has left. */
-export async function markMove(from: string, { machine, record }: MachineFile): Promise<void> {
-  await openStore(from).put(MOVED, Buffer.from(`${record.archive}\n${machine.address}\n`));
-  // Both URLs may name the same place.
-  await openStore(record.archive).remove(MOVED);
-}
-
-/** Returns the peer that has last moved from this archive to the one in the file, if any. */
-export async function movedPeers(from: string, file: MachineFile): Promise<Machine[]> {
-  // The former archive may be gone.
-  const mark = await openStore(from)
-    .get(MOVED)
-    .catch(() => []);
-  const text = Buffer.from(mark).toString();
-  return peersOf(file).filter(({ address }) => text === `${file.record.archive}\n${address}\n`);
-}
-
-/** @throws CliError if `markMove` has marked the archive; BalsaError if it has another key */
-export async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
-  const encrypted = openStore(record.archive, undefined, join(dir, SAVED_FILES.archiveKey));
-  const [cluster] = (await encrypted.folders()).filter(isClusterId);
-  if (cluster !== undefined) await listCopies(new Archive(encrypted, cluster));
-  const store = openStore(record.archive);
-  try {
-    await store.get(MOVED);
-  } catch (error) {
-    if (error instanceof ObjectMissing) return;
-    throw error;
-  }
-  const message =
-    `the cluster has moved its backup away from ${store.name}, so the folder is an old copy. Run ` +
-    `balsa renew --archive URL with the new location. To use the old one anyway, delete its object "${MOVED}"`;
   throw new CliError(EXIT.failed, message);
 }
 

@@ -6,20 +6,14 @@ import { chmod, chown, mkdir, writeFile } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseEnv } from "node:util";
-import { formatExtension } from "../../model/extension.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
 import { renameDurably } from "../files.ts";
 import { shellWord } from "../options.ts";
 import { CliError, EXIT } from "../result.ts";
-import {
-  readSavedCluster,
-  SAVED_FILES,
-  type SavedCluster,
-  savedExtensions,
-  savedTls,
-} from "../saved-cluster.ts";
+import { type Machine, readSavedCluster, type SavedCluster, savedTls } from "../saved-cluster.ts";
+import { sharedVariables, type Variables } from "./configuration.ts";
 import type { MachineSettings } from "./machine-file.ts";
 
 export const USER = "balsa";
@@ -35,6 +29,7 @@ export interface Installation {
   readonly installed: SavedCluster | null;
   /** The text of the existing environment file, or null if there is none. */
   readonly environment: string | null;
+  readonly variables: Variables;
 }
 
 /** @param dir a folder for all files, instead of the system's folders */
@@ -45,63 +40,71 @@ export function findInstallation(dir: string | undefined): Installation {
       : [resolve(dir, "config"), resolve(dir, "data")];
   const path = join(configDir, ENVIRONMENT_FILE);
   const environment = existsSync(path) ? readFileSync(path, "utf8") : null;
+  const variables = parseEnv(environment ?? "") as Variables;
   return {
     isService: dir === undefined,
     configDir,
-    dataDir: variablesOf(environment)["BALSA_DIR"] ?? dataDir,
+    dataDir: variables["BALSA_DIR"] ?? dataDir,
     installed: readSavedCluster(configDir),
     environment,
+    variables,
   };
-}
-
-export function variablesOf(environment: string | null): { [name: string]: string | undefined } {
-  return parseEnv(environment ?? "") as { [name: string]: string };
 }
 
 /**
- * Returns the variables that `install` sets. Those that are null are removed.
+ * Returns the node's environment. The machine keeps its directory and addresses.
  *
  * @param anyHost the host that stands for all of this machine's addresses
  */
-export function ownVariables(
-  { machine, record, files }: MachineSettings,
-  { configDir: dir, dataDir, environment }: Installation,
+export function nodeVariables(
+  { machine, record }: MachineSettings,
+  { configDir: dir, dataDir, variables }: Installation,
   anyHost: string,
-): { readonly [name: string]: string | null } {
-  const { ca, cert, key } = savedTls({ dir, record });
-  const { port } = parseAddress(machine.address);
-  const listen = variablesOf(environment)["BALSA_LISTEN"];
-  const credentials = join(dir, SAVED_FILES.archiveCredentials);
+): Variables {
+  const { cert, key } = savedTls({ dir, record });
+  const peerOf = ({ id, address }: Machine) => `${id}=${address}`;
+  const isSame = variables["BALSA_PEERS"]
+    ?.split(",")
+    .some((one) => one.endsWith(`=${machine.address}`));
+  const { BALSA_LISTEN: listen, BALSA_ADVERTISE: advertise } =
+    isSame === true ? variables : ({} as Variables);
   return {
     BALSA_ID: `${machine.id}`,
     BALSA_DIR: dataDir,
-    BALSA_LISTEN: listen?.endsWith(`:${port}`) ? listen : `${anyHost}:${port}`,
-    BALSA_PEERS: record.machines.map(({ id, address }) => `${id}=${address}`).join(","),
+    BALSA_LISTEN: listen ?? `${anyHost}:${parseAddress(machine.address).port}`,
+    ...(advertise === undefined ? {} : { BALSA_ADVERTISE: advertise }),
+    BALSA_PEERS: record.machines.map(peerOf).join(","),
     BALSA_JOIN_IF_EMPTY: "1",
-    BALSA_TLS_CA: ca,
     BALSA_TLS_CERT: cert,
     BALSA_TLS_KEY: key,
-    BALSA_ARCHIVE: record.archive,
-    BALSA_ARCHIVE_KEY: join(dir, SAVED_FILES.archiveKey),
-    BALSA_EXTENSIONS: savedExtensions({ dir, record }).map(formatExtension).join(":") || null,
-    ...(SAVED_FILES.archiveCredentials in files
-      ? { AWS_SHARED_CREDENTIALS_FILE: credentials }
-      : {}),
+    ...sharedVariables({ dir, record }),
   };
 }
 
-/** Formats the variables, followed by the lines that the operator has added to `existing`. */
-export function environmentText(
-  variables: ReturnType<typeof ownVariables>,
-  existing: string | null,
-): string {
-  const own = Object.entries(variables).flatMap(([name, value]) =>
-    value === null ? [] : `${name}=${shellWord(value)}`,
-  );
-  const added = (existing ?? "")
-    .split("\n")
-    .filter((line) => line.trim() !== "" && !(`${line.split("=")[0]?.trim()}` in variables));
-  return `${[...own, ...added].join("\n")}\n`;
+const HEADER = "# Written by balsa install. Make changes in the folder, with balsa renew --set.";
+
+/** Formats the variables, after the comments of the existing file. */
+export function environmentText(variables: Variables, existing: string | null): string {
+  const comments = new Set([HEADER, ...(existing?.match(/^#.*/gm) ?? [])]);
+  const lines = Object.entries(variables).map(([name, value]) => `${name}=${shellWord(value)}`);
+  return `${[...comments, ...lines].join("\n")}\n`;
+}
+
+/** Returns when a process started, in Unix milliseconds, or null if that is unknown. */
+export function startTimeOf(pid: number): number | null {
+  try {
+    // proc(5): the 22nd field counts hundredths of a second since the boot.
+    const fields = readFileSync(`/proc/${pid}/stat`, "utf8").replace(/.*\) /s, "").split(" ");
+    const uptime = Number.parseFloat(readFileSync("/proc/uptime", "utf8"));
+    return Date.now() - 1_000 * uptime + 10 * Number(fields[19]);
+  } catch {
+    return null;
+  }
+}
+
+export function serviceProperty(name: string): string {
+  const query = ["show", `--property=${name}`, "--value", "balsa"];
+  return spawnSync("systemctl", query, { encoding: "utf8" }).stdout.trim();
 }
 
 /** Returns the directory of an archive, or null if it is a bucket. */
@@ -138,19 +141,6 @@ export function findAccount(user: string): Account | null {
   return gid === undefined ? null : { uid: Number(uid), gid: Number(gid) };
 }
 
-/** Runs a task with the permissions that the node will have. Null stands for the current user. */
-export async function asAccount<T>(account: Account | null, task: () => Promise<T>): Promise<T> {
-  if (account === null) return task();
-  process.setegid?.(account.gid);
-  process.seteuid?.(account.uid);
-  try {
-    return await task();
-  } finally {
-    process.seteuid?.(0);
-    process.setegid?.(0);
-  }
-}
-
 /** Creates a directory that only the owner can change, and that `reader` can read. */
 export async function makeConfigDirectory(dir: string, reader: Account | null): Promise<void> {
   await mkdir(dir, { recursive: true, mode: PRIVATE_DIRECTORY });
@@ -160,12 +150,15 @@ export async function makeConfigDirectory(dir: string, reader: Account | null): 
 
 /** Atomically writes a file that only the owner can change, and that `reader` can read. */
 export async function writeConfigFile(
-  path: string,
+  dir: string,
+  name: string,
   content: Buffer,
   reader: Account | null,
 ): Promise<void> {
+  const path = join(dir, name);
   const part = `${path}.part`;
-  await makeConfigDirectory(dirname(path), reader);
+  for (let one = dirname(path); one.startsWith(dir); one = dirname(one))
+    await makeConfigDirectory(one, reader);
   await writeFile(part, content, { mode: PRIVATE_FILE });
   if (reader !== null) {
     await chown(part, 0, reader.gid);

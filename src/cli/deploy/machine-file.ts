@@ -4,13 +4,36 @@
  */
 
 import { createHash } from "node:crypto";
-import { createReadStream, createWriteStream, existsSync, statSync } from "node:fs";
-import { type FileHandle, open, writeFile } from "node:fs/promises";
+import {
+  closeSync,
+  createReadStream,
+  createWriteStream,
+  existsSync,
+  fstatSync,
+  mkdtempSync,
+  openSync,
+  readSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from "node:fs";
+import { writeFile } from "node:fs/promises";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { pipeline } from "node:stream/promises";
+import { toAddress } from "../../client/options.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { renameDurably } from "../files.ts";
 import { CliError, EXIT } from "../result.ts";
-import { type ClusterRecord, type Machine, SAVED_FORMAT } from "../saved-cluster.ts";
+import {
+  type ClusterRecord,
+  isPlainCredentials,
+  type Machine,
+  OPTIONAL_FILES,
+  SAVED_FILES,
+  SAVED_FORMAT,
+} from "../saved-cluster.ts";
+import { isExtensionPath, isPlainValue, settingFault } from "./configuration.ts";
 
 export interface MachineSettings {
   readonly machine: Machine;
@@ -21,12 +44,14 @@ export interface MachineSettings {
 }
 
 export interface MachineFile extends MachineSettings {
+  /** The open file, which a child process can read without permission to open it. */
+  readonly descriptor: number;
   /** Writes the seed to a new file. @throws CliError if it is damaged */
   extractSeed(path: string): Promise<void>;
 }
 
 /** The first line: the format, and the length and SHA-256 of the JSON that follows. */
-const PREAMBLE = /^balsa machine file (\d+) (\d+) ([0-9a-f]{64})\n/;
+const PREAMBLE = /^balsa machine file \d+ (\d+) ([0-9a-f]{64})\n/;
 const PREAMBLE_BYTES_MAX = 128;
 
 /** Atomically writes a private file. @param seed the path of an SQLite file to include */
@@ -45,53 +70,109 @@ export async function writeMachineFile(
   await renameDurably(part, path);
 }
 
+/** Returns the relative paths of the files that a machine with this record has. */
+export function fileNamesOf({ certificate, optionalFiles, extensions }: ClusterRecord): string[] {
+  const certificates = ["ca.pem", `${certificate}.pem`, `${certificate}.key`];
+  return [
+    ...certificates.map((name) => `${SAVED_FILES.certificates}/${name}`),
+    SAVED_FILES.archiveKey,
+    ...optionalFiles,
+    ...extensions.map(({ path }) => path),
+  ];
+}
+
 /**
- * Calls `use` with the file's content. The file stays open, so `use` may drop its privileges.
- *
- * @throws CliError if the file is missing, incomplete or of another kind; never quotes its content
+ * Calls `use` with the content of a file, or of standard input if the path is `-`. The file may be
+ * of any format, and is not validated.
  */
 export async function withMachineFile<T>(
   path: string,
   use: (file: MachineFile) => Promise<T>,
 ): Promise<T> {
-  if (!existsSync(path) || !statSync(path).isFile())
+  if (path !== "-" && (!existsSync(path) || !statSync(path).isFile()))
     throw new CliError(
       EXIT.usage,
       `there is no file ${path}: copy it from the folder of balsa init`,
     );
-  const file = await open(path);
+  const descriptor = path === "-" ? await spoolInput() : openSync(path, "r");
   try {
-    return await use(await readMachineFile(path, file));
+    return await use(readMachineFile(descriptor, path === "-" ? "the input" : path));
   } finally {
-    await file.close();
+    closeSync(descriptor);
   }
 }
 
-async function readMachineFile(path: string, file: FileHandle): Promise<MachineFile> {
-  const read = async (at: number, bytes: number) =>
-    (await file.read(Buffer.alloc(bytes), 0, bytes, at)).buffer;
+/** Copies standard input into a file without a name, so that no secret stays on the disk. */
+async function spoolInput(): Promise<number> {
+  if (process.stdin.isTTY)
+    throw new CliError(EXIT.usage, "send the file as input: balsa install - < FILE");
+  // The seed may be too large for a /tmp that is in memory.
+  const dir = mkdtempSync(join(existsSync("/var/tmp") ? "/var/tmp" : tmpdir(), "balsa-"));
+  const descriptor = openSync(join(dir, "input"), "w+", PRIVATE_FILE);
+  rmSync(dir, { recursive: true });
+  for await (const chunk of process.stdin) writeFileSync(descriptor, chunk);
+  return descriptor;
+}
+
+/** @throws CliError if the file is incomplete or of another kind; never quotes its content */
+export function readMachineFile(descriptor: number, name: string): MachineFile {
+  const read = (at: number, bytes: number) => {
+    const buffer = Buffer.alloc(bytes);
+    readSync(descriptor, buffer, 0, bytes, at);
+    return buffer;
+  };
   const damaged = () =>
-    new CliError(EXIT.failed, `${path} is incomplete or damaged: copy it again`);
-  const [preamble, format, bytes, sha256] =
-    PREAMBLE.exec((await read(0, PREAMBLE_BYTES_MAX)).toString("latin1")) ?? [];
+    new CliError(EXIT.failed, `${name} is incomplete or damaged: copy it again`);
+  const [preamble, bytes, sha256] =
+    PREAMBLE.exec(read(0, PREAMBLE_BYTES_MAX).toString("latin1")) ?? [];
   if (preamble === undefined)
-    throw new CliError(EXIT.usage, `${path} is not a machine's file from balsa init`);
-  if (Number(format) !== SAVED_FORMAT) {
-    const message = `${path} is from another version of Balsa: install that version's package`;
-    throw new CliError(EXIT.failed, message);
-  }
-  const { size } = await file.stat();
+    throw new CliError(EXIT.usage, `${name} is not a machine's file from balsa init`);
+  const { size } = fstatSync(descriptor);
   const start = preamble.length + Number(bytes);
   if (start > size) throw damaged();
-  const json = await read(preamble.length, Number(bytes));
+  const json = read(preamble.length, Number(bytes));
   if (hash(json) !== sha256) throw damaged();
   const settings: MachineSettings = JSON.parse(json.toString());
   if (size !== start + (settings.seed?.bytes ?? 0)) throw damaged();
   const extractSeed = async (to: string) => {
-    await writeFile(to, file.createReadStream({ start, autoClose: false }), { mode: PRIVATE_FILE });
+    const seed = createReadStream("", { fd: descriptor, start, autoClose: false });
+    await writeFile(to, seed, { mode: PRIVATE_FILE });
     if ((await hashFile(to)) !== settings.seed?.sha256) throw damaged();
   };
-  return { ...settings, extractSeed };
+  return { ...settings, descriptor, extractSeed };
+}
+
+/**
+ * Checks everything that becomes a path or a line of configuration, because root writes those.
+ *
+ * @throws CliError unless this version's `balsa renew` could have written the file
+ */
+export function checkMachineFile({ machine, record, files }: MachineSettings): void {
+  if (record.format !== SAVED_FORMAT) {
+    const message =
+      "the file is from another version of Balsa: install one version on the laptop and here, and run balsa renew";
+    throw new CliError(EXIT.failed, message);
+  }
+  const credentials = files[SAVED_FILES.archiveCredentials];
+  const isMachine = ({ id, address }: Machine) =>
+    Number.isSafeInteger(id) && toAddress(address) === address && isPlainValue(address);
+  const checks = [
+    [machine, ...record.machines].every(isMachine),
+    record.certificate === `node-${machine.id}`,
+    /^[0-9a-f]{32}$/.test(record.id),
+    typeof record.archive === "string" && isPlainValue(record.archive),
+    record.optionalFiles.every((name) => Object.hasOwn(OPTIONAL_FILES, name)),
+    record.extensions.every(
+      ({ path, entry = "", sha256 = "" }) => isExtensionPath(path) && !/\W/.test(entry + sha256),
+    ),
+    Object.entries(record.settings).every(([name, value]) => settingFault(name, value) === null),
+    JSON.stringify(Object.keys(files).sort()) === JSON.stringify(fileNamesOf(record).sort()),
+    credentials === undefined || isPlainCredentials(Buffer.from(credentials, "base64").toString()),
+  ];
+  if (checks.includes(false)) {
+    const message = "the file has names or settings that balsa does not write: do not trust it";
+    throw new CliError(EXIT.failed, message);
+  }
 }
 
 function hash(bytes: Buffer): string {

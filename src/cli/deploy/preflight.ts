@@ -1,13 +1,14 @@
 /** The checks of `balsa install`. Each throws a `CliError` that says what to change. */
 
 import { spawnSync } from "node:child_process";
+import type { X509Certificate } from "node:crypto";
 import { lookup } from "node:dns/promises";
 import { existsSync, statfsSync, statSync } from "node:fs";
 import { get } from "node:https";
 import { networkInterfaces } from "node:os";
 import { dirname, join } from "node:path";
+import type { TLSSocket } from "node:tls";
 import { openStore } from "../../archive/open-store.ts";
-import { isAddress } from "../../client/options.ts";
 import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
 import { demandLocalDisk } from "../../server/local-disk.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -16,6 +17,7 @@ import { CliError, EXIT, type Output } from "../result.ts";
 import { type ClusterRecord, type Machine, machinesText, SAVED_FILES } from "../saved-cluster.ts";
 import { namesIn } from "../seed-directories.ts";
 import { storedIdentity } from "../start-checks.ts";
+import { machineMark } from "./archive-marks.ts";
 import { archiveDirectory, type Installation, programPaths, USER } from "./installation.ts";
 import type { MachineSettings } from "./machine-file.ts";
 
@@ -153,16 +155,32 @@ export async function checkNames(
   return usesIpv6 ? "[::]" : "0.0.0.0";
 }
 
-/** Returns the time on a node's clock, or null unless a node of this CA runs at the address. */
-export function clockOfNode(address: string, { files }: MachineSettings): Promise<number | null> {
+/** What a node shows to a caller without credentials. */
+interface Probe {
+  readonly timeMs: number;
+  readonly certificate: X509Certificate | undefined;
+}
+
+/** Returns null unless a node of the file's CA runs at the address. */
+export function probeNode(address: string, { files }: MachineSettings): Promise<Probe | null> {
   const ca = Buffer.from(files[`${SAVED_FILES.certificates}/ca.pem`] ?? "", "base64");
   const signal = AbortSignal.timeout(PROBE_MS);
   return new Promise((resolve) => {
     get(`https://${address}/livez`, { ca, signal, agent: false }, (response) => {
+      const certificate = (response.socket as TLSSocket).getPeerX509Certificate();
       response.destroy();
-      resolve(Date.parse(response.headers.date ?? "") || Date.now());
+      resolve({ timeMs: Date.parse(response.headers.date ?? "") || Date.now(), certificate });
     }).on("error", () => resolve(null));
   });
+}
+
+/** Returns those of the machines whose node is running. */
+export async function runningAmong(
+  machines: readonly Machine[],
+  settings: MachineSettings,
+): Promise<Machine[]> {
+  const probes = await Promise.all(machines.map(({ address }) => probeNode(address, settings)));
+  return machines.filter((_, at) => probes[at] !== null);
 }
 
 export function peersOf({ machine, record }: MachineSettings): Machine[] {
@@ -179,7 +197,7 @@ export async function checkClock(settings: MachineSettings, output: Output): Pro
       `this machine's clock is ${seconds(aheadMs)} behind the one that wrote the file: ${fix}`,
     );
   const compare = async (peer: Machine) => {
-    const skewMs = ((await clockOfNode(peer.address, settings)) ?? Date.now()) - Date.now();
+    const skewMs = ((await probeNode(peer.address, settings))?.timeMs ?? Date.now()) - Date.now();
     if (Math.abs(skewMs) <= SKEW_MS_MAX) return;
     refuse(`the clocks here and on ${machinesText([peer])} differ by ${seconds(skewMs)}: ${fix}`);
   };
@@ -189,30 +207,14 @@ export async function checkClock(settings: MachineSettings, output: Output): Pro
     output.err("warning: the clock is not synchronized; run: sudo timedatectl set-ntp true\n");
 }
 
-/** Each installed machine leaves an object with its address in this folder of the archive. */
-const MARKERS = "machines/";
-
-function markerOf({ address }: Machine): string {
-  return MARKERS + encodeURIComponent(address);
-}
-
-/** Returns the addresses of all machines that have been installed with this archive. */
-export async function installedAddresses(archive: string): Promise<string[]> {
-  const addresses: string[] = [];
-  for await (const { key } of openStore(archive).list(MARKERS))
-    addresses.push(decodeURIComponent(key.slice(MARKERS.length)));
-  return addresses.filter(isAddress);
-}
-
 /** Checks that a directory has a marker from those of these peers that run, so it is not local. */
 export async function checkShared(
   settings: MachineSettings,
-  peers = peersOf(settings),
+  peers: readonly Machine[],
 ): Promise<void> {
   const dir = archiveDirectory(settings.record.archive);
-  if (dir === null || peers.some((peer) => existsSync(join(dir, markerOf(peer))))) return;
-  const clocks = await Promise.all(peers.map(({ address }) => clockOfNode(address, settings)));
-  const running = peers.filter((_, at) => clocks[at] !== null);
+  if (dir === null || peers.some((peer) => existsSync(join(dir, machineMark(peer))))) return;
+  const running = await runningAmong(peers, settings);
   if (running.length > 0)
     refuse(
       `${dir} is not the directory that ${machinesText(running)} uses: mount one network file system on all machines`,
@@ -225,7 +227,7 @@ export async function checkArchive(
   mayWrite: boolean,
 ): Promise<void> {
   const store = openStore(record.archive);
-  const key = markerOf(machine);
+  const key = machineMark(machine);
   try {
     await store.folders();
     if (!mayWrite) return;
@@ -236,7 +238,8 @@ export async function checkArchive(
   } catch (error) {
     const advice =
       archiveDirectory(record.archive) === null
-        ? "To give the machines credentials or another location, use balsa renew --archive-credentials FILE or --archive URL"
+        ? "balsa renew sets its --archive URL, --archive-credentials FILE and --archive-ca FILE, and a proxy with " +
+          "--set HTTPS_PROXY=URL"
         : `All machines must share that directory, and its owner must be the user ${USER}, with one uid everywhere`;
     refuse([`this machine cannot use the archive ${store.name}: ${messageOf(error)}\n`, advice]);
   }

@@ -246,7 +246,8 @@ function unevenProcedures(answers: readonly Answer[], view: Answer): Problem[] {
   return [problem("PROCEDURES_DIFFER", message, "restart all nodes with the same --procedures")];
 }
 
-function isDisabled({ unavailableReason, problems }: Answer): boolean {
+/** Whether a node cannot count toward a majority, although it responds. */
+export function isDisabled({ unavailableReason, problems }: Answer): boolean {
   return unavailableReason !== undefined || problems.some(({ code }) => DISABLING.includes(code));
 }
 

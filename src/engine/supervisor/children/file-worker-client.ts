@@ -246,7 +246,7 @@ export interface FileWorkerOptions {
   readonly signal?: AbortSignal | undefined;
   readonly budget?: Partial<Budget>;
   /** Receives the process's output. */
-  readonly logger?: Logger;
+  readonly logger?: Logger | undefined;
   /** Whether the process may import a procedure module. */
   readonly runsProcedures?: boolean;
 }

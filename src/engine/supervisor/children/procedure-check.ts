@@ -12,7 +12,7 @@ const budget = { runMsMax: 10_000 };
  * Records an unread module or tries out recorded code. Returns the code, or the reason why it
  * cannot be used.
  */
-export function checkProcedures(code: ProcedureCode, logger: Logger): Promise<ProcedureCode> {
+export function checkProcedures(code: ProcedureCode, logger?: Logger): Promise<ProcedureCode> {
   const options = { dir: "", extensions: [], logger, budget, runsProcedures: true };
   return withFileWorker(options, (worker) => worker.run("tryProcedures", code)).catch(
     (error: unknown) => ({ kind: "missing", reason: `importing it failed: ${messageOf(error)}` }),

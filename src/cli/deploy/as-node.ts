@@ -1,0 +1,167 @@
+/**
+ * The part of `balsa install` that uses the file's credentials and code. It runs in a child process
+ * with the node's user and environment, so whoever supplies the file gets no more than that user.
+ */
+
+import { spawn, spawnSync } from "node:child_process";
+import { once } from "node:events";
+import { dirname, join } from "node:path";
+import { Archive, isClusterId } from "../../archive/archive.ts";
+import { listCopies } from "../../archive/coverage.ts";
+import { openStore } from "../../archive/open-store.ts";
+import type { AcceptedRisks } from "../../archive/restore.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import { messageOf } from "../../std/error-message.ts";
+import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
+import { SAVED_FILES, type SavedCluster, savedExtensions } from "../saved-cluster.ts";
+import { onStopSignals } from "../shutdown.ts";
+import { MOVED, markFolder, markMove, readFolderMark, readMove } from "./archive-marks.ts";
+import { sharedVariables } from "./configuration.ts";
+import { planFirstStart } from "./first-start.ts";
+import { proceduresFault } from "./folder-changes.ts";
+import { type Account, programPaths, USER } from "./installation.ts";
+import { requireRevision } from "./machine-edits.ts";
+import { type MachineFile, readMachineFile } from "./machine-file.ts";
+import { checkArchive, checkShared, peersOf } from "./preflight.ts";
+
+export interface NodeTask {
+  /** A folder with the file's keys, certificates and code. */
+  readonly stagedDir: string;
+  readonly dataDir: string;
+  readonly hasData: boolean;
+  /** The location that the machine has used so far, if the file has another. */
+  readonly formerArchive: string | null;
+  /** Whether the machine reaches or reads the archive differently from now on. */
+  readonly changesArchive: boolean;
+  /** Whether the file encrypts the same archive with a key that the machine has never had. */
+  readonly hasUnknownKey: boolean;
+  readonly dryRun: boolean;
+  readonly discard: boolean;
+  readonly risks: AcceptedRisks;
+}
+
+/** The variables that decide how a node reaches its archive. */
+export const ARCHIVE_VARIABLE = /^AWS_|^(https?|no)_proxy$/i;
+const FILE_DESCRIPTOR = 3;
+
+/** Requires that the node's user can run this program. */
+export function checkPackage(account: Account): void {
+  const [node, main] = programPaths();
+  const { status } = spawnSync(node, [main, "--version"], { ...account, cwd: "/", env: {} });
+  if (status === 0) return;
+  const message =
+    `the user ${USER} cannot run ${node} ${main}, probably because of root's umask. ` +
+    `Run umask 022 and install the package again, and check that everyone may enter the folders above ${dirname(main)}`;
+  throw new CliError(EXIT.failed, message);
+}
+
+/**
+ * Runs `prepareAsNode` in a child process, which prints its own messages.
+ *
+ * @param account the child's user, or null for the current one
+ * @returns the exit status, and whether the installation may continue
+ */
+export async function runAsNode(
+  file: MachineFile,
+  task: NodeTask,
+  account: Account | null,
+): Promise<{ status: ExitCode; isPrepared: boolean }> {
+  const shared = Object.entries(sharedVariables({ dir: task.stagedDir, record: file.record }));
+  // A service sees neither this shell's variables nor any home directory.
+  const inherited =
+    account === null ? process.env : { PATH: process.env["PATH"], HOME: task.stagedDir };
+  const own = Object.fromEntries(shared.filter(([name]) => ARCHIVE_VARIABLE.test(name)));
+  const [node, main] = programPaths();
+  // In a session of its own, the child cannot type into root's terminal.
+  const child = spawn(node, [main, "install", "-", "--as-node", JSON.stringify(task)], {
+    ...account,
+    cwd: "/",
+    env: { ...inherited, ...own },
+    stdio: ["ignore", "inherit", "inherit", file.descriptor, "ipc"],
+    detached: true,
+  });
+  let isPrepared = false;
+  child.on("message", () => {
+    isPrepared = true;
+  });
+  const stop = () => void child.kill();
+  const unsubscribe = onStopSignals(stop, stop);
+  const [code] = await once(child, "close").finally(unsubscribe);
+  return { status: code ?? EXIT.failed, isPrepared: isPrepared && !child.killed };
+}
+
+/** Checks the file's code and the archive, marks the archive, and seeds an empty data directory. */
+export async function prepareAsNode(task: NodeTask, output: Output): Promise<ExitCode> {
+  process.on("disconnect", () => process.kill(process.pid));
+  const file = readMachineFile(FILE_DESCRIPTOR, "the file");
+  const { dataDir, hasData, formerArchive, dryRun, risks } = task;
+  const staged = { dir: task.stagedDir, record: file.record };
+  if (!dryRun) await checkCode(staged);
+  const isReachable = await checkArchive(file, !dryRun).then(
+    () => true,
+    (error: Error) => {
+      // An outage of the archive must not keep a running node from getting a new certificate.
+      if (!hasData || task.changesArchive) throw error;
+      output.err(`warning: ${error.message}\n`);
+      return false;
+    },
+  );
+  if (!hasData || task.changesArchive) await requireOwnArchive(staged);
+  const mark = isReachable ? await readFolderMark(file.record) : null;
+  if (!task.discard) requireRevision(file.record, mark?.revision);
+  if (task.hasUnknownKey && mark?.revision !== file.record.revisions.at(-1)) {
+    const message =
+      `the other nodes could not read what this one encrypts. Add a new key as the last line of ${SAVED_FILES.archiveKey}, ` +
+      "and install that on all machines before you move it to the first line";
+    throw new CliError(EXIT.failed, message);
+  }
+  if (!hasData) await checkShared(file, peersOf(file));
+  else if (formerArchive !== null) await checkShared(file, await movedPeers(formerArchive, file));
+  const start = hasData
+    ? null
+    : await planFirstStart({ file, staged, dataDir, risks, mark, output });
+  output.out(
+    "checked Node, the port, the disk, the names, the clock, the cluster and the archive\n",
+  );
+
+  const would = dryRun ? "would " : "";
+  if (start !== null) output.out(`${would}prepare ${dataDir} to ${start.text}\n`);
+  const status = dryRun || start === null ? EXIT.ok : await start.seed();
+  if (hasData && formerArchive !== null) {
+    output.out(`${would}mark ${openStore(formerArchive).name} as a former archive\n`);
+    const warn = (error: unknown) => output.err(`warning: that has failed: ${messageOf(error)}\n`);
+    if (!dryRun) await markMove(formerArchive, file).catch(warn);
+  }
+  if (isReachable && !dryRun) await markFolder(file.record, mark);
+  await new Promise((resolve) => process.send?.("prepared", undefined, {}, resolve));
+  return status;
+}
+
+async function checkCode(staged: SavedCluster): Promise<void> {
+  readExtensions(savedExtensions(staged)).map(learnNames);
+  const path = sharedVariables(staged)["BALSA_PROCEDURES"];
+  const fault = path === undefined ? null : await proceduresFault(path);
+  if (fault !== null)
+    throw new CliError(EXIT.failed, `this machine cannot load the procedures: ${fault}`);
+}
+
+/** Returns the peer that has last moved from this archive to the one in the file, if any. */
+async function movedPeers(from: string, file: MachineFile) {
+  // The former archive may be gone.
+  const move = await readMove(from).catch(() => null);
+  const hasMoved = move?.to === file.record.archive;
+  return peersOf(file).filter(({ address }) => hasMoved && address === move.address);
+}
+
+/** @throws CliError if `markMove` has marked the archive; BalsaError if it has another key */
+async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
+  const store = openStore(record.archive, undefined, join(dir, SAVED_FILES.archiveKey));
+  const [cluster] = (await store.folders()).filter(isClusterId);
+  if (cluster !== undefined) await listCopies(new Archive(store, cluster));
+  if ((await readMove(record.archive)) === null) return;
+  const message =
+    `the cluster has moved its backup away from ${store.name}, so the folder is an old copy. Run ` +
+    `balsa renew --archive URL with the new location. To use the old one anyway, delete its object "${MOVED}"`;
+  throw new CliError(EXIT.failed, message);
+}
