@@ -9,7 +9,7 @@ import type { RaftStatus } from "../raft/effect.ts";
 import { type LogIndex, NO_NODE, type NodeId, votersOnly } from "../raft/entry.ts";
 import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
-import { isVoter, memberIds } from "../raft/quorum.ts";
+import { highestId, isVoter, memberIds } from "../raft/quorum.ts";
 import type { KnownLogs, LongWrite, MemberStatus } from "../wire/generated/messages.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
@@ -54,6 +54,7 @@ export function describeNode(state: NodeState): LocalStatus {
     address: config.advertise,
     members: membersOf(state),
     configurationIndex: raft.configuration.index,
+    highestId: highestId(raft.configuration),
     unavailableReason: unavailableReason ?? undefined,
     engineVersion: settings.engineVersion ?? undefined,
     ownEngineVersion: config.engineVersion,

@@ -73,6 +73,11 @@ export interface Configuration {
    * certificates.
    */
   readonly removed: readonly NodeId[];
+  /**
+   * The highest id of the cluster that `balsa recover` has replaced, if any. Its members are not in
+   * `removed`, because they must be able to connect in order to learn that they were replaced.
+   */
+  readonly inheritedHighestId?: NodeId;
   /** The index of the last change, or 0 for the founding configuration. */
   readonly index: LogIndex;
 }

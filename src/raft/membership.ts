@@ -102,7 +102,7 @@ class Draft {
   readonly #records: Map<NodeId, MemberRecord>;
   /** All past and present members before the change. */
   readonly #known: ReadonlySet<NodeId>;
-  readonly #index: number;
+  readonly #base: Configuration;
 
   constructor(base: Configuration) {
     this.voters = new Set(base.voters);
@@ -111,7 +111,7 @@ class Draft {
     this.#outgoing = base.outgoing;
     this.#records = new Map(base.records.map((record) => [record.id, record]));
     this.#known = new Set([...base.removed, ...memberIds(base)]);
-    this.#index = base.index;
+    this.#base = base;
   }
 
   apply(steps: readonly ChangeStep[]): void {
@@ -145,6 +145,7 @@ class Draft {
   finish(autoLeave: boolean): ChangeResult {
     if (this.voters.size === 0) return invalid("no voter would be left");
     const configuration = {
+      ...this.#base,
       voters: ascending(this.voters),
       outgoing: this.#outgoing,
       learners: ascending(this.learners),
@@ -154,7 +155,6 @@ class Draft {
         .filter((id) => this.#isMember(id))
         .flatMap((id) => this.#records.get(id) ?? []),
       removed: ascending(this.#known).filter((id) => !this.#isMember(id)),
-      index: this.#index,
     };
     return { kind: "changed", configuration };
   }

@@ -119,3 +119,9 @@ export class Votes {
     return quorumTally(configuration, this.#votes);
   }
 }
+
+/** The highest id that has ever been a member. */
+export function highestId(configuration: Configuration): NodeId {
+  const { removed, inheritedHighestId = 0 } = configuration;
+  return Math.max(inheritedHighestId, removed.at(-1) ?? 0, ...memberIds(configuration));
+}

@@ -23,9 +23,14 @@ import { successorId } from "../model/cluster-id.ts";
 import { modifiedExternally } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
-import type { Identity } from "../ports/log.ts";
+import type { EngineState } from "../ports/engine.ts";
+import type { Identity, Log } from "../ports/log.ts";
 import { type EntryId, votersOnly } from "../raft/entry.ts";
+import { decodeChange } from "../raft/membership.ts";
+import { highestId } from "../raft/quorum.ts";
 import { convertDirectory } from "./convert-directory.ts";
+
+const READ_BYTES = 2 ** 20;
 
 export interface RecoveredNode {
   readonly id: number;
@@ -103,10 +108,14 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
         throw new BalsaError("REFUSED", message);
       }
       // This supersedes every configuration in the log.
-      engine.configure({ ...votersOnly([id]), index: lastIndex });
+      const inheritedHighestId = highestIdOf(log, engine.state);
+      engine.configure({ ...votersOnly([id]), inheritedHighestId, index: lastIndex });
       engine.commit({ index: appliedIndex, term: appliedTerm });
       if (engine.checkpoint()?.complete !== true) throw new Error("the database cannot be synced");
       seal.close(engine);
+      // A new member must start from a snapshot, because the log lacks this configuration.
+      if (log.firstIndex() === 1 && appliedIndex > 0)
+        await durably(log, (done) => log.compactTo(1, done));
     } finally {
       engine.close();
     }
@@ -117,6 +126,19 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
   } finally {
     await new Promise<void>((resolve) => log.close(resolve));
   }
+}
+
+/** Includes the members that were added by entries that the database has not applied. */
+function highestIdOf(log: Log, { configuration, appliedIndex }: EngineState): number {
+  let highest = highestId(configuration ?? votersOnly(log.identity.members));
+  for (let next = appliedIndex + 1; next <= log.lastIndex(); ) {
+    for (const { kind, payload } of log.entries(next, log.lastIndex() + 1, READ_BYTES)) {
+      const steps = kind === "configuration" ? (decodeChange(payload)?.steps ?? []) : [];
+      highest = Math.max(highest, ...steps.map(({ id }) => id));
+      next += 1;
+    }
+  }
+  return highest;
 }
 
 function fileChangedError(path: string, what: string): BalsaError {

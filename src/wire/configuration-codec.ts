@@ -44,6 +44,9 @@ function checkConfiguration(value: unknown): Configuration {
     records: list(fields, "records").map(checkRecord),
     removed: ids(fields, "removed"),
     index: whole(fields, "index"),
+    ...("inheritedHighestId" in fields && {
+      inheritedHighestId: whole(fields, "inheritedHighestId"),
+    }),
   };
 }
 

@@ -208,6 +208,7 @@ export class FakeNode {
       unavailableReason: undefined,
       pid: 1,
       configurationIndex: 0,
+      highestId: 0,
       problems: [],
       archiveProblem: undefined,
       ...this.statusOverrides,

@@ -77,6 +77,7 @@ const STATUS: LocalStatus = {
     },
   ],
   configurationIndex: 7,
+  highestId: 3,
   unavailableReason: undefined,
   engineVersion: "engine 1",
   ownEngineVersion: "engine 1",

@@ -570,6 +570,7 @@ test("a status response survives a round trip", () => {
     unavailableReason: undefined,
     pid: 9,
     configurationIndex: 7,
+    highestId: 3,
     engineVersion: "engine 1",
     ownEngineVersion: "engine 2",
     settings: ["foreign_keys off"],

@@ -170,7 +170,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns the leader's view of the cluster.
+   * Returns the leader's view of the cluster. An id above its `highestId` has never been a member,
+   * so no discarded machine has a certificate that a new node with that id would make valid again.
    *
    * @throws BalsaError NO_LEADER if no leader is found within `deadlineMs`; UNAVAILABLE if no node
    *   responds
@@ -189,8 +190,12 @@ export class ClusterAdmin {
       const found = nodes.find(
         ({ status }) => status?.role === "leader" && status.id === leader?.id,
       );
-      if (found?.status != null)
-        return { status: found.status, route: routeTo(nodes, found.status) };
+      if (found?.status != null) {
+        // A leader of release 0.3.0 reports only the current members, and a follower may know more.
+        const ids = nodes.map(({ status }) => status?.highestId ?? 0);
+        const highestId = Math.max(...ids, ...found.status.members.map(({ id }) => id));
+        return { status: { ...found.status, highestId }, route: routeTo(nodes, found.status) };
+      }
       const [first] = nodes;
       const isHopeless = nodes.every(({ error }) => error !== null && FATAL_CODES.has(error.code));
       if (first?.error != null && isHopeless) {

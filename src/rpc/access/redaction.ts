@@ -74,7 +74,7 @@ export function redactStatus(status: StatusResponse): StatusResponse {
     ...{ id, role, term, leader, leaderAddress, address, clusterId, members, caller },
     ...{ lastIndex, commitIndex, appliedIndex, configurationIndex, lagMs },
     ...{ version, engineVersion, ownEngineVersion, proceduresVersion, extensions },
-    ...{ databaseBytes: 0, pid: 0, settings: [], problems: [] },
+    ...{ databaseBytes: 0, pid: 0, highestId: 0, settings: [], problems: [] },
     unavailableReason: status.unavailableReason === undefined ? undefined : HIDDEN,
   };
 }

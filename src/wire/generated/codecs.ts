@@ -129,6 +129,8 @@ function StatusResponse$encode(m,w,q){
     w.uint32(218).string(m.extensions)
   if(m.copying!==undefined)
     w.uint32(242).string(m.copying)
+  if(m.highestId)
+    w.uint32(248).uint64(m.highestId)
   if(m.longWrite!==undefined)
     LongWrite$encode(m.longWrite,w.uint32(322).fork(),q+1).ldelim()
   return w
@@ -147,7 +149,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,copying:undefined,longWrite:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,highestId:0,copying:undefined,longWrite:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -263,6 +265,10 @@ function StatusResponse$decode(r,l,e,n){
       }
       case 218:{
         m.extensions=r.string()
+        break
+      }
+      case 248:{
+        m.highestId=r.uint64()
         break
       }
       case 242:{

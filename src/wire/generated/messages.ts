@@ -96,6 +96,8 @@ export interface StatusResponse {
   readonly usage?: NodeUsage | undefined;
   /** the node's SQLite extensions with their hashes; absent if it has none */
   readonly extensions?: string | undefined;
+  /** the highest id that has ever been a member; 0 from a node of release 0.3.0 */
+  readonly highestId: number;
   /** the node's work on whole databases, such as fetching a snapshot; absent if there is none */
   readonly copying?: string | undefined;
   /** absent unless the node is applying one, or catching up after it */
