@@ -5,6 +5,7 @@ import type { Readable } from "node:stream";
 import type * as Sdk from "@aws-sdk/client-s3";
 import { BalsaError } from "../model/errors.ts";
 import { isError, messageOf } from "../std/error-message.ts";
+import { createAgents, type S3Agents } from "./s3-agents.ts";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
 /**
@@ -13,18 +14,14 @@ import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
  */
 const REQUEST_MS_MAX = 120_000;
 const ATTEMPTS_MAX = 4;
-/** A restore fetches 64 objects concurrently. */
-const AGENT = { keepAlive: true, maxSockets: 128 };
 /** Timeouts for connecting and for an idle socket, per attempt. */
-const HTTP = {
-  connectionTimeout: 10_000,
-  socketTimeout: 30_000,
-  httpAgent: AGENT,
-  httpsAgent: AGENT,
-};
+const TIMEOUTS = { connectionTimeout: 10_000, socketTimeout: 30_000 };
 /** Without a logger, the SDK prints to the console and corrupts the node's JSON log. */
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
 const NO_VERSION_WARNING = "AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED";
+
+/** The codes of TLS errors that are due to an unknown CA. */
+const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/;
 
 const NO_CREDENTIALS =
   "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, give this machine an IAM role, " +
@@ -112,6 +109,7 @@ export class S3Store implements ObjectStore {
    * unless a bucket is used.
    */
   readonly #sdk = import("@aws-sdk/client-s3");
+  readonly #agents: Promise<S3Agents>;
   #client: Sdk.S3Client | null = null;
   /** The first client's request handler. Later clients reuse it to keep its connections. */
   #http: Sdk.S3Client["config"]["requestHandler"] | null = null;
@@ -121,8 +119,10 @@ export class S3Store implements ObjectStore {
     this.#options = options;
     this.#credentials = credentials;
     this.name = `s3://${options.bucket}/${options.prefix}`.replace(/\/$/, "");
-    // If the import fails, every request reports the error.
-    this.#sdk.catch(() => {});
+    const { bucket, region, endpoint } = options;
+    this.#agents = createAgents(endpoint ?? `https://${bucket}.s3.${region}.amazonaws.com`);
+    // If either fails, every request reports the error.
+    Promise.all([this.#sdk, this.#agents]).catch(() => {});
   }
 
   async put(key: string, content: Uint8Array): Promise<string> {
@@ -220,8 +220,8 @@ export class S3Store implements ObjectStore {
   }
 
   async #request<T>(send: Send<T>): Promise<T> {
-    const sdk = await this.#sdk;
-    const client = this.#client ?? this.#connect(sdk);
+    const [sdk, agents] = await Promise.all([this.#sdk, this.#agents]);
+    const client = this.#client ?? this.#connect(sdk, agents);
     const controller = new AbortController();
     let timer: NodeJS.Timeout | undefined;
     // The abort signal alone would not interrupt the wait for credentials.
@@ -238,13 +238,15 @@ export class S3Store implements ObjectStore {
       // restart.
       if (this.#client === client) this.#client = null;
       // Callers use the S3 error code to recognize an object in cold storage.
-      throw Object.assign(new Error(this.#explain(error)), { code: (error as SdkError).name });
+      throw Object.assign(new Error(this.#explain(error, agents)), {
+        code: (error as SdkError).name,
+      });
     } finally {
       clearTimeout(timer);
     }
   }
 
-  #connect(sdk: typeof Sdk): Sdk.S3Client {
+  #connect(sdk: typeof Sdk, { httpAgent, httpsAgent }: S3Agents): Sdk.S3Client {
     const { region, endpoint } = this.#options;
     const provider = this.#credentials;
     const config = {
@@ -253,7 +255,7 @@ export class S3Store implements ObjectStore {
       ...(provider === undefined ? {} : { credentials: () => callProvider(provider) }),
       ignoreCache: true,
       maxAttempts: ATTEMPTS_MAX,
-      requestHandler: this.#http ?? HTTP,
+      requestHandler: this.#http ?? { ...TIMEOUTS, httpAgent, httpsAgent },
       requestChecksumCalculation: "WHEN_REQUIRED",
       // The archive validates objects itself, because it must distinguish damage from a failed
       // request.
@@ -277,16 +279,20 @@ export class S3Store implements ObjectStore {
    * Describes a failed request. Never quotes a server's or a provider's message, which may contain
    * parts of the credentials.
    */
-  #explain(error: unknown): string {
+  #explain(error: unknown, { proxy }: S3Agents): string {
     if (error instanceof ExplainedError) return error.message;
     const { name = "", code, $response: response } = error as SdkError;
     if (name.endsWith("ProviderError"))
       return `no credentials for the archive ${this.name}: ${NO_CREDENTIALS}`;
+    const store = proxy === null ? this.name : `${this.name} (through the proxy ${proxy})`;
     if (response === undefined) {
-      const advice = "check the network, and the region and endpoint in the URL";
-      return `${this.name} cannot be reached: ${messageOf(error) || code}; ${advice}`;
+      const advice = UNTRUSTED.test(code ?? "")
+        ? "if the store has a private CA, set AWS_CA_BUNDLE to its PEM file"
+        : "check the network, and the region and endpoint in the URL";
+      return `${store} cannot be reached: ${messageOf(error) || code}; ${advice}`;
     }
     const { statusCode: status, headers } = response;
+    if (status === 407) return `${store} cannot be reached: check the proxy's user and password`;
     const reason = /^(Unknown|Error$)/.test(name) ? `status ${status}` : name;
     const advice =
       status === 301 || name === "AuthorizationHeaderMalformed"
@@ -294,7 +300,7 @@ export class S3Store implements ObjectStore {
         : status >= 500 || status === 429
           ? "the store is overloaded or failing; try again later"
           : (ADVICE[name] ?? "check the URL and the store's log");
-    return `${this.name} rejected the request: ${reason}; ${advice}`;
+    return `${store} rejected the request: ${reason}; ${advice}`;
   }
 }
 
