@@ -113,6 +113,13 @@ export function isUsersSetting(name: string): boolean {
   return name.startsWith(USER_SETTING) || name.startsWith(TOKEN_SETTING);
 }
 
+/** Whether a setting removes a user or a token, or lowers a user's role. */
+export function revokesAccess(users: Users, name: string, value: string): boolean {
+  if (value === "") return isUsersSetting(name);
+  const before = name.startsWith(USER_SETTING) && roleOf(users, name.slice(USER_SETTING.length));
+  return typeof before === "string" && isRole(value) && !includesRole(value, before);
+}
+
 /**
  * Applies a user or token setting.
  * @returns the new users, or an error message, which is never replicated

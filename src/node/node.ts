@@ -6,7 +6,7 @@
 import { type Failure, failure } from "../model/errors.ts";
 import type { Problem } from "../model/problems.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../model/settings.ts";
-import type { Users } from "../model/users.ts";
+import { NO_USERS, type Users } from "../model/users.ts";
 import type { EngineState } from "../ports/engine.ts";
 import type { LocalStatus, NodeService } from "../ports/node-service.ts";
 import type { RaftStatus } from "../raft/effect.ts";
@@ -331,6 +331,7 @@ export class Node implements NodeService {
       handover: this.#handover,
       versions: this.#versions,
       writes: this.#writes,
+      users: () => this.users() ?? NO_USERS,
       refusal: () =>
         this.#refuseRequest() ?? (this.#leadingTerm === null ? this.#notLeader() : null),
     });

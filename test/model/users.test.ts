@@ -5,6 +5,7 @@ import { DEFAULT_SETTINGS, type Setting, withSetting } from "../../src/model/set
 import {
   includesRole,
   NO_USERS,
+  revokesAccess,
   roleOf,
   tokenSetting,
   type Users,
@@ -23,6 +24,19 @@ function apply(...settings: readonly Setting[]): Users {
   }
   return current.users;
 }
+
+test.for([
+  ["user.app", "", true],
+  ["user.app", "read", true],
+  [`token.${HASH}`, "", true],
+  ["user.app", "write", false],
+  ["user.app", "admin", false],
+  ["user.new", "read", false],
+  [`token.${HASH}`, "app 0", false],
+  ["foreign_keys", "", false],
+] as const)("setting %s to %j is a revocation: %s", ([name, value, expected]) => {
+  expect(revokesAccess(apply(userSetting("app", "write")), name, value)).toBe(expected);
+});
 
 describe("users", () => {
   test("a user has the most recently assigned role", () => {

@@ -271,6 +271,40 @@ test("a long-running write outlasts the node's limit and a setting, but not its 
   expect(answers).toEqual(["DEADLINE_EXCEEDED"]);
 });
 
+function set(name: string, value: string, more = {}): void {
+  writes.set({ name, value, timeoutMs: 10_000, user: "", ...more }, { done() {}, failed() {} });
+}
+
+test("a revocation interrupts a long-running write, even if another setting waits before it", () => {
+  send(LONG);
+  set("user.eva", "read", { timeoutMs: 600_000 });
+  set("user.ana", "", { isRevocation: true });
+  clock.advance(4_200);
+  expect(engine.writers).toHaveLength(2);
+  catchUp();
+  engine.writer.answer(ANSWER);
+  const settings = [{ name: "user.eva" }, { name: "user.ana" }];
+  expect(engine.writer.jobs).toMatchObject(settings.map((setting) => ({ action: { setting } })));
+});
+
+test("a revocation interrupts a step of a long-running transaction", () => {
+  const { answers, step } = begin("ana", 20_000, { ...LONG, totalMs: 600_000 });
+  engine.writer.answer(ANSWER);
+  step("run");
+  set("user.ana", "", { isRevocation: true });
+  clock.advance(4_200);
+  expect(answers).toMatchObject(["open", { code: "TRANSACTION_ABORTED" }]);
+});
+
+test("a revocation rolls back a long-running transaction that locks the catalog", () => {
+  const writeOptions = { longRunning: true, database: "*" };
+  const { answers } = begin("ana", 20_000, { writeOptions, totalMs: 600_000 });
+  engine.writer.answer(ANSWER);
+  set("user.ana", "", { isRevocation: true });
+  clock.advance(2_200);
+  expect(answers).toMatchObject(["open", { code: "TRANSACTION_ABORTED" }]);
+});
+
 test("a long-running transaction outlasts the node's limits, but is rolled back when it is idle", () => {
   const { answers, step } = begin("ana", 20_000, { ...LONG, totalMs: 600_000 });
   engine.writer.answer(ANSWER);

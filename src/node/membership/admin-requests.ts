@@ -6,6 +6,7 @@
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import { ENGINE_VERSION } from "../../model/settings.ts";
+import { revokesAccess, type Users } from "../../model/users.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
   ChangeSink,
@@ -36,6 +37,7 @@ export interface AdminRequestsParts {
   readonly handover: Handover;
   readonly versions: EngineVersions;
   readonly writes: Pick<Writes, "set">;
+  users(): Users;
   /**
    * Returns the error for operator requests if this node is not serving or is not the leader, and
    * null otherwise.
@@ -100,9 +102,10 @@ export class AdminRequests {
   }
 
   set(call: SetCall, sink: ExecuteSink): void {
-    const { environment, writes, refusal } = this.#parts;
+    const { environment, writes, users, refusal } = this.#parts;
     const error = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
-    if (error === null) writes.set(call, sink);
+    const isRevocation = revokesAccess(users(), call.name, call.value);
+    if (error === null) writes.set({ ...call, isRevocation }, sink);
     else environment.defer(() => sink.failed(error));
   }
 

@@ -52,6 +52,11 @@ export interface WritesParts {
   refuseRepair(name: string): Failure | null;
 }
 
+interface SettingChange extends SetCall {
+  /** See `WriteRequest.isRevocation`. */
+  readonly isRevocation?: boolean;
+}
+
 const DAY_MS = 86_400_000;
 
 type FailureSink = Pick<ExecuteSink, "failed">;
@@ -161,7 +166,8 @@ export class Writes {
    * Changes a setting, and responds once this node has applied it. The caller must have checked
    * that this node is the leader.
    */
-  set({ name: fullName, value, timeoutMs, user, token }: SetCall, sink: ExecuteSink): void {
+  set(change: SettingChange, sink: ExecuteSink): void {
+    const { name: fullName, value, timeoutMs, user, token, isRevocation = false } = change;
     const { database, name } = parseSettingName(fullName);
     const writeOptions = isMain(database) ? undefined : { database };
     const noSession = { session: 0, sequence: 0, acknowledgedThrough: 0 };
@@ -176,6 +182,7 @@ export class Writes {
     };
     const failed = (why: Failure) => sink.failed(why);
     const request = new WriteRequest(this.#newId(), call, deadlineAtMs, { done, failed }, NO_OWNER);
+    request.isRevocation = isRevocation;
     request.startedAtMs = this.#parts.metrics.nowMs();
     this.#leader.submit(request);
   }

@@ -92,6 +92,8 @@ export class WriteRequest implements Listable {
    * Whether this is an administrative request, which overtakes the other requests for its database.
    */
   isUrgent: boolean;
+  /** Whether the request takes access away, and therefore preempts even long-running requests. */
+  isRevocation = false;
   /** The monotonic time at which the request times out. */
   deadlineAtMs: number;
   stage: WriteStage = "waiting";

@@ -158,10 +158,11 @@ export class WriteScheduler {
     ]);
   }
 
-  /** Lists the administrative requests that are at the front of their queues. */
+  /** Lists the administrative requests that are at the front of their queues, and all revocations. */
   urgent(): WriteRequest[] {
     const fronts = [...this.#queues.values()].flatMap(({ waiting }) => waiting.first() ?? []);
-    return fronts.filter(({ isUrgent }) => isUrgent);
+    const revocations = this.#catalog.waiting.toArray().filter(({ isRevocation }) => isRevocation);
+    return [...fronts.filter(({ isUrgent }) => isUrgent), ...revocations];
   }
 
   // --- adding and removing requests --------------------------------------------------------------

@@ -121,7 +121,7 @@ export class WriterLeader {
   /** When the first request in `executing` started to run. */
   #headSinceMs = 0;
   #deadlineCheck: Timer | null = null;
-  /** When each administrative request was first seen at the front of its queue. */
+  /** When each administrative request was first seen waiting. */
   readonly #urgentSinceMs = new WeakMap<WriteRequest, number>();
   #stop: Stop | null = null;
   #loggedHolderId: string | null = null;
@@ -739,8 +739,8 @@ export class WriterLeader {
   }
 
   /**
-   * Makes way for an administrative request that has waited too long, so that no user can block
-   * their own removal. An administrator's long-running request is never preempted.
+   * Makes way for an administrative request that has waited too long. A long-running request yields
+   * only to a revocation, so that no user can block their own removal.
    */
   #preemptFor(request: WriteRequest, nowMs: number): void {
     if (!this.#isLeading) return;
@@ -750,7 +750,8 @@ export class WriterLeader {
     const reason = "an administrative call needed the writer";
     const holder = this.#scheduler.holderOf(request.database);
     const head = this.executing.first();
-    if (head?.isLongRunning === true || holder?.call.writeOptions?.longRunning === true) return;
+    const isLongRunning = head?.isLongRunning || holder?.call.writeOptions?.longRunning;
+    if (isLongRunning === true && !request.isRevocation) return;
     const isBusy = request.isSetting && head?.isSetting === false;
     // Interrupted statements are re-executed after the setting has been changed.
     if (isBusy && nowMs - sinceMs >= 2 * SETTING_WAIT_MS)

@@ -1,0 +1,24 @@
+/** Tests that a user cannot delay their own removal. */
+
+import { expect, test } from "vitest";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+
+const ENDLESS =
+  "CREATE TABLE t AS WITH RECURSIVE c(x) AS (VALUES (1) UNION ALL SELECT x FROM c) SELECT count(*) FROM c";
+
+test("an administrator is removed although their long-running statement holds the writer", async () => {
+  await using cluster = await TestCluster.start({ nodes: 1, tls: true, directConnections: true });
+  const { admin } = cluster;
+  await admin.addUser("thief", "admin");
+  const thief = cluster.connect({ token: await admin.addToken("thief") });
+  const long = { longRunning: true, deadlineMs: 3_600_000 };
+  const ended = thief.exec(ENDLESS, long).catch((error) => error.code);
+  await cluster.until("the statement did not start", 30_000, async () => {
+    const { requests } = await admin.activity();
+    return (
+      requests.find(({ sql, state }) => sql?.includes("RECURSIVE") && state === "running") ?? null
+    );
+  });
+  await admin.removeUser("thief");
+  expect(await ended).toBe("UNAUTHENTICATED");
+});
