@@ -92,3 +92,9 @@ export function runbookOf(code: ProblemCode): string {
 export function nodeName({ id, address }: { id: number; address?: string | undefined }): string {
   return address === undefined ? `node ${id}` : `node ${id} at ${address}`;
 }
+
+/** Reports a node that is still running with its data from before `balsa recover`. */
+export function oldNodeProblem(address: string): Problem {
+  const message = `${address} is an old node of the cluster that balsa recover has replaced`;
+  return problem("TWO_CLUSTERS", message, "stop that node, and empty its directory");
+}

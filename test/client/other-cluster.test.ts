@@ -1,8 +1,9 @@
 /** Tests that a client refuses to mix endpoints from different clusters. */
 
 import { afterEach, expect, test, vi } from "vitest";
-import { connect, type Database } from "../../src/client/index.ts";
+import { ClusterAdmin, connect, type Database } from "../../src/client/index.ts";
 import { successorId } from "../../src/model/cluster-id.ts";
+import { freePorts } from "../../src/testing/free-ports.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 const clusters: FakeCluster[] = [];
@@ -72,6 +73,38 @@ test("a client stops using its cluster after connecting to a member on which bal
   expect(own.executed).toEqual([]);
   await db.close();
 });
+
+const OLD = "0123456789abcdef".repeat(2);
+const RECOVERED = successorId(OLD, "f".repeat(16));
+
+test.for(["old", "recovered"])(
+  "a client ignores and reports a node from before balsa recover, if the %s node starts first",
+  async (first) => {
+    const port = await freePorts(2);
+    const endpoints = [port, port + 1].map((each) => `127.0.0.1:${each}`);
+    const startOld = async () => {
+      const cluster = await start(OLD, 1, [port]);
+      cluster.lead(null);
+      return cluster;
+    };
+    const early = first === "old" ? await startOld() : await start(RECOVERED, 1, [port + 1]);
+    const db = connect({ endpoints });
+    await db.status();
+    const late = first === "old" ? await start(RECOVERED, 1, [port + 1]) : await startOld();
+    const [old, recovered] = first === "old" ? [early, late] : [late, early];
+    await db.status();
+    await db.prepare("INSERT INTO t VALUES (1)").run();
+    expect([old.executed.length, recovered.executed.length]).toEqual([0, 1]);
+
+    const admin = new ClusterAdmin({ endpoints });
+    expect((await admin.leader()).clusterId).toBe(RECOVERED);
+    const message = expect.stringContaining(`${endpoints[0]} is an old node`);
+    for (const { problems } of [await db.status(), await admin.status()])
+      expect(problems).toMatchObject([{ code: "TWO_CLUSTERS", message }]);
+    admin.close();
+    await db.close();
+  },
+);
 
 test("a client whose cluster was replaced fails with WRONG_CLUSTER and suggests a restart only once", async () => {
   const one = await start("one", 3);

@@ -69,7 +69,8 @@ function withoutUnusedPorts(cluster: ClusterStatus): ClusterStatus {
   const members = cluster.nodes.flatMap(({ status }) => status?.members ?? []);
   if (members.length === 0) return cluster;
   const used = cluster.nodes.filter(({ endpoint, error }) => {
-    return error?.code !== "UNAVAILABLE" || members.some(({ address }) => address === endpoint);
+    const isSilent = error?.code === "UNAVAILABLE" && !("oldNode" in error.facts);
+    return !isSilent || members.some(({ address }) => address === endpoint);
   });
   return summarize(
     used,

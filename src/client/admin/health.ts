@@ -5,7 +5,13 @@
  */
 
 import type { BalsaError } from "../../model/errors.ts";
-import { nodeName, type Problem, type ProblemCode, problem } from "../../model/problems.ts";
+import {
+  nodeName,
+  oldNodeProblem,
+  type Problem,
+  type ProblemCode,
+  problem,
+} from "../../model/problems.ts";
 import type { MemberStatus, StatusResponse } from "../../wire/generated/messages.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 
@@ -89,6 +95,8 @@ function duplicateNode(answers: readonly Answer[]): string | undefined {
 
 function ofSilence({ endpoint, error }: Silence, answers: readonly Answer[]): Problem[] {
   if (error.code === "WRONG_CLUSTER") return [];
+  const { oldNode } = error.facts;
+  if (oldNode !== undefined) return [oldNodeProblem(oldNode)];
   const there = answers.flatMap(({ members }) => members).filter((one) => one.address === endpoint);
   const member = there.find((one) => !answers.some(({ id }) => id === one.id)) ?? there[0];
   const name = member === undefined ? endpoint : nodeName(member);

@@ -1,6 +1,8 @@
 /** The status of individual nodes and of the whole cluster. */
 
+import { isSuccessor } from "../../model/cluster-id.ts";
 import { BalsaError } from "../../model/errors.ts";
+import { oldNodeProblem } from "../../model/problems.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
 import { type Health, healthOf } from "./health.ts";
 
@@ -90,13 +92,34 @@ export function recoveredCluster(endpoint: string): BalsaError {
 }
 
 /**
+ * The error for a node of the cluster that `balsa recover` has replaced with the client's. Clients
+ * treat it like a node that is down.
+ */
+export function oldNode(endpoint: string, address = endpoint): BalsaError {
+  const facts = { endpoint, oldNode: address };
+  return new BalsaError("UNAVAILABLE", oldNodeProblem(address).message, { facts });
+}
+
+/** Discards the status of the nodes whose cluster has a successor at one of the endpoints. */
+function withoutOldNodes(answers: readonly EndpointStatus[], endpoints: readonly string[]) {
+  const given = answers.filter(({ endpoint }) => endpoints.includes(endpoint));
+  const ids = given.flatMap(({ status }) => status?.clusterId ?? []);
+  return answers.map((answer): EndpointStatus => {
+    const { endpoint, status } = answer;
+    if (!ids.some((id) => isSuccessor(id, status?.clusterId ?? id))) return answer;
+    return { ...answer, status: null, error: oldNode(endpoint, status?.address) };
+  });
+}
+
+/**
  * Combines the nodes' responses. `endpoints` are the addresses passed to `connect`; the other
  * addresses were discovered and may be aliases of the same nodes.
  */
 export function summarize(
-  answers: readonly EndpointStatus[],
+  responses: readonly EndpointStatus[],
   endpoints: readonly string[],
 ): ClusterStatus {
+  const answers = withoutOldNodes(responses, endpoints);
   const answered = new Map<string, number>();
   const idOf = new Map<string | undefined, number>();
   for (const { endpoint, status } of answers) {

@@ -12,6 +12,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { clearTimeout, nextTurn, performance, setTimeout } from "../../std/timers.ts";
 import type { StatusResponse } from "../../wire/generated/messages.ts";
 import {
+  oldNode,
   recoveredCluster,
   replacedCluster,
   type SeenCluster,
@@ -120,6 +121,7 @@ export class Router implements ConnectionOwner {
   /** Connections that are draining their pending requests. */
   readonly #retired = new Map<Connection, Member>();
   #epoch = 1;
+  #hasHadLeader = false;
   #hintsInARow = 0;
   #searchStartedAt = 0;
   /** The connection used for the last stale read. */
@@ -461,6 +463,7 @@ export class Router implements ConnectionOwner {
     const member = found === this.#relay ? (this.#readyAt(found.connection?.node) ?? found) : found;
     const former = this.#leader;
     this.#leader = member;
+    this.#hasHadLeader = true;
     this.#leaderTerm = term;
     this.#epoch += 1;
     if (this.#searchTimer !== null) clearTimeout(this.#searchTimer);
@@ -652,11 +655,25 @@ export class Router implements ConnectionOwner {
       connection.close(new BalsaError("WRONG_CLUSTER", message, { facts: { endpoint: address } }));
       return false;
     }
+    const own = this.#cluster ?? cluster;
+    if (isSuccessor(own.id, clusterId)) {
+      connection.close(oldNode(address));
+      return false;
+    }
+    const isEndpoint = this.#options.endpoints.includes(address);
+    // An old node has merely responded first, and no write can have reached its cluster.
+    if (isEndpoint && isSuccessor(clusterId, own.id) && (!this.isGreeted || !this.#hasHadLeader)) {
+      this.#cluster = cluster;
+      for (const other of this.#members.values()) {
+        if (other.isOwn && other !== member) other.connection?.close(oldNode(other.address));
+        other.isOwn = other === member;
+      }
+      return true;
+    }
     // If the node was only discovered, or was replaced by another cluster's node, the client
     // continues with the other nodes.
-    const own = this.#cluster ?? cluster;
     let conflict: BalsaError | null = null;
-    if (!member.isOwn && this.#options.endpoints.includes(address)) {
+    if (!member.isOwn && isEndpoint) {
       conflict = twoClusters(own, cluster);
     } else if (isSuccessor(clusterId, own.id)) conflict = recoveredCluster(address);
     if (conflict !== null) {

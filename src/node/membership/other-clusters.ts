@@ -5,7 +5,7 @@
  */
 
 import { isSuccessor } from "../../model/cluster-id.ts";
-import { type Problem, problem } from "../../model/problems.ts";
+import { oldNodeProblem, type Problem, problem } from "../../model/problems.ts";
 import type { PeerHello } from "../../ports/transport.ts";
 import type { NodeId } from "../../raft/entry.ts";
 
@@ -30,11 +30,22 @@ export class OtherClusters {
    * after they disconnect.
    */
   readonly #foreign = new Map<NodeId, PeerHello>();
+  /** The addresses of the connected nodes whose cluster has been replaced by this one. */
+  readonly #old = new Map<NodeId, string>();
   /** Why this node is not serving, or null if this cluster has not been replaced. */
   unavailableReason: string | null = null;
 
   constructor(parts: OtherClustersParts) {
     this.#parts = parts;
+  }
+
+  /** Called for every connection. Old nodes dial this one, although they are no longer members. */
+  hello(peer: PeerHello, isOutgoing: boolean): void {
+    const { id, clusterId, address } = peer;
+    const own = this.#parts.clusterId();
+    if (own !== null && isSuccessor(own, clusterId ?? own)) this.#old.set(id, address);
+    else this.#old.delete(id);
+    if (isOutgoing) this.reached(peer);
   }
 
   /**
@@ -69,6 +80,7 @@ export class OtherClusters {
   }
 
   gone(peer: NodeId): void {
+    this.#old.delete(peer);
     if (!this.#isSuccessor(this.#foreign.get(peer))) this.#foreign.delete(peer);
   }
 
@@ -81,10 +93,11 @@ export class OtherClusters {
   problems(): Problem[] {
     const { id, isMember } = this.#parts;
     const members = [...this.#foreign.values()].filter((peer) => isMember(peer.id));
-    return members.map((peer) => {
+    const foreign = members.map((peer) => {
       const message = `node ${id} found that node ${peer.id} at ${peer.address} belongs to another cluster, ${peer.clusterId}`;
       const fix = "stop the nodes of the cluster that you do not want, and empty their directories";
       return problem("TWO_CLUSTERS", message, fix);
     });
+    return [...foreign, ...[...this.#old.values()].map(oldNodeProblem)];
   }
 }

@@ -45,7 +45,7 @@ export function transportHandlers(parts: TransportHandlersParts): TransportEvent
       if (peers.hello(peer, route)) raft.step({ kind: "peerReset", peer: peer.id });
       parts.rollbacks.hello(peer);
       formation.hello(peer);
-      if (route !== undefined) parts.others.reached(peer);
+      parts.others.hello(peer, route !== undefined);
       // Asking now means that the answer has arrived before an election needs it.
       if (peer.phase === "formed" && !peers.isMember(peer.id)) trust.ask();
     },

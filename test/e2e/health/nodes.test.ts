@@ -44,6 +44,10 @@ async function addOldNodes(cluster: TestCluster): Promise<void> {
       return nodes[0]?.status?.unavailableReason?.includes("balsa recover") || null;
     });
   }
+  // The recovered node reports them even to a client that does not know their addresses.
+  const { problems } = await cluster.connectTo(1).status();
+  expect(problems.filter(({ message }) => message.includes("is an old node"))).toHaveLength(2);
+  await cluster.connect().exec("INSERT INTO t VALUES (1)");
   const write = cluster.connectTo(2).exec("INSERT INTO t VALUES (1)", { deadlineMs: 1_000 });
   await expect(write).rejects.toMatchObject({ outcome: "not-applied" });
   const old = [cluster.node(2), cluster.node(3)];
