@@ -14,6 +14,8 @@ export interface DatabaseToken {
   readonly role: DatabaseRole;
   /** The expiry time in milliseconds since 1970, or 0 if the token never expires. */
   readonly expiresMs: number;
+  /** When the token was added, by the leader's clock, or 0 if that is unknown. */
+  readonly createdMs: number;
 }
 
 /** Maximum number of tokens per database. */

@@ -100,14 +100,16 @@ export function combineSettings(
 
 /**
  * Changes one setting.
+ * @param createdMs the creation time of a new token, or 0 to record none
  * @returns the new settings, or an error message if this build does not recognize the name or value
  */
 export function withSetting(
   settings: ClusterSettings,
   { name, value }: Setting,
+  createdMs = 0,
 ): ClusterSettings | string {
   if (isUsersSetting(name)) {
-    const users = withUsersSetting(settings.users, name, value);
+    const users = withUsersSetting(settings.users, name, value, createdMs);
     return typeof users === "string" ? users : { ...settings, users };
   }
   if (name === ENGINE_VERSION) {

@@ -25,6 +25,8 @@ export interface TokenRecord {
   readonly user: string;
   /** The expiry time in milliseconds since 1970, or 0 if the token never expires. */
   readonly expiresMs: number;
+  /** The log time at which the token was added. It is absent if that was not recorded. */
+  readonly createdMs?: number;
 }
 
 export interface Users {
@@ -100,7 +102,8 @@ export function tokenSetting(sha256: string, token: TokenRecord | null) {
 /**
  * Builds the setting change that adds a token for one database. It is removed like a user's token.
  */
-export function databaseTokenSetting({ sha256, database, role, expiresMs }: DatabaseToken) {
+export function databaseTokenSetting(token: Omit<DatabaseToken, "createdMs">) {
+  const { sha256, database, role, expiresMs } = token;
   return { name: TOKEN_SETTING + sha256, value: `${databaseUser(database)} ${expiresMs} ${role}` };
 }
 
@@ -113,6 +116,10 @@ export function isUsersSetting(name: string): boolean {
   return name.startsWith(USER_SETTING) || name.startsWith(TOKEN_SETTING);
 }
 
+export function addsToken(name: string, value: string): boolean {
+  return name.startsWith(TOKEN_SETTING) && value !== "";
+}
+
 /** Whether a setting removes a user or a token, or lowers a user's role. */
 export function revokesAccess(users: Users, name: string, value: string): boolean {
   if (value === "") return isUsersSetting(name);
@@ -122,11 +129,17 @@ export function revokesAccess(users: Users, name: string, value: string): boolea
 
 /**
  * Applies a user or token setting.
+ * @param createdMs the creation time of a new token, or 0 to record none
  * @returns the new users, or an error message, which is never replicated
  */
-export function withUsersSetting(users: Users, name: string, value: string): Users | string {
+export function withUsersSetting(
+  users: Users,
+  name: string,
+  value: string,
+  createdMs: number,
+): Users | string {
   if (name.startsWith(USER_SETTING)) return withUser(users, name.slice(USER_SETTING.length), value);
-  return withToken(users, name.slice(TOKEN_SETTING.length), value);
+  return withToken(users, name.slice(TOKEN_SETTING.length), value, createdMs);
 }
 
 function withUser(users: Users, user: string, role: string): Users | string {
@@ -147,8 +160,8 @@ function withUser(users: Users, user: string, role: string): Users | string {
   return { ...users, roles: { ...others, [user]: role } };
 }
 
-function withToken(users: Users, sha256: string, value: string): Users | string {
-  const { [sha256]: _, ...others } = users.tokens;
+function withToken(users: Users, sha256: string, value: string, createdMs: number): Users | string {
+  const { [sha256]: before, ...others } = users.tokens;
   if (value === "") return { ...users, tokens: others };
   const [user = "", expires = ""] = value.split(" ");
   if (!isTokenRecord(sha256, expires)) return "a token requires a SHA-256 hash and an expiry time";
@@ -156,5 +169,9 @@ function withToken(users: Users, sha256: string, value: string): Users | string 
   if (Object.keys(others).length >= TOKENS_MAX) {
     return `the limit of ${TOKENS_MAX} tokens has been reached; remove one with balsa user token --remove`;
   }
-  return { ...users, tokens: { ...others, [sha256]: { user, expiresMs: Number(expires) } } };
+  const expiresMs = Number(expires);
+  // A retried request keeps the first creation time.
+  if (before?.user === user && before.expiresMs === expiresMs) return users;
+  const token = { user, expiresMs, ...(createdMs > 0 && { createdMs }) };
+  return { ...users, tokens: { ...others, [sha256]: token } };
 }

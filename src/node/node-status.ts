@@ -11,6 +11,7 @@ import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
 import { highestId, isVoter, memberIds } from "../raft/quorum.ts";
 import type { KnownLogs, LongWrite, MemberStatus } from "../wire/generated/messages.ts";
+import { COMMAND_VERSION_MAX } from "../wire/log-codec.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
 import { CONFIRM_MS } from "./read/read-gate.ts";
@@ -78,6 +79,7 @@ export function helloOf(config: NodeConfig, identity: Identity, known: KnownLogs
     ...{ id, clusterId, phase, members, incarnation, seed, votesFrom, engineVersion, known },
     address: advertise,
     memoryBytes: limits.memoryBytes,
+    commandVersion: COMMAND_VERSION_MAX,
   };
 }
 

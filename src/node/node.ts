@@ -327,6 +327,7 @@ export class Node implements NodeService {
       id: this.#config.id,
       environment: this.#parts.environment,
       raft: this.#raft,
+      peers: this.#peers,
       membership: this.#members.membership,
       handover: this.#handover,
       versions: this.#versions,

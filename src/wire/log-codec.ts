@@ -16,7 +16,9 @@ import { MessageWriter } from "./message-writer.ts";
  */
 const COMMAND_VERSION_BASE = 6;
 /** The highest `Command.version` that this build can apply. */
-const COMMAND_VERSION_MAX = 7;
+export const COMMAND_VERSION_MAX = 8;
+/** The version of a setting with `isDated`. */
+export const COMMAND_VERSION_DATED = 8;
 
 export type LoggedAction = Command["action"];
 
@@ -37,6 +39,7 @@ export function encodeCommand(command: Command): Buffer {
 }
 
 function versionOf({ untrusted, action }: Command): number {
+  if (action.kind === "setting" && action.setting.isDated === true) return COMMAND_VERSION_DATED;
   const change = action.kind === "catalog" ? action.change : undefined;
   const isMarked = untrusted ?? (change?.untrusted || change?.readOnly);
   const isChained = action.kind === "part" || partCountOf(action) > 0;

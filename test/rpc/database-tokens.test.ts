@@ -9,7 +9,13 @@ import { TokenCache } from "../../src/rpc/access/token-cache.ts";
 import { encodeCatalogAnswer } from "../../src/wire/catalog-codec.ts";
 import { FakeNode } from "./fake-node.ts";
 
-const TOKEN: DatabaseToken = { sha256: "a", database: "acme", role: "read", expiresMs: 0 };
+const TOKEN: DatabaseToken = {
+  sha256: "a",
+  database: "acme",
+  role: "read",
+  expiresMs: 0,
+  createdMs: 0,
+};
 
 afterEach(() => vi.useRealTimers());
 

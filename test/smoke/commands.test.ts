@@ -242,7 +242,7 @@ describe("one cluster", () => {
     expect(await asShop("DELETE FROM loaded")).toMatchObject(denied);
 
     const listed = await run("user", "list");
-    const id = /^shop +read +([0-9a-f]{12}) +\d{4}-\d\d-\d\d$/m.exec(listed.out)?.[1] ?? "";
+    const id = /^shop +read +([0-9a-f]{12}) +\S+Z +\d{4}-\d\d-\d\d$/m.exec(listed.out)?.[1] ?? "";
     await succeeds(/^removed token /, "user", "token", "shop", "--remove", id);
     await succeeds(/^shop +read +-$/m, "user", "list");
     expect(await asShop("SELECT 1")).toMatchObject({

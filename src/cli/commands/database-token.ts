@@ -10,7 +10,7 @@ import { parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
-import { expiryAfter, expiryText, printToken, tokenIdOf } from "./user.ts";
+import { expiryAfter, printToken, timesOf, tokenIdOf } from "./user.ts";
 
 interface DatabaseTokenOptions extends ConnectionOptions {
   readonly role?: DatabaseRole;
@@ -63,8 +63,8 @@ async function run(
   const tokens = await admin.databaseTokens(name);
   if (remove === undefined) {
     if (json === true) return output.out(indentedJson(tokens));
-    const rows = tokens.map((one) => [tokenIdOf(one), one.role, expiryText(one.expiresMs)]);
-    return output.out(formatTable(["TOKEN", "ROLE", "EXPIRES"], rows));
+    const rows = tokens.map((one) => [tokenIdOf(one), one.role, ...timesOf(one)]);
+    return output.out(formatTable(["TOKEN", "ROLE", "CREATED", "EXPIRES"], rows));
   }
   const [token, ...more] = tokens.filter(
     ({ sha256 }) => remove !== "" && sha256.startsWith(remove),

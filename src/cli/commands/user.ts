@@ -5,6 +5,8 @@ import type { Role, UserStatus } from "../../client/index.ts";
 import { formatAppUrl } from "../../client/url.ts";
 import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
+import { hashToken } from "../../tls/token.ts";
+import type { UserToken } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
@@ -82,11 +84,12 @@ async function createToken(name: string, options: TokenOptions, output: Output):
   if (options.printUrl !== true)
     return printToken(await withAdmin(options, (admin) => admin.addToken(name, expires)), output);
   const ca = readAuthority(options);
-  const url = await withAdmin(options, async (admin) => {
+  await withAdmin(options, async (admin) => {
     const endpoints = (await admin.leader()).members.flatMap(({ address }) => address ?? []);
-    return formatAppUrl(endpoints, await admin.addToken(name, expires), ca);
+    const token = await admin.addToken(name, expires);
+    output.out(`${formatAppUrl(endpoints, token, ca)}\n`);
+    printId(token, output);
   });
-  output.out(`${url}\n`);
   output.err("keep it secret: it contains a token, and cannot be shown again\n");
 }
 
@@ -108,7 +111,12 @@ export function expiryAfter(days: number | undefined): Date | undefined {
 /** Prints a new token. Only the token itself goes to stdout, so that scripts can capture it. */
 export function printToken(token: string, output: Output): void {
   output.out(`${token}\n`);
+  printId(token, output);
   output.err("keep it secret: it is not stored and cannot be shown again. Use it as BALSA_TOKEN\n");
+}
+
+function printId(token: string, output: Output): void {
+  output.err(`created the token with the id ${tokenIdOf({ sha256: hashToken(token) })}\n`);
 }
 
 async function removeToken(
@@ -139,12 +147,12 @@ function findUser(users: readonly UserStatus[], name: string): UserStatus {
 
 /** Number of hash digits shown as a token's id. */
 const ID_DIGITS = 12;
-const COLUMNS = ["USER", "ROLE", "TOKEN", "EXPIRES"];
+const COLUMNS = ["USER", "ROLE", "TOKEN", "CREATED", "EXPIRES"];
 
 function format(users: readonly UserStatus[]): string[] {
   const rows = users.flatMap(({ name, role, tokens }) => {
-    if (tokens.length === 0) return [[name, role, "-", ""]];
-    return tokens.map((token) => [name, role, tokenIdOf(token), expiryText(token.expiresMs)]);
+    if (tokens.length === 0) return [[name, role, "-", "", ""]];
+    return tokens.map((token) => [name, role, tokenIdOf(token), ...timesOf(token)]);
   });
   return formatTable(COLUMNS, rows);
 }
@@ -153,7 +161,13 @@ export function tokenIdOf({ sha256 }: { readonly sha256: string }): string {
   return sha256.slice(0, ID_DIGITS);
 }
 
-export function expiryText(expiresMs: number): string {
+/** Returns the cells of the columns CREATED and EXPIRES. */
+export function timesOf(token: Pick<UserToken, "createdMs" | "expiresMs">): string[] {
+  const created = `${new Date(token.createdMs).toISOString().slice(0, 19)}Z`;
+  return [token.createdMs === 0 ? "unknown" : created, expiryText(token.expiresMs)];
+}
+
+function expiryText(expiresMs: number): string {
   if (expiresMs === 0) return "never";
   const day = new Date(expiresMs).toISOString().slice(0, 10);
   return expiresMs <= Date.now() ? `${day} (expired)` : day;

@@ -339,7 +339,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns all users and their tokens, sorted by name.
+   * Returns all users and their tokens, sorted by name. A token's `createdMs` comes from the
+   * leader's clock, and is 0 if it is unknown.
    *
    * @throws BalsaError NO_LEADER or UNAVAILABLE, as for `leader`
    * @example
@@ -424,8 +425,8 @@ export class ClusterAdmin {
   async databaseTokens(database: string): Promise<readonly DatabaseToken[]> {
     const own = databaseUser(checkDatabaseName(database));
     const { tokens } = await this.#ask(CLUSTER_METHODS.users, { database });
-    return tokens.flatMap(({ sha256, user, role, expiresMs }) =>
-      user === own ? { sha256, database, role: role as DatabaseRole, expiresMs } : [],
+    return tokens.flatMap(({ sha256, user, role, expiresMs, createdMs }) =>
+      user === own ? { sha256, database, role: role as DatabaseRole, expiresMs, createdMs } : [],
     );
   }
 

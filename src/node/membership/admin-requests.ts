@@ -6,7 +6,7 @@
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import { ENGINE_VERSION } from "../../model/settings.ts";
-import { revokesAccess, type Users } from "../../model/users.ts";
+import { addsToken, revokesAccess, type Users } from "../../model/users.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
   ChangeSink,
@@ -17,22 +17,25 @@ import type {
   UpgradeSink,
 } from "../../ports/node-service.ts";
 import { NO_NODE, type NodeId } from "../../raft/entry.ts";
-import { isVoter } from "../../raft/quorum.ts";
+import { isVoter, memberIds } from "../../raft/quorum.ts";
 import type {
   ChangeMembersRequest,
   TransferLeadershipRequest,
 } from "../../wire/generated/messages.ts";
+import { COMMAND_VERSION_DATED } from "../../wire/log-codec.ts";
 import type { Handover } from "../consensus/handover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { notHandedOver } from "../unavailable-errors.ts";
 import type { Writes } from "../write/writes.ts";
 import type { EngineVersions } from "./engine-versions.ts";
 import type { Membership } from "./membership.ts";
+import type { PeerDirectory } from "./peer-directory.ts";
 
 export interface AdminRequestsParts {
   readonly id: NodeId;
   readonly environment: Environment;
   readonly raft: Pick<RaftLoop, "status">;
+  readonly peers: Pick<PeerDirectory, "canApply">;
   readonly membership: Membership;
   readonly handover: Handover;
   readonly versions: EngineVersions;
@@ -105,8 +108,16 @@ export class AdminRequests {
     const { environment, writes, users, refusal } = this.#parts;
     const error = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
     const isRevocation = revokesAccess(users(), call.name, call.value);
-    if (error === null) writes.set({ ...call, isRevocation }, sink);
+    const isDated = addsToken(call.name, call.value) && this.#allApply(COMMAND_VERSION_DATED);
+    if (error === null) writes.set({ ...call, isRevocation, isDated }, sink);
     else environment.defer(() => sink.failed(error));
+  }
+
+  /** Whether every member, including the learners, is known to support this `Command.version`. */
+  #allApply(version: number): boolean {
+    const { id, raft, peers } = this.#parts;
+    const members = memberIds(raft.status().configuration);
+    return members.every((member) => member === id || peers.canApply(member, version));
   }
 
   #transferProblem(to: NodeId): Failure | null {

@@ -47,7 +47,7 @@ export class PeerDirectory {
   /** The highest log index at which each node id was admitted to the cluster. */
   readonly #latest = new Map<NodeId, LogIndex>();
   /**
-   * Each peer's per-request memory limit. Like the next three maps, it is kept after a disconnect.
+   * Each peer's per-request memory limit. Like the next four maps, it is kept after a disconnect.
    */
   readonly #memoryBytes = new Map<NodeId, number>();
   /** The address that each node advertises to clients. */
@@ -58,6 +58,7 @@ export class PeerDirectory {
    */
   readonly #advertisedAt = new Map<NodeId, Map<string, string>>();
   readonly #engineVersions = new Map<NodeId, string | null>();
+  readonly #commandVersions = new Map<NodeId, number>();
   /**
    * Nodes that an operator is adding. The transport connects to them before they become members.
    */
@@ -92,6 +93,7 @@ export class PeerDirectory {
     this.#addresses.set(peer.id, address);
     this.#memoryBytes.set(peer.id, peer.memoryBytes || Number.POSITIVE_INFINITY);
     this.#engineVersions.set(peer.id, peer.engineVersion || null);
+    this.#commandVersions.set(peer.id, peer.commandVersion ?? 0);
     this.#dial();
     return before !== undefined && before !== incarnation;
   }
@@ -123,8 +125,9 @@ export class PeerDirectory {
   forget(peer: NodeId): void {
     if (this.isMember(peer) || this.#invited.has(peer) || this.#options.peers.has(peer)) return;
     const identities = [this.#incarnations, this.#admittedAt, this.#latest];
-    const facts = [this.#memoryBytes, this.#addresses, this.#advertisedAt, this.#engineVersions];
-    for (const map of [...identities, ...facts]) map.delete(peer);
+    const facts = [this.#memoryBytes, this.#addresses, this.#advertisedAt];
+    const versions = [this.#engineVersions, this.#commandVersions];
+    for (const map of [...identities, ...facts, ...versions]) map.delete(peer);
   }
 
   /**
@@ -235,6 +238,11 @@ export class PeerDirectory {
   /** Returns a peer's last known engine version, or null if it has not reported one. */
   versionOf(id: NodeId): string | null {
     return this.#engineVersions.get(id) ?? null;
+  }
+
+  /** Whether a peer has reported that it can apply entries with this `Command.version`. */
+  canApply(id: NodeId, version: number): boolean {
+    return (this.#commandVersions.get(id) ?? 0) >= version;
   }
 
   /**

@@ -55,6 +55,8 @@ export interface WritesParts {
 interface SettingChange extends SetCall {
   /** See `WriteRequest.isRevocation`. */
   readonly isRevocation?: boolean;
+  /** See `Setting.isDated`. */
+  readonly isDated?: boolean;
 }
 
 const DAY_MS = 86_400_000;
@@ -171,7 +173,8 @@ export class Writes {
     const { database, name } = parseSettingName(fullName);
     const writeOptions = isMain(database) ? undefined : { database };
     const noSession = { session: 0, sequence: 0, acknowledgedThrough: 0 };
-    const action = { kind: "setting", setting: { name, value } } as const;
+    const setting = { name, value, ...(change.isDated === true && { isDated: true }) };
+    const action = { kind: "setting", setting } as const;
     const call = { ...noSession, action, timeoutMs, user, token, writeOptions };
     const deadlineAtMs = this.#deadlineAtMs(timeoutMs);
     const done = (result: Uint8Array, index: number) => {

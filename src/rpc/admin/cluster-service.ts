@@ -208,7 +208,7 @@ function archiveFacts(archiver: ServedArchiver | null, problems: readonly Proble
 function listUsers({ roles, tokens }: Users): UsersResponse {
   return {
     users: Object.entries(roles).map(([name, role]) => ({ name, role })),
-    tokens: Object.entries(tokens).map(([sha256, token]) => ({ sha256, ...token })),
+    tokens: Object.entries(tokens).map(([sha256, token]) => ({ sha256, createdMs: 0, ...token })),
   };
 }
 

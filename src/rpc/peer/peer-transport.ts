@@ -586,8 +586,8 @@ export class PeerTransport implements Transport {
 
 function toPeerHello(hello: Hello): PeerHello {
   const { id, phase, members, incarnation, votesFrom } = hello;
-  const { address, engineVersion, memoryBytes = 0, known } = hello;
+  const { address, engineVersion, memoryBytes = 0, commandVersion = 0, known } = hello;
   const [clusterId, seed] = [hello.clusterId || null, hello.seed || null];
-  const runs = { engineVersion, memoryBytes, known };
+  const runs = { engineVersion, memoryBytes, commandVersion, known };
   return { id, clusterId, phase, members, incarnation, seed, votesFrom, address, ...runs };
 }

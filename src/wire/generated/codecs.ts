@@ -1701,6 +1701,8 @@ function UserToken$encode(m,w,q){
     w.uint32(24).uint64(m.expiresMs)
   if(m.role!==undefined)
     w.uint32(34).string(m.role)
+  if(m.createdMs)
+    w.uint32(40).uint64(m.createdMs)
   return w
 }
 function UserToken$decode(r,l,e,n){
@@ -1717,7 +1719,7 @@ function UserToken$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={sha256:"",user:"",expiresMs:0,role:undefined}
+  m={sha256:"",user:"",expiresMs:0,role:undefined,createdMs:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1735,6 +1737,10 @@ function UserToken$decode(r,l,e,n){
       }
       case 34:{
         m.role=r.string()
+        break
+      }
+      case 40:{
+        m.createdMs=r.uint64()
         break
       }
       default:
@@ -3712,6 +3718,8 @@ function Setting$encode(m,w,q){
     w.uint32(10).string(m.name)
   if(m.value)
     w.uint32(18).string(m.value)
+  if(m.isDated!==undefined)
+    w.uint32(24).bool(m.isDated)
   return w
 }
 function Setting$decode(r,l,e,n){
@@ -3728,7 +3736,7 @@ function Setting$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={name:"",value:""}
+  m={name:"",value:"",isDated:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3738,6 +3746,10 @@ function Setting$decode(r,l,e,n){
       }
       case 18:{
         m.value=r.string()
+        break
+      }
+      case 24:{
+        m.isDated=r.bool()
         break
       }
       default:
@@ -6134,6 +6146,8 @@ function Hello$encode(m,w,q){
     w.uint32(128).uint64(m.memoryBytes)
   if(m.known!==undefined)
     KnownLogs$encode(m.known,w.uint32(138).fork(),q+1).ldelim()
+  if(m.commandVersion!==undefined)
+    w.uint32(144).uint32(m.commandVersion)
   return w
 }
 function Hello$decode(r,l,e,n){
@@ -6150,7 +6164,7 @@ function Hello$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,host:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],engineVersion:"",run:undefined,known:undefined}
+  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,host:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],engineVersion:"",run:undefined,known:undefined,commandVersion:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6235,6 +6249,10 @@ function Hello$decode(r,l,e,n){
       }
       case 138:{
         m.known=KnownLogs$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 144:{
+        m.commandVersion=r.uint32()
         break
       }
       default:

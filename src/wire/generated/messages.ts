@@ -298,6 +298,8 @@ export interface UserToken {
   readonly expiresMs: number;
   /** read or write for a token that is limited to one database, whose user is database:NAME */
   readonly role?: string | undefined;
+  /** the log time at which the token was added, in Unix milliseconds, or 0 if it is unknown */
+  readonly createdMs: number;
 }
 
 export interface ArchiveRequest {
@@ -609,6 +611,8 @@ export interface Setting {
   /** One of foreign_keys or recursive_triggers (on or off), engine_version, user.NAME (a role) or token.SHA256 (user and expiry). */
   readonly name: string;
   readonly value: string;
+  /** a new token stores the entry's log time as its creation time; needs version 8 */
+  readonly isDated?: boolean | undefined;
 }
 
 /** A step of a content check (docs/decisions/repair.md#content-check). It does not change any data. */
@@ -1016,6 +1020,8 @@ export interface Hello {
   /** random id of the process */
   readonly run?: string | undefined;
   readonly known?: KnownLogs | undefined;
+  /** the highest Command.version that the sender can apply; absent up to release 0.3.0 */
+  readonly commandVersion?: number | undefined;
 }
 
 /** The known write counts of the sender's log and the other members' logs (docs/decisions/consensus.md#older-copies). */

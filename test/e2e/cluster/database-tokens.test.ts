@@ -508,10 +508,14 @@ test("balsa database token creates, lists and removes a token", async () => {
   const run = (...argv: string[]) => balsa("database", "token", "cli", ...argv, ...flags);
   await db.databases.create("cli");
   expect(await run()).toMatchObject({ code: 2 });
-  const token = (await run("--role", "read", "--days", "90")).out.trim();
+  const created = await run("--role", "read", "--days", "90");
+  const token = created.out.trim();
   expect(await clientOf(token, "cli").sql`SELECT 1 AS n`).toEqual([{ n: 1 }]);
   const id = hashToken(token).slice(0, 12);
-  expect((await run("--list")).out).toMatch(new RegExp(`^${id} +read +\\d{4}-\\d\\d-\\d\\d$`, "m"));
+  expect(created.err).toContain(`the id ${id}\n`);
+  expect((await run("--list")).out).toMatch(
+    new RegExp(`^${id} +read +\\S+Z +\\d{4}-\\d\\d-\\d\\d$`, "m"),
+  );
   expect(await run("--remove", hashToken(tokens.acme))).toMatchObject({ code: 1 });
   expect(await run("--remove", id)).toMatchObject({ code: 0, out: `removed token ${id} of cli\n` });
   expect(await cluster.admin.databaseTokens("cli")).toEqual([]);

@@ -7,11 +7,12 @@ import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
-import { connect, type Database } from "../../../src/client/index.ts";
+import { ClusterAdmin, connect, type Database } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster as OwnCluster } from "../../../src/testing/cluster.ts";
+import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/command.ts";
 import { unpackProgram, VERSIONS } from "../../releases/stored-data.ts";
 import { isSoak } from "../../support/cases.ts";
@@ -111,6 +112,37 @@ test("nodes and clients of 0.2.0 are refused with advice, and its cluster upgrad
   });
   const verified = await balsa("verify", "--endpoints", endpoints.join());
   expect(verified.code, verified.out + verified.err).toBe(0);
+});
+
+test("tokens get a creation time only when no member runs 0.3.0", async () => {
+  const { TestCluster } = await loadRelease("0.3.0");
+  const cluster = await TestCluster.start({ nodes: 2, directConnections: true });
+  const { endpoints } = cluster;
+  const admin = new ClusterAdmin({ endpoints, deadlineMs: WAIT_MS });
+  onTestFinished(() => cluster.stop().finally(() => admin.close()));
+  await cluster.connect().databases.create("acme");
+  expect((await admin.leader()).highestId).toBe(2);
+  const upgradeAndAddTokens = async (id: number) => {
+    await cluster.node(id).stop();
+    cluster.nodes[id - 1] = new NodeProcess(cluster.node(id).options);
+    cluster.node(id).start();
+    await cluster.caughtUp();
+    await cluster.until(`node ${id} does not lead`, WAIT_MS, () =>
+      admin.transferLeadership(id).catch(() => null),
+    );
+    const hashes = [
+      await admin.addToken("admin"),
+      await admin.addDatabaseToken("acme", "read"),
+    ].map(hashToken);
+    const verified = await balsa("verify", "--endpoints", endpoints.join());
+    expect(verified.code, verified.out + verified.err).toBe(0);
+    const all = [...(await admin.users())[0]!.tokens, ...(await admin.databaseTokens("acme"))];
+    return all.filter(({ sha256 }) => hashes.includes(sha256)).map(({ createdMs }) => createdMs);
+  };
+  expect(await upgradeAndAddTokens(1)).toEqual([0, 0]);
+  const beforeMs = Date.now();
+  const times = await upgradeAndAddTokens(2);
+  expect(times.map((ms) => ms >= beforeMs && ms <= Date.now())).toEqual([true, true]);
 });
 
 test("no writes are lost or fail during a rolling upgrade", { timeout: 900_000 }, async () => {

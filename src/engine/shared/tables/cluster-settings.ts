@@ -110,8 +110,8 @@ export class ActiveSettings {
    * Changes a setting, which the next COMMIT must store.
    * @returns null on success, or the reason for the failure
    */
-  set(setting: Setting): string | null {
-    const next = withSetting(this.#current, setting);
+  set(setting: Setting, createdMs: number): string | null {
+    const next = withSetting(this.#current, setting, createdMs);
     if (typeof next === "string") return next;
     this.#current = next;
     if (isSwitch(setting.name)) this.#applyPragma(setting.name);

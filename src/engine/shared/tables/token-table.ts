@@ -11,6 +11,7 @@ import type { Database, Statement } from "better-sqlite3";
 import {
   DATABASE_ROLES,
   DATABASE_TOKENS_MAX,
+  type DatabaseRole,
   type DatabaseToken,
   databaseOfUser,
 } from "../../../model/database-tokens.ts";
@@ -30,25 +31,35 @@ const TOKEN_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_token(
 ) WITHOUT ROWID;
 CREATE INDEX IF NOT EXISTS balsa_token_database ON balsa_token(database)`;
 
-const SELECT = "SELECT sha256, database, role, expires_ms AS expiresMs FROM main.balsa_token";
+/** The first token with a creation time adds this column, with which 0.3.0 could add no tokens. */
+const ADD_CREATED = "ALTER TABLE main.balsa_token ADD created_ms INTEGER NOT NULL DEFAULT 0";
+const FIND_CREATED = "SELECT 1 FROM pragma_table_info('balsa_token') WHERE name = 'created_ms'";
+
+type NewToken = Omit<DatabaseToken, "createdMs">;
+type TokenRow = [
+  sha256: string,
+  database: string,
+  role: DatabaseRole,
+  expiresMs: number,
+  createdMs?: number,
+];
 
 /** Reads the tokens through a connection to catalog.db, in that connection's transaction. */
 export class TokenReader {
   readonly #database: Database;
   #exists: Statement | null = null;
-  #select: { readonly [key in "sha256" | "database"]: Statement<[string], DatabaseToken> } | null =
-    null;
+  #select: { readonly [key in "sha256" | "database"]: Statement<[string], TokenRow> } | null = null;
 
   constructor(database: Database) {
     this.#database = database;
   }
 
   find(sha256: string): DatabaseToken | undefined {
-    return this.#statements()?.sha256.get(sha256);
+    return this.#statements()?.sha256.all(sha256).map(fromRow)[0];
   }
 
   of(database: string): DatabaseToken[] {
-    return this.#statements()?.database.all(database) ?? [];
+    return this.#statements()?.database.all(database).map(fromRow) ?? [];
   }
 
   /**
@@ -70,7 +81,8 @@ export class TokenReader {
     if (this.#exists.get() === undefined) return null;
     const by = (key: string) =>
       this.#database
-        .prepare<[string], DatabaseToken>(`${SELECT} WHERE ${key} = ?`)
+        .prepare<[string], TokenRow>(`SELECT * FROM main.balsa_token WHERE ${key} = ?`)
+        .raw(true)
         .safeIntegers(false);
     this.#select = { sha256: by("sha256"), database: by("database") };
     return this.#select;
@@ -103,14 +115,16 @@ export class TokenTable extends TokenReader {
   /** Whether the setting has taken effect already. */
   has(setting: Setting): boolean {
     const token = tokenOf(setting);
-    return token !== null && JSON.stringify(this.find(token.sha256)) === JSON.stringify(token);
+    if (token === null) return false;
+    const { createdMs: _, ...found } = this.find(token.sha256) ?? {};
+    return JSON.stringify(found) === JSON.stringify(token);
   }
 
   /**
    * Applies a setting that this table handles.
    * @returns null on success, or the reason for the failure
    */
-  set(setting: Setting): BalsaError | null {
+  set(setting: Setting, createdMs: number): BalsaError | null {
     if (setting.value === "") {
       this.#remove("sha256", setting.name.slice(TOKEN_SETTING.length));
       return null;
@@ -118,7 +132,7 @@ export class TokenTable extends TokenReader {
     const token = tokenOf(setting);
     if (token === null) return refused(MALFORMED);
     const problem = this.#problem(token);
-    if (problem === null) this.#add(token);
+    if (problem === null) this.#add(token, createdMs);
     return problem;
   }
 
@@ -131,16 +145,21 @@ export class TokenTable extends TokenReader {
   /** Replaces the tokens of a database that is moving or being dropped. */
   replaceAll(database: string, tokens: readonly MovedToken[]): void {
     if (this.of(database).length > 0) this.#remove("database", database);
-    for (const token of tokens) this.#add({ ...token, database });
+    for (const token of tokens) this.#add({ ...token, database }, 0);
   }
 
-  #add(token: MovedToken & { readonly database: string }): void {
+  #add(token: MovedToken & { readonly database: string }, createdMs: number): void {
     const { database, settings, begin } = this.#parts;
     begin();
     database.exec(TOKEN_SCHEMA);
-    const values = "(:sha256, :database, :role, :expiresMs)";
-    database.prepare(`INSERT OR IGNORE INTO main.balsa_token VALUES ${values}`).run(token);
+    const values =
+      "(sha256, database, role, expires_ms) VALUES (:sha256, :database, :role, :expiresMs)";
+    database.prepare(`INSERT OR IGNORE INTO main.balsa_token${values}`).run(token);
     settings.countRevocations(0);
+    if (createdMs === 0) return;
+    if (database.prepare(FIND_CREATED).get() === undefined) database.exec(ADD_CREATED);
+    const update = "UPDATE main.balsa_token SET created_ms = ? WHERE sha256 = ?";
+    database.prepare(update).run(createdMs, token.sha256);
   }
 
   #remove(key: "sha256" | "database", value: string): void {
@@ -152,7 +171,7 @@ export class TokenTable extends TokenReader {
     settings.countRevocations(Number(changes));
   }
 
-  #problem({ sha256, database }: DatabaseToken): BalsaError | null {
+  #problem({ sha256, database }: NewToken): BalsaError | null {
     if (database === MAIN) return refused(NOT_FOR_MAIN);
     if (new Catalog(this.#parts.database).byName(database) === undefined)
       return noSuchDatabase(database);
@@ -168,7 +187,7 @@ const MALFORMED =
 const NOT_FOR_MAIN = "a token cannot be limited to main: use a named database, or a user's token";
 
 /** Parses what `databaseTokenSetting` has built. Returns null for anything else. */
-function tokenOf({ name, value }: Setting): DatabaseToken | null {
+function tokenOf({ name, value }: Setting): NewToken | null {
   const sha256 = name.slice(TOKEN_SETTING.length);
   const [user = "", expires = "", ...rest] = value.split(" ");
   const database = databaseOfUser(user);
@@ -176,6 +195,10 @@ function tokenOf({ name, value }: Setting): DatabaseToken | null {
   if (!isTokenRecord(sha256, expires) || !isDatabaseName(database) || role === undefined)
     return null;
   return { sha256, database, role, expiresMs: Number(expires) };
+}
+
+function fromRow([sha256, database, role, expiresMs, createdMs = 0]: TokenRow): DatabaseToken {
+  return { sha256, database, role, expiresMs, createdMs };
 }
 
 function refused(message: string): BalsaError {

@@ -4,7 +4,7 @@ import type { DigestMismatch } from "../../../ports/engine.ts";
 import type { Entry } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { upgradeAdvice } from "../../../std/upgrade-advice.ts";
-import type { Command, WriteContext } from "../../../wire/generated/messages.ts";
+import type { Command, Setting, WriteContext } from "../../../wire/generated/messages.ts";
 import type { LoggedAction } from "../../../wire/log-codec.ts";
 import { decodeBatch } from "../../../wire/statement-codec.ts";
 import { NO_SEED } from "../determinism/deterministic-functions.ts";
@@ -48,6 +48,11 @@ export function commandOf(
     digest,
     action,
   };
+}
+
+/** Returns the creation time of the token that a setting adds, or 0 if none is recorded. */
+export function createdMsOf({ isDated }: Setting, { timeMs }: Pick<Command, "timeMs">): number {
+  return isDated === true ? timeMs : 0;
 }
 
 /** Builds the mismatch for an entry that this build cannot decode. */

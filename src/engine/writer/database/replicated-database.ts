@@ -71,6 +71,7 @@ import { type Done, describe, type RequestOutcome } from "../request/request-out
 import { ChainJoiner, indexBefore, stepsOf, type WholeEntry } from "./chain-joiner.ts";
 import {
   commandOf,
+  createdMsOf,
   type Difference,
   lastNowOf,
   needsOwnTransaction,
@@ -478,7 +479,7 @@ export class ReplicatedDatabase {
     if (setting.name.length + setting.value.length > SETTING_LENGTH_MAX) return SETTING_TOO_LONG;
     const store = this.#storeOf(setting);
     if (store.has(setting)) return { kind: "answer", result: SETTING_DONE, index: 0 };
-    const problem = store.set(setting);
+    const problem = store.set(setting, createdMsOf(setting, context));
     if (problem instanceof BalsaError) return { kind: "failure", failure: toFailure(problem) };
     if (problem !== null) return { kind: "failure", failure: failure("REFUSED", problem) };
     this.begin();
@@ -666,7 +667,9 @@ export class ReplicatedDatabase {
     this.connection.space.mode = "measure";
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =
-      action.kind === "setting" ? this.#storeOf(action.setting).set(action.setting) : null;
+      action.kind === "setting"
+        ? this.#storeOf(action.setting).set(action.setting, createdMsOf(action.setting, command))
+        : null;
     if (problem !== null) return unknownEntry(entry, upgradeAdvice(messageOf(problem)));
     this.begin();
     const differs = (found: number, words: string, result?: Uint8Array): Difference => ({

@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { DatabaseReaders } from "../../../../src/engine/reader/database-readers.ts";
 import { catalogPath } from "../../../../src/engine/shared/tables/catalog.ts";
 import type { DatabaseToken } from "../../../../src/model/database-tokens.ts";
-import { databaseTokenSetting } from "../../../../src/model/users.ts";
+import { databaseTokenSetting, tokenSetting } from "../../../../src/model/users.ts";
 import { hashToken } from "../../../../src/tls/token.ts";
 import { decodeCatalogAnswer, encodeCatalogChange } from "../../../../src/wire/catalog-codec.ts";
 import { OpenSessionResponseCodec } from "../../../../src/wire/generated/codecs.ts";
@@ -23,6 +23,7 @@ const ACME: DatabaseToken = {
   database: "acme",
   role: "write",
   expiresMs: 0,
+  createdMs: 0,
 };
 const OTHER: DatabaseToken = { ...ACME, sha256: hashToken("b"), database: "other" };
 
@@ -163,6 +164,31 @@ test("a follower has the same tokens, and counts the same revocations", () => {
     expect(tokensIn(path, ACME.sha256, OTHER.sha256, "other")).toEqual([kept]);
   for (const { state } of [leader.core, openCore({ path: follower })])
     expect(state.settings.users).toEqual({ roles: {}, tokens: {}, revocations: 2 });
+});
+
+test("a dated token has its entry's time on every node, and keeps it if the request is repeated", () => {
+  const leader = leaderWithTokens();
+  const readers = readersOf(leader.path);
+  const read = () =>
+    decodeCatalogAnswer(readers.readCatalog({ subject: "tokens", keys: ["acme"] }).bytes);
+  expect(read()).toEqual([ACME]);
+  const dated = { ...ACME, sha256: "f".repeat(64), createdMs: 4_000_000_000_000 };
+  const settings = [
+    databaseTokenSetting(dated),
+    tokenSetting(hashToken("e"), { user: "admin", expiresMs: 0 }),
+  ];
+  for (const timeMs of [dated.createdMs, dated.createdMs + 1])
+    for (const setting of settings) {
+      leader.transact({ kind: "setting", setting: { ...setting, isDated: true } }, { timeMs });
+      leader.commit();
+    }
+  expect(read()).toEqual([ACME, dated]);
+  const follower = leader.follower();
+  expect(tokensIn(follower, "acme")).toEqual([ACME, dated]);
+  for (const { state } of [leader.core, openCore({ path: follower })])
+    expect(Object.values(state.settings.users.tokens)).toMatchObject([
+      { createdMs: dated.createdMs },
+    ]);
 });
 
 test("SQL can neither read nor list the table of tokens", () => {
