@@ -170,7 +170,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns the leader's view of the cluster.
+   * Returns the leader's view of the cluster. An id above its `highestId` has never been a member,
+   * so no discarded machine has a certificate that a new node with that id would make valid again.
    *
    * @throws BalsaError NO_LEADER if no leader is found within `deadlineMs`; UNAVAILABLE if no node
    *   responds
@@ -189,8 +190,12 @@ export class ClusterAdmin {
       const found = nodes.find(
         ({ status }) => status?.role === "leader" && status.id === leader?.id,
       );
-      if (found?.status != null)
-        return { status: found.status, route: routeTo(nodes, found.status) };
+      if (found?.status != null) {
+        // A leader of release 0.3.0 reports only the current members, and a follower may know more.
+        const ids = nodes.map(({ status }) => status?.highestId ?? 0);
+        const highestId = Math.max(...ids, ...found.status.members.map(({ id }) => id));
+        return { status: { ...found.status, highestId }, route: routeTo(nodes, found.status) };
+      }
       const [first] = nodes;
       const isHopeless = nodes.every(({ error }) => error !== null && FATAL_CODES.has(error.code));
       if (first?.error != null && isHopeless) {
@@ -334,7 +339,8 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns all users and their tokens, sorted by name.
+   * Returns all users and their tokens, sorted by name. A token's `createdMs` comes from the
+   * leader's clock, and is 0 if it is unknown.
    *
    * @throws BalsaError NO_LEADER or UNAVAILABLE, as for `leader`
    * @example
@@ -419,8 +425,8 @@ export class ClusterAdmin {
   async databaseTokens(database: string): Promise<readonly DatabaseToken[]> {
     const own = databaseUser(checkDatabaseName(database));
     const { tokens } = await this.#ask(CLUSTER_METHODS.users, { database });
-    return tokens.flatMap(({ sha256, user, role, expiresMs }) =>
-      user === own ? { sha256, database, role: role as DatabaseRole, expiresMs } : [],
+    return tokens.flatMap(({ sha256, user, role, expiresMs, createdMs }) =>
+      user === own ? { sha256, database, role: role as DatabaseRole, expiresMs, createdMs } : [],
     );
   }
 

@@ -129,6 +129,8 @@ function StatusResponse$encode(m,w,q){
     w.uint32(218).string(m.extensions)
   if(m.copying!==undefined)
     w.uint32(242).string(m.copying)
+  if(m.highestId)
+    w.uint32(248).uint64(m.highestId)
   if(m.longWrite!==undefined)
     LongWrite$encode(m.longWrite,w.uint32(322).fork(),q+1).ldelim()
   return w
@@ -147,7 +149,7 @@ function StatusResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,copying:undefined,longWrite:undefined}
+  m={id:0,role:undefined,term:0,leader:0,leaderAddress:undefined,lastIndex:0,commitIndex:0,appliedIndex:0,lagMs:0,databaseBytes:0,clusterId:undefined,version:"",address:"",members:[],unavailableReason:undefined,pid:0,configurationIndex:0,engineVersion:undefined,ownEngineVersion:"",settings:[],problems:[],archiveProblem:undefined,archive:undefined,caller:undefined,proceduresVersion:undefined,usage:undefined,extensions:undefined,highestId:0,copying:undefined,longWrite:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -263,6 +265,10 @@ function StatusResponse$decode(r,l,e,n){
       }
       case 218:{
         m.extensions=r.string()
+        break
+      }
+      case 248:{
+        m.highestId=r.uint64()
         break
       }
       case 242:{
@@ -1695,6 +1701,8 @@ function UserToken$encode(m,w,q){
     w.uint32(24).uint64(m.expiresMs)
   if(m.role!==undefined)
     w.uint32(34).string(m.role)
+  if(m.createdMs)
+    w.uint32(40).uint64(m.createdMs)
   return w
 }
 function UserToken$decode(r,l,e,n){
@@ -1711,7 +1719,7 @@ function UserToken$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={sha256:"",user:"",expiresMs:0,role:undefined}
+  m={sha256:"",user:"",expiresMs:0,role:undefined,createdMs:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1729,6 +1737,10 @@ function UserToken$decode(r,l,e,n){
       }
       case 34:{
         m.role=r.string()
+        break
+      }
+      case 40:{
+        m.createdMs=r.uint64()
         break
       }
       default:
@@ -3706,6 +3718,8 @@ function Setting$encode(m,w,q){
     w.uint32(10).string(m.name)
   if(m.value)
     w.uint32(18).string(m.value)
+  if(m.isDated!==undefined)
+    w.uint32(24).bool(m.isDated)
   return w
 }
 function Setting$decode(r,l,e,n){
@@ -3722,7 +3736,7 @@ function Setting$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={name:"",value:""}
+  m={name:"",value:"",isDated:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3732,6 +3746,10 @@ function Setting$decode(r,l,e,n){
       }
       case 18:{
         m.value=r.string()
+        break
+      }
+      case 24:{
+        m.isDated=r.bool()
         break
       }
       default:
@@ -6128,6 +6146,8 @@ function Hello$encode(m,w,q){
     w.uint32(128).uint64(m.memoryBytes)
   if(m.known!==undefined)
     KnownLogs$encode(m.known,w.uint32(138).fork(),q+1).ldelim()
+  if(m.commandVersion!==undefined)
+    w.uint32(144).uint32(m.commandVersion)
   return w
 }
 function Hello$decode(r,l,e,n){
@@ -6144,7 +6164,7 @@ function Hello$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,host:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],engineVersion:"",run:undefined,known:undefined}
+  m={version:0,id:0,clusterId:"",phase:undefined,members:[],incarnation:"",address:"",to:0,host:"",engine:"",seed:"",votesFrom:0,memoryBytes:undefined,extensions:[],engineVersion:"",run:undefined,known:undefined,commandVersion:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -6229,6 +6249,10 @@ function Hello$decode(r,l,e,n){
       }
       case 138:{
         m.known=KnownLogs$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 144:{
+        m.commandVersion=r.uint32()
         break
       }
       default:

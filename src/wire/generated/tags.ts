@@ -2,7 +2,7 @@
 
 // The tag of each field: its number × 8 + its wire type.
 export const STATUS_REQUEST = { usage: 8, databases: 16 } as const;
-export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218, copying: 242, longWrite: 322 } as const;
+export const STATUS_RESPONSE = { id: 8, role: 16, term: 24, leader: 32, leaderAddress: 42, lastIndex: 48, commitIndex: 56, appliedIndex: 64, lagMs: 72, databaseBytes: 80, clusterId: 90, version: 98, address: 106, members: 114, unavailableReason: 122, pid: 128, configurationIndex: 136, engineVersion: 146, ownEngineVersion: 154, settings: 162, problems: 170, archiveProblem: 178, archive: 186, caller: 194, proceduresVersion: 202, usage: 210, extensions: 218, highestId: 248, copying: 242, longWrite: 322 } as const;
 export const LONG_WRITE = { index: 8, leaderMs: 16, elapsedMs: 24 } as const;
 export const NODE_USAGE = { uptimeMs: 8, writes: 18, reads: 26, disk: 34, databases: 42 } as const;
 export const DATABASE_LOAD = { name: 10, readsPerMinute: 16, writesPerMinute: 24 } as const;
@@ -25,7 +25,7 @@ export const SET_SETTING_REQUEST = { name: 10, value: 18, timeoutMs: 24 } as con
 export const USERS_REQUEST = { database: 10 } as const;
 export const USERS_RESPONSE = { users: 10, tokens: 18 } as const;
 export const USER = { name: 10, role: 18 } as const;
-export const USER_TOKEN = { sha256: 10, user: 18, expiresMs: 24, role: 34 } as const;
+export const USER_TOKEN = { sha256: 10, user: 18, expiresMs: 24, role: 34, createdMs: 40 } as const;
 export const ARCHIVE_REQUEST = { index: 8, timeoutMs: 16, database: 26 } as const;
 export const ARCHIVE_RANGES_RESPONSE = { url: 10, clusterId: 18, ranges: 26, problems: 34, extensions: 42 } as const;
 export const SEARCH_ARCHIVE_REQUEST = { text: 10, table: 18, database: 26, sinceMs: 32, untilMs: 40, before: 48, parameters: 56, limit: 64, clusterId: 74 } as const;
@@ -49,7 +49,7 @@ export const COMMAND = { version: 8, timeMs: 16, seed: 26, session: 40, sequence
 export const WRITE_CONTEXT = { timeMs: 8, seed: 18, session: 32, sequence: 40, acknowledgedThrough: 48, user: 58, writeOptions: 66, token: 74, follows: 80, lockOwner: 88 } as const;
 export const BATCH_ACTION = { batch: 10, failed: 18, changes: 24 } as const;
 export const CATALOG_ACTION = { change: 10, id: 16, rebuiltIndex: 24 } as const;
-export const SETTING = { name: 10, value: 18 } as const;
+export const SETTING = { name: 10, value: 18, isDated: 24 } as const;
 export const LOGGED_CONTENT = { index: 8, digest: 18, from: 24, deep: 32, isRequested: 40 } as const;
 export const LOGGED_VERDICT = { index: 8, digest: 21, detail: 26 } as const;
 export const TRANSACTION_ACTION = { steps: 10, nowMs: 16, result: 26, procedure: 34, parts: 40 } as const;
@@ -98,7 +98,7 @@ export const SERVER_FRAME = { responses: 10 } as const;
 export const FAILURE = { code: 10, message: 18, outcome: 24, statementIndex: 32, facts: 42 } as const;
 export const FAILURE_FACTS_ENTRY = { key: 10, value: 18 } as const;
 export const PEER_FRAME = { hello: 10, raft: 18, goodbye: 26, form: 34, formResult: 42, ping: 50, finding: 58, taken: 66, refused: 74, contentReport: 82 } as const;
-export const HELLO = { version: 8, id: 16, clusterId: 26, phase: 32, members: 40, incarnation: 50, address: 58, to: 64, host: 74, engine: 82, seed: 90, votesFrom: 96, memoryBytes: 128, extensions: 122, engineVersion: 106, run: 114, known: 138 } as const;
+export const HELLO = { version: 8, id: 16, clusterId: 26, phase: 32, members: 40, incarnation: 50, address: 58, to: 64, host: 74, engine: 82, seed: 90, votesFrom: 96, memoryBytes: 128, extensions: 122, engineVersion: 106, run: 114, known: 138, commandVersion: 144 } as const;
 export const KNOWN_LOGS = { logs: 10 } as const;
 export const KNOWN_LOG = { id: 8, incarnation: 18, writes: 24 } as const;
 export const TAKEN = { address: 10, incarnation: 18 } as const;
