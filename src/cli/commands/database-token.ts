@@ -9,10 +9,11 @@ import { type ConnectionOptions, connectionOptions, withAdmin } from "../connect
 import { parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
+import type { ContextOptions } from "../saved-cluster.ts";
 import { formatTable } from "../table.ts";
 import { expiryAfter, printToken, timesOf, tokenIdOf } from "./user.ts";
 
-interface DatabaseTokenOptions extends ConnectionOptions {
+interface DatabaseTokenOptions extends ConnectionOptions, ContextOptions {
   readonly role?: DatabaseRole;
   readonly days?: number;
   readonly list?: boolean;
@@ -53,11 +54,12 @@ export function defineToken(database: Command, output: Output): void {
 async function run(
   admin: ClusterAdmin,
   name: string,
-  { role, days, list, json, remove }: DatabaseTokenOptions,
+  options: DatabaseTokenOptions,
   output: Output,
 ): Promise<void> {
+  const { role, days, list, json, remove } = options;
   if (role !== undefined)
-    return printToken(await admin.addDatabaseToken(name, role, expiryAfter(days)), output);
+    return printToken(await admin.addDatabaseToken(name, role, expiryAfter(days)), options, output);
   if (list !== true && remove === undefined)
     throw new CliError(EXIT.usage, "specify --role read, --role write, --list or --remove ID");
   const tokens = await admin.databaseTokens(name);

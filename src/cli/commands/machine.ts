@@ -43,8 +43,9 @@ export function define(machine: Command, output: Output): void {
 function change(wanted: MachineChange, options: FolderOptions, output: Output): Promise<void> {
   const saved = folderOf(options);
   return withFolderAdmin(saved, options, async (admin) => {
-    const nextId = await compareWithArchive(saved, output);
-    const { members, configurationIndex: expected } = await admin.leader();
+    const unusedId = await compareWithArchive(saved, output);
+    const { members, configurationIndex: expected, highestId } = await admin.leader();
+    const nextId = Math.max(unusedId, highestId + 1);
     const before = withMembers({ ...saved.record, nextId }, members);
     const memberAt = (address: string | null) => {
       const machine = before.machines.find((one) => one.address === address);

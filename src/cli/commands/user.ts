@@ -8,12 +8,14 @@ import { TlsCredentials } from "../../tls/credentials.ts";
 import { hashToken } from "../../tls/token.ts";
 import type { UserToken } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
+import { Rotation } from "../deploy/rotation.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
+import type { ContextOptions } from "../saved-cluster.ts";
 import { formatTable } from "../table.ts";
 
-interface TokenOptions extends ConnectionOptions {
+interface TokenOptions extends ConnectionOptions, ContextOptions {
   readonly days?: number;
   readonly remove?: string;
   readonly printUrl?: boolean;
@@ -82,13 +84,17 @@ async function addUser(name: string, command: Command, output: Output): Promise<
 async function createToken(name: string, options: TokenOptions, output: Output): Promise<void> {
   const expires = expiryAfter(options.days);
   if (options.printUrl !== true)
-    return printToken(await withAdmin(options, (admin) => admin.addToken(name, expires)), output);
+    return printToken(
+      await withAdmin(options, (admin) => admin.addToken(name, expires)),
+      options,
+      output,
+    );
   const ca = readAuthority(options);
   await withAdmin(options, async (admin) => {
     const endpoints = (await admin.leader()).members.flatMap(({ address }) => address ?? []);
     const token = await admin.addToken(name, expires);
     output.out(`${formatAppUrl(endpoints, token, ca)}\n`);
-    printId(token, output);
+    noteToken(token, options, output);
   });
   output.err("keep it secret: it contains a token, and cannot be shown again\n");
 }
@@ -109,13 +115,14 @@ export function expiryAfter(days: number | undefined): Date | undefined {
 }
 
 /** Prints a new token. Only the token itself goes to stdout, so that scripts can capture it. */
-export function printToken(token: string, output: Output): void {
+export function printToken(token: string, options: ContextOptions, output: Output): void {
   output.out(`${token}\n`);
-  printId(token, output);
+  noteToken(token, options, output);
   output.err("keep it secret: it is not stored and cannot be shown again. Use it as BALSA_TOKEN\n");
 }
 
-function printId(token: string, output: Output): void {
+function noteToken(token: string, { saved }: ContextOptions, output: Output): void {
+  if (saved !== undefined) new Rotation(saved.dir).noteToken(token);
   output.err(`created the token with the id ${tokenIdOf({ sha256: hashToken(token) })}\n`);
 }
 

@@ -257,8 +257,10 @@ export async function withRunningMembers(
   // The cluster may not be installed yet, or its certificates may have expired.
   const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.status());
   const own = ofOneCluster(nodes, possibleAddresses(record));
-  const members = own.find(({ status }) => status?.id === leader?.id)?.status?.members;
-  if (members !== undefined) return withMembers(record, members);
+  const { members, highestId = 0 } =
+    own.find(({ status }) => status?.id === leader?.id)?.status ?? {};
+  const nextId = Math.max(record.nextId, highestId + 1);
+  if (members !== undefined) return withMembers({ ...record, nextId }, members);
   output.err("warning: the cluster does not respond, so the folder's list of machines is used\n");
   return record;
 }
