@@ -13,6 +13,11 @@ import { MAIN, RunningCommand } from "../cli/command.ts";
 const MACHINES_MAX = 6;
 const START_MS = 90_000;
 
+/** Matches the result of a command that has failed with such a message. */
+export function refused(pattern: RegExp) {
+  return { code: expect.toSatisfy((code) => code !== 0), err: expect.stringMatching(pattern) };
+}
+
 export class InstalledCluster {
   /** The laptop's project. Each machine is a numbered folder in it. */
   readonly home = realpathSync(mkdtempSync(join(tmpdir(), "balsa-installed-")));

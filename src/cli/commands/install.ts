@@ -296,10 +296,15 @@ class Installer {
     if (dryRun || hasData) return runAsNode(this.#file, task, account);
     const created = await mkdir(dataDir, { recursive: true, mode: PRIVATE_DIRECTORY });
     if (account !== null) await chown(dataDir, account.uid, account.gid);
-    const prepared = await runAsNode(this.#file, task, account);
-    if (!prepared.isPrepared && created !== undefined && namesIn(dataDir).length === 0)
-      for (let dir = dataDir; dir.startsWith(created); dir = dirname(dir)) rmdirSync(dir);
-    return prepared;
+    let isPrepared = false;
+    try {
+      const result = await runAsNode(this.#file, task, account);
+      isPrepared = result.isPrepared;
+      return result;
+    } finally {
+      if (!isPrepared && created !== undefined && namesIn(dataDir).length === 0)
+        for (let dir = dataDir; dir.startsWith(created); dir = dirname(dir)) rmdirSync(dir);
+    }
   }
 
   /** Returns the health before the first attempt to install this revision. */

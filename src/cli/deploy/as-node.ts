@@ -87,7 +87,11 @@ export async function runAsNode(
   });
   const stop = () => void child.kill();
   const unsubscribe = onStopSignals(stop, stop);
-  const [code] = await once(child, "close").finally(unsubscribe);
+  const [code, signal] = await once(child, "close").finally(unsubscribe);
+  if (code === null && !child.killed) {
+    const message = `the checks have ended with ${signal}: is each extension built for this machine?`;
+    throw new CliError(EXIT.failed, message);
+  }
   return { status: code ?? EXIT.failed, isPrepared: isPrepared && !child.killed };
 }
 

@@ -27,15 +27,11 @@ import { certificateOf } from "../../../src/tls/certificate-files.ts";
 import { isSoak } from "../../support/cases.ts";
 import { compileExtension } from "../../support/extension.ts";
 import { blocksOf } from "../../support/guide-blocks.ts";
-import { InstalledCluster } from "../../support/installed-cluster.ts";
+import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
 
 let site: InstalledCluster;
 let url = "";
 
-const refused = (pattern: RegExp) => ({
-  code: expect.toSatisfy((code) => code !== 0),
-  err: expect.stringMatching(pattern),
-});
 const old = (machine: number) => join(site.home, `old-${machine}.balsa`);
 const port = (machine: number) => Number(site.address(machine).split(":")[1]);
 
