@@ -24,6 +24,7 @@ const ROTATION = runbook(/^A secret has leaked$/);
 const WAIT_MS_MAX = 120_000;
 const FIRST = ["db-1", "db-2", "db-3"];
 const REPLACED = ["db-1", "db-3", "db-4"];
+const PACKAGE = "/usr/local/lib/node_modules/balsa";
 const ORDERS = "SELECT * FROM orders ORDER BY id";
 
 function block(heading: string, kind: Block["kind"] = "commands"): Block {
@@ -290,7 +291,10 @@ async function runSteps(
     // The user balsa gets another uid here than it would get on the other machines.
     await machines.run("db-1", "useradd --system other");
     await type(`npx balsa init db-1 db-2 db-3 --archive ${SHARED_ARCHIVE} --dir shared`);
+    await machines.run("db-1", `chmod o= ${PACKAGE}`);
     const dryRun = "ssh db-1 balsa install - --dry-run < shared/db-1.balsa";
+    await assert.rejects(type(dryRun), /cannot run .* umask/);
+    await machines.run("db-1", `chmod o=rx ${PACKAGE}`);
     assert.match(await type(dryRun), /would run useradd/);
     assert.equal(await machines.run("db-1", FIND_INSTALLED), "");
     for (const host of FIRST) await type(`ssh ${host} balsa install - < shared/${host}.balsa`);

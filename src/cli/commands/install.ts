@@ -22,6 +22,7 @@ import {
 import {
   type Baseline,
   baselineOf,
+  type ClusterSurvey,
   isWorking,
   regression,
   requireSameExtensions,
@@ -29,6 +30,7 @@ import {
   requireTrust,
   statusAs,
   statusOf,
+  surveyAs,
 } from "../deploy/cluster-check.ts";
 import { digestsOf, keyIdsIn, sharedVariables } from "../deploy/configuration.ts";
 import { type InstallPlan, planInstall } from "../deploy/install-plan.ts";
@@ -148,7 +150,7 @@ class Installer {
     const parent = this.#options.dryRun ? tmpdir() : nearestExisting(dirname(place.configDir));
     const staged = { dir: await mkdtemp(join(parent, ".balsa-install-")), record };
     let plan: InstallPlan;
-    let before: ClusterStatus;
+    let before: ClusterSurvey;
     let prepared: Awaited<ReturnType<typeof runAsNode>>;
     try {
       await this.#stage(staged);
@@ -157,9 +159,9 @@ class Installer {
       const pid = place.isService
         ? Number(serviceProperty("MainPID"))
         : (statusOf(before, machine.id)?.pid ?? 0);
-      plan = planInstall(file, place, { variables, account: this.#account, pid });
-      const changesExtensions = plan.start !== "start" && this.#changes(staged, /_EXTENSIONS$/);
-      requireSameExtensions(staged, machine, before, changesExtensions);
+      const isRunning = pid > 0 || (!place.isService && before.unknown.includes(machine.address));
+      plan = planInstall(file, place, { variables, account: this.#account, isRunning, pid });
+      requireSameExtensions(staged, machine, before, this.#changes(staged, /_EXTENSIONS$/));
       if (plan.start === "restart") requireSpareVoter(machine, before);
       prepared = await this.#prepareAsNode(staged, hasData);
     } finally {
@@ -250,12 +252,12 @@ class Installer {
   }
 
   /** Returns the cluster's status, and requires that the new certificates reach the same nodes. */
-  async #survey(staged: SavedCluster): Promise<ClusterStatus> {
+  async #survey(staged: SavedCluster): Promise<ClusterSurvey> {
     const { installed } = this.#place;
     const [withNew, withOld] = await Promise.all([
-      statusAs(staged, this.#endpoints),
+      surveyAs(staged, this.#endpoints),
       // The installed files may be what needs the repair.
-      installed && statusAs(installed, this.#endpoints).catch(() => null),
+      installed && surveyAs(installed, this.#endpoints).catch(() => null),
     ]);
     if (withOld !== null) requireTrust(this.#file.machine, withOld, withNew);
     return withNew;

@@ -199,8 +199,13 @@ class Rotator {
     const record = await withRunningMembers(this.#saved, this.#options, this.#output);
     const connection = folderConnection({ ...this.#saved, record }, this.#options, tls);
     const { nodes } = await withAdmin(connection, (admin) => admin.status());
-    const missing = record.machines.filter(
-      ({ id }) => nodes.some(({ status }) => status?.id === id) !== accepts,
+    // A node that does not respond proves neither.
+    const missing = record.machines.filter(({ id, address }) =>
+      accepts
+        ? !nodes.some(({ status }) => status?.id === id)
+        : !nodes.some(
+            ({ endpoint, error }) => endpoint === address && error?.code === "UNAUTHENTICATED",
+          ),
     );
     if (missing.length === 0) return record;
     throw new CliError(EXIT.failed, [

@@ -1,14 +1,19 @@
 /** Checks that the cluster can take an installation, and that it is no worse off afterwards. */
 
-import { isDisabled } from "../../client/admin/health.ts";
+import { connect } from "node:net";
+import { isDisabled, REFUSALS } from "../../client/admin/health.ts";
 import type { ClusterStatus } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { nodeName } from "../../model/problems.ts";
+import { parseAddress } from "../../rpc/addresses.ts";
+import { sleep } from "../../std/timers.ts";
 import { withAdmin } from "../connection-options.ts";
 import { CliError, EXIT } from "../result.ts";
 import { type Machine, type SavedCluster, savedExtensions, savedTls } from "../saved-cluster.ts";
 
 const STATUS_MS = 5_000;
+const SURVEY_MS_MAX = 30_000;
+const RETRY_MS = 250;
 
 /** The health of the cluster before an installation. */
 export interface Baseline {
@@ -29,6 +34,36 @@ export function statusAs(saved: SavedCluster, endpoints: string[]): Promise<Clus
     usesCertificate: true,
   };
   return withAdmin(options, (admin) => admin.status());
+}
+
+export interface ClusterSurvey extends ClusterStatus {
+  /** The addresses that accept connections, but have not returned a status. */
+  readonly unknown: readonly string[];
+}
+
+/** Like `statusAs`, but waits for busy nodes and for an election, which must not pass for an outage. */
+export async function surveyAs(saved: SavedCluster, endpoints: string[]): Promise<ClusterSurvey> {
+  for (const endMs = performance.now() + SURVEY_MS_MAX; ; await sleep(RETRY_MS)) {
+    const cluster = await statusAs(saved, endpoints);
+    const failed = cluster.nodes.filter(({ status }) => status === null);
+    const accepts = await Promise.all(failed.map(({ endpoint }) => isListening(endpoint)));
+    const unknown = failed.filter((_, at) => accepts[at]);
+    const isBusy = unknown.some(({ error }) => !REFUSALS.includes(`${error?.code}`));
+    const voters = cluster.nodes.filter(({ status }) =>
+      /^(follower|candidate)$/.test(`${status?.role}`),
+    );
+    const isElecting = cluster.leader === null && voters.length > cluster.nodes.length / 2;
+    if ((!isBusy && !isElecting) || performance.now() > endMs)
+      return { ...cluster, unknown: unknown.map(({ endpoint }) => endpoint) };
+  }
+}
+
+function isListening(address: string): Promise<boolean> {
+  const socket = connect({ ...parseAddress(address), timeout: STATUS_MS });
+  return new Promise<boolean>((resolve) => {
+    socket.on("connect", () => resolve(true));
+    for (const event of ["error", "timeout"]) socket.on(event, () => resolve(false));
+  }).finally(() => socket.destroy());
 }
 
 export function statusOf({ nodes }: ClusterStatus, id: number | undefined) {
@@ -64,23 +99,28 @@ export function requireTrust(own: Machine, before: ClusterStatus, after: Cluster
 /**
  * Requires that no other node runs with other extensions.
  *
- * @param changesRunningNode whether this node is running with other files or declarations
+ * @param isChange whether the machine has had other files or declarations
  */
 export function requireSameExtensions(
   staged: SavedCluster,
   own: Machine,
-  cluster: ClusterStatus,
-  changesRunningNode: boolean,
+  cluster: ClusterSurvey,
+  isChange: boolean,
 ): void {
   const files = readExtensions(savedExtensions(staged));
   const wanted = files.map(({ name, sha256 }) => `${name} ${sha256}`).join(", ");
-  const others = peersIn(cluster, own).filter(
-    ({ extensions = "" }) => changesRunningNode || extensions !== wanted,
-  );
+  // A status does not show the declarations.
+  const isRunningChange = isChange && statusOf(cluster, own.id) !== null;
+  const others = [
+    ...peersIn(cluster, own)
+      .filter(({ extensions = "" }) => isRunningChange || extensions !== wanted)
+      .map(nodeName),
+    ...cluster.unknown.filter((address) => isChange && address !== own.address),
+  ];
   if (others.length === 0) return;
   const message =
     "nothing was changed: this file changes the extensions, and nodes with different ones cannot work together. " +
-    `Stop the apps and all nodes first; still running: ${others.map(nodeName).join(", ")}. ` +
+    `Stop the apps and all nodes first; still running: ${others.join(", ")}. ` +
     "See docs/guides/change-cluster.md#extensions";
   throw new CliError(EXIT.failed, message);
 }

@@ -35,7 +35,8 @@ interface Target {
   /** The node's new environment. */
   readonly variables: Variables;
   readonly account: Account | null;
-  /** The node's process, or 0 if it is not running. */
+  readonly isRunning: boolean;
+  /** The node's process, or 0 if it is not known. */
   readonly pid: number;
 }
 
@@ -101,7 +102,7 @@ export function planInstall(
   needsRestart ||= [...paths, ...(isService ? [UNIT_PATH] : [])].some(
     (path) => existsSync(path) && statSync(path).mtimeMs > startedMs + START_TIME_ERROR_MS,
   );
-  return { changes, start: target.pid === 0 ? "start" : needsRestart ? "restart" : "none" };
+  return { changes, start: !target.isRunning ? "start" : needsRestart ? "restart" : "none" };
 }
 
 /** Linux rounds the start of a process and its own uptime to 10 ms each. */

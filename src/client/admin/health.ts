@@ -44,7 +44,7 @@ const DISABLING: readonly string[] = [
   "CERTIFICATE_INVALID",
 ] satisfies ProblemCode[];
 /** Error codes that prove that a process is running at the endpoint. */
-const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
+export const REFUSALS: readonly string[] = ["UNAUTHENTICATED", "PERMISSION_DENIED", "PROTOCOL"];
 
 /**
  * Computes the cluster's health. Members in neither list were not queried, and are assessed from
