@@ -1,5 +1,6 @@
 /** A cluster's users, with their roles and API tokens. They are replicated as cluster settings. */
 
+import type { UsersResponse } from "../wire/generated/messages.ts";
 import { type DatabaseToken, databaseOfUser, databaseUser } from "./database-tokens.ts";
 import { type Failure, failure } from "./errors.ts";
 
@@ -73,6 +74,24 @@ export function permissionDenied(user: string, needed: Role): Failure {
 export function roleOf({ roles }: Users, user: string): Role | null {
   if (user === FIRST_ADMIN) return "admin";
   return Object.hasOwn(roles, user) ? (roles[user] as Role) : null;
+}
+
+/** Lists the users, without the built-in administrator, and all users' tokens. */
+export function listUsers({ roles, tokens }: Users): UsersResponse {
+  return {
+    users: Object.entries(roles).map(([name, role]) => ({ name, role })),
+    tokens: Object.entries(tokens).map(([sha256, token]) => ({ sha256, createdMs: 0, ...token })),
+  };
+}
+
+/** Gives each user of a list their tokens, adds the built-in administrator, and sorts by name. */
+export function groupTokens({ users, tokens }: UsersResponse) {
+  const listed = [{ name: FIRST_ADMIN, role: "admin" }, ...users].map(({ name, role }) => ({
+    name,
+    role: role as Role,
+    tokens: tokens.filter(({ user }) => user === name),
+  }));
+  return listed.sort((one, other) => (one.name < other.name ? -1 : 1));
 }
 
 /** Returns a token's user, or null if the token is unknown or has expired. */

@@ -17,6 +17,7 @@ import {
 } from "../../archive/coverage.ts";
 import type { CopyTarget } from "../../archive/fetch-copy.ts";
 import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
+import type { UserStatus } from "../../client/index.ts";
 import { toPlainFile } from "../../engine/offline/plain-file.ts";
 import { prepareSeed } from "../../engine/offline/restored-seed.ts";
 import {
@@ -34,6 +35,7 @@ import {
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_SETTINGS } from "../../model/settings.ts";
+import { groupTokens, listUsers } from "../../model/users.ts";
 import { invariant } from "../../std/invariant.ts";
 import { sleep } from "../../std/timers.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
@@ -50,6 +52,7 @@ import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } 
 import { contextOption } from "../saved-cluster.ts";
 import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
 import { checkInterrupt } from "../shutdown.ts";
+import { formatUsers } from "./user.ts";
 
 export interface TargetOptions {
   readonly before?: number;
@@ -81,6 +84,11 @@ const UPLOAD_WAIT_MS = 15_000;
 const POLL_MS = 500;
 /** An older target is beyond the archive because the cluster has stopped, or is idle. */
 const RECENT_MS = 3_600_000;
+
+const REVIVED = [
+  "warning: users, roles and tokens are restored too, so those that were revoked after this point work again.\n",
+  "Revoke them again with balsa user remove, balsa user token --remove and balsa database token --remove.\n",
+];
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -302,6 +310,11 @@ export interface RestoreTask extends AcceptedRisks, Pick<CopyTarget, "beforeFetc
   readonly pause?: { readonly index: number; read(): Promise<void> } | undefined;
 }
 
+interface RestoredCluster extends Restored {
+  /** The users that the new cluster accepts. Other restores discard the users. */
+  readonly users: readonly UserStatus[];
+}
+
 /**
  * Creates the data directories of a new cluster. The import checks are skipped, because a cluster
  * has already accepted this database.
@@ -310,7 +323,7 @@ export async function restoreCluster(
   task: RestoreTask,
   places: DataDirectories,
   output: Output,
-): Promise<Restored> {
+): Promise<RestoredCluster> {
   let restored: Restored | undefined;
   const { archive, extensions } = task;
   const source = (scratch: string, signal: AbortSignal) =>
@@ -331,7 +344,7 @@ export async function restoreCluster(
     });
   await seedDirectories(places, source, output);
   invariant(restored !== undefined, "the seed was restored");
-  return restored;
+  return { ...restored, users: groupTokens(listUsers(restored.settings.users)) };
 }
 
 /** Restores the catalog and the databases beside `path`. The files still have Balsa's tables. */
@@ -396,17 +409,19 @@ function showPlan(
 
 export function reportRestore(
   what: string,
-  restored: Restored,
+  restored: Restored | RestoredCluster,
   { json = false, path }: { readonly json?: boolean; readonly path?: string },
   output: Output,
 ): void {
   const { index, timeMs, plan, next, verifiedIndex, warnings } = restored;
   const damaged = restored.damaged.length > 0;
   const time = formatTime(timeMs);
+  const users = "users" in restored ? restored.users : undefined;
   if (json) {
+    if (users !== undefined) output.err(REVIVED);
     const applied = index - plan.base.index;
     const lost = restored.lost.map(({ name }) => name);
-    const result = { path, index, time, applied, verifiedIndex, damaged, lost, warnings };
+    const result = { path, index, time, applied, verifiedIndex, damaged, lost, warnings, users };
     return output.out(`${JSON.stringify(result)}\n`);
   }
   const except = restored.lost.map(({ name }) => name).join(", ");
@@ -418,10 +433,14 @@ export function reportRestore(
   }
   output.out(`${comparisonText(restored)}\n`);
   const first = (verifiedIndex ?? plan.base.index) + 1;
-  if (first > index) return;
-  output.out(
-    `entries ${first} to ${index} applied: their results and row counts match, their stored values were not compared\n`,
-  );
+  if (first <= index) {
+    output.out(
+      `entries ${first} to ${index} applied: their results and row counts match, their stored values were not compared\n`,
+    );
+  }
+  if (users === undefined) return;
+  output.out(["restored users and tokens:\n", ...formatUsers(users)]);
+  output.err(REVIVED);
 }
 
 function comparisonText({ verifiedIndex, matchesManifest, plan: { base } }: Restored): string {

@@ -57,7 +57,7 @@ export function define(user: Command, output: Output): void {
     .option("--json", "print the result as JSON")
     .action(async (options: ConnectionOptions & { readonly json?: boolean }) => {
       const users = await withAdmin(options, (admin) => admin.users());
-      output.out(options.json === true ? indentedJson(users) : format(users));
+      output.out(options.json === true ? indentedJson(users) : formatUsers(users));
     });
 }
 
@@ -149,7 +149,7 @@ function findUser(users: readonly UserStatus[], name: string): UserStatus {
 const ID_DIGITS = 12;
 const COLUMNS = ["USER", "ROLE", "TOKEN", "CREATED", "EXPIRES"];
 
-function format(users: readonly UserStatus[]): string[] {
+export function formatUsers(users: readonly UserStatus[]): string[] {
   const rows = users.flatMap(({ name, role, tokens }) => {
     if (tokens.length === 0) return [[name, role, "-", "", ""]];
     return tokens.map((token) => [name, role, tokenIdOf(token), ...timesOf(token)]);

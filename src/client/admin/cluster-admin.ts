@@ -11,7 +11,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { type Setting, settingNameIn } from "../../model/settings.ts";
 import {
   databaseTokenSetting,
-  FIRST_ADMIN,
+  groupTokens,
   type Role,
   tokenSetting,
   userSetting,
@@ -348,13 +348,7 @@ export class ClusterAdmin {
    *   console.log(name, role, tokens.length);
    */
   async users(): Promise<readonly UserStatus[]> {
-    const { users, tokens } = await this.#ask(CLUSTER_METHODS.users, {});
-    const listed = [{ name: FIRST_ADMIN, role: "admin" }, ...users].map(({ name, role }) => ({
-      name,
-      role: role as Role,
-      tokens: tokens.filter(({ user }) => user === name),
-    }));
-    return listed.sort((one, other) => (one.name < other.name ? -1 : 1));
+    return groupTokens(await this.#ask(CLUSTER_METHODS.users, {}));
   }
 
   /**

@@ -4,7 +4,7 @@ import type { UntypedServiceImplementation } from "@grpc/grpc-js";
 import { databaseUser } from "../../model/database-tokens.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
-import { ANONYMOUS, NO_USERS, type Users } from "../../model/users.ts";
+import { ANONYMOUS, listUsers, NO_USERS } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { packageVersion } from "../../std/package-files.ts";
@@ -21,7 +21,6 @@ import type {
   Problem,
   SearchArchiveRequest,
   SearchArchiveResponse,
-  UsersResponse,
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
@@ -203,13 +202,6 @@ function archiveFacts(archiver: ServedArchiver | null, problems: readonly Proble
   const own = problems.filter(({ code }) => code.startsWith("ARCHIVE_"));
   const archiveProblem = own.map(({ message }) => message).join("; ") || undefined;
   return { archiveProblem, archive: { archivedIndex, lagMs: Math.ceil(lagMs) } };
-}
-
-function listUsers({ roles, tokens }: Users): UsersResponse {
-  return {
-    users: Object.entries(roles).map(([name, role]) => ({ name, role })),
-    tokens: Object.entries(tokens).map(([sha256, token]) => ({ sha256, createdMs: 0, ...token })),
-  };
 }
 
 /** @throws BalsaError DEADLINE_EXCEEDED */

@@ -8,6 +8,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database as Client } from "../../../src/client/index.ts";
 import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
 
@@ -129,7 +130,10 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   await db.exec("DELETE FROM t");
   // A cluster accepts this view, but balsa import does not.
   await db.exec('CREATE VIEW forgotten AS SELECT * FROM t WHERE a = "text"');
+  await cluster.admin.addUser("leaked", "write");
+  const tokenId = hashToken(await cluster.admin.addToken("leaked")).slice(0, 12);
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('to keep')").run();
+  await cluster.admin.removeUser("leaked");
   const mistake = await db.prepare("DELETE FROM t").run();
   await db.archived(mistake.index);
   const data = join(home, "data");
@@ -141,7 +145,9 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   expect(restored, restored.err).toMatchObject({
     code: 0,
     out: expect.stringMatching(new RegExp(`new cluster .* as of entry ${index},`)),
+    err: expect.stringContaining("revoked after this point work again"),
   });
+  expect(restored.out).toMatch(new RegExp(`^leaked +write +${tokenId} `, "m"));
   const again = await balsa("restore", url, "--index", `${index}`, ...places);
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("is not empty") });
 
