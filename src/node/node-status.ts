@@ -1,5 +1,6 @@
 /** Builds a node's status from the state of its components. */
 
+import { COMMAND_VERSION_MAX } from "../model/command-versions.ts";
 import { type Problem, problem } from "../model/problems.ts";
 import { type ClusterSettings, changedSwitches } from "../model/settings.ts";
 import type { Identity } from "../ports/log.ts";
@@ -11,7 +12,6 @@ import type { Message } from "../raft/message.ts";
 import type { ProgressView } from "../raft/progress.ts";
 import { highestId, isVoter, memberIds } from "../raft/quorum.ts";
 import type { KnownLogs, LongWrite, MemberStatus } from "../wire/generated/messages.ts";
-import { COMMAND_VERSION_MAX } from "../wire/log-codec.ts";
 import type { NodeConfig } from "./config.ts";
 import type { PeerDirectory } from "./membership/peer-directory.ts";
 import { CONFIRM_MS } from "./read/read-gate.ts";

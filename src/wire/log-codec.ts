@@ -1,5 +1,6 @@
 /** Codec for balsa.v1.Command, the payload of a "command" log entry. A batch stays encoded. */
 
+import { COMMAND_VERSION_DATED, COMMAND_VERSION_MAX } from "../model/command-versions.ts";
 import { BalsaError } from "../model/errors.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
@@ -15,10 +16,6 @@ import { MessageWriter } from "./message-writer.ts";
  * CONTRIBUTING.md.
  */
 const COMMAND_VERSION_BASE = 6;
-/** The highest `Command.version` that this build can apply. */
-export const COMMAND_VERSION_MAX = 8;
-/** The version of a setting with `isDated`. */
-export const COMMAND_VERSION_DATED = 8;
 
 export type LoggedAction = Command["action"];
 

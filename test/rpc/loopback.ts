@@ -109,6 +109,7 @@ export function helloOf(id: NodeId): PeerHello & { clusterId: string; seed: stri
     votesFrom: 7,
     engineVersion: "engine 1",
     memoryBytes: 2 ** 29,
+    commandVersion: 8,
     address: `127.0.0.1:${4000 + id}`,
   };
 }

@@ -91,7 +91,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   archive: {
     values: ["std", "model", "wire", ...OFFLINE_ENGINE],
     types: ["raft", "ports"],
-    packages: ["@aws-sdk/client-s3", "valibot"],
+    packages: ["@aws-sdk/client-s3", "http-proxy-agent", "https-proxy-agent", "valibot"],
   },
   node: { values: ["std", "model", "raft"], types: ["ports", MESSAGES], packages: ["valibot"] },
   rpc: {

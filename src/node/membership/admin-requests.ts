@@ -3,6 +3,7 @@
  * setting changes.
  */
 
+import { COMMAND_VERSION_DATED } from "../../model/command-versions.ts";
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import { ENGINE_VERSION } from "../../model/settings.ts";
@@ -22,7 +23,6 @@ import type {
   ChangeMembersRequest,
   TransferLeadershipRequest,
 } from "../../wire/generated/messages.ts";
-import { COMMAND_VERSION_DATED } from "../../wire/log-codec.ts";
 import type { Handover } from "../consensus/handover.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { notHandedOver } from "../unavailable-errors.ts";

@@ -158,7 +158,7 @@ export class WriteScheduler {
     ]);
   }
 
-  /** Lists the administrative requests that are at the front of their queues, and all revocations. */
+  /** Lists the administrative requests at the front of their queues, and all revocations. */
   urgent(): WriteRequest[] {
     const fronts = [...this.#queues.values()].flatMap(({ waiting }) => waiting.first() ?? []);
     const revocations = this.#catalog.waiting.toArray().filter(({ isRevocation }) => isRevocation);

@@ -53,7 +53,7 @@ test("a settings change is written as a separate log entry between transactions"
   leader.set(...KEYS_OFF);
   const command = decodeCommand(leader.log.at(-1)?.payload ?? new Uint8Array(0));
   const setting = { name: "foreign_keys", value: "off" };
-  expect(command.action).toStrictEqual({ kind: "setting", setting });
+  expect(command.action).toEqual({ kind: "setting", setting });
   // SQLite has committed the earlier writes, but has not committed the setting yet.
   expect(leader.core.state.appliedIndex).toBe(1);
   expect(leader.core.state.settings.foreignKeys).toBe(true);

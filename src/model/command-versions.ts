@@ -1,0 +1,6 @@
+/** The values of `Command.version` that nodes compare. See "Required fields" in CONTRIBUTING.md. */
+
+/** The highest version that this build can apply. */
+export const COMMAND_VERSION_MAX = 8;
+/** The version of a setting with `isDated`. */
+export const COMMAND_VERSION_DATED = 8;
