@@ -49,7 +49,7 @@ export async function dropEverywhere(
     // name.
     if ((await directory.find(name, options))?.id !== placement.id) return;
     const other = findRevived(inventories, [placement], new Set());
-    if (other.length > 0) throw refusal(other.map(describeRevived).join("\n"));
+    if (other.length > 0) throw refusal(other.map(describeRevived).join("; "));
     const owners = inventories.filter(({ names }) => names.has(name));
     for (const each of owners.length > 0 ? owners : inventories)
       await requireUnprotected(name, each).catch(

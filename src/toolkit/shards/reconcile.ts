@@ -246,12 +246,12 @@ export async function adoptShards(
   const inventories = await survey(shards);
   const revived = findRevived(inventories, await directory.placements(), dropped);
   const unwanted = revived.filter(({ name }) => !keep.includes(name));
-  if (unwanted.length > 0) throw refusal(unwanted.map(describeRevived).join("\n"));
+  if (unwanted.length > 0) throw refusal(unwanted.map(describeRevived).join("; "));
   const duplicates = [...new Set(inventories.flatMap(ownedBy))].flatMap((name) => {
     const owners = ownersOf(name, inventories);
     return owners.length > 1 ? duplicate(name, owners) : [];
   });
-  if (duplicates.length > 0) throw refusal(duplicates.join("\n"));
+  if (duplicates.length > 0) throw refusal(duplicates.join("; "));
   // The redirects of a lost database lead nowhere, or in a circle.
   for (const { source, move } of departures(sources)) {
     const { name, ticket } = move;

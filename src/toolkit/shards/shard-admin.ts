@@ -135,7 +135,7 @@ export class ShardAdmin {
       );
     if (problems.length > 0) {
       await shard.dropIfExists(SHARD_MARK);
-      throw refusal(problems.join("\n"));
+      throw refusal(problems.join("; "));
     }
     await addDropped(shard.database(SHARD_MARK), dropped);
     await directory.db().batch(directory.registration(inventory, "INSERT"));

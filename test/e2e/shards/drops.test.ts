@@ -148,7 +148,7 @@ test("a restored first shard serves a dropped database only on request, and neve
       "60000",
       ...more,
     );
-  expect((await replace()).err).toMatch(/"acme" that was dropped.*"mistake" that was dropped/s);
+  expect((await replace()).err).toMatch(/"acme" that was dropped[^\\]*"mistake" that was dropped/);
   expect((await replace("--keep", "mistake,acme")).err).toContain('"acme" is on shards a and b');
   await a.connect(PATIENT).databases.drop("acme");
   expect(await replace("--keep", "mistake")).toMatchObject({ code: 0 });
