@@ -105,7 +105,7 @@ async function showWrites(
     for (const problem of page.problems) output.err(`warning: ${problem}\n`);
     writes.push(...page.writes.filter(({ changes = 0 }) => changes >= minRows).slice(0, wanted));
     [before, beginsMs] = [page.continueBefore, page.beginsMs];
-    output.progress({ step: `searching before write ${before}` });
+    if (before !== undefined) output.progress({ step: `searching before write ${before}` });
   } while (before !== undefined && writes.length < options.limit);
   if (options.json === true) {
     for (const { timeMs, ...write } of writes)

@@ -3,7 +3,8 @@
 import { mkdirSync, mkdtempSync, readdirSync, renameSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import * as outputs from "../../../src/cli/output.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -43,6 +44,18 @@ beforeAll(async () => {
 afterAll(async () => {
   await cluster?.stop();
   removeDirectory(home);
+});
+
+test("a search shows no progress after its last page", async () => {
+  const progress = vi.fn();
+  const { openOutput } = outputs;
+  const spy = vi
+    .spyOn(outputs, "openOutput")
+    .mockImplementation((...args) => ({ ...openOutput(...args), progress }));
+  onTestFinished(() => spy.mockRestore());
+  await search("nothing");
+  expect(spy).toHaveBeenCalled();
+  expect(JSON.stringify(progress.mock.calls)).not.toContain("undefined");
 });
 
 test("a search finds the latest writes by text, table, database and time", async () => {
