@@ -174,6 +174,8 @@ export function readRequest(json: JsonObject, stored: StoredText): StreamRequest
     case "batch":
       return { type, steps: readSteps(request.batch, stored) };
     case "sequence":
+      // The stream checks the size of each statement.
+      return { type, sql: textOf(request, stored) };
     case "describe":
       return { type, sql: sqlOf(request, stored) };
     case "store_sql":
@@ -212,13 +214,17 @@ function readCondition(json: JsonObject, at: number, depth: number): Condition {
 
 type StatementJson = v.InferOutput<typeof STATEMENT>;
 
-function sqlOf(
-  { sql, sql_id: id }: Pick<StatementJson, "sql" | "sql_id">,
-  stored: StoredText,
-): string {
+type SqlJson = Pick<StatementJson, "sql" | "sql_id">;
+
+function textOf({ sql, sql_id: id }: SqlJson, stored: StoredText): string {
   const text = id == null ? sql : stored(id);
   if (text == null)
     throw invalid(id == null ? "sql is missing" : `no text is stored with sql_id ${id}`);
+  return text;
+}
+
+function sqlOf(json: SqlJson, stored: StoredText): string {
+  const text = textOf(json, stored);
   // Tokenizing an oversized statement would use too much memory.
   checkStatementText(text);
   return text;

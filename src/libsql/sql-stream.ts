@@ -12,7 +12,7 @@ import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import { type ConnectionState, legacyAlterLeft } from "../model/connection.ts";
 import { controlOf, pragmaSwitchOf, readsPragma, ScriptKeys } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
-import { limitExceeded } from "../model/limits.ts";
+import { checkStatementText, limitExceeded } from "../model/limits.ts";
 import { LEGACY_ALTER } from "../model/pragma.ts";
 import { statementTexts } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
@@ -201,6 +201,7 @@ export class SqlStream {
 
   async #runScript(script: string): Promise<void> {
     const texts = statementTexts(script);
+    for (const text of texts) checkStatementText(text);
     const needsOneRequest =
       texts.some((text) => CREATE_TEMP.test(text)) && !this.#connection.isInTransaction;
     // A temporary table only lives for one request.

@@ -103,6 +103,15 @@ describe("statements", () => {
     const { rows } = await other.execute("SELECT name FROM author ORDER BY id");
     expect(rows.map((row) => row["name"])).toEqual(["Ada", "Eva"]);
   });
+
+  test("executeMultiple limits each statement and the HTTP body, rather than the script", async () => {
+    const padding = (mib: number) => `/*${" ".repeat(mib * 2 ** 20)}*/`;
+    const insert = (mib: number) => `INSERT INTO book ${padding(mib)} DEFAULT VALUES;`;
+    await client.executeMultiple(`BEGIN; ${insert(0)} ${padding(7)} ${insert(1)} COMMIT`);
+    await expect(client.executeMultiple(insert(0) + insert(7))).rejects.toThrow("statementBytes");
+    await expect(client.executeMultiple(insert(6) + insert(6))).rejects.toThrow("httpBodyBytes");
+    expect(await countOf("book")).toBe(2);
+  });
 });
 
 describe("batches", () => {
