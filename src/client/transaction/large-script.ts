@@ -36,6 +36,11 @@ const NO_EFFECT = "PRAGMA shrink_memory";
 const RETRIES = 3;
 /** The script never waits between its steps, so only the nodes' time limits apply. */
 const TIME_MS = 3_600_000;
+/**
+ * A transaction would execute these if they were alone in a step. After an empty statement they
+ * reach the node, which refuses them as in any other script.
+ */
+const SAVEPOINT = /^(?=(?:savepoint|release|rollback)\b)/i;
 const WRITE = /^(insert|update|delete|replace|with)\b/i;
 /** `migrate` appends these to a script. No foreign key refers to their tables. */
 const HISTORY_UPDATE = /^UPDATE (db_migration|_prisma_migrations) /;
@@ -96,7 +101,9 @@ export class LargeScript {
 
   /** Runs the statements in an open transaction, which the caller must roll back after an error. */
   async run(tx: OpenTransaction): Promise<ExecResult> {
-    const texts = this.#texts.map((text, at) => (this.#marks.has(at) ? NO_EFFECT : text));
+    const texts = this.#texts.map((text, at) =>
+      this.#marks.has(at) ? NO_EFFECT : text.replace(SAVEPOINT, ";"),
+    );
     const done: ExecResult[] = [];
     for (let first = 0, end = 0; first < texts.length; first = end) {
       end = endOfStep(texts, first, this.#limits);
