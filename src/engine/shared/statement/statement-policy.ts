@@ -266,5 +266,8 @@ function onlySelects({ verb, names }: StatementShape): boolean {
 }
 
 function statisticsAdvice(name: string): string {
-  return `${name} cannot be written: SQLite would use the new statistics at a different time on each node; use ANALYZE`;
+  return (
+    `${name} cannot be written: SQLite would use the new statistics at a different time on each node; use ANALYZE. ` +
+    "To load a dump, remove its statements that write to sqlite_stat tables, or use balsa shell, which skips them"
+  );
 }
