@@ -20,13 +20,18 @@ type Chunks = AsyncIterable<Buffer> | Iterable<Buffer>;
  * Yields the records of a UTF-8 file.
  * @throws Error for invalid UTF-8 or malformed quoting, with the line number
  */
-export async function* readCsv(chunks: Chunks, file: string): AsyncGenerator<CsvRecord, void> {
+export async function* readCsv(
+  chunks: Chunks,
+  file: string,
+  delimiter = ",",
+): AsyncGenerator<CsvRecord, void> {
   const { parse } = await import("csv-parse");
   // csv-parse's own line counter counts a quoted CRLF twice.
   let line = 1;
   let isMalformed = false;
   const parser = parse({
     bom: true,
+    delimiter,
     raw: true,
     record_delimiter: ["\r\n", "\n"],
     relax_column_count: true,

@@ -28,7 +28,7 @@ const TABLES = {
   table: { side: "|", rules: ["+-++", "+-++", "+-++"] },
 } as const satisfies Record<string, TableStyle>;
 
-const SEPARATORS = { list: "|", tabs: "\t" } as const;
+export const SEPARATORS = { list: "|", tabs: "\t" } as const;
 
 /** Output modes, named as in sqlite3. `jsonl` prints one object per line. */
 export const MODES = [

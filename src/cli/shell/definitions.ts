@@ -30,19 +30,22 @@ const USE_EXPORT = "Use balsa export";
  * Returns the user's objects in the order of their creation.
  *
  * @param filter an SQL condition
- * @param argument the value of `?1` in the filter, or null for all objects
+ * @param args the values of its parameters. If there are none, all objects are returned
  * @throws CliError for a definition that cannot be printed safely and exactly
  */
 export async function readDefinitions(
   db: Reader,
   filter: string,
-  argument: string | null,
+  args: readonly string[],
   output: Pick<Output, "err">,
 ): Promise<Definition[]> {
   const encoding = await encodingOf(db);
   const select = `SELECT CAST(name AS BLOB), CAST(sql AS BLOB) FROM sqlite_schema
-    WHERE sql <> '' AND name NOT GLOB 'sqlite_*' AND (?1 IS NULL OR ${filter})`;
-  const rows = (await db.prepare(select).raw().all(argument)) as [Buffer, Buffer][];
+    WHERE sql <> '' AND name NOT GLOB 'sqlite_*' AND ${args.length === 0 ? "1" : filter}`;
+  const rows = (await db
+    .prepare(select)
+    .raw()
+    .all(...args)) as [Buffer, Buffer][];
   return rows.map((row) => {
     const bytes = row.map((text) => toUtf8(text, encoding));
     // SQLite stops reading at NUL.

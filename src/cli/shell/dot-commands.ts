@@ -1,7 +1,7 @@
 /** The dot commands of `balsa shell`, named as in sqlite3. */
 
 import { open } from "node:fs/promises";
-import { parseArgs } from "node:util";
+import { type ParseArgsConfig, parseArgs } from "node:util";
 import type { Database } from "../../client/index.ts";
 import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
 import { linesOf } from "../../std/terminal-text.ts";
@@ -45,10 +45,19 @@ export interface ShellState extends ImportTarget {
 
 interface DotCommand {
   readonly names: readonly string[];
+  /** Each word other than `?OPTIONS?` allows one argument, and `...` allows any number. */
   readonly usage?: string;
   readonly help: string;
-  readonly run: (shell: ShellState, args: readonly string[]) => Promise<void> | void;
+  /** Null if words that begin with a dash are ordinary arguments. */
+  readonly options?: ParseArgsConfig["options"] | null;
+  readonly run: (
+    shell: ShellState,
+    args: readonly string[],
+    options: OptionValues,
+  ) => Promise<void> | void;
 }
+
+type OptionValues = Readonly<Record<string, unknown>>;
 
 export const DOT_COMMANDS: readonly DotCommand[] = [
   {
@@ -70,11 +79,11 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
   {
     names: [".dump"],
-    usage: "?TABLE?",
-    help: "print the database, or one table, as SQL for balsa shell or sqlite3",
-    run: (shell, [table]) => {
+    usage: "?TABLE...?",
+    help: "print the database, or some tables, as SQL for balsa shell or sqlite3",
+    run: (shell, tables) => {
       requireNoTransaction(shell);
-      return dumpDatabase(shell.db, shell.output, table);
+      return dumpDatabase(shell.db, shell.output, tables);
     },
   },
   {
@@ -107,7 +116,12 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   {
     names: [".import"],
     usage: "?OPTIONS? FILE TABLE",
-    help: "import a CSV file; --skip N omits N records, and --no-nulls reads empty fields as ''",
+    help: "import a CSV file; --skip N omits N records, --no-nulls reads empty fields as '', and --csv ignores .mode list or tabs",
+    options: {
+      skip: { type: "string" },
+      "no-nulls": { type: "boolean" },
+      csv: { type: "boolean" },
+    },
     run: runImport,
   },
   {
@@ -121,8 +135,9 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     usage: "?MODE?",
     help: `format of results: ${MODES.join(", ")}`,
     run: (shell, [mode]) => {
-      if (mode !== undefined) shell.mode = oneOf(MODES, mode);
-      else shell.output.out(`${shell.mode}\n`);
+      if (mode === undefined) return shell.output.out(`${shell.mode}\n`);
+      shell.mode = oneOf(MODES, mode);
+      if (mode === "csv" || mode === "list" || mode === "tabs") shell.importMode = mode;
     },
   },
   {
@@ -139,8 +154,9 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   },
   {
     names: [".print"],
-    usage: "TEXT",
+    usage: "TEXT...",
     help: "print text",
+    options: null,
     run: ({ output }, words) => output.out(`${words.join(" ")}\n`),
   },
   {
@@ -161,8 +177,8 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     names: [".schema"],
     usage: "?TABLE?",
     help: "print the CREATE statements",
-    run: async ({ db, output }, [table = null]) => {
-      const definitions = await readDefinitions(db, "tbl_name LIKE ?1", table, output);
+    run: async ({ db, output }, tables) => {
+      const definitions = await readDefinitions(db, "tbl_name LIKE ?", tables, output);
       output.data(definitions.map(({ sql }) => linesOf(sql)));
     },
   },
@@ -188,10 +204,26 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
 ];
 
 /**
+ * Runs a command.
+ * @throws CliError or TypeError for an argument or option that the command would ignore
+ */
+export async function runCommand(shell: ShellState, name: string, args: string[]): Promise<void> {
+  const { usage = "", options = {}, run } = commandOf(name);
+  const { values, positionals } =
+    options === null
+      ? { values: {}, positionals: args }
+      : parseArgs({ args, options, allowPositionals: true });
+  const allowed = usage.replace("?OPTIONS?", "").match(/\S+/g) ?? [];
+  const extra = usage.includes("...") ? undefined : positionals[allowed.length];
+  if (extra !== undefined) throw new CliError(EXIT.usage, `"${extra}" is unexpected; see .help`);
+  await run(shell, positionals, values);
+}
+
+/**
  * Finds a command by its name or a unique prefix.
  * @throws CliError if the name is unknown or ambiguous
  */
-export function commandOf(name: string): DotCommand {
+function commandOf(name: string): DotCommand {
   const names = DOT_COMMANDS.flatMap((command) => command.names);
   const found = names.filter((each) => each.startsWith(name));
   const [only = ""] = found.includes(name) ? [name] : found;
@@ -222,25 +254,18 @@ function requireNoTransaction({ isInTransaction }: ShellState): void {
   throw new CliError(EXIT.failed, "a transaction is open: end it first with COMMIT or ROLLBACK");
 }
 
-async function runImport(shell: ShellState, given: readonly string[]): Promise<void> {
-  const { values, positionals } = parseArgs({
-    args: [...given],
-    allowPositionals: true,
-    // sqlite3 needs --csv, because it supports other formats too.
-    options: {
-      skip: { type: "string" },
-      "no-nulls": { type: "boolean" },
-      csv: { type: "boolean" },
-    },
-  });
-  const skipped = Number(values.skip ?? 0);
+async function runImport(
+  shell: ShellState,
+  [file, table]: readonly string[],
+  values: OptionValues,
+): Promise<void> {
+  const skipped = Number(values["skip"] ?? 0);
   if (!Number.isInteger(skipped) || skipped < 0)
     throw new CliError(EXIT.usage, "--skip requires a number of lines");
-  const [file, table, extra] = positionals;
-  if (extra !== undefined) throw new CliError(EXIT.usage, `"${extra}" is unexpected; see .help`);
   const names = { file: needed(file, "a file"), table: needed(table, "a table") };
   const count = await importCsv(shell, {
     ...names,
+    mode: values["csv"] === true ? "csv" : shell.importMode,
     skipped,
     hasNulls: values["no-nulls"] !== true,
   });

@@ -38,11 +38,11 @@ const PAGE_ROWS = 2_000;
 const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
 
 /**
- * Prints the database as SQL, or just the table named by `only`.
+ * Prints the database as SQL, or just the tables that `only` names.
  * @throws CliError for virtual tables, or if the dump takes too long
  */
-export function dumpDatabase(db: Database, output: Output, only?: string): Promise<void> {
-  return inSnapshot(db, (tx) => dump(tx, output, only ?? null));
+export function dumpDatabase(db: Database, output: Output, only: readonly string[]): Promise<void> {
+  return inSnapshot(db, (tx) => dump(tx, output, only));
 }
 
 async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void>): Promise<void> {
@@ -57,10 +57,16 @@ async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void
   }
 }
 
-async function dump(tx: Transaction, output: Output, only: string | null): Promise<void> {
-  const objects = await readDefinitions(tx, "tbl_name = ?1 COLLATE NOCASE", only, output);
-  if (objects.length === 0 && only !== null)
-    throw new CliError(EXIT.failed, `there is no table ${only}`);
+async function dump(tx: Transaction, output: Output, only: readonly string[]): Promise<void> {
+  const filter = `tbl_name COLLATE NOCASE IN (${only.map(() => "?").join()})`;
+  const objects = await readDefinitions(tx, filter, only, output);
+  const missing = only.find((table) =>
+    objects.every(
+      ({ kind, name }) =>
+        kind === "trigger" || kind.endsWith("index") || foldCase(name) !== foldCase(table),
+    ),
+  );
+  if (missing !== undefined) throw new CliError(EXIT.failed, `there is no table ${missing}`);
   if (objects.some(({ kind }) => kind === "virtual table")) {
     const message = "virtual tables cannot be written as SQL: use balsa export, or .dump TABLE";
     throw new CliError(EXIT.failed, message);

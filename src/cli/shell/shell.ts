@@ -21,6 +21,7 @@ import { placedStatements, type SplitStatement, tokensOf } from "../../model/tok
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { utf8Lines } from "../../std/utf8.ts";
+import { unresolvedName } from "../../toolkit/adapters/sqlite3/double-quotes.ts";
 import { colored } from "../colors.ts";
 import { redirected } from "../output.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";
@@ -28,8 +29,10 @@ import { CliError, EXIT, errorText, exitCodeOf, Interrupted, type Output } from 
 import { type Mode, RowPrinter } from "../row-printer.ts";
 import { untilInterrupt } from "../shutdown.ts";
 import { boundInsert } from "./bound-insert.ts";
-import { commandOf, type Script, type ShellState } from "./dot-commands.ts";
+import { runCommand, type Script, type ShellState } from "./dot-commands.ts";
 import { DumpInternals, IMPORT_ADVICE } from "./dump-internals.ts";
+import type { ImportMode } from "./import-csv.ts";
+import { QuotedStrings } from "./quoted-strings.ts";
 import { LineError, type QueuedWrite, WriteBatcher } from "./write-batcher.ts";
 
 const WAITING =
@@ -71,6 +74,7 @@ interface Source {
   first: number;
   /** Null for terminal input, which is never batched. */
   readonly queue: WriteBatcher | null;
+  readonly strings?: QuotedStrings;
   /** Whether it has deferred foreign keys outside a transaction, as a dump from D1 does. */
   hasDeferred?: boolean;
 }
@@ -79,6 +83,7 @@ export class Shell implements ShellState {
   readonly output: Output;
   readonly isInteractive: boolean;
   mode: Mode;
+  importMode: ImportMode = "csv";
   hasHeaders: boolean | undefined = undefined;
   hasTimer = false;
   isOver = false;
@@ -220,7 +225,8 @@ export class Shell implements ShellState {
         this.output.progress({ step: `reading ${script.name}`, done: bytes, total: script.bytes });
       },
     });
-    const source: Source = { pending: "", unclosed: "", line: 0, first: 1, queue };
+    const strings = new QuotedStrings(this.#connection);
+    const source: Source = { pending: "", unclosed: "", line: 0, first: 1, queue, strings };
     const ownsTransaction = () => this.isInTransaction && this.#begun.source === source;
     const onPiece = ({ length }: Buffer) => {
       bytes += length;
@@ -228,7 +234,7 @@ export class Shell implements ShellState {
     try {
       try {
         const pieces = piecesOf(script.pieces, queue, this.signal, onPiece);
-        for await (const text of utf8Lines(pieces, script.name)) {
+        for await (const text of utf8Lines(pieces, script.name, IMPORT_ADVICE)) {
           await this.#line(source, text);
           if (this.isOver) break;
         }
@@ -241,6 +247,7 @@ export class Shell implements ShellState {
       }
       if (ownsTransaction())
         throw new LineError(new CliError(EXIT.failed, NO_COMMIT), this.#begun.line);
+      await strings.check();
     } catch (error) {
       const found = error instanceof LineError ? error : new LineError(error, source.first);
       const isUndone = ownsTransaction();
@@ -322,6 +329,7 @@ export class Shell implements ShellState {
       const input = queue === null ? null : this.#batchable(statement);
       if (input !== null) return queue?.add({ input, text, line });
       await queue?.flush();
+      await source.strings?.before(text, line);
       const [wasOpen, { changes }] = [this.#connection.isOpen, this];
       await this.#run(() => this.#execute(statement, queue === null));
       if (this.#connection.isOpen && !wasOpen) this.#begun = { source, line, changes };
@@ -359,7 +367,7 @@ export class Shell implements ShellState {
     const [name = "", ...args] = (text.match(/"[^"]*"|'[^']*'|\S+/g) ?? []).map((word) =>
       word.replace(/^(["'])(.*)\1$/, "$2"),
     );
-    await commandOf(name).run(this, args);
+    await runCommand(this, name, args);
   }
 
   async #mayCombine(): Promise<boolean> {
@@ -444,12 +452,13 @@ async function* piecesOf(
   }
 }
 
-/** Explains how to load a dump that has failed because of its size or the order of its rows. */
+/** Explains how to load a dump that has failed because of its size, quotes or order of rows. */
 function adviceFor(error: unknown, { hasDeferred }: Source): string[] {
   if (error instanceof BalsaError)
     return ["transactionBytes", "totalMs"].includes(error.facts["limit"] ?? "")
       ? [IMPORT_ADVICE]
       : [];
+  if (unresolvedName(error) !== undefined) return [IMPORT_ADVICE];
   const isParentMissing =
     error instanceof SqlError && /^(foreign key|no such table: main\.)/i.test(error.message);
   return isParentMissing && hasDeferred === true ? [DEFERRED_ADVICE, IMPORT_ADVICE] : [];

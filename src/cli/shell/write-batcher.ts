@@ -15,6 +15,8 @@ export interface QueuedWrite {
   /** The statement as the script has it, before its literals became parameters. */
   readonly text?: string;
   readonly line: number;
+  /** The 1-based number of the record in a CSV file. */
+  readonly record?: number;
 }
 
 export interface WriteTarget {

@@ -34,7 +34,7 @@ const times = (length: number, make: (n: number) => string) =>
   Array.from({ length }, (_, at) => make(at + 1));
 const insert = (n: number) => `INSERT INTO t VALUES (${n});`;
 
-function fileWith(name: string, text: string): string {
+function fileWith(name: string, text: string | Buffer): string {
   const path = join(cluster.dir, name);
   mkdirSync(dirname(path), { recursive: true });
   writeFileSync(path, text);
@@ -167,6 +167,21 @@ test("quotes and comments that span lines hide semicolons and dot commands", asy
   });
 });
 
+test.each([".tables a b", ".mode csv t", ".schema --indent", ".help me", ".import a b c"])(
+  "%s fails rather than ignoring an argument",
+  async (command) => {
+    const err = expect.stringMatching(/is unexpected|Unknown option/);
+    expect(await shell(command)).toEqual({ code: 1, out: "", err });
+  },
+);
+
+test(".dump prints each table that it names, and fails if one is missing", async () => {
+  await db.exec("CREATE TABLE u (a); CREATE TABLE other (a)");
+  const { out } = await shell(".print -- two tables\n.dump t U");
+  expect(out.match(/-- two tables|(?<=CREATE TABLE )\w+/g)).toEqual(["-- two tables", "t", "u"]);
+  expect((await shell(".dump t lost")).err).toContain("there is no table lost");
+});
+
 describe("dumps", () => {
   const CHILD =
     "CREATE TABLE child (id INTEGER PRIMARY KEY AUTOINCREMENT, up REFERENCES parent(id));";
@@ -201,6 +216,47 @@ INSERT INTO ${quote}sqlite_sequence${quote} VALUES('child',5);\n`;
     expect((await shell(D1)).err).toMatch(
       /no such table: main.parent\n.*BEGIN; before a dump from D1/,
     );
+  });
+
+  test.each([
+    'CREATE VIEW quoted AS SELECT "x" FROM t;',
+    'CREATE TRIGGER quoted AFTER UPDATE OF n ON t BEGIN SELECT "x"; END;',
+    'CREATE TABLE quoted (a CHECK (a <> "x"));',
+  ])("%s has no effect in a file, and the error names the other way in", async (sql) => {
+    for (const file of [enclosed(`${sql}\n`), `\nSAVEPOINT a;\n${sql}\nRELEASE a;`, `\n\n${sql}`]) {
+      const { err } = await shell(file);
+      expect(err).toMatch(/line 3: .*"x" - should this be a string/);
+      expect(err).toContain(ADVICE);
+      expect(await column("SELECT name FROM sqlite_schema WHERE name = 'quoted'")).toEqual([]);
+    }
+  });
+
+  test("a view may precede its table, but not hide a string in double quotes that way", async () => {
+    const view = 'CREATE VIEW early AS SELECT "a" FROM "late";\n';
+    const drop = "DROP VIEW early;";
+    for (const wrap of [enclosed, String]) {
+      expect(await shell(wrap(view) + drop)).toMatchObject({ code: 0 });
+      const done = await shell(`${wrap(`${view}CREATE TABLE late (a);`)}${drop} DROP TABLE late;`);
+      expect(done).toMatchObject({ code: 0 });
+    }
+    expect((await shell(enclosed(`${view}CREATE TABLE late (b);`))).err).toContain(ADVICE);
+    expect((await shell(`${view}CREATE TABLE late (b);`)).err).toContain(ADVICE);
+    await db.exec(drop);
+  });
+
+  test("the error for a dump with an invalid byte advises an import rather than a conversion", async () => {
+    const dump = Buffer.concat([
+      Buffer.from("SELECT 'é';\n"),
+      Buffer.from("SELECT 'é';", "latin1"),
+    ]);
+    const { err } = await shell(`.read ${fileWith("mixed.sql", dump)}`);
+    expect(err).toContain("only if all of it is in another encoding");
+    expect(err).toContain(ADVICE);
+  });
+
+  test("exec says how to load a dump with statistics", async () => {
+    const dump = enclosed("ANALYZE sqlite_schema; INSERT INTO sqlite_stat1 VALUES('t',NULL,'1');");
+    await expect(db.exec(dump)).rejects.toThrow(/remove its statements .* or use balsa shell/);
   });
 
   test("a dump that exceeds a transaction has no effect, and names the flag and the other way in", async () => {
@@ -253,6 +309,36 @@ describe(".import", () => {
     },
   );
 
+  test.each([
+    [".mode tabs\n.import", ["1,2|3", "4,5"]],
+    [".mode list\n.mode box\n.import", ["1,2", "3\t4,5"]],
+    [".mode tabs\n.import --csv", ["1", "2|3\t4", "5"]],
+  ])("%j splits a line as sqlite3 does", async (command, names) => {
+    const file = fileWith("mixed.txt", "1,2|3\t4,5\n");
+    expect(await shell(`${command} ${file} u`)).toMatchObject({ code: 0 });
+    expect(await column("SELECT name FROM pragma_table_info('u')")).toEqual(names);
+  });
+
+  test.each([
+    ["a,A,,b", "a_1,A_2,?,b"],
+    ['a,a,"",', "a_1,a_2,?_3,?_4"],
+    ["a,a,a_1", "a_01,a_02,a_1"],
+  ])("the header %s becomes %s, as in sqlite3", async (header, names) => {
+    expect((await shell(`.import ${fileWith("names.csv", header)} u`)).err).toContain("renamed");
+    expect((await column("SELECT name FROM pragma_table_info('u')")).join()).toBe(names);
+  });
+
+  test("an empty line is no row of several columns, but counts in the command to continue", async () => {
+    await db.exec("CREATE TABLE u (id INTEGER PRIMARY KEY, name)");
+    const file = fileWith("gaps.tsv", "1\ta\n\n\n2\tb\n2\tc\n\n");
+    const { err } = await shell(`.mode tabs\n.import ${file} u`);
+    expect(err).toContain("gaps.tsv:2: skipping an empty line");
+    const [, mode, rest] = /To continue after (.*?): (.*)/.exec(err) ?? [];
+    fileWith("gaps.tsv", "1\ta\n\n\n2\tb\n3\tc\n\n");
+    expect(await shell(`${mode}\n${rest}`)).toMatchObject({ code: 0 });
+    expect(await column("SELECT id || name FROM u")).toEqual(["1a", "2b", "3c"]);
+  });
+
   test("long rows are sent in batches that fit in a request", async () => {
     const file = fileWith("long.csv", `text\n${`"${'a ""word"" '.repeat(1_000)}"\n`.repeat(900)}`);
     const batch = vi.spyOn(Database.prototype, "batch");
@@ -287,6 +373,17 @@ test("the guide's import of PostgreSQL's CSV keeps NULL, booleans, times and byt
     [2, "", 0, "1969-12-31T23:59:59.000Z", Buffer.of(), -1],
     [3, null, null, null, null, null],
   ]);
+});
+
+test("a large script refuses savepoints as a small one does, even alone in a step", async () => {
+  const single = cluster.connect({ limits: { statements: 1 }, deadlineMs: 60_000 });
+  for (const on of [db, single]) {
+    await expect(on.exec(`${insert(1)} SAVEPOINT a; ${insert(2)}`)).rejects.toMatchObject({
+      message: expect.stringContaining("SAVEPOINT is not allowed"),
+      statementIndex: 1,
+    });
+  }
+  expect(await column("SELECT n FROM t")).toEqual([]);
 });
 
 describe.each([{ statements: 10 }, { statementBytes: 400 }, { requestBytes: 500 }])(

@@ -14,7 +14,12 @@ import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
-import { requoteDefinition, withOriginalNames, withQuotedStrings } from "./double-quotes.ts";
+import {
+  QUOTED_DEFINITION,
+  requoteDefinition,
+  withOriginalNames,
+  withQuotedStrings,
+} from "./double-quotes.ts";
 import { driverError } from "./errors.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode } from "./scheduler.ts";
@@ -35,7 +40,6 @@ const clusters = new Map<string, Cluster>();
 
 const QUERY = /^(?:select|with|values)\b/i;
 const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
-const QUOTED_DEFINITION = /^create\s+(?:view|trigger)\b[^"]*"/i;
 const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 
 /**

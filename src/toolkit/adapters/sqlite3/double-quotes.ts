@@ -22,7 +22,9 @@ import { terminalText } from "../../../std/terminal-text.ts";
 
 const UNRESOLVED = /no such column: "(.*)" - should this be a string literal in single-quotes\?$/s;
 /** A statement that fails, so that its batch is rolled back. */
-const END_OF_TRIAL = "SELECT end_of_trial";
+export const END_OF_TRIAL = "SELECT end_of_trial";
+/** A view or trigger with double quotes. */
+export const QUOTED_DEFINITION = /^create\s+(?:view|trigger)\b[^"]*"/i;
 
 const RETURNS_ROWS = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 
@@ -31,7 +33,8 @@ function marked(text: string): string {
   return `(/**/${quoteText(text)})`;
 }
 
-function unresolvedName(error: unknown): string | undefined {
+/** Returns the name in double quotes that SQLite could not resolve, if that is the error. */
+export function unresolvedName(error: unknown): string | undefined {
   return error instanceof SqlError ? UNRESOLVED.exec(error.message)?.[1] : undefined;
 }
 
@@ -136,7 +139,8 @@ export async function requoteDefinition(connection: SqlConnection, given: string
   return latest;
 }
 
-async function statementThatUses(connection: SqlConnection, sql: string): Promise<string> {
+/** Returns a statement that makes SQLite compile a view or trigger. */
+export async function statementThatUses(connection: SqlConnection, sql: string): Promise<string> {
   const tokens = tokenize(sql);
   const words = tokens.map((token) => wordOf(sql, token));
   const nameAt = (at: number) => {
