@@ -135,7 +135,7 @@ export class Mistake {
     return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
   }
 
-  /** Returns the highest rowid that the mistake has neither deleted nor changed, if there is one. */
+  /** Returns the highest rowid that the mistake has neither deleted nor changed, if any. */
   highestUntouched(before: TableSchema, after: TableSchema): bigint | undefined {
     const id = columnSql(before, before.key[0] ?? ROWID, "b");
     const sql = `SELECT ${id} ${joinSql(before, after, "NOT").from} ORDER BY ${id} DESC LIMIT 1`;
