@@ -116,7 +116,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   {
     names: [".import"],
     usage: "?OPTIONS? FILE TABLE",
-    help: "import a CSV file; --skip N omits N records, --no-nulls reads empty fields as '', and --csv ignores .mode list or tabs",
+    help: "import a CSV file; --skip N omits N records, --no-nulls reads empty fields as '', --csv overrides .mode",
     options: {
       skip: { type: "string" },
       "no-nulls": { type: "boolean" },

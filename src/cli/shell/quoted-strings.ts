@@ -1,17 +1,17 @@
 /**
- * Finds strings in double quotes in a script's views and triggers. sqlite3 accepts them and nodes do
- * not, but SQLite compiles these objects only when they are used, so the script would succeed.
+ * Finds strings in double quotes in a script's views and triggers. sqlite3 accepts them and nodes
+ * do not, but SQLite compiles these objects only on use, so the script would succeed.
  */
 
-import { BalsaError, SqlError } from "../../client/index.ts";
-import type { SqlConnection } from "../../client/sql-connection.ts";
-import { quoteName } from "../../model/tokenizer.ts";
 import {
   END_OF_TRIAL,
   QUOTED_DEFINITION,
   statementThatUses,
   unresolvedName,
-} from "../../toolkit/adapters/sqlite3/double-quotes.ts";
+} from "../../client/double-quotes.ts";
+import { BalsaError, SqlError } from "../../client/index.ts";
+import type { SqlConnection } from "../../client/sql-connection.ts";
+import { quoteName } from "../../model/tokenizer.ts";
 import { LineError } from "./write-batcher.ts";
 
 interface NewDefinition {
@@ -28,7 +28,7 @@ export class QuotedStrings {
     this.#connection = connection;
   }
 
-  /** Call this before a statement is executed. @throws LineError if it would commit such a string */
+  /** Call this before each statement. @throws LineError if it would commit such a string */
   async before(sql: string, line: number): Promise<void> {
     if (/^(commit|end|release)\b/i.test(sql)) return this.check();
     if (!QUOTED_DEFINITION.test(sql)) return;

@@ -5,6 +5,7 @@
 
 import { closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
+import { unresolvedName } from "../../client/double-quotes.ts";
 import {
   BalsaError,
   type Database,
@@ -21,7 +22,6 @@ import { placedStatements, type SplitStatement, tokensOf } from "../../model/tok
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { utf8Lines } from "../../std/utf8.ts";
-import { unresolvedName } from "../../toolkit/adapters/sqlite3/double-quotes.ts";
 import { colored } from "../colors.ts";
 import { redirected } from "../output.ts";
 import { isQueryPlan, queryPlanText } from "../query-plan.ts";

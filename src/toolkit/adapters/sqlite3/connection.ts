@@ -4,6 +4,12 @@ import type { EventEmitter } from "node:events";
 import { resolve } from "node:path";
 import { withNumbers } from "../../../client/better-sqlite3.ts";
 import { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import {
+  QUOTED_DEFINITION,
+  requoteDefinition,
+  withOriginalNames,
+  withQuotedStrings,
+} from "../../../client/double-quotes.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
 import { resolveConnectOptions } from "../../../client/options.ts";
 import { SqlConnection } from "../../../client/sql-connection.ts";
@@ -14,12 +20,6 @@ import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
-import {
-  QUOTED_DEFINITION,
-  requoteDefinition,
-  withOriginalNames,
-  withQuotedStrings,
-} from "./double-quotes.ts";
 import { driverError } from "./errors.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode } from "./scheduler.ts";

@@ -6,8 +6,7 @@
  * quotes.
  */
 
-import type { SqlConnection } from "../../../client/sql-connection.ts";
-import { BalsaError, SqlError } from "../../../model/errors.ts";
+import { BalsaError, SqlError } from "../model/errors.ts";
 import {
   isOperator,
   quoteName,
@@ -16,9 +15,10 @@ import {
   tokenize,
   unquote,
   wordOf,
-} from "../../../model/tokenizer.ts";
-import type { Row } from "../../../model/value.ts";
-import { terminalText } from "../../../std/terminal-text.ts";
+} from "../model/tokenizer.ts";
+import type { Row } from "../model/value.ts";
+import { terminalText } from "../std/terminal-text.ts";
+import type { SqlConnection } from "./sql-connection.ts";
 
 const UNRESOLVED = /no such column: "(.*)" - should this be a string literal in single-quotes\?$/s;
 /** A statement that fails, so that its batch is rolled back. */
