@@ -5,7 +5,7 @@
 
 import { mkdir, rm } from "node:fs/promises";
 import { join } from "node:path";
-import { type Command, InvalidArgumentError } from "commander";
+import { type Command, InvalidArgumentError, Option } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import { formatTime } from "../../archive/coverage.ts";
 import { findWrites } from "../../archive/search.ts";
@@ -38,14 +38,27 @@ import { LaterWrites, tablesWrittenBy, type WriteRange } from "../undo/later-wri
 import { readLostRows } from "../undo/lost-rows.ts";
 import { Mistake, type TableChange } from "../undo/mistake.ts";
 import { type Conflict, makePlan, type PlanInputs, type UndoPlan } from "../undo/plan.ts";
-import { repair, stateIn, triggersOf } from "../undo/repair.ts";
-import { changeText, conflictText, countText, planLines, triggerLines } from "../undo/report.ts";
-import { checkTriggers, readTriggers, requireTriggers } from "../undo/triggers.ts";
+import { type RepairOptions, repair, stateIn, triggersOf } from "../undo/repair.ts";
+import {
+  changeText,
+  conflictText,
+  countText,
+  effectText,
+  planLines,
+  triggerLines,
+} from "../undo/report.ts";
+import type { SideEffect } from "../undo/side-effects.ts";
+import {
+  checkTriggers,
+  indexWarnings,
+  readTriggers,
+  requireTriggers,
+  type Trigger,
+} from "../undo/triggers.ts";
 import { createScratchDirectory, ELSEWHERE } from "./database-load.ts";
 import { waitForTarget } from "./restore.ts";
 
-interface UndoOptions extends PastOptions {
-  readonly skipConflicts?: boolean;
+interface UndoOptions extends PastOptions, RepairOptions {
   readonly trustIds?: boolean;
   readonly withoutTrigger?: readonly string[];
   readonly yes?: boolean;
@@ -77,11 +90,17 @@ export function defineUndo(command: Command, output: Output): void {
       "tables to restore; without any, it lists those that the write changed",
     )
     .option("--skip-conflicts", "leave out what conflicts with later writes, and restore the rest")
-    .option("--trust-ids", 'treat a row that "may be a new one" as the row that had its id')
+    .option("--trust-ids", 'treat a row that "may be a new one" as the row that had its key')
     .option(
       "--without-trigger <name>",
       "do not fire this trigger; can be repeated",
       (name: string, earlier: string[] = []) => [...earlier, foldCase(name)],
+    )
+    .addOption(
+      new Option("--prefer <value>", "which value stays in a conflict with a trigger").choices([
+        "current",
+        "trigger",
+      ]),
     )
     .option("--yes", "do not ask")
     .addHelpText("after", HELP_END);
@@ -230,12 +249,15 @@ async function preview(
   requireTriggers(all, withoutTriggers);
   const chosen = { all: changes, named: changes.filter(isNamed) };
   const lost = await readLostRows(mistake, chosen, now, later);
-  const inputs = { lost, mistake, later, trustsIds, withoutTriggers };
+  const hasInserts =
+    later.ofMistake.inserts.size > 0 || chosen.named.some(({ inserted }) => inserted > 0);
+  const inputs = { lost, mistake, later, hasInserts, trustsIds, withoutTriggers };
   const shown = await makePlan(inputs, now);
   const triggers = await triggersOf(now, inputs, shown);
   const warnings = checkTriggers({ all, firing: triggers }, chosen);
   if (shown.writes.size >= MANY_ROWS)
     warnings.push("other writes to the database wait for the repair, and may time out");
+  if (shown.writes.size > 0) warnings.push(...(await indexWarnings(now, chosen.named)));
   warnings.push(...(await adoptionWarnings(mistake, shown)));
   const written = triggers.flatMap(({ sql }) => tablesWrittenBy(sql));
   const others = changes
@@ -326,6 +348,25 @@ function refuseConflicts(conflicts: readonly Conflict[], { trustIds }: UndoOptio
   throw new CliError(EXIT.failed, linesOf(lines.join("\n")));
 }
 
+function refuseEffects(
+  effects: readonly SideEffect[],
+  firing: readonly Trigger[],
+  options: UndoOptions,
+): never {
+  const tables = new Set(
+    effects.map((one) => foldCase((one.kind === "deleted" ? one.table : one.row.table.now).name)),
+  );
+  const causes = firing.filter(({ sql }) => tablesWrittenBy(sql).some((one) => tables.has(one)));
+  const names = (causes.length > 0 ? causes : firing).map(({ name }) => shellWord(name));
+  const canKeep = options.prefer === undefined && effects.every(({ kind }) => kind === "conflict");
+  throw new CliError(EXIT.failed, [
+    `nothing was changed, because of ${countText(effects.length, "conflict")} with triggers.\n`,
+    `To keep a trigger from firing, add --without-trigger ${names.join(" or ")}.\n`,
+    canKeep ? "To set these values back after the triggers, add --prefer current.\n" : "",
+    "To accept these changes, add --prefer trigger.",
+  ]);
+}
+
 /** Runs the repair, and reports how it differs from the preview. */
 async function write(db: Database, inputs: PlanInputs, shown: UndoPlan, request: UndoRequest) {
   const { options, output } = request;
@@ -333,7 +374,7 @@ async function write(db: Database, inputs: PlanInputs, shown: UndoPlan, request:
   output.progress({ step: "writing" });
   const unknown = "all or none of the rows were restored: repeat the command to find out";
   const outcome = await withInterrupt(unknown, (signal) =>
-    repair(db.with({ signal }), inputs, skips),
+    repair(db.with({ signal }), inputs, options),
   ).catch((error) => {
     if (error instanceof CliError) throw error;
     const isKnown = !(error instanceof BalsaError) || error.outcome === "not-applied";
@@ -345,7 +386,16 @@ async function write(db: Database, inputs: PlanInputs, shown: UndoPlan, request:
   const found = conflicts.map(conflictText).filter((line) => !known.has(line));
   printList(output, "Conflicts that the transaction has found:", found);
   if (!skips) refuseConflicts(conflicts, options);
+  if (outcome.kind === "blocked") {
+    printList(output, "Conflicts with triggers:", outcome.effects.map(effectText));
+    refuseEffects(outcome.effects, outcome.triggers, options);
+  }
   if (outcome.kind === "committed") {
+    printList(
+      output,
+      "Conflicts in which triggers were preferred:",
+      outcome.effects.map(effectText),
+    );
     for (const line of triggerLines(outcome.changes)) output.out(`${line}\n`);
     const counted = (await readTriggers(inputs.mistake.before)).flatMap(({ sql }) =>
       tablesWrittenBy(sql),

@@ -87,7 +87,7 @@ export class Mistake {
     if (before === null) return null;
     const after = withKeyOf(before, await this.after.table(name));
     const refused = (obstacle: string) => ({ before, after, ...NO_ROWS, obstacle });
-    if (isIndexOnly(before.sql))
+    if (contentOf(before.sql) !== null)
       return refused("it is a full-text index, which follows from the table that it indexes");
     if (before.key.length === 0 || (after !== null && `${after.key}` !== `${before.key}`)) {
       const why = before.key.length === 0 ? "it has no key" : "its primary key was changed";
@@ -135,7 +135,7 @@ export class Mistake {
     return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
   }
 
-  /** Returns the highest rowid that the mistake has neither deleted nor changed, if there is one. */
+  /** Returns the highest rowid that the mistake has neither deleted nor changed, if any. */
   highestUntouched(before: TableSchema, after: TableSchema): bigint | undefined {
     const id = columnSql(before, before.key[0] ?? ROWID, "b");
     const sql = `SELECT ${id} ${joinSql(before, after, "NOT").from} ORDER BY ${id} DESC LIMIT 1`;
@@ -180,13 +180,14 @@ function stateOf(file: File): DatabaseState {
   );
 }
 
-/** Whether this creates an FTS5 table that does not store its own text. */
-function isIndexOnly(sql: string): boolean {
-  if (!isVirtual({ sql }) || foldCase(moduleOf(sql) ?? "") !== "fts5") return false;
+/** Returns the `content` option of an FTS5 table that does not store its own text, or else null. */
+export function contentOf(sql: string): string | null {
+  if (!isVirtual({ sql }) || foldCase(moduleOf(sql) ?? "") !== "fts5") return null;
   const tokens = tokenize(sql);
-  return tokens.some(
+  const option = tokens.findIndex(
     (token, at) => nameAt(sql, token) === "content" && isOperator(sql, tokens[at + 1], "="),
   );
+  return option < 0 ? null : (nameAt(sql, tokens[option + 2]) ?? "");
 }
 
 /**

@@ -19,9 +19,10 @@ import {
   type StoredRow,
   type TableSchema,
 } from "./database-state.ts";
-import { type LaterWrites, tablesDeletedBy } from "./later-writes.ts";
+import { type LaterWrites, tablesDeletedBy, tablesInsertedBy } from "./later-writes.ts";
 import type { LostRows, PastRow, Reference, UndoTable } from "./lost-rows.ts";
 import type { Mistake } from "./mistake.ts";
+import { readTriggers, type Trigger } from "./triggers.ts";
 
 /** Why a row, or some of its values, cannot be restored. */
 export type ConflictCause =
@@ -29,7 +30,7 @@ export type ConflictCause =
   | { readonly kind: "deleted" }
   /** Another row has the key. */
   | { readonly kind: "reused" }
-  /** The row that has the id may be another one. */
+  /** The row that has the key may be another one. */
   | { readonly kind: "doubtful" }
   | { readonly kind: "parent"; readonly reference: Reference; readonly problem: ParentProblem }
   /** SQLite has rejected the write. */
@@ -54,6 +55,8 @@ export interface PlanInputs {
   readonly lost: LostRows;
   readonly mistake: Mistake;
   readonly later: LaterWrites;
+  /** Whether the mistake has inserted rows, which an undo does not delete. */
+  readonly hasInserts: boolean;
   /** Whether to assume that a doubtful id still belongs to the same row. */
   readonly trustsIds: boolean;
   /** The triggers that must not fire, in lower case. */
@@ -67,6 +70,7 @@ type RowFate =
 
 /** The number of rows in the first and the largest page of the search for reused ids. */
 const TAIL_ROWS = { first: 16, max: 2_000 };
+const ROWID_MAX = 2n ** 63n - 1n;
 
 /**
  * @param rejected the rows that SQLite has rejected in an earlier attempt, with its messages
@@ -104,6 +108,10 @@ export function hasWords({ sql }: TableSchema, ...wanted: readonly string[]): bo
   return words.some((_, start) => wanted.every((word, at) => words[start + at] === word));
 }
 
+function isSameRow(one: StoredRow | null | undefined, other: StoredRow | null | undefined) {
+  return one?.every((value, at) => isSame(value, other?.[at])) === true;
+}
+
 class Planner implements UndoPlan {
   readonly writes = new Map<PastRow, readonly ColumnId[]>();
   readonly displaced = new Set<PastRow>();
@@ -111,8 +119,8 @@ class Planner implements UndoPlan {
   readonly #inputs: PlanInputs;
   readonly #now: DatabaseState;
   readonly #fates = new Map<PastRow, RowFate>();
-  /** The tables that triggers delete from. */
-  #triggerDeletes: string[] | null = null;
+  /** The triggers that exist now, or existed before the mistake. */
+  #triggers: Trigger[] | null = null;
 
   constructor(inputs: PlanInputs, now: DatabaseState) {
     this.#inputs = inputs;
@@ -121,11 +129,12 @@ class Planner implements UndoPlan {
 
   /** Finds out what has become of each row of a table. */
   async locate(table: UndoTable): Promise<void> {
-    const { later, trustsIds } = this.#inputs;
+    const { later, lost, trustsIds } = this.#inputs;
     const { name, sql, isKeyRowid } = table.now;
     if ((await this.#now.table(name))?.sql !== sql)
       throw new CliError(EXIT.failed, `the table ${name} was just altered: repeat the command`);
-    const doubtful = await this.#doubtfulIds(table);
+    const doubtful = await this.#doubtfulRows(table);
+    const parents = new Set(lost.references.map(({ parent }) => parent));
     const refilledAbove = await this.#refilledAbove(table);
     // Nothing refers to such a rowid, and only the log shows whether a row has been restored.
     const mayMove = table.now.key.includes(ROWID) && !isVirtual(table.now) && later.isComplete;
@@ -140,12 +149,13 @@ class Planner implements UndoPlan {
           return row.after === null && restoredAt === null ? "missing" : "deleted";
         const { before, after, key } = row;
         if (after !== null) {
-          const has = (state: StoredRow) => state.every((value, at) => isSame(value, values[at]));
+          const has = (state: StoredRow) => isSameRow(state, values);
           const isChanged = after.some((value, at) => !isSame(value, before[at]));
-          const isRefilled = refilledAbove !== null && (key[0] as bigint) > refilledAbove;
+          const isRefilled =
+            refilledAbove !== null && (!isKeyRowid || (key[0] as bigint) > refilledAbove);
           if (isRefilled && isChanged && !has(before) && !(trustsIds && has(after)))
             return "doubtful";
-          return doubtful.has(key[0]) ? "doubtful" : "present";
+          return doubtful.has(row) ? "doubtful" : "present";
         }
         const isEqual = row.columns.every(
           (id, at) => id === ROWID || isSame(values[at], row.before[at]),
@@ -153,8 +163,8 @@ class Planner implements UndoPlan {
         if (restoredAt !== null)
           return isEqual || !mayBeReused.get(restoredAt) ? "present" : "doubtful";
         if (!isEqual) return mayMove ? "displaced" : "reused";
-        // A new row can get both the id and, by its defaults, the values of a deleted one.
-        return isKeyRowid && !trustsIds ? "doubtful" : "present";
+        // A new row can get both the key and, by its defaults, the values of a deleted one.
+        return (isKeyRowid || parents.has(row)) && !trustsIds ? "doubtful" : "present";
       };
       const kind = fateOf();
       this.#fates.set(row, kind === "present" ? { kind, values: values ?? [] } : { kind });
@@ -163,67 +173,100 @@ class Planner implements UndoPlan {
 
   /**
    * Returns the id above which the mistake may have replaced rows with others, as a script that
-   * seeds a table does, or null if it cannot have.
+   * seeds a table does, or null if it cannot have. If the key is no rowid, any row may be new.
    */
   async #refilledAbove({ before, after, now }: UndoTable): Promise<bigint | null> {
     const { deletes, empties, inserts } = this.#inputs.later.ofMistake;
     const name = foldCase(now.name);
-    if (after === null || !now.isKeyRowid || !inserts.has(name)) return null;
+    if (after === null) return null;
+    if (!inserts.has(name) && !(await this.#byTriggers(tablesInsertedBy)).includes(name))
+      return null;
     const all = -(2n ** 64n);
     if (empties.has(name)) return all;
     if (hasWords(now, "autoincrement")) return null;
     if (!(await this.#mayLoseRows(name, (source) => deletes.has(source)))) return null;
-    return this.#inputs.mistake.highestUntouched(before, after) ?? all;
+    return now.isKeyRowid ? (this.#inputs.mistake.highestUntouched(before, after) ?? all) : all;
+  }
+
+  /** Returns the rows that survived the mistake, but whose keys may belong to other rows now. */
+  async #doubtfulRows(table: UndoTable): Promise<Set<PastRow>> {
+    const { mistake, later, trustsIds } = this.#inputs;
+    const { after, now } = table;
+    const rows = [...table.rows.values()].filter((row) => row.after !== null);
+    if (after === null || trustsIds || rows.length === 0) return new Set();
+    const mayReuse = await this.#mayReuseIds(table);
+    const keys = rows.map(({ key }) => key);
+    const shared = table.columns.filter((id) => after.columns.has(id));
+    const where = (isDoubtful: (at: number) => boolean) =>
+      new Set(rows.filter((_, at) => isDoubtful(at)));
+    if (now.isKeyRowid) {
+      const ids = keys.map(([id]) => id as bigint);
+      const untouched = mayReuse
+        ? await this.#highestUntouched(table, after.key[0] ?? ROWID, ids)
+        : ROWID_MAX;
+      return where((at) => (ids[at] as bigint) > untouched);
+    }
+    if (shared.includes(ROWID) && !later.mayHaveRebuilt(now.name)) {
+      // A new row with an old key has another rowid, unless it has reused that too.
+      const ids = (await mistake.after.find(after, keys, [ROWID])).map((row) => row?.[0] as bigint);
+      const present = await this.#now.find(now, keys, [ROWID]);
+      const untouched = mayReuse ? await this.#highestUntouched(table, ROWID, ids) : ROWID_MAX;
+      return where((at) => present[at]?.[0] !== ids[at] || (ids[at] as bigint) > untouched);
+    }
+    if (!mayReuse) return new Set();
+    // Without rowids, only equal values suggest that it is the same row.
+    const columns = shared.filter((id) => id !== ROWID);
+    const mistaken = await mistake.after.find(after, keys, columns);
+    const present = await this.#now.find(now, keys, columns);
+    return where((at) => !isSameRow(present[at], mistaken[at]));
   }
 
   /**
-   * Returns the ids that survived the mistake, but may belong to other rows now. SQLite gives a new
-   * row the highest id plus one, so no id below that of an untouched row has been reused.
+   * Returns the highest rowid, from the lowest of `ids` on, whose row has not changed since the
+   * mistake. SQLite gives a new row the highest id plus one, so no id below that has been reused.
    */
-  async #doubtfulIds(table: UndoTable): Promise<Set<StoredValue | undefined>> {
-    const doubtful = new Set<StoredValue | undefined>();
-    let lowest: bigint | null = null;
-    for (const { key, after } of table.now.isKeyRowid ? table.rows.values() : [])
-      if (after !== null && (lowest === null || (key[0] as bigint) < lowest))
-        lowest = key[0] as bigint;
-    const { after } = table;
-    if (after === null || lowest === null || !(await this.#mayReuseIds(table))) return doubtful;
+  async #highestUntouched(table: UndoTable, rowid: ColumnId, ids: bigint[]): Promise<bigint> {
+    const after = table.after as TableSchema;
+    let lowest = ROWID_MAX;
+    for (const id of ids) if (id < lowest) lowest = id;
     const columns = table.columns.filter((id) => after.columns.has(id));
-    const expressions = [...after.key, ...columns].map((id) => columnSql(after, id));
+    const expressions = [rowid, ...columns].map((id) => columnSql(after, id));
     const rest = `FROM ${quoteName(after.name)} WHERE ${expressions[0]} BETWEEN ? AND ?
       ORDER BY ${expressions[0]} DESC LIMIT ?`;
-    let highest = 2n ** 63n - 1n;
+    let highest = ROWID_MAX;
     for (let size = TAIL_ROWS.first; highest >= lowest; size = Math.min(4 * size, TAIL_ROWS.max)) {
       const args = [lowest, highest, BigInt(size)];
       const page = await this.#inputs.mistake.after.select(expressions, rest, args);
       const keys = page.map((row) => row.slice(0, 1));
-      const present = await this.#now.find(table.now, keys, columns);
-      for (const [at, [id, ...values]] of page.entries()) {
-        if (present[at]?.every((value, column) => isSame(value, values[column]))) return doubtful;
-        doubtful.add(id);
-      }
+      const present = await this.#now.find(table.now, keys, columns, [rowid]);
+      for (const [at, [id, ...values]] of page.entries())
+        if (isSameRow(present[at], values)) return id as bigint;
       highest = ((page.at(-1)?.[0] as bigint | undefined) ?? lowest) - 1n;
     }
-    return doubtful;
+    return highest;
   }
 
-  /** Whether new rows may have got the ids of rows that were deleted after a write. */
+  /** Whether new rows may have got the keys of rows that were deleted after a write. */
   async #mayReuseIds({ now }: UndoTable, after?: LogIndex): Promise<boolean> {
     const { later, trustsIds } = this.#inputs;
-    if (trustsIds || !now.isKeyRowid) return false;
+    if (trustsIds) return false;
     if (hasWords(now, "autoincrement") && !later.mayHaveRebuilt(now.name)) return false;
     return this.#mayLoseRows(now.name, (source) => later.mayHaveDeleted(source, after));
   }
 
+  async #byTriggers(tablesOf: (sql: string) => string[]): Promise<string[]> {
+    const states = [this.#now, this.#inputs.mistake.before];
+    this.#triggers ??= (await Promise.all(states.map(readTriggers))).flat();
+    return this.#triggers.flatMap(({ sql }) => tablesOf(sql));
+  }
+
   /** Whether a table may have lost rows, if statements have deleted from some tables. */
   async #mayLoseRows(table: string, isDeletedFrom: (table: string) => boolean): Promise<boolean> {
-    this.#triggerDeletes ??= (
-      await this.#now.query("SELECT sql FROM sqlite_schema WHERE type = 'trigger'", [])
-    ).flatMap(([sql]) => tablesDeletedBy(`${sql}`));
+    const triggerDeletes = await this.#byTriggers(tablesDeletedBy);
     // The loop also visits the tables that it adds.
     const sources = new Set([foldCase(table)]);
     for (const name of sources) {
-      if (isDeletedFrom(name) || this.#triggerDeletes.includes(name)) return true;
+      if (isDeletedFrom(name) || triggerDeletes.includes(name)) return true;
       const schema = await this.#now.table(name);
       if (schema !== null && hasWords(schema, "conflict", "replace")) return true;
       for (const { parent, cascades } of schema?.foreignKeys ?? [])

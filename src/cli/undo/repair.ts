@@ -1,7 +1,6 @@
 /** Writes a plan in one transaction, and checks that the values have arrived as they were. */
 
 import { type Database, Real, SqlError, type Transaction } from "../../client/index.ts";
-import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { groupsOf } from "../../std/groups.ts";
@@ -22,17 +21,18 @@ import {
 import { undoComment } from "./later-writes.ts";
 import { type PastRow, refusal, tooLarge, type UndoTable } from "./lost-rows.ts";
 import { hasWords, makePlan, type PlanInputs, readRows, type UndoPlan } from "./plan.ts";
-import { recordSideEffects } from "./side-effects.ts";
+import { type ChangedValue, type SideEffect, SideEffects } from "./side-effects.ts";
 import { dropTriggers, readTriggers, type Trigger } from "./triggers.ts";
 
-/** A value that a trigger has changed from the one in `row.before`. */
-export interface TriggerChange {
-  readonly row: PastRow;
-  readonly column: ColumnId;
-  /** The trigger's value. */
-  readonly value: StoredValue;
+export interface TriggerChange extends ChangedValue {
   /** Whether the earlier value was written again, and has stayed. */
   readonly isSetBack: boolean;
+}
+
+export interface RepairOptions {
+  readonly skipConflicts?: boolean;
+  /** Which value stays if a trigger's change is a conflict. */
+  readonly prefer?: "current" | "trigger";
 }
 
 export type RepairOutcome =
@@ -40,6 +40,15 @@ export type RepairOutcome =
       readonly kind: "committed";
       readonly plan: UndoPlan;
       readonly changes: readonly TriggerChange[];
+      /** The conflicts in which the user has preferred the triggers. */
+      readonly effects: readonly SideEffect[];
+    }
+  /** Nothing was changed, because of what triggers would do. */
+  | {
+      readonly kind: "blocked";
+      readonly plan: UndoPlan;
+      readonly effects: readonly SideEffect[];
+      readonly triggers: readonly Trigger[];
     }
   /** Nothing was changed, because of conflicts or because there was nothing to write. */
   | { readonly kind: "unchanged"; readonly plan: UndoPlan };
@@ -55,7 +64,6 @@ interface WriteGroup {
 }
 
 type Failure = { readonly group: WriteGroup; readonly row: PastRow; readonly message: string };
-type Difference = Omit<TriggerChange, "isSetBack">;
 type Writes = ReadonlyMap<PastRow, readonly ColumnId[]>;
 /** SQLite's message for each row that it has rejected. */
 type Rejections = Map<PastRow, string>;
@@ -98,12 +106,12 @@ class Rollback extends Error {
 export async function repair(
   db: Database,
   inputs: PlanInputs,
-  skipsConflicts: boolean,
+  { skipConflicts, prefer }: RepairOptions,
 ): Promise<RepairOutcome> {
   const rejected: Rejections = new Map();
   const attempt = async (tx: Transaction): Promise<RepairOutcome> => {
     const plan = await makePlan(inputs, stateIn(tx), rejected);
-    if (plan.writes.size === 0 || (plan.conflicts.length > 0 && !skipsConflicts))
+    if (plan.writes.size === 0 || (plan.conflicts.length > 0 && skipConflicts !== true))
       throw new Rollback({ kind: "unchanged", plan });
     await tx.prepare("PRAGMA defer_foreign_keys = ON").run();
     const stopIfAny = (rejections: Rejections) => {
@@ -112,20 +120,29 @@ export async function repair(
     };
     const createTriggers = await dropTriggers(tx, inputs.withoutTriggers);
     const triggers = await triggersOf(stateIn(tx), inputs, plan);
-    const sideEffects = await recordSideEffects(tx, stateIn(tx), inputs, triggers);
+    const sideEffects = new SideEffects(tx, stateIn(tx), inputs, plan, triggers);
+    await sideEffects.start();
     const { rejections, writes } = await writePlan(tx, inputs, plan, triggers.length > 0);
     stopIfAny(rejections);
-    const { unwanted, left } = await sideEffects(writes);
+    let effects = await sideEffects.read(writes);
     for (const row of plan.displaced) writes.delete(row);
-    for (const [row, columns] of unwanted) writes.set(row, columns);
+    for (const one of effects)
+      if (one.kind === "repeated" || (one.kind === "conflict" && prefer === "current"))
+        writes.set(one.row, [...(writes.get(one.row) ?? []), one.column]);
     const { differences, missing } = await verify(tx, writes);
     const ignored = "a trigger or an ON CONFLICT clause rejects the row";
     stopIfAny(new Map(missing.map((row) => [row, ignored])));
     const changes = await setBack(tx, writes, differences);
-    for (const one of (await verify(tx, left)).differences)
-      changes.push({ ...one, isSetBack: false });
+    // Setting values back fires triggers too.
+    if (differences.length > 0) effects = await sideEffects.read(writes);
+    for (const one of effects)
+      if (one.kind === "reported") changes.push({ ...one, isSetBack: false });
+    effects = effects.filter(({ kind }) => kind !== "reported");
+    if (effects.length > 0 && prefer !== "trigger")
+      throw new Rollback({ kind: "blocked", plan, effects, triggers });
+    await sideEffects.stop();
     await createTriggers();
-    return { kind: "committed", plan, changes };
+    return { kind: "committed", plan, changes, effects };
   };
   for (let count = 0; count < ATTEMPTS_MAX; count += 1) {
     try {
@@ -304,7 +321,7 @@ class RowWriter {
 
 /** Reads the restored values back, and returns those that are not what they were. */
 async function verify(tx: Transaction, expected: Writes) {
-  const [differences, missing]: [Difference[], PastRow[]] = [[], []];
+  const [differences, missing]: [ChangedValue[], PastRow[]] = [[], []];
   for (const [row, values] of await readRows(stateIn(tx), expected.keys())) {
     if (values === null) missing.push(row);
     for (const [at, value] of values?.entries() ?? []) {
@@ -325,7 +342,7 @@ async function verify(tx: Transaction, expected: Writes) {
 async function setBack(
   tx: Transaction,
   expected: Writes,
-  found: readonly Difference[],
+  found: readonly ChangedValue[],
 ): Promise<TriggerChange[]> {
   const changes = new Map<PastRow, Map<ColumnId, TriggerChange>>();
   const note = (change: TriggerChange) =>

@@ -9,6 +9,7 @@ import type { PastRow } from "./lost-rows.ts";
 import type { TableChange } from "./mistake.ts";
 import type { Conflict, ParentProblem, UndoPlan } from "./plan.ts";
 import type { TriggerChange } from "./repair.ts";
+import type { SideEffect } from "./side-effects.ts";
 
 /** The most characters or bytes of a value. */
 const VALUE_SHOWN = 60;
@@ -99,7 +100,7 @@ export function conflictText({ row, cause }: Conflict): string {
     case "reused":
       return `${start} another row has this key now`;
     case "doubtful":
-      return `${start} the row with this id may be a new one`;
+      return `${start} the row with this ${row.table.now.isKeyRowid ? "id" : "key"} may be a new one`;
     case "rejected":
       return `${start} ${cellText(cause.message)}`;
     case "parent": {
@@ -112,6 +113,19 @@ export function conflictText({ row, cause }: Conflict): string {
       return `${start} its parent ${name} ${PARENT_PROBLEMS[cause.problem]}`;
     }
   }
+}
+
+/** Returns text such as `chats (id = 1): a trigger changes last from 'b' to 'a'`. */
+export function effectText(effect: SideEffect): string {
+  if (effect.kind === "deleted") {
+    const { table, key } = effect;
+    return key === null
+      ? `${cellText(table.name)}: a trigger replaces rows that have the same unique values`
+      : `${rowText(table, table.key, key)}: a trigger deletes the row`;
+  }
+  const { row, column, value } = effect;
+  const values = `from ${earlierText(row, column)} to ${valueText(value)}`;
+  return `${keyText(row)}: a trigger changes ${namesText(row.table.now, [column])} ${values}`;
 }
 
 /** Returns a line for each column that triggers have changed, followed by examples. */

@@ -1,9 +1,10 @@
 /**
- * Finds the values that triggers change outside the restored ones. That is right for a counter that
- * the mistake has lowered, but not for a value that it has left alone, such as a product's stock.
+ * Finds what triggers change or delete apart from the restored values, and decides for each change
+ * whether it can stay (docs/decisions/operations.md#undoing-a-mistake).
  */
 
 import type { Transaction } from "../../client/index.ts";
+import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
 import {
   type ColumnId,
@@ -12,131 +13,288 @@ import {
   fingerprintOf,
   isSame,
   isVirtual,
+  matchSql,
+  ROWID,
+  type StoredRow,
   storedColumns,
+  type TableSchema,
   withKeyOf,
 } from "./database-state.ts";
-import { tablesWrittenBy } from "./later-writes.ts";
-import type { PastRow, UndoTable } from "./lost-rows.ts";
-import type { PlanInputs, UndoPlan } from "./plan.ts";
-import type { Trigger } from "./triggers.ts";
+import { tablesDeletedBy, tablesWrittenBy } from "./later-writes.ts";
+import { type PastRow, refusal, type UndoTable } from "./lost-rows.ts";
+import { hasWords, type PlanInputs, type UndoPlan } from "./plan.ts";
+import { type Assignment, assignmentOf, readTriggers, type Trigger } from "./triggers.ts";
 
-export interface SideEffects {
-  /** The columns that must get their values back. In these rows, `before` has those values. */
-  readonly unwanted: Map<PastRow, ColumnId[]>;
-  /** The columns that are left to triggers, which should arrive at the values in `before`. */
-  readonly left: Map<PastRow, ColumnId[]>;
+/** A value that a trigger has changed from the one in `row.before`. */
+export interface ChangedValue {
+  readonly row: PastRow;
+  readonly column: ColumnId;
+  /** The trigger's value. */
+  readonly value: StoredValue;
 }
 
-/**
- * Records the old values of each row that is updated in a table that triggers write. The tables and
- * triggers for that exist only inside the transaction.
- *
- * @returns a function that ends the recording, and classifies the changes
- */
-export async function recordSideEffects(
-  tx: Transaction,
-  now: DatabaseState,
-  inputs: PlanInputs,
-  triggers: readonly Trigger[],
-): Promise<(writes: UndoPlan["writes"]) => Promise<SideEffects>> {
-  const tables = await writtenTables(now, inputs, triggers);
-  const logOf = (at: number) => `db_undo_${at}`;
-  const valuesOf = ({ now: { key }, columns }: UndoTable) => [...key, ...columns];
-  for (const [at, table] of tables.entries()) {
-    const [log, ids] = [logOf(at), valuesOf(table)];
-    const old = ids.map((id) => columnSql(table.now, id, "old"));
-    const on = `BEFORE UPDATE ON ${quoteName(table.now.name)}`;
-    await tx.batch([
-      { sql: `CREATE TABLE ${log} (${ids.map((_, position) => `c${position}`)})` },
-      { sql: `CREATE TRIGGER ${log}_add ${on} BEGIN INSERT INTO ${log} VALUES (${old}); END` },
-    ]);
+export type SideEffect =
+  /** `repeated`: the earlier value already included the restored rows. */
+  | ({ readonly kind: "repeated" | "reported" | "conflict" } & ChangedValue)
+  /** The key is null if a `REPLACE` has deleted rows to free a unique value. */
+  | { readonly kind: "deleted"; readonly table: TableSchema; readonly key: StoredRow | null };
+
+/** A table that triggers can write. Its `columns` are those that they can change. */
+interface WatchedTable extends UndoTable {
+  /** The temporary table that has the key and the old values for each write. */
+  readonly log: string;
+  /** The number of rows before the repair, or null if no `REPLACE` can delete any. */
+  readonly count: number | null;
+}
+
+/** One value over time. It is undefined where its row or column did not exist. */
+interface ValueHistory {
+  readonly before: StoredValue | undefined;
+  readonly after: StoredValue | undefined;
+  /** When the repair began. */
+  readonly start: StoredValue;
+  readonly value: StoredValue;
+  /** Whether other triggers add to it too, as those of a counter do for a DELETE. */
+  readonly isTwoWay: boolean;
+  /** Whether an earlier undo has restored the value or its row. */
+  readonly isRestored: boolean;
+}
+
+/** The relative rounding error that a sum of reals may have. */
+const ROUNDING = 1e-12;
+
+/** Logs the writes to tables that triggers can write. The logs exist only in the transaction. */
+export class SideEffects {
+  readonly #tx: Transaction;
+  readonly #now: DatabaseState;
+  readonly #inputs: PlanInputs;
+  readonly #firing: readonly Trigger[];
+  /** Whether the mistake's effects on a counter may have cancelled out, but the repair's do not. */
+  readonly #isUnbalanced: boolean;
+  /** The triggers that the repair does not fire, such as those for a DELETE. */
+  #others: readonly Trigger[] = [];
+  readonly #tables: WatchedTable[] = [];
+  readonly #cleanup: string[] = [];
+
+  constructor(
+    tx: Transaction,
+    now: DatabaseState,
+    inputs: PlanInputs,
+    { conflicts }: UndoPlan,
+    firing: readonly Trigger[],
+  ) {
+    this.#tx = tx;
+    this.#now = now;
+    this.#inputs = inputs;
+    this.#firing = firing;
+    this.#isUnbalanced = inputs.hasInserts || conflicts.some(({ row }) => row.after !== null);
   }
-  return async (writes) => {
-    const effects: SideEffects = { unwanted: new Map(), left: new Map() };
-    for (const [at, table] of tables.entries()) {
-      const log = logOf(at);
-      const columns = valuesOf(table).map((_, position) => `c${position}`);
-      const key = columns.slice(0, table.now.key.length);
-      const first = `rowid IN (SELECT min(rowid) FROM ${log} GROUP BY ${key})`;
-      await tx.batch([
-        { sql: `DROP TRIGGER ${log}_add` },
-        { sql: `DELETE FROM ${log} WHERE NOT ${first}` },
-      ]);
-      for await (const page of now.pages(log, columns)) {
-        const rows = page.map((values): PastRow => {
-          const [key, before] = [
-            values.slice(0, -table.columns.length),
-            values.slice(-table.columns.length),
-          ];
-          return { table, key, columns: table.columns, before, after: before, isWanted: false };
-        });
-        await classify(rows, { ...inputs, now, writes }, effects);
+
+  /** Also covers the triggers that setting a value back can fire, and the cascades of deletes. */
+  async start(): Promise<void> {
+    if (this.#firing.length === 0) return;
+    const all = await readTriggers(this.#now);
+    this.#others = all.filter(({ name }) => !this.#firing.some((one) => one.name === name));
+    const references = (await this.#now.query(
+      `SELECT lower(name), lower("table") FROM sqlite_schema, pragma_foreign_key_list(name)
+       WHERE sqlite_schema.type = 'table'`,
+      [],
+    )) as [child: string, parent: string][];
+    const childrenOf = (name: string) =>
+      references.flatMap(([child, parent]) => (parent === name ? [child] : []));
+    // Each loop also visits the tables that it adds.
+    const reached = new Set(this.#firing.map(({ table }) => table));
+    const texts: string[] = [];
+    for (const name of reached)
+      for (const { sql } of all.filter(({ table }) => table === name)) {
+        texts.push(sql);
+        for (const other of tablesWrittenBy(sql)) reached.add(other);
       }
-      await tx.prepare(`DROP TABLE ${log}`).run();
+    const shrinking = new Set(texts.flatMap(tablesDeletedBy));
+    for (const name of shrinking) for (const child of childrenOf(name)) shrinking.add(child);
+    const words = new Set(texts.flatMap((sql) => tokenize(sql).map((one) => nameAt(sql, one))));
+    for (const name of new Set([...texts.flatMap(tablesWrittenBy), ...shrinking])) {
+      const now = await this.#schemaIn(this.#now, name);
+      if (now === null || isVirtual(now)) continue;
+      const mayReplace = words.has("replace") || hasWords(now, "conflict", "replace");
+      const columns = storedColumns(now).filter(
+        (id) =>
+          id !== ROWID &&
+          !now.key.includes(id) &&
+          (words.has(id) || mayReplace || shrinking.has(name)),
+      );
+      const log = `db_undo_${this.#tables.length}`;
+      const count = mayReplace ? await this.#count(now) : null;
+      const lost = this.#inputs.lost.tables.find((one) => one.now.name === now.name);
+      const rows = lost?.rows ?? new Map();
+      await this.#watch({ before: now, after: now, now, columns, rows, log, count });
+    }
+  }
+
+  async #watch(table: WatchedTable): Promise<void> {
+    const { now, columns, log } = table;
+    if (now.key.length === 0) throw refusal(now.name, "it has no key, and triggers write to it");
+    const name = quoteName(now.name);
+    const list = (alias: string, ids = [...now.key, ...columns]) =>
+      ids.map((id) => columnSql(now, id, alias));
+    const isReplaced = matchSql(now, now.key, "t", (id) => columnSql(now, id, "new"));
+    const entries = {
+      "BEFORE UPDATE": `1, ${list("old")}`,
+      "BEFORE DELETE": `1, ${list("old")}`,
+      // REPLACE fires no trigger for the row that it deletes.
+      "BEFORE INSERT": `1, ${list("t")} FROM ${name} AS t WHERE ${isReplaced}`,
+      "AFTER INSERT": `0, ${[...list("new", [...now.key]), ...columns.map(() => "NULL")]}`,
+    };
+    const statements = [`CREATE TABLE ${log} (${logColumns(table)})`];
+    for (const [at, [event, entry]] of Object.entries(entries).entries()) {
+      const body = `BEGIN INSERT INTO ${log} SELECT ${entry}; END`;
+      statements.push(`CREATE TRIGGER ${log}_${at} ${event} ON ${name} ${body}`);
+      this.#cleanup.push(`DROP TRIGGER ${log}_${at}`);
+    }
+    this.#cleanup.push(`DROP TABLE ${log}`);
+    this.#tables.push(table);
+    await this.#tx.batch(statements.map((sql) => ({ sql })));
+  }
+
+  async stop(): Promise<void> {
+    await this.#tx.batch(this.#cleanup.map((sql) => ({ sql })));
+  }
+
+  /** Returns the changes since `start`, except `writes` and those that just reverse the mistake. */
+  async read(writes: UndoPlan["writes"]): Promise<SideEffect[]> {
+    const effects: SideEffect[] = [];
+    for (const table of this.#tables) {
+      const { now, log, count } = table;
+      const columns = logColumns(table);
+      const first = `SELECT min(rowid) FROM ${log} GROUP BY ${columns.slice(1, 1 + now.key.length)}`;
+      await this.#tx.prepare(`DELETE FROM ${log} WHERE rowid NOT IN (${first})`).run();
+      let growth = 0;
+      for await (const entries of this.#now.pages(log, columns)) {
+        // New rows matter only for the count.
+        const page = entries.filter(([existed]) => existed === 1n || count !== null);
+        const keys = page.map((entry) => entry.slice(1, 1 + now.key.length));
+        const present = await this.#now.find(now, keys, table.columns);
+        const rows = new Map<PastRow, StoredRow | null>();
+        for (const [at, [existed, ...values]] of page.entries()) {
+          const [key, before] = [values.splice(0, now.key.length), values];
+          const row = {
+            table,
+            key,
+            columns: table.columns,
+            before,
+            after: before,
+            isWanted: false,
+          };
+          growth += Number(present[at] != null) - Number(existed);
+          if (existed === 1n) rows.set(row, present[at] ?? null);
+        }
+        effects.push(...(await this.#classify(table, rows, writes)));
+      }
+      if (count !== null && (await this.#count(now)) < count + growth)
+        effects.push({ kind: "deleted", table: now, key: null });
     }
     return effects;
-  };
-}
-
-/** Returns the tables that triggers write, with only the `columns` that the triggers name. */
-async function writtenTables(
-  present: DatabaseState,
-  { lost, mistake }: PlanInputs,
-  triggers: readonly Trigger[],
-): Promise<UndoTable[]> {
-  const named = new Set(
-    triggers.flatMap(({ sql }) => tokenize(sql).map((one) => nameAt(sql, one))),
-  );
-  const tables: UndoTable[] = [];
-  for (const name of new Set(triggers.flatMap(({ sql }) => tablesWrittenBy(sql)))) {
-    const before = await mistake.before.table(name);
-    if (before === null || isVirtual(before)) continue;
-    const after = withKeyOf(before, await mistake.after.table(name));
-    const now = withKeyOf(before, await present.table(name));
-    if (now === null || now.key.length === 0 || `${now.key}` !== `${before.key}`) continue;
-    const columns = storedColumns(now).filter(
-      (id) => named.has(id) && !now.key.includes(id) && before.columns.has(id),
-    );
-    const rows = lost.tables.find((one) => one.before === before)?.rows ?? new Map();
-    if (columns.length > 0) tables.push({ before, after, now, columns, rows });
   }
-  return tables;
-}
 
-/** @param rows rows of one table, in which `before` has the values from before the repair */
-async function classify(
-  rows: readonly PastRow[],
-  { mistake, later, now, writes }: PlanInputs & { now: DatabaseState; writes: UndoPlan["writes"] },
-  { unwanted, left }: SideEffects,
-): Promise<void> {
-  const { table, columns } = rows[0] as PastRow;
-  const keys = rows.map(({ key }) => key);
-  const kept = columns.filter((id) => table.after?.columns.has(id));
-  const earlier = await mistake.before.find(table.before, keys, columns);
-  const mistaken = table.after === null ? [] : await mistake.after.find(table.after, keys, kept);
-  const present = await now.find(table.now, keys, columns);
-  for (const [at, row] of rows.entries()) {
-    const [before, after, values] = [earlier[at], mistaken[at], present[at]];
-    if (before == null || values == null) continue;
-    const own = writes.get(table.rows.get(fingerprintOf(row.key)) as PastRow) ?? [];
-    const reversed: ColumnId[] = [];
-    const ids = columns.filter((column, position) => {
-      const [was, start, value] = [
-        before[position] ?? null,
-        row.before[position],
-        values[position] ?? null,
-      ];
-      if (own.includes(column) || isSame(value, start)) return false;
-      // A row or value that an earlier undo has restored already includes its children.
-      const cell = [column, was, ...row.key];
-      if (after == null || later.restoredAt(table.now.name, cell, isSame(start, was)) !== null)
-        return true;
-      const changedTo = after[kept.indexOf(column)];
-      if (changedTo === undefined || isSame(was, changedTo)) return true;
-      if (isSame(start, changedTo)) reversed.push(column);
-      return false;
+  /** @param rows the rows as the repair found them, with their present values */
+  async #classify(
+    { now, columns }: WatchedTable,
+    rows: ReadonlyMap<PastRow, StoredRow | null>,
+    writes: UndoPlan["writes"],
+  ): Promise<SideEffect[]> {
+    const { mistake, later } = this.#inputs;
+    const keys = [...rows.keys()].map(({ key }) => key);
+    const earlier = await this.#pastRows(mistake.before, now, keys);
+    const mistaken = await this.#pastRows(mistake.after, now, keys);
+    const assignments = columns.map((id) => assignmentOf(this.#firing, now.name, id));
+    const opposites = columns.map((id) => assignmentOf(this.#others, now.name, id));
+    return [...rows].flatMap(([row, values], at): SideEffect[] => {
+      const [before, after] = [earlier[at], mistaken[at]];
+      if (values === null) {
+        // Such as a total that the mistake has created, and that is zero again.
+        const isMistakes =
+          before == null &&
+          after != null &&
+          columns.every((id, position) => isSame(after.get(id), row.before[position]));
+        return isMistakes ? [] : [{ kind: "deleted", table: now, key: row.key }];
+      }
+      const own = writes.get(row.table.rows.get(fingerprintOf(row.key)) as PastRow) ?? [];
+      const isRestored = (what: StoredRow) => later.restoredAt(now.name, what, true) !== null;
+      return columns.flatMap((column, position) => {
+        const [start = null, value = null] = [row.before[position], values[position]];
+        if (own.includes(column) || isSame(value, start)) return [];
+        const kind = this.#kindOf(assignments[position] as Assignment, {
+          before: before?.get(column),
+          after: after?.get(column),
+          start,
+          value,
+          isTwoWay: opposites[position] === "adds",
+          isRestored:
+            before != null &&
+            (isRestored([...before.values()]) ||
+              isRestored([column, before.get(column) ?? null, ...row.key])),
+        });
+        return kind === null ? [] : [{ kind, row, column, value }];
+      });
     });
-    if (ids.length > 0) unwanted.set(row, ids);
-    if (reversed.length > 0) left.set({ ...row, before }, reversed);
   }
+
+  /** Returns null for a change that reverses the mistake's own. */
+  #kindOf(
+    assignment: Assignment,
+    { before, after, start, value, isTwoWay, isRestored }: ValueHistory,
+  ): "repeated" | "reported" | "conflict" | null {
+    if (assignment === "clock") return "reported";
+    const { isComplete } = this.#inputs.later;
+    const adds = assignment === "adds";
+    if (isRestored) return isSame(start, before) || (adds && isComplete) ? "repeated" : "conflict";
+    if (adds && isTwoWay && this.#isUnbalanced) return "reported";
+    if (before !== undefined && isSame(before, after))
+      return (isSame(start, before) || adds) && !this.#isUnbalanced ? "repeated" : "conflict";
+    const isUntouched = isSame(start, after);
+    if (isSame(value, before) && !adds) return isUntouched ? null : "conflict";
+    const [lost, gained] = [minus(before, after), minus(value, start)];
+    const reals = [before, start].map((one) => (typeof one === "number" ? Math.abs(one) : 0));
+    if (lost !== 0 && Math.abs(lost - gained) <= ROUNDING * Math.max(...reals))
+      // A gap in the log can hide an earlier undo.
+      return isUntouched || isComplete ? null : "reported";
+    const overshoots =
+      before !== undefined && lost * gained >= 0 && Math.abs(gained) > Math.abs(lost);
+    return (adds ? !overshoots : isUntouched) ? "reported" : "conflict";
+  }
+
+  /** Reads the columns that an undo would restore, if the table had the same key in that state. */
+  async #pastRows(state: DatabaseState, now: TableSchema, keys: readonly StoredRow[]) {
+    const table = await this.#schemaIn(state, now.name);
+    if (table === null || `${table.key}` !== `${now.key}`) return [];
+    const columns = storedColumns(table).filter((id) => storedColumns(now).includes(id));
+    const rows = await state.find(table, keys, columns);
+    return rows.map((row) => row && new Map(columns.map((id, at) => [id, row[at] ?? null])));
+  }
+
+  async #schemaIn(state: DatabaseState, name: string): Promise<TableSchema | null> {
+    const [before, table] = [
+      await this.#inputs.mistake.before.table(name),
+      await state.table(name),
+    ];
+    return before === null ? table : withKeyOf(before, table);
+  }
+
+  async #count({ name }: TableSchema): Promise<number> {
+    return Number((await this.#now.query(`SELECT count(*) FROM ${quoteName(name)}`, []))[0]?.[0]);
+  }
+}
+
+/** A log has whether the row existed, its key, and its values. */
+function logColumns({ now, columns }: WatchedTable): string[] {
+  return ["existed", ...[...now.key, ...columns].map((_, at) => `c${at}`)];
+}
+
+/** Subtracts two totals, of which a missing one is zero. Returns NaN for text and blobs. */
+function minus(one: StoredValue | undefined, other: StoredValue | undefined): number {
+  const [first, second] = [one ?? 0n, other ?? 0n];
+  if (typeof first === "bigint" && typeof second === "bigint") return Number(first - second);
+  const toNumber = (value: StoredValue) =>
+    typeof value === "bigint" || typeof value === "number" ? Number(value) : Number.NaN;
+  return toNumber(first) - toNumber(second);
 }

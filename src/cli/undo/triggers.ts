@@ -1,13 +1,13 @@
 /** The triggers that an undo fires: what they would do wrong, and how to keep one from firing. */
 
 import type { Transaction } from "../../client/index.ts";
-import { foldCase, quoteName } from "../../model/tokenizer.ts";
+import { foldCase, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
 import { shellWord } from "../options.ts";
 import { CliError, EXIT } from "../result.ts";
-import type { DatabaseState } from "./database-state.ts";
-import { tablesDeletedBy, tablesInsertedBy } from "./later-writes.ts";
+import type { ColumnId, DatabaseState } from "./database-state.ts";
+import { tablesDeletedBy, tablesInsertedBy, tablesWrittenBy } from "./later-writes.ts";
 import { refusal } from "./lost-rows.ts";
-import type { TableChange } from "./mistake.ts";
+import { contentOf, type TableChange } from "./mistake.ts";
 
 export interface Trigger {
   readonly name: string;
@@ -16,12 +16,54 @@ export interface Trigger {
   readonly sql: string;
 }
 
+/** How triggers set a column: as in `n = n + 1`, to the current time, or in any other way. */
+export type Assignment = "adds" | "clock" | "other";
+
+const CLOCK = ["current_timestamp", "current_date", "current_time", "now", "unixepoch", "datetime"];
+
 /** Lists the triggers in the order of their creation, which decides the order of firing. */
 const TRIGGERS = `SELECT name, lower(tbl_name) AS "table", sql FROM sqlite_schema WHERE type = 'trigger'`;
 
 export async function readTriggers(state: DatabaseState): Promise<Trigger[]> {
   const rows = (await state.query(TRIGGERS, [])) as [string, string, string][];
   return rows.map(([name, table, sql]) => ({ name, table, sql }));
+}
+
+/** Recognizes only the usual spellings, and only if all of the column's assignments agree. */
+export function assignmentOf(
+  triggers: readonly Trigger[],
+  table: string,
+  column: ColumnId,
+): Assignment {
+  const kinds = new Set<Assignment>();
+  for (const { sql } of triggers) {
+    const tokens = tokenize(sql);
+    const words = tokens.map((one) => nameAt(sql, one) ?? sql.slice(one.start, one.end));
+    let start = 0;
+    for (const [at, word] of words.entries()) {
+      if (word === ";" || word === "begin") start = tokens[at]?.end ?? 0;
+      if (!["set", ","].includes(word) || words[at + 1] !== column || words[at + 2] !== "=")
+        continue;
+      if (!tablesWrittenBy(sql.slice(start, tokens[at]?.start)).includes(foldCase(table))) continue;
+      const parts = expressionOf(words.slice(at + 3));
+      if (parts[0] === foldCase(table) && parts[1] === ".") parts.splice(0, 2);
+      const has = (wanted: string[]) => parts.some((part) => wanted.includes(part));
+      if (parts[0] === column && ["+", "-"].includes(parts[1] ?? "")) kinds.add("adds");
+      else kinds.add(has(CLOCK) && !has(["new", "old", "select"]) ? "clock" : "other");
+    }
+  }
+  const [kind = "other"] = kinds;
+  return kinds.size > 1 ? "other" : kind;
+}
+
+/** Returns the words up to the end of the assignment that they begin. */
+function expressionOf(words: readonly string[]): string[] {
+  let depth = 0;
+  const end = words.findIndex((word) => {
+    depth += Number(word === "(") - Number(word === ")");
+    return depth === 0 && [",", ";", "where", "from"].includes(word);
+  });
+  return words.slice(0, end);
 }
 
 /**
@@ -82,4 +124,20 @@ export function checkTriggers(
     }
   }
   return warnings;
+}
+
+/** Returns a warning for each FTS5 index whose content a `DROP` has removed without triggers. */
+export async function indexWarnings(
+  now: DatabaseState,
+  named: readonly TableChange[],
+): Promise<string[]> {
+  const dropped = named
+    .filter(({ after, columns }) => after === null || columns.some((id) => !after.columns.has(id)))
+    .map(({ before }) => foldCase(before.name));
+  const tables = await now.query("SELECT name, sql FROM sqlite_schema WHERE type = 'table'", []);
+  return (tables as [name: string, sql: string][]).flatMap(([name, sql]) => {
+    if (!dropped.includes(contentOf(sql) as string)) return [];
+    const rebuild = `INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild')`;
+    return `the full-text index ${name} has missed the DROP. After the undo, run: ${rebuild}`;
+  });
 }

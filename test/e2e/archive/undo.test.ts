@@ -10,6 +10,7 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { withResolvers } from "../../../src/std/with-resolvers.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { BLOCKED, REUSED, SECOND_RUN, UNAIDED, UNBALANCED, type UndoCase } from "./undo-cases.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-undo-"));
 let cluster: TestCluster;
@@ -296,7 +297,9 @@ describe("the transaction", () => {
     expect((await balsa(...argv(index + 1), "orders")).err).toContain("is not a write to");
   });
 
-  test("more rows than fit in a request are restored, but not more than fit in a transaction", async () => {
+  test("more rows than fit in a request are restored, but not more than fit in a transaction", {
+    tags: ["soak"],
+  }, async () => {
     const schema = `CREATE TABLE small (id INTEGER PRIMARY KEY, a); CREATE TABLE large (a);
       WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 12000)
       INSERT INTO small SELECT i, printf('%.620c', 'x') FROM n;
@@ -342,7 +345,9 @@ describe("triggers", () => {
     expect(await rows(query)).toEqual([[2, 2, 2]]);
   });
 
-  test("a counter ends right after later writes, skipped rows and a second run", async () => {
+  test("a counter ends right after later writes, skipped rows and a second run", {
+    tags: ["soak"],
+  }, async () => {
     const schema = `CREATE TABLE posts (id INTEGER PRIMARY KEY AUTOINCREMENT, likes DEFAULT 0);
       CREATE TABLE likes (id INTEGER PRIMARY KEY AUTOINCREMENT, post REFERENCES posts ON DELETE CASCADE);
       CREATE TRIGGER up AFTER INSERT ON likes BEGIN UPDATE posts SET likes = likes + 1 WHERE id = new.post; END;
@@ -364,7 +369,9 @@ describe("triggers", () => {
     expect(await twice.rows(wrong)).toEqual([]);
   });
 
-  test("they change no value that the mistake has left alone, also in a second run", async () => {
+  test("they change no value that the mistake has left alone, also in a second run", {
+    tags: ["soak"],
+  }, async () => {
     const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY, spent DEFAULT 0, last_order);
       CREATE TABLE shops (name PRIMARY KEY, income) WITHOUT ROWID; INSERT INTO shops VALUES ('a', 0);
       CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, user REFERENCES users ON DELETE CASCADE);
@@ -382,7 +389,7 @@ describe("triggers", () => {
     );
     const schemaBefore = await rows("SELECT sql FROM sqlite_schema");
     await db.exec("INSERT INTO orders (user) VALUES (1)");
-    expect((await undo("users", "orders")).out).toMatch(
+    expect((await undo("users", "orders", "--prefer", "current")).out).toMatch(
       /users.last_order in 1 row, and it was set back/,
     );
     expect((await undo("items")).out).toContain("items: 3 deleted rows");
@@ -420,7 +427,37 @@ describe("triggers", () => {
   });
 });
 
-test("rows that cannot be identified are refused, and virtual tables with their own rows are restored", async () => {
+/** Runs all cases in one database, because an undo takes a second or more. */
+function testCases(cases: readonly UndoCase[], code: number, ...flags: string[]) {
+  const all = (part: keyof UndoCase) => cases.flatMap((one) => one[part] ?? []);
+  let shop: Awaited<ReturnType<typeof afterMistake>>;
+  let output: string;
+  beforeAll(async () => {
+    shop = await afterMistake(all("schema").join(";"), all("mistake").join(";"));
+    if (all("first").length > 0) await shop.undo(...all("first"));
+    await shop.db.exec(all("later").join(";"));
+    const result = await shop.undo(...all("tables"), ...flags);
+    output = result.out + result.err;
+    expect(result.code, output).toBe(code);
+  }, 120_000);
+  for (const { title, query, result, prints = [], isSilentOn } of cases)
+    test(title, async () => {
+      expect((await shop.rows(query)).join(" ")).toBe(result);
+      for (const text of [prints].flat()) expect(output).toContain(text);
+      if (isSilentOn !== undefined) expect(output).not.toContain(isSilentOn);
+    });
+}
+
+describe("without flags", () => testCases(UNAIDED, 0));
+describe("conflicts with triggers", () => testCases(BLOCKED, 1, "--skip-conflicts"));
+describe("reused keys", () => testCases(REUSED, 0, "--skip-conflicts"));
+describe("a second run with --prefer trigger", () =>
+  testCases(SECOND_RUN, 0, "--prefer", "trigger"));
+describe("a mistake that inserts too", () => testCases(UNBALANCED, 0, "--prefer", "current"));
+
+test("rows that cannot be identified are refused, and virtual tables with their own rows are restored", {
+  tags: ["soak"],
+}, async () => {
   const schema = `CREATE TABLE nulls (k PRIMARY KEY, v); INSERT INTO nulls VALUES (NULL, 1);
     CREATE TABLE hidden (rowid, oid, _rowid_); INSERT INTO hidden VALUES (1, 1, 1);
     CREATE TABLE rebuilt (v); INSERT INTO rebuilt (rowid, v) VALUES (2, 1), (4, 2);
