@@ -48,13 +48,18 @@ export type Mode = (typeof MODES)[number];
 /** Number of rows used to compute column widths. Later rows may overflow them. */
 const MEASURED_ROWS = 500;
 
+const REPLACED =
+  "the result contains U+FFFD, which may have replaced invalid UTF-8: use CAST(… AS BLOB) or .dump to get the stored bytes";
+const NOT_QUOTED =
+  "a value has a tab, a line break or a leading quote, so .import would not read it back: use .mode csv";
+
 export class RowPrinter {
   readonly #mode: Mode;
   readonly #hasHeaders: boolean;
   readonly #output: Pick<Output, "data" | "err">;
   readonly #titleColor: Color | undefined;
   #isFirst = true;
-  #hasWarned = false;
+  readonly #warnings = new Set<string>();
   /** Table rows that have not been printed yet. */
   #waiting: string[][] = [];
   /** CSV rows are written in batches, because csv-stringify is slow to call once per row. */
@@ -84,7 +89,7 @@ export class RowPrinter {
       if (this.#waiting.length >= MEASURED_ROWS) this.#printTable(TABLES[this.#mode], columns);
       return;
     }
-    this.#warnOfReplacement(row);
+    this.#warnOfLoss(row);
     if (this.#mode === "csv") {
       if (this.#isFirst && this.#hasHeaders) this.#csvRows.push([...columns]);
       if (this.#csvRows.push(row.map(plainText)) >= MEASURED_ROWS) this.#printCsv();
@@ -117,14 +122,15 @@ export class RowPrinter {
     this.#output.data(linesOf(csv.stringify(rows, { quoted_match: /^$|^\uFEFF|\r/ })));
   }
 
-  #warnOfReplacement(row: readonly Value[]): void {
-    const isSuspect = (value: Value) => typeof value === "string" && value.includes("\uFFFD");
-    if (this.#hasWarned || !row.some(isSuspect)) return;
-    this.#hasWarned = true;
-    this.#output.err(
-      "warning: the result contains U+FFFD, which may have replaced invalid UTF-8: " +
-        "use CAST(… AS BLOB) or .dump to get the stored bytes\n",
-    );
+  #warnOfLoss(row: readonly Value[]): void {
+    const warnOf = (pattern: RegExp, warning: string) => {
+      const isSuspect = (value: Value) => typeof value === "string" && pattern.test(value);
+      if (this.#warnings.has(warning) || !row.some(isSuspect)) return;
+      this.#warnings.add(warning);
+      this.#output.err(`warning: ${warning}\n`);
+    };
+    warnOf(/\uFFFD/, REPLACED);
+    if (this.#mode === "tabs") warnOf(/^"|[\t\r\n]/, NOT_QUOTED);
   }
 
   #text(

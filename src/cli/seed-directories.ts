@@ -22,6 +22,7 @@ import { MAIN_ID } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";
 
 import type { ClusterSettings } from "../model/settings.ts";
+import { quoteName } from "../model/tokenizer.ts";
 import type { EntryId } from "../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPath } from "../std/files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
@@ -140,10 +141,13 @@ export function checkImport(
   output: Output,
 ): void {
   output.progress({ step: "checking the copy" });
-  if (!checkSeed(source, copy, extensions)) return;
-  output.err(
-    "Put the schema's double-quoted strings into single quotes; the original file is unchanged.\n",
-  );
+  const requoted = checkSeed(source, copy, extensions);
+  if (requoted.length === 0) return;
+  output.err([
+    "warning: these are not columns, so the copy has them as strings in single quotes, as sqlite3 reads them:\n",
+    requoted.map(({ object, text }) => `  ${quoteName(text)} in the ${object}\n`),
+    "If one is a column's former name, drop that object, and create it again.\n",
+  ]);
 }
 
 /** Checks that all directories are empty or missing. @throws CliError otherwise */

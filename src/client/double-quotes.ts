@@ -24,7 +24,8 @@ const UNRESOLVED = /no such column: "(.*)" - should this be a string literal in 
 /** A statement that fails, so that its batch is rolled back. */
 export const END_OF_TRIAL = "SELECT end_of_trial";
 /** A view or trigger with double quotes. */
-export const QUOTED_DEFINITION = /^create\s+(?:view|trigger)\b[^"]*"/i;
+export const QUOTED_DEFINITION =
+  /^create(?:\s|\/\*(?:[^*]|\*(?!\/))*\*\/|--.*\n)+(?:view|trigger)\b[^"]*"/i;
 
 const RETURNS_ROWS = /^(?:select|with|values|insert|replace|update|delete)\b/i;
 

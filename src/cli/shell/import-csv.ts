@@ -69,7 +69,10 @@ async function insertAll(
   total: number | null,
 ): Promise<number> {
   const { file, table, hasNulls, skipped } = task;
-  let width = (await shell.read("SELECT name FROM pragma_table_info(?)", [table])).length;
+  const keys = await shell.read(`SELECT pk AND upper(type) = 'INTEGER' FROM pragma_table_info(?)`, [
+    table,
+  ]);
+  let width = keys.length;
   let [seen, count] = [0, 0];
   // The number of the last record that is imported, and of the last one in a request.
   let [done, sent] = [skipped, skipped];
@@ -87,16 +90,20 @@ async function insertAll(
     for await (const { line, fields } of records) {
       seen += 1;
       if (seen <= skipped) continue;
+      // In a table with one column, an empty line is NULL. In the rowid, that would be a new id.
+      if (
+        fields.length === 1 &&
+        fields[0] === null &&
+        (width !== 1 || Number(keys[0]?.[0]) === 1)
+      ) {
+        shell.output.err(`${file}:${line}: skipping an empty line\n`);
+        continue;
+      }
       if (width === 0) {
         const columns = columnNames(fields, shell.output).map((name) => `${quoteName(name)} TEXT`);
         await shell.write([{ sql: `CREATE TABLE ${quoteName(table)} (${columns.join(", ")})` }]);
         width = columns.length;
         done = seen;
-        continue;
-      }
-      // In a table with one column, an empty line is NULL.
-      if (width > 1 && fields.length === 1 && fields[0] === null) {
-        shell.output.err(`${file}:${line}: skipping an empty line\n`);
         continue;
       }
       if (fields.length !== width) {

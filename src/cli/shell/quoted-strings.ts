@@ -35,9 +35,11 @@ export class QuotedStrings {
     const definition = { sql, line };
     this.#unchecked.add(definition);
     if (this.#connection.isInTransaction) return;
-    await this.#compile(definition, (explain) =>
-      this.#connection.step([{ sql }, { sql: explain }, { sql: END_OF_TRIAL }]),
-    );
+    const trial = (explain: string) =>
+      this.#connection.step([{ sql }, { sql: explain }, { sql: END_OF_TRIAL }]).catch((error) => {
+        if (!(error instanceof SqlError && error.message.includes("end_of_trial"))) throw error;
+      });
+    if (await this.#compile(definition, trial)) this.#unchecked.delete(definition);
   }
 
   /** Compiles the definitions that have been executed. @throws LineError */

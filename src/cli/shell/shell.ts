@@ -174,6 +174,8 @@ export class Shell implements ShellState {
    * the next result.
    */
   redirect(path: string | null, isOnce = false): void {
+    if (path?.startsWith("|"))
+      throw new CliError(EXIT.usage, "the shell runs no programs: pipe its own output instead");
     if (this.#file !== null) closeSync(this.#file.fd);
     this.#file = null;
     if (path !== null) this.#file = { fd: openSync(path, "w", PRIVATE_FILE), isOnce };

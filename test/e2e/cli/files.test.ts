@@ -244,6 +244,13 @@ INSERT INTO ${quote}sqlite_sequence${quote} VALUES('child',5);\n`;
     await db.exec(drop);
   });
 
+  test("a view that has compiled is not blamed for a later change of its table", async () => {
+    const rebuild = enclosed("DROP TABLE late; CREATE TABLE late (b);");
+    const script = `CREATE TABLE late (a); CREATE VIEW early AS SELECT "a" FROM late;\n${rebuild}`;
+    expect(await shell(`${script}DROP VIEW early; DROP TABLE late;`)).toMatchObject({ code: 0 });
+    expect((await shell('CREATE /* v2 */ VIEW early AS SELECT "a";')).err).toContain(ADVICE);
+  });
+
   test("the error for a dump with an invalid byte advises an import rather than a conversion", async () => {
     const dump = Buffer.concat([
       Buffer.from("SELECT 'é';\n"),
@@ -337,6 +344,19 @@ describe(".import", () => {
     fileWith("gaps.tsv", "1\ta\n\n\n2\tb\n3\tc\n\n");
     expect(await shell(`${mode}\n${rest}`)).toMatchObject({ code: 0 });
     expect(await column("SELECT id || name FROM u")).toEqual(["1a", "2b", "3c"]);
+  });
+
+  test("an empty line is neither a header nor a new id", async () => {
+    await db.exec("CREATE TABLE u (id INTEGER PRIMARY KEY)");
+    await shell(`.import ${fileWith("ids.csv", "5\n7\n\n")} u`);
+    expect(await column("SELECT id FROM u")).toEqual([5, 7]);
+    await shell(`DROP TABLE u;\n.import ${fileWith("late.csv", "\na,b\n1,2\n")} u`);
+    expect(await column("SELECT a || b FROM u")).toEqual(["12"]);
+  });
+
+  test("tabs warn of a value that an import would change, and output goes to no program", async () => {
+    expect((await shell(`.mode tabs\nSELECT '"a"';`)).err).toContain("use .mode csv");
+    expect((await shell(".once |cat")).err).toContain("runs no programs");
   });
 
   test("long rows are sent in batches that fit in a request", async () => {

@@ -155,7 +155,7 @@ describe("a cluster with an imported file", () => {
     raw.pragma("writable_schema = ON");
     raw.exec(`UPDATE sqlite_schema SET sql = replace(sql, char(39), char(34))`).close();
     const done = await balsa("import", file, ...nodes(2));
-    expect(done).toMatchObject({ code: 0, err: expect.stringContaining("into single quotes") });
+    expect(done).toMatchObject({ code: 0, err: expect.stringContaining('"none" in the table t') });
     for (const node of ["node1", "node2"]) {
       expect(schemaOf(join(home, "data", node, "main.db"))).toEqual([
         { name: "t", sql: "CREATE TABLE t (s CHECK (s <> 'none'))" },

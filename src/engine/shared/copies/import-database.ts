@@ -21,7 +21,7 @@ import Database from "better-sqlite3";
 import { BalsaError } from "../../../model/errors.ts";
 import type { KnownExtension } from "../../../model/extension.ts";
 import type { ClusterSettings } from "../../../model/settings.ts";
-import { quoteName, splitStatements } from "../../../model/tokenizer.ts";
+import { quoteName, splitStatements, tokenize, unquote } from "../../../model/tokenizer.ts";
 import type { EntryId } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { createPrivateFile, fileSize, PRIVATE_FILE, writeFully } from "../../../std/files.ts";
@@ -163,20 +163,21 @@ function refuseUnusable(path: string, copy: string, extensions: readonly KnownEx
  * Checks a copy of `path`, and may change it. The schema's double-quoted strings are put into
  * single quotes.
  *
- * @returns whether the schema has been requoted
+ * @returns the names that have become strings, with the object that has each
  * @throws BalsaError REFUSED if it cannot be imported
  */
 export function checkSeed(
   path: string,
   copy: string,
   extensions: readonly KnownExtension[] = [],
-): boolean {
+): { object: string; text: string }[] {
   try {
     refuseUnusable(path, copy, extensions);
-    return false;
+    return [];
   } catch (refusal) {
     if (!messageOf(refusal).includes("should this be a string literal")) throw refusal;
-    withDatabaseFile(copy, { extensions }, (database) => {
+    const requoted = withDatabaseFile(copy, { extensions }, (database) => {
+      const before = schemaOf(database);
       Reflect.apply(database.loadExtension, database, [hooksBinary(), "balsa_quotes_init"]);
       try {
         // SQLite requotes the whole schema whenever it renames a column.
@@ -186,9 +187,16 @@ export function checkSeed(
       } catch {
         throw refusal;
       }
+      return schemaOf(database).flatMap(({ type, name, sql }, at) => {
+        const old = tokenize(before[at]?.sql ?? "");
+        const strings = tokenize(sql ?? "").filter(
+          ({ kind }, token) => kind === "string" && old[token]?.kind === "quoted",
+        );
+        return strings.map((one) => ({ object: `${type} ${name}`, text: unquote(`${sql}`, one) }));
+      });
     });
     refuseUnusable(path, copy, extensions);
-    return true;
+    return requoted;
   }
 }
 
