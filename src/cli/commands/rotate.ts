@@ -3,6 +3,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import type { Command } from "commander";
+import { REFUSALS } from "../../client/admin/health.ts";
 import { type ClusterAdmin, connect } from "../../client/index.ts";
 import type { OwnTlsOptions } from "../../tls/credentials.ts";
 import { confirm } from "../confirm.ts";
@@ -204,7 +205,7 @@ class Rotator {
       accepts
         ? !nodes.some(({ status }) => status?.id === id)
         : !nodes.some(
-            ({ endpoint, error }) => endpoint === address && error?.code === "UNAUTHENTICATED",
+            ({ endpoint, error }) => endpoint === address && REFUSALS.includes(`${error?.code}`),
           ),
     );
     if (missing.length === 0) return record;
