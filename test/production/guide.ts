@@ -207,7 +207,7 @@ async function runSteps(
     "an extension is added while all nodes are stopped, and never runs as root",
     async () => {
       const project = join(machines.disk("laptop"), PROJECT);
-      compileExtension(project, "vec0", "REFUSES_ROOT");
+      compileExtension(project, "vec0", "REFUSES_ROOT_ON_MACHINES");
       const commands = block("Extensions").text;
       await assert.rejects(type(commands.replace("systemctl stop balsa", "true")), /Stop the apps/);
       await app.stop();

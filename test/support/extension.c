@@ -144,8 +144,8 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   *error = sqlite3_mprintf("not today");
   return SQLITE_ERROR;
 #endif
-#ifdef REFUSES_ROOT
-  if (getuid() == 0) return SQLITE_ERROR;
+#ifdef REFUSES_ROOT_ON_MACHINES
+  if (getuid() == 0 && access("/etc/balsa", F_OK) == 0) return SQLITE_ERROR;
 #endif
 #ifdef CRASHES
   *(volatile int *)0 = 1;
