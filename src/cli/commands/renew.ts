@@ -5,6 +5,7 @@ import {
   compareWithArchive,
   excludeFromImages,
   type FolderOptions,
+  finishSave,
   folderOf,
   folderOptions,
   installText,
@@ -48,6 +49,8 @@ async function renew(options: RenewOptions, output: Output): Promise<void> {
   const saved = folderOf(options);
   const { dir, record: before } = saved;
   await issueAdmin(dir);
+  // A repeated --remove is refused below, and must not leave files with the removed value.
+  if (options.remove !== undefined) await finishSave(saved);
   const [current] = await Promise.all([
     withRunningMembers(saved, options, output),
     compareWithArchive(saved, output),

@@ -37,7 +37,12 @@ import {
 } from "../saved-cluster.ts";
 import { readFolderMark } from "./archive-marks.ts";
 import { allDigests, digest, keyIdsIn, sharedVariables } from "./configuration.ts";
-import { fileNamesOf, withMachineFile, writeMachineFile } from "./machine-file.ts";
+import {
+  fileNamesOf,
+  type MachineFile,
+  withMachineFile,
+  writeMachineFile,
+} from "./machine-file.ts";
 
 export const SEED_FILE = "seed.db";
 export const ADMIN_CERTIFICATE = "client-admin";
@@ -224,6 +229,17 @@ export async function saveCluster(
     paths.push(path);
   }
   return paths;
+}
+
+/** Writes the machines' files if a command was interrupted after it had stored the record. */
+export async function finishSave({ dir, record }: SavedCluster): Promise<void> {
+  const writtenAtMs = async (file: MachineFile) => file.record.writtenAtMs;
+  const times = await Promise.all(
+    record.machines.map((machine) =>
+      withMachineFile(join(dir, fileNameOf(machine)), writtenAtMs).catch(() => null),
+    ),
+  );
+  if (times.some((time) => time !== record.writtenAtMs)) await saveCluster(dir, null, record);
 }
 
 /** Keeps the machines' files from being overwritten while they have the only copy of a key. */
