@@ -56,8 +56,11 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
     // An earlier run has added this machine, and it has not been installed yet.
     const isPending = present?.awaitsVote === true && !present.connected;
     const removed = isPending && old?.id === present.id ? undefined : old;
+    // An interrupted run may have removed the machine from the cluster, but not from the folder.
+    const listed = saved.record.machines.find(({ address }) => address === wanted.remove);
+    const gone = old === undefined ? listed : removed;
     const names = `the machines are ${machinesText(before.machines)}`;
-    if (wanted.remove !== null && old === undefined && !isPending)
+    if (wanted.remove !== null && gone === undefined && !isPending)
       throw new CliError(EXIT.failed, `${wanted.remove} is not in the cluster; ${names}`);
     if (wanted.add !== null && removed?.connected === true) {
       const message =
@@ -80,10 +83,10 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
     const record = withMembers(before, [...kept, ...added]);
     const toInstall = record.machines.filter(({ address }) => address === wanted.add);
     await saveCluster(saved.dir, saved.record, record);
-    if (removed !== undefined) {
+    if (gone !== undefined) {
       const stop = "If it is running or comes back, run there: sudo systemctl disable --now balsa";
       output.out([
-        `Removed node ${removed.id} on ${machinesText([removed])}. ${stop}\n`,
+        `Removed node ${gone.id} on ${machinesText([gone])}. ${stop}\n`,
         "Its disk still has your data, the keys to all past and future backups, and a certificate with which it can pose " +
           "as a node to apps whose URL names it. Erase the disk. If you cannot, rotate the secrets: " +
           "docs/operating/runbooks.md#a-secret-has-leaked\n",
