@@ -3,7 +3,7 @@
  * files in `certs/` show which steps are done, so an interrupted step can simply be repeated.
  */
 
-import { appendFileSync, existsSync, mkdirSync, readFileSync, rmSync } from "node:fs";
+import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "../../std/files.ts";
 import { certificateOf } from "../../tls/certificate-files.ts";
@@ -77,7 +77,9 @@ export class Rotation {
   }
 
   finish(): void {
-    rmSync(this.#dir, { recursive: true });
+    // A half-deleted directory would block this step and every later rotation.
+    renameSync(this.#dir, `${this.#dir}.part`);
+    rmSync(`${this.#dir}.part`, { recursive: true });
   }
 
   #write(name: string, text: string): Promise<void> {
