@@ -74,8 +74,8 @@ export function checkOwnership(
   }
   const hasData = existsSync(dataDir) && namesIn(dataDir).length > 0;
   // A node sets a damaged log aside, so its installed record still identifies it.
-  const id =
-    storedIdentity(dataDir)?.nodeId ?? Number(installed?.record.certificate.replace("node-", ""));
+  const identity = storedIdentity(dataDir);
+  const id = identity?.nodeId ?? Number(installed?.record.certificate.replace("node-", ""));
   if (hasData && id !== machine.id) {
     const owner = Number.isNaN(id) ? "files that are not a node's" : `the data of node ${id}`;
     refuse(
@@ -85,8 +85,14 @@ export function checkOwnership(
   }
   const rebuildOf = ({ founding }: ClusterRecord) =>
     founding?.kind === "archive" && founding.requestedAtMs;
+  // An interrupted run has restored the data, but has not written the record.
+  const isJustSeeded =
+    identity?.phase === "blank" &&
+    identity.seed !== null &&
+    installed?.record.certificate !== record.certificate;
   if (
     hasData &&
+    !isJustSeeded &&
     rebuildOf(record) &&
     (installed === null || rebuildOf(installed.record) !== rebuildOf(record))
   )
