@@ -43,6 +43,7 @@ import {
   nodeVariables,
   runCommand,
   serviceProperty,
+  startTimeOf,
   USER,
   writeConfigFile,
 } from "../deploy/installation.ts";
@@ -89,6 +90,7 @@ const HEALTH_MS_MAX = 60_000;
 const POLL_MS = 250;
 /** Holds the baseline until an installation succeeds, so that repeating a bad one fails too. */
 const BASELINE_FILE = "unfinished-install.json";
+const STAGE_PREFIX = ".balsa-install-";
 const NOBODY = { uid: 65_534, gid: 65_534 };
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -112,6 +114,14 @@ export function define(command: Command, output: Output, finish: Finish): void {
       const run = (file: MachineFile) => new Installer(file, options, output).run();
       finish(await withMachineFile(path, run).catch(failLocally));
     });
+}
+
+/** Removes the copies of the keys that killed runs have left. */
+async function removeAbandonedStages(parent: string): Promise<void> {
+  for (const name of namesIn(parent).filter((one) => one.startsWith(STAGE_PREFIX))) {
+    const pid = Number.parseInt(name.slice(STAGE_PREFIX.length), 10);
+    if (startTimeOf(pid) === null) await rm(join(parent, name), { recursive: true, force: true });
+  }
 }
 
 class Installer {
@@ -146,7 +156,8 @@ class Installer {
 
     // The remaining checks need the keys as files, and must not change a running node's.
     const parent = this.#options.dryRun ? tmpdir() : nearestExisting(dirname(place.configDir));
-    const staged = { dir: await mkdtemp(join(parent, ".balsa-install-")), record };
+    if (!this.#options.dryRun) await removeAbandonedStages(parent);
+    const staged = { dir: await mkdtemp(join(parent, `${STAGE_PREFIX}${process.pid}-`)), record };
     let plan: InstallPlan;
     let before: ClusterStatus;
     let prepared: Awaited<ReturnType<typeof runAsNode>>;
