@@ -46,7 +46,7 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
   if ((options.at ?? 0) > Date.now())
     throw new CliError(EXIT.usage, "--at is in the future: check its date and time zone");
   await issueAdmin(dir);
-  const { nodes } = await withFolderAdmin(saved, options, (admin) => admin.status());
+  const { nodes } = await withFolderAdmin(saved, options, (admin) => admin.patientStatus());
   const running = nodes.filter(({ status }) => status?.clusterId !== undefined);
   if (running.length > 0) {
     const message =

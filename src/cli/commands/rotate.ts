@@ -198,7 +198,7 @@ class Rotator {
     await issueAdmin(this.#saved.dir);
     const record = await withRunningMembers(this.#saved, this.#options, this.#output);
     const connection = folderConnection({ ...this.#saved, record }, this.#options, tls);
-    const { nodes } = await withAdmin(connection, (admin) => admin.status());
+    const { nodes } = await withAdmin(connection, (admin) => admin.patientStatus());
     const missing = record.machines.filter(
       ({ id }) => nodes.some(({ status }) => status?.id === id) !== accepts,
     );

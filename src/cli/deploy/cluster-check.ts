@@ -8,7 +8,7 @@ import { withAdmin } from "../connection-options.ts";
 import { CliError, EXIT } from "../result.ts";
 import { type Machine, type SavedCluster, savedExtensions, savedTls } from "../saved-cluster.ts";
 
-const STATUS_MS = 5_000;
+const STATUS_MS = 10_000;
 
 /** The health of the cluster before an installation. */
 export interface Baseline {
@@ -28,7 +28,7 @@ export function statusAs(saved: SavedCluster, endpoints: string[]): Promise<Clus
     tlsKey,
     usesCertificate: true,
   };
-  return withAdmin(options, (admin) => admin.status());
+  return withAdmin(options, (admin) => admin.patientStatus());
 }
 
 export function statusOf({ nodes }: ClusterStatus, id: number | undefined) {

@@ -271,7 +271,7 @@ export async function withRunningMembers(
 ): Promise<ClusterRecord> {
   const { record } = saved;
   // The cluster may not be installed yet, or its certificates may have expired.
-  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.status());
+  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.patientStatus());
   const own = ofOneCluster(nodes, possibleAddresses(record));
   const { members, highestId = 0 } =
     own.find(({ status }) => status?.id === leader?.id)?.status ?? {};

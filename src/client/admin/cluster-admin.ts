@@ -158,6 +158,15 @@ export class ClusterAdmin {
     return this.#statusWithin(Math.min(this.#deadlineMs, STATUS_MS_MAX));
   }
 
+  /**
+   * Like `status`, but gives each node the whole deadline. It is for a caller that would do harm if
+   * it took a slow node for a stopped one.
+   * @internal
+   */
+  patientStatus(): Promise<ClusterStatus> {
+    return this.#statusWithin(this.#deadlineMs);
+  }
+
   async #statusWithin(timeoutMs: number): Promise<ClusterStatus> {
     const endpoints = this.#endpoints;
     const ask = (route: NodeRoute) => this.#calls.status(route, timeoutMs);
