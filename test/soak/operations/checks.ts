@@ -4,12 +4,10 @@ import { readFileSync } from "node:fs";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect } from "vitest";
-import { ClusterAdmin, type ClusterStatus, connect } from "../../../src/client/index.ts";
-import { certificateOf } from "../../../src/tls/certificate-files.ts";
-import type { Operator } from "./operator.ts";
+import { connect, type NodeStatus } from "../../../src/client/index.ts";
+import { type Operator, SETTLE } from "./operator.ts";
 
 export const SETTINGS = ["BALSA_ARCHIVE_KEEP_DAYS", "BALSA_MAX_STATEMENTS", "SHOP_MOTTO"];
-const SETTLE = { timeout: 90_000, interval: 250 };
 
 export async function check(operator: Operator): Promise<void> {
   await operator.app.progress();
@@ -19,15 +17,14 @@ export async function check(operator: Operator): Promise<void> {
 }
 
 /** Waits until the members are the model's, and the running ones have the app's writes. */
-export async function settled(operator: Operator): Promise<ClusterStatus> {
+export async function settled(operator: Operator): Promise<NodeStatus[]> {
   const { site, model, app, running } = operator;
   const addresses = (machines: number[]) => machines.map((one) => site.address(one)).sort();
-  const { ca, cert, key } = certificateOf(join(site.folder, "certs"), "client-admin");
-  const admin = new ClusterAdmin({ endpoints: addresses(running), tls: { ca, cert, key } });
-  using _ = { [Symbol.dispose]: () => admin.close() };
   const { index } = app.acknowledged;
+  let latest: NodeStatus[] = [];
   const state = async () => {
-    const { nodes, leader, problems } = await admin.status();
+    const { nodes, leader, problems } = await operator.status(running);
+    latest = nodes.flatMap(({ status }) => status ?? []);
     const all = nodes.flatMap(({ endpoint, status }) => (status ? { endpoint, ...status } : []));
     const members = all.find(({ id }) => id === leader?.id)?.members ?? [];
     return {
@@ -41,13 +38,13 @@ export async function settled(operator: Operator): Promise<ClusterStatus> {
     current: addresses(running),
     problems: [],
   });
-  return await admin.status();
+  return latest;
 }
 
 /** Looks at the running processes, because a file may not be in effect yet. */
 async function checkNodes(operator: Operator): Promise<void> {
   const { model, app } = operator;
-  const nodes = (await settled(operator)).nodes.flatMap(({ status }) => status ?? []);
+  const nodes = await settled(operator);
   for (const { id, pid, extensions = "" } of nodes) {
     const lines = readFileSync(`/proc/${pid}/environ`, "utf8").split("\0");
     const variables = new Map(lines.map((line) => line.split(/=(.*)/s, 2) as [string, string]));

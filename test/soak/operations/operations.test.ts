@@ -8,28 +8,29 @@ import { check } from "./checks.ts";
 import { found, OPERATIONS } from "./operations.ts";
 import { Operator } from "./operator.ts";
 
-const FIXED_SEEDS = [1, 2];
-const SOAK_SEEDS = Array.from({ length: 10 }, (_, at) => 100 * seed + at);
+/** CI lists its steps, so that a new operation does not change what it covers. */
+const FIXED = [
+  { seed: 4, steps: ["changeExtension", "rotateSecrets", "recover"] },
+  { seed: 5, steps: ["stopMachine", "removeSetting", "rebuild"] },
+];
+const SOAK_SEQUENCES = 10;
+const SOAK_STEPS = 8;
 const STEP_MS_MAX = 600_000;
 
-function sequenceOf(seed: number) {
+function randomSequence(seed: number) {
   const [random, names] = [randomOf(seed), Object.keys(OPERATIONS)];
   const draw = () => `${names[Math.floor(random() * names.length)]}`;
-  return { seed, steps: Array.from({ length: isSoak ? 8 : 3 }, draw) };
+  return { seed, steps: Array.from({ length: SOAK_STEPS }, draw) };
 }
 
-const given = process.env["BALSA_STEPS"]?.split(",");
-const sequences = given
-  ? [{ seed, steps: given }]
-  : (isSoak ? SOAK_SEEDS : FIXED_SEEDS).map(sequenceOf);
+function sequences() {
+  const given = process.env["BALSA_STEPS"];
+  if (given) return [{ seed, steps: given.split(",") }];
+  if (!isSoak) return FIXED;
+  return Array.from({ length: SOAK_SEQUENCES }, (_, at) => randomSequence(100 * seed + at));
+}
 
-test("the sequences in CI include a rotation of all secrets and a change of extensions", () => {
-  expect(FIXED_SEEDS.flatMap((one) => sequenceOf(one).steps)).toEqual(
-    expect.arrayContaining(["rotateSecrets", "changeExtension"]),
-  );
-});
-
-for (const { seed, steps } of sequences) {
+for (const { seed, steps } of sequences()) {
   const options = { timeout: STEP_MS_MAX * steps.length };
   test(`the operations of seed ${seed} lose no write or setting`, options, async (context) => {
     const site = await InstalledCluster.prepare();

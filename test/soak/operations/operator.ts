@@ -3,7 +3,9 @@
 import { cpSync, existsSync, mkdirSync, readFileSync, watch } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
+import { ClusterAdmin, type ClusterStatus } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
+import { certificateOf } from "../../../src/tls/certificate-files.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
 import type { InstalledCluster } from "../../support/installed-cluster.ts";
 import { randomOf } from "../../support/random.ts";
@@ -23,6 +25,7 @@ interface Model {
   readonly usedIds: Set<number>;
 }
 
+export const SETTLE = { timeout: 90_000, interval: 500 };
 const MACHINES = [1, 2, 3, 4, 5, 6];
 const INTERRUPTED = 0.25;
 const REPEATED = 0.1;
@@ -149,11 +152,27 @@ export class Operator {
     let { code, out, err } = await this.attempt(...line);
     if (code === 0 && /start the node with/.test(out)) {
       await this.site.stop(machine);
-      await this.site.start(machine).prints(/listening/);
+      await this.start(machine);
       ({ code, out, err } = await this.attempt(...line));
     }
     expect({ code, out }, out + err).toEqual({ code: 0, out: expect.stringMatching(/is running/) });
     if (machine === this.model.stopped) this.model.stopped = null;
+  }
+
+  /** Starts a node, and waits until it responds. */
+  async start(machine: number): Promise<void> {
+    const node = this.site.start(machine);
+    const endpoint = async () => ({ ...(await this.status([machine])).nodes[0], log: node.err });
+    await expect.poll(endpoint, SETTLE).toMatchObject({ status: { pid: node.pid } });
+  }
+
+  /** Asks these machines and their members, with the folder's certificate. */
+  status(machines: readonly number[]): Promise<ClusterStatus> {
+    const admin = new ClusterAdmin({
+      endpoints: machines.map((machine) => this.site.address(machine)),
+      tls: certificateOf(join(this.site.folder, "certs"), "client-admin"),
+    });
+    return admin.patientStatus().finally(() => admin.close());
   }
 
   /** Requires that `install` refuses a folder's file, and changes nothing. @returns its message */
