@@ -30,7 +30,7 @@ export async function settled(operator: Operator): Promise<NodeStatus[]> {
     return {
       members: members.map(({ address, role }) => `${address} ${role}`).sort(),
       current: all.flatMap((one) => (one.appliedIndex >= index ? one.endpoint : [])).sort(),
-      problems: model.stopped === null ? problems : [],
+      problems: model.stopped === null && running.length >= 3 ? problems : [],
     };
   };
   await expect.poll(state, SETTLE).toEqual({
@@ -86,7 +86,10 @@ export async function requireRestored(
   flags: string[],
 ): Promise<void> {
   const path = join(operator.newDirectory("restored"), "app.db");
-  const { code, out, err } = await operator.attempt("restore", ...flags, path, "--latest");
+  // A recovery or a rebuild adds a cluster to the archive, and `restore` then asks for its id.
+  const [node] = await settled(operator);
+  const target = ["--latest", "--cluster", `${node?.clusterId}`];
+  const { code, out, err } = await operator.attempt("restore", ...flags, path, ...target);
   expect(code, out + err).toBe(0);
   const file = new Sqlite(path, { readonly: true });
   const count = file.prepare("SELECT count(*) FROM writes WHERE number <= ?").pluck().get(number);
