@@ -11,7 +11,7 @@ import { withAdmin } from "../connection-options.ts";
 import { CliError, EXIT } from "../result.ts";
 import { type Machine, type SavedCluster, savedExtensions, savedTls } from "../saved-cluster.ts";
 
-const STATUS_MS = 5_000;
+const STATUS_MS = 10_000;
 const SURVEY_MS_MAX = 30_000;
 const RETRY_MS = 250;
 
@@ -33,7 +33,7 @@ export function statusAs(saved: SavedCluster, endpoints: string[]): Promise<Clus
     tlsKey,
     usesCertificate: true,
   };
-  return withAdmin(options, (admin) => admin.status());
+  return withAdmin(options, (admin) => admin.patientStatus());
 }
 
 export interface ClusterSurvey extends ClusterStatus {
@@ -41,7 +41,7 @@ export interface ClusterSurvey extends ClusterStatus {
   readonly unknown: readonly string[];
 }
 
-/** Like `statusAs`, but waits for busy nodes and for an election, which must not pass for an outage. */
+/** Like `statusAs`, but waits for busy nodes and elections, which must not pass for an outage. */
 export async function surveyAs(saved: SavedCluster, endpoints: string[]): Promise<ClusterSurvey> {
   for (const endMs = performance.now() + SURVEY_MS_MAX; ; await sleep(RETRY_MS)) {
     const cluster = await statusAs(saved, endpoints);

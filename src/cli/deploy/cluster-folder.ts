@@ -37,7 +37,12 @@ import {
 } from "../saved-cluster.ts";
 import { readFolderMark } from "./archive-marks.ts";
 import { allDigests, digest, keyIdsIn, sharedVariables } from "./configuration.ts";
-import { fileNamesOf, withMachineFile, writeMachineFile } from "./machine-file.ts";
+import {
+  fileNamesOf,
+  type MachineFile,
+  withMachineFile,
+  writeMachineFile,
+} from "./machine-file.ts";
 
 export const SEED_FILE = "seed.db";
 export const ADMIN_CERTIFICATE = "client-admin";
@@ -226,6 +231,17 @@ export async function saveCluster(
   return paths;
 }
 
+/** Writes the machines' files if a command was interrupted after it had stored the record. */
+export async function finishSave({ dir, record }: SavedCluster): Promise<void> {
+  const writtenAtMs = async (file: MachineFile) => file.record.writtenAtMs;
+  const times = await Promise.all(
+    record.machines.map((machine) =>
+      withMachineFile(join(dir, fileNameOf(machine)), writtenAtMs).catch(() => null),
+    ),
+  );
+  if (times.some((time) => time !== record.writtenAtMs)) await saveCluster(dir, null, record);
+}
+
 /** Keeps the machines' files from being overwritten while they have the only copy of a key. */
 async function requireEarlierKeys(dir: string, record: ClusterRecord): Promise<void> {
   const path = join(dir, SAVED_FILES.archiveKey);
@@ -255,7 +271,7 @@ export async function withRunningMembers(
 ): Promise<ClusterRecord> {
   const { record } = saved;
   // The cluster may not be installed yet, or its certificates may have expired.
-  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.status());
+  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.patientStatus());
   const own = ofOneCluster(nodes, possibleAddresses(record));
   const { members, highestId = 0 } =
     own.find(({ status }) => status?.id === leader?.id)?.status ?? {};
