@@ -15,12 +15,12 @@ let site: InstalledCluster;
 beforeAll(async () => {
   site = await InstalledCluster.prepare();
   await site.init([1], "--set MOTTO=old");
-  await site.bringUp(1);
 });
 
 afterAll(() => site?.remove());
 
 test("a repeated renew --remove writes the files that the first run has not", async () => {
+  await site.bringUp(1);
   const before = readFileSync(site.file(1));
   await site.run("balsa renew --remove MOTTO");
   writeFileSync(site.file(1), before);
