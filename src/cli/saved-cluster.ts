@@ -197,7 +197,7 @@ export function useSavedCluster(command: Command): SavedCluster | null {
     if (has(name) && !isGiven(name)) command.setOptionValueWithSource(name, value, "config");
   command.setOptionValue("saved", saved).setOptionValue("savedArchive", variable ?? record.archive);
   const bucketOf = (url: string) => /^s3:\/\/[^/?]*/.exec(url)?.[0];
-  if (bucketOf(archive) === bucketOf(record.archive)) useBucket(saved);
+  if (bucketOf(archive) === bucketOf(record.archive)) useBucket(saved, context !== undefined);
   return saved;
 }
 
@@ -209,13 +209,13 @@ export function useSavedCluster(command: Command): SavedCluster | null {
  */
 function requireHarmless({ dir, record }: SavedCluster, uses: (option: string) => boolean): void {
   const hasCredentials = record.optionalFiles.includes(SAVED_FILES.archiveCredentials);
+  const hasCa = record.optionalFiles.includes(SAVED_FILES.archiveCa);
+  const isStandard = /^(file:.*|s3:[^?]*(\?region=[\w-]+)?)$/.test(record.archive);
   const risks = {
     "load its extensions": uses("extension") && record.extensions.length > 0,
     "send BALSA_TOKEN to its hosts": uses("endpoints") && Boolean(process.env["BALSA_TOKEN"]),
     "send your AWS credentials to its store":
-      uses("archiveKey") &&
-      !hasCredentials &&
-      !/^(file:.*|s3:[^?]*(\?region=[\w-]+)?)$/.test(record.archive),
+      uses("archiveKey") && !hasCredentials && (hasCa || !isStandard),
     "use a folder of another account": ![0, process.getuid?.()].includes(
       statSync(join(dir, SAVED_FILES.record)).uid,
     ),
@@ -226,12 +226,12 @@ function requireHarmless({ dir, record }: SavedCluster, uses: (option: string) =
   throw new CliError(EXIT.usage, `${message}. If you trust the folder, add: --context .`);
 }
 
-/** Lets this process reach the bucket as the nodes do. The proxy applies only on a machine. */
-function useBucket({ dir, record }: SavedCluster): void {
+/** Lets this process reach the bucket as the nodes do. Only a named machine sets the proxy. */
+function useBucket({ dir, record }: SavedCluster, isNamed: boolean): void {
   if (record.optionalFiles.includes(SAVED_FILES.archiveCa))
     process.env["AWS_CA_BUNDLE"] = join(dir, SAVED_FILES.archiveCa);
   for (const [name, value] of Object.entries(record.settings))
-    if (record.certificate.startsWith("node-") && /_proxy$/i.test(name))
+    if (isNamed && record.certificate.startsWith("node-") && /_proxy$/i.test(name))
       process.env[name] ??= value;
   const path = join(dir, SAVED_FILES.archiveCredentials);
   if (!record.optionalFiles.includes(SAVED_FILES.archiveCredentials) || !existsSync(path)) return;

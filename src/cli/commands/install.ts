@@ -258,6 +258,11 @@ class Installer {
     const { discard = false } = this.#options;
     if (!discard) requireRevision(staged.record, place.installed?.record.revisions.at(-1));
     requireKeys(staged, place);
+    const inUnit = place.isService ? serviceProperty("Environment").match(/\w+(?==)/g) : null;
+    for (const name of inUnit?.filter((one) => one !== "BALSA_DIR") ?? []) {
+      const advice = "so a new or rebuilt machine would lack it: move it with balsa renew --set";
+      this.#output.err(`warning: only this machine's unit sets ${name}, ${advice}\n`);
+    }
     const edits = findEdits(staged, place);
     if (edits.length > 0 && !discard) throw new CliError(EXIT.failed, editsRefusal(edits));
   }

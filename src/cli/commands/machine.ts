@@ -11,6 +11,7 @@ import {
   parseMachine,
   saveCluster,
   UPDATE_COPY,
+  warnOfStrangers,
   withFolderAdmin,
   withMembers,
 } from "../deploy/cluster-folder.ts";
@@ -80,6 +81,7 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
     ];
     if (steps.length > 0) await admin.changeMembers({ steps, expected, beforeStart: true });
     const kept = before.machines.filter(({ id }) => id !== removed?.id);
+    warnOfStrangers({ ...before, machines: kept }, saved.record, output);
     const record = withMembers(before, [...kept, ...added]);
     const toInstall = record.machines.filter(({ address }) => address === wanted.add);
     await saveCluster(saved.dir, saved.record, record);

@@ -12,6 +12,7 @@ import {
   issueAdmin,
   saveCluster,
   UPDATE_COPY,
+  warnOfStrangers,
   withRunningMembers,
 } from "../deploy/cluster-folder.ts";
 import {
@@ -28,7 +29,7 @@ interface RenewOptions extends FolderOptions, FolderChanges {
 }
 
 const STOP_FIRST =
-  "The extensions have changed, so stop the apps and then all nodes before you install: " +
+  "Unless the nodes already have these extensions, stop the apps and then all nodes before you install: " +
   "docs/guides/change-cluster.md#extensions\n";
 
 export function define(command: Command, output: Output): void {
@@ -56,6 +57,7 @@ async function renew(options: RenewOptions, output: Output): Promise<void> {
     compareWithArchive(saved, output),
   ]);
   const record = await applyChanges(dir, { ...current, archive: options.archive }, options);
+  warnOfStrangers(record, before, output);
   await saveCluster(dir, before, record);
   excludeFromImages(dir, output);
   if (JSON.stringify(record.extensions) !== JSON.stringify(before.extensions))

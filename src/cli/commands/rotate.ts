@@ -17,6 +17,7 @@ import {
   installText,
   issueAdmin,
   saveCluster,
+  strangersIn,
   UPDATE_COPY,
   withFolderAdmin,
   withRunningMembers,
@@ -107,7 +108,7 @@ class Rotator {
     }
     await issueAdmin(dir);
     await compareWithArchive(this.#saved, this.#output);
-    const current = await withRunningMembers(this.#saved, this.#options, this.#output);
+    const current = await this.#withKnownMembers();
     const record = await applyChanges(dir, { ...current, archive }, this.#options);
     await rotation.begin();
     if (!isMoved) await replaceArchiveKey(dir, before.archive);
@@ -183,6 +184,17 @@ class Rotator {
     });
   }
 
+  /** @throws CliError if the cluster has a member that must not get the new secrets unasked */
+  async #withKnownMembers(): Promise<ClusterRecord> {
+    const record = await withRunningMembers(this.#saved, this.#options, this.#output);
+    const strangers = machinesText(strangersIn(record, this.#saved.record));
+    if (strangers === "") return record;
+    const message =
+      `the cluster has the machine ${strangers}, which this folder has not added. ` +
+      "If it is not yours, remove it with balsa machine remove. If it is, run balsa renew first";
+    throw new CliError(EXIT.failed, message);
+  }
+
   async #save(record: ClusterRecord, next: readonly string[]): Promise<void> {
     const { dir, record: before } = this.#saved;
     await issueAdmin(dir);
@@ -197,7 +209,7 @@ class Rotator {
    */
   async #requireInstalled(step: RotationStep, tls: OwnTlsOptions, accepts: boolean) {
     await issueAdmin(this.#saved.dir);
-    const record = await withRunningMembers(this.#saved, this.#options, this.#output);
+    const record = await this.#withKnownMembers();
     const connection = folderConnection({ ...this.#saved, record }, this.#options, tls);
     const { nodes } = await withAdmin(connection, (admin) => admin.patientStatus());
     // A node that does not respond proves neither.

@@ -99,7 +99,7 @@ export async function runAsNode(
 export async function prepareAsNode(task: NodeTask, output: Output): Promise<ExitCode> {
   process.on("disconnect", () => process.kill(process.pid));
   const file = readMachineFile(FILE_DESCRIPTOR, "the file");
-  const { dataDir, hasData, formerArchive, dryRun, risks } = task;
+  const { dataDir, hasData, formerArchive, dryRun, discard, risks } = task;
   const staged = { dir: task.stagedDir, record: file.record };
   if (!dryRun) await checkCode(staged);
   const isReachable = await checkArchive(file, !dryRun).then(
@@ -113,7 +113,7 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   );
   if (!hasData || task.changesArchive) await requireOwnArchive(staged);
   const mark = isReachable ? await readFolderMark(file.record) : null;
-  if (!task.discard) requireRevision(file.record, mark?.revision);
+  if (!discard) requireRevision(file.record, mark?.revision);
   if (task.hasUnknownKey && mark?.revision !== file.record.revisions.at(-1)) {
     const message =
       `the other nodes could not read what this one encrypts. Add a new key as the last line of ${SAVED_FILES.archiveKey}, ` +
@@ -124,7 +124,7 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   else if (formerArchive !== null) await checkShared(file, await movedPeers(formerArchive, file));
   const start = hasData
     ? null
-    : await planFirstStart({ file, staged, dataDir, risks, mark, output });
+    : await planFirstStart({ file, staged, dataDir, risks, mark, discard, output });
   output.out(
     "checked Node, the port, the disk, the names, the clock, the cluster and the archive\n",
   );

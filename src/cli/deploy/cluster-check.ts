@@ -49,9 +49,7 @@ export async function surveyAs(saved: SavedCluster, endpoints: string[]): Promis
     const accepts = await Promise.all(failed.map(({ endpoint }) => isListening(endpoint)));
     const unknown = failed.filter((_, at) => accepts[at]);
     const isBusy = unknown.some(({ error }) => !REFUSALS.includes(`${error?.code}`));
-    const voters = cluster.nodes.filter(({ status }) =>
-      /^(follower|candidate)$/.test(`${status?.role}`),
-    );
+    const voters = cluster.nodes.filter(({ status }) => status?.clusterId && !isDisabled(status));
     const isElecting = cluster.leader === null && voters.length > cluster.nodes.length / 2;
     if ((!isBusy && !isElecting) || performance.now() > endMs)
       return { ...cluster, unknown: unknown.map(({ endpoint }) => endpoint) };

@@ -30,6 +30,7 @@ import {
   type ContextOptions,
   contextOption,
   type Machine,
+  machinesText,
   possibleAddresses,
   SAVED_FILES,
   type SavedCluster,
@@ -174,19 +175,50 @@ export function withMembers(
   return { ...record, machines, nextId, founding: null };
 }
 
+/** Returns the members that the folder has not added. A colleague may have, or a thief. */
+export function strangersIn(current: ClusterRecord, { machines }: ClusterRecord): Machine[] {
+  return current.machines.filter(
+    ({ id, address }) => !machines.some((one) => one.id === id && one.address === address),
+  );
+}
+
+export function warnOfStrangers(
+  current: ClusterRecord,
+  before: ClusterRecord,
+  output: Output,
+): void {
+  const strangers = strangersIn(current, before);
+  if (strangers.length === 0) return;
+  output.err(
+    `warning: the cluster has the machine ${machinesText(strangers)}, which this folder has not added. ` +
+      "If it is not yours, do not install there, but remove it and run balsa rotate\n",
+  );
+}
+
 /** Issues the administrator's certificate, and creates the CA if the folder has none. */
 export function issueAdmin(dir: string): Promise<void> {
   return issue(dir, [], ["admin"]);
 }
 
-async function issue(folder: string, machines: readonly Machine[], clients: string[] = []) {
+async function issue(
+  folder: string,
+  machines: readonly Machine[],
+  clients: string[] = [],
+  former: readonly Machine[] = [],
+) {
   const dir = join(folder, SAVED_FILES.certificates);
-  // `balsa cert` may have added names, such as a load balancer's.
-  const hostsFor = ({ id, address }: Machine) => {
+  const hostOf = ({ address }: Machine) => parseAddress(address).host;
+  const issuedFor = ({ id }: Machine) => {
     const { cert } = certificateOf(dir, `node-${id}`);
-    const earlier = existsSync(cert) ? hostsOf(new X509Certificate(readFileSync(cert))) : [];
-    return [parseAddress(address).host, ...earlier];
+    return existsSync(cert) ? hostsOf(new X509Certificate(readFileSync(cert))) : null;
   };
+  // `balsa cert` may have added names. One that all nodes have, such as a load balancer's, is for
+  // new nodes too.
+  const [first = [], ...others] = former.map(issuedFor).filter((hosts) => hosts !== null);
+  const shared = first.filter(
+    (host) => others.every((hosts) => hosts.includes(host)) && !former.map(hostOf).includes(host),
+  );
+  const hostsFor = (machine: Machine) => [hostOf(machine), ...(issuedFor(machine) ?? shared)];
   const nodes = new Map(machines.map((machine) => [machine.id, hostsFor(machine)]));
   for (const { path } of await writeCertificates({ dir, nodes, clients, days: CERTIFICATE_DAYS })) {
     chmodSync(path, PRIVATE_FILE);
@@ -209,7 +241,7 @@ export async function saveCluster(
   await requireEarlierKeys(dir, changed);
   const writtenAtMs = Math.max(Date.now(), changed.writtenAtMs + 1);
   const record = { ...withRevision({ dir, record: changed }), writtenAtMs };
-  await issue(dir, record.machines);
+  await issue(dir, record.machines, [], before?.machines);
   await writePrivateFile(join(dir, SAVED_FILES.record), `${JSON.stringify(record, null, 2)}\n`);
   for (const former of before?.machines ?? []) {
     if (record.machines.some(({ id }) => id === former.id)) continue;

@@ -43,6 +43,7 @@ interface FirstStartParts {
   readonly dataDir: string;
   readonly risks: AcceptedRisks;
   readonly mark: FolderMark | null;
+  readonly discard: boolean;
   readonly output: Output;
 }
 
@@ -52,8 +53,14 @@ const REBUILD = "If all machines are lost, run balsa rebuild in the folder of ba
 export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart> {
   const { file, staged, dataDir, risks, mark, output } = parts;
   const { machine, record } = file;
-  if (await isMemberOfRunningCluster(file, staged))
-    return { text: "copy the data from the running cluster", seed: async () => EXIT.ok };
+  if (await isMemberOfRunningCluster(file, staged)) {
+    if (mark !== null || parts.discard)
+      return { text: "copy the data from the running cluster", seed: async () => EXIT.ok };
+    const message =
+      "no running machine has installed this folder since the upgrade or the archive's move, so they may have keys " +
+      "and settings that it lacks. Install on one of them first, or accept that with --discard";
+    throw new CliError(EXIT.failed, message);
+  }
   const silent = `no node responds on ${machinesText(peersOf(file)) || "another machine"}`;
   const outdated = (why: string) =>
     new CliError(

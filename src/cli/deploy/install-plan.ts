@@ -55,13 +55,9 @@ export function planInstall(
   );
   let needsRestart = false;
 
-  // The record comes first, because it marks the directory as this cluster's.
-  const contents = new Map([
-    [SAVED_FILES.record, Buffer.from(`${JSON.stringify(file.record, null, 2)}\n`)],
-    ...Object.entries(file.files).map(
-      ([name, text]) => [name, Buffer.from(text, "base64")] as const,
-    ),
-  ]);
+  const contents = new Map(
+    Object.entries(file.files).map(([name, text]) => [name, Buffer.from(text, "base64")]),
+  );
   for (const [name, content] of contents) {
     const path = join(configDir, name);
     if (existsSync(path) && readFileSync(path).equals(content)) continue;
@@ -94,6 +90,19 @@ export function planInstall(
   if (unit !== null && (!existsSync(UNIT_PATH) || readFileSync(UNIT_PATH, "utf8") !== unit)) {
     needsRestart = true;
     changes.push({ text: `write ${UNIT_PATH}`, apply: () => writeUnit(unit) });
+  }
+
+  // The record marks a new directory as this cluster's. Later, it says what was installed in full.
+  const [recordPath, record] = [
+    join(configDir, SAVED_FILES.record),
+    `${JSON.stringify(file.record, null, 2)}\n`,
+  ];
+  if (installed === null || readFileSync(recordPath, "utf8") !== record) {
+    const apply = () => write(SAVED_FILES.record, Buffer.from(record));
+    changes.splice(installed === null ? 0 : changes.length, 0, {
+      text: `write ${recordPath}`,
+      apply,
+    });
   }
 
   // An interrupted installation, or an edit that the folder has adopted, may not be in effect.

@@ -5,7 +5,6 @@ import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { chmod, chown, mkdir, writeFile } from "node:fs/promises";
 import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
-import { parseEnv } from "node:util";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
@@ -40,7 +39,7 @@ export function findInstallation(dir: string | undefined): Installation {
       : [resolve(dir, "config"), resolve(dir, "data")];
   const path = join(configDir, ENVIRONMENT_FILE);
   const environment = existsSync(path) ? readFileSync(path, "utf8") : null;
-  const variables = parseEnv(environment ?? "") as Variables;
+  const variables = parseEnvironment(environment ?? "");
   return {
     isService: dir === undefined,
     configDir,
@@ -49,6 +48,12 @@ export function findInstallation(dir: string | undefined): Installation {
     environment,
     variables,
   };
+}
+
+/** Reads the lines as systemd does. Node's `parseEnv` would end `a.so#deterministic` at the `#`. */
+function parseEnvironment(text: string): Variables {
+  const lines = text.matchAll(/^[ \t]*(?:export +)?(\w+)[ \t]*=[ \t]*(["']?)(.*?)\2[ \t]*$/gm);
+  return Object.fromEntries([...lines].map(([, name, , value]) => [name, value]));
 }
 
 /**
@@ -123,7 +128,10 @@ export function unitText({ record }: MachineSettings, { dataDir }: Installation)
   const archive = archiveDirectory(record.archive);
   const writable = words([dataDir, ...(archive === null ? [] : [`-${archive}`])]);
   return readFileSync(packageFile("cluster/deploy/systemd/balsa.service"), "utf8")
-    .replace(/^#.*\n/, "# Written by balsa install. Make changes with: systemctl edit balsa\n")
+    .replace(
+      /^#.*\n/,
+      "# Written by balsa install. Set variables with balsa renew --set, and the rest with systemctl edit balsa.\n",
+    )
     .replace(/^(#.*\n)*ExecStart=.*/m, () => `ExecStart=${words(programPaths())} serve`)
     .replace(/^(#.*\n)*ReadWritePaths=.*/m, () => `ReadWritePaths=${writable}`)
     .replaceAll("%", "%%");

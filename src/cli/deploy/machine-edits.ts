@@ -8,7 +8,14 @@ import { hostsOf } from "../../tls/identity.ts";
 import { shellWord } from "../options.ts";
 import { CliError, EXIT } from "../result.ts";
 import { type ClusterRecord, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
-import { digestsOf, FOLDER_VARIABLES, keyIdsIn, MACHINE_VARIABLES } from "./configuration.ts";
+import {
+  allDigests,
+  digestsOf,
+  FOLDER_VARIABLES,
+  keyIdsIn,
+  MACHINE_VARIABLES,
+  sharedVariables,
+} from "./configuration.ts";
 import type { Installation } from "./installation.ts";
 
 /**
@@ -18,13 +25,18 @@ import type { Installation } from "./installation.ts";
 export function requireKeys({ dir, record }: SavedCluster, { variables }: Installation): void {
   const path = variables["BALSA_ARCHIVE_KEY"];
   const kept = keyIdsIn(join(dir, SAVED_FILES.archiveKey));
-  if (variables["BALSA_ARCHIVE"] !== record.archive) kept.push(...record.formerKeyIds);
+  const isMove = variables["BALSA_ARCHIVE"] !== record.archive;
+  if (isMove) kept.push(...record.formerKeyIds);
   const lost = keyIdsIn(path).filter((id) => !kept.includes(id));
   if (lost.length === 0) return;
+  // A key that has leaked must not encrypt the new archive.
+  const where = isMove
+    ? `at the end of the folder's ${SAVED_FILES.formerKeys}`
+    : `at the top of the folder's ${SAVED_FILES.archiveKey}`;
   throw new CliError(EXIT.failed, [
     `nothing was changed: this file lacks the archive key ${lost.join(", ")}, without which backups cannot be restored.\n`,
     `If the folder is an old copy, use the current one. Otherwise, put the lines of this machine's ${path} ` +
-      `at the top of the folder's ${SAVED_FILES.archiveKey}, and run balsa renew`,
+      `${where}, and run balsa renew`,
   ]);
 }
 
@@ -38,13 +50,17 @@ export function requireRevision({ revisions }: ClusterRecord, installed: string 
   ]);
 }
 
-/** Lists the machine's settings and files that the folder has never had, each with its remedy. */
+/** Lists the machine's settings and files that are not from the folder, each with its remedy. */
 export function findEdits(staged: SavedCluster, place: Installation): string[] {
+  const written = place.installed === null ? {} : sharedVariables(place.installed);
+  const coming = allDigests(sharedVariables(staged));
   const edits = Object.entries(place.variables).flatMap(([name, value]) => {
     if (MACHINE_VARIABLES.includes(name)) return [];
     // Keys are compared one by one.
     if (name === "BALSA_ARCHIVE_KEY") return [];
-    if (digestsOf(name, value).every((one) => staged.record.digests.includes(one))) return [];
+    // A line that was changed back to one of the folder's former values is an edit too.
+    const known = value === written[name] ? staged.record.digests : coming;
+    if (digestsOf(name, value).every((one) => known.includes(one))) return [];
     const shown = settingText(name, value);
     const setting = shown === name ? `${name}=…` : shown;
     return `${shown}: ${FOLDER_VARIABLES[name] ?? `use balsa renew --set ${setting}`}`;

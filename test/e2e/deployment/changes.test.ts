@@ -3,7 +3,7 @@
  * The tests share the cluster and run in order.
  */
 
-import { randomBytes } from "node:crypto";
+import { randomBytes, X509Certificate } from "node:crypto";
 import { appendFileSync, existsSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
@@ -33,7 +33,7 @@ test("install drops a machine's own lines only after they are adopted or discard
   const extension = compileExtension(site.home, "example");
   const lines = [
     "BALSA_ARCHIVE_KEEP_DAYS=30",
-    `BALSA_EXTENSIONS=${extension}`,
+    `BALSA_EXTENSIONS=${extension}#deterministic`,
     "HTTP_PROXY=hidden",
   ];
   appendFileSync(path, `# Ann's\n${lines.join("\n")}\n`);
@@ -46,7 +46,7 @@ test("install drops a machine's own lines only after they are adopted or discard
   writeFileSync(join(site.home, "app.js"), "export const add = (tx, a, b) => a + b;");
   await site.run("balsa renew --set BALSA_ARCHIVE_KEEP_DAYS=30 --procedures ../app.js");
   const second = await site.install(1);
-  expect(second).toMatchObject(refused(/BALSA_EXTENSIONS=.*\n.*HTTP_PROXY/));
+  expect(second).toMatchObject(refused(/#deterministic.*\n.*HTTP_PROXY/));
   expect(second.err).not.toContain("KEEP_DAYS");
   expect(read(path)).toBe(before);
   // The node is not running with the extension, but its file says so.
@@ -78,6 +78,16 @@ test("a repeated install asks for the restart until the node has its settings", 
   await site.rollOut(2, 3);
   await site.healthy();
   expect(await site.run("balsa sql 'CALL add(1, 2)'")).toBe("3\n");
+});
+
+test("a line that was changed back to a former value is not dropped either", async () => {
+  const path = config(1, "node.env");
+  const before = read(path);
+  await site.run("balsa renew --set BALSA_ARCHIVE_KEEP_DAYS=90");
+  await site.run("balsa renew --set BALSA_ARCHIVE_KEEP_DAYS=30");
+  writeFileSync(path, before.replace("KEEP_DAYS=30", "KEEP_DAYS=90"));
+  expect(await site.install(1)).toMatchObject(refused(/--set BALSA_ARCHIVE_KEEP_DAYS=90/));
+  writeFileSync(path, before);
 });
 
 test("neither renew nor install lets go of an archive key", async () => {
@@ -130,6 +140,20 @@ test("an older copy of the folder does not reuse the id of a removed machine", a
   expect([await add("production"), await add("copy")]).toEqual([4, 5]);
 });
 
+test("a new machine waits for the folder of an upgraded cluster, and gets the shared names", async () => {
+  await site.run("balsa cert --replace --nodes 1=lb.example,2=lb.example,3=lb.example+own.example");
+  await site.run(`balsa machine add ${site.address(4)}`);
+  const names = new X509Certificate(read(join(site.folder, "certs/node-6.pem"))).subjectAltName;
+  expect(names?.match(/\w+\.example/g)).toEqual(["lb.example"]);
+  // Release 0.3.0 has left no such object.
+  await site.run("mv backup/folders folders", site.home);
+  expect(await site.install(4)).toMatchObject(refused(/Install on one of them first/));
+  await site.run("mv folders backup", site.home);
+  const begin = "balsa rotate begin --archive file:///next --context ../copy";
+  expect(await site.shell(begin)).toMatchObject(refused(/which this folder has not added/));
+  await site.run(`balsa machine remove ${site.address(4)}`);
+});
+
 test("after a rotation, nothing of the thief's works, and both archives can be restored", async () => {
   const next = `file://${site.home}/next`;
   const rotate = (words: string) => site.shell(`balsa rotate ${words}`);
@@ -153,6 +177,13 @@ test("after a rotation, nothing of the thief's works, and both archives can be r
     refused(/new location/),
   );
 
+  await site.run(`balsa rotate begin --archive ${next}`);
+  const [keys, machinesKey] = [read(config(1, "archive.key")), newKey()];
+  writeFileSync(config(1, "archive.key"), keys + machinesKey);
+  expect(await site.install(1)).toMatchObject(
+    refused(/at the end of the folder's former-archives.key/),
+  );
+  appendFileSync(join(site.folder, "former-archives.key"), machinesKey);
   await step(`begin --archive ${next}`, "switch --yes");
   const both = await site.run("balsa user token shop --print-url");
   await site.run("balsa user token admin --context ../stolen");

@@ -62,6 +62,11 @@ test("being in a folder neither loads its extensions nor sends it a token", asyn
   expect(await site.shell(`${elsewhere} && cd s3 && balsa archive list`, site.home)).toMatchObject(
     refused(/would send your AWS credentials/),
   );
+  const intercepted =
+    "balsa init a --dir ca --archive s3://b/c --archive-ca production/certs/ca.pem";
+  expect(
+    await site.shell(`${intercepted} && cd ca && balsa archive list`, site.home),
+  ).toMatchObject(refused(/would send your AWS credentials/));
 });
 
 test("root does not trust another account's folder, or run a file's code", {
