@@ -172,7 +172,8 @@ class Installer {
         : (statusOf(before, machine.id)?.pid ?? 0);
       const isRunning = pid > 0 || (!place.isService && before.unknown.includes(machine.address));
       plan = planInstall(file, place, { variables, account: this.#account, isRunning, pid });
-      requireSameExtensions(staged, machine, before, this.#changes(staged, /_EXTENSIONS$/));
+      const changesExtensions = hasData && this.#changes(staged, /_EXTENSIONS$/);
+      requireSameExtensions(staged, machine, before, changesExtensions);
       if (plan.start === "restart") requireSpareVoter(machine, before);
       prepared = await this.#prepareAsNode(staged, hasData);
     } finally {

@@ -1,7 +1,7 @@
 /** Checks that the cluster can take an installation, and that it is no worse off afterwards. */
 
 import { connect } from "node:net";
-import { isDisabled, REFUSALS } from "../../client/admin/health.ts";
+import { isDisabled } from "../../client/admin/health.ts";
 import type { ClusterStatus } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { nodeName } from "../../model/problems.ts";
@@ -12,7 +12,7 @@ import { CliError, EXIT } from "../result.ts";
 import { type Machine, type SavedCluster, savedExtensions, savedTls } from "../saved-cluster.ts";
 
 const STATUS_MS = 10_000;
-const SURVEY_MS_MAX = 30_000;
+const ELECTION_MS_MAX = 15_000;
 const RETRY_MS = 250;
 
 /** The health of the cluster before an installation. */
@@ -41,19 +41,21 @@ export interface ClusterSurvey extends ClusterStatus {
   readonly unknown: readonly string[];
 }
 
-/** Like `statusAs`, but waits for busy nodes and elections, which must not pass for an outage. */
+/** Like `statusAs`, but waits for an election, which must not pass for an outage. */
 export async function surveyAs(saved: SavedCluster, endpoints: string[]): Promise<ClusterSurvey> {
-  for (const endMs = performance.now() + SURVEY_MS_MAX; ; await sleep(RETRY_MS)) {
-    const cluster = await statusAs(saved, endpoints);
-    const failed = cluster.nodes.filter(({ status }) => status === null);
-    const accepts = await Promise.all(failed.map(({ endpoint }) => isListening(endpoint)));
-    const unknown = failed.filter((_, at) => accepts[at]);
-    const isBusy = unknown.some(({ error }) => !REFUSALS.includes(`${error?.code}`));
-    const voters = cluster.nodes.filter(({ status }) => status?.clusterId && !isDisabled(status));
-    const isElecting = cluster.leader === null && voters.length > cluster.nodes.length / 2;
-    if ((!isBusy && !isElecting) || performance.now() > endMs)
-      return { ...cluster, unknown: unknown.map(({ endpoint }) => endpoint) };
+  const isElecting = ({ leader, nodes }: ClusterStatus) =>
+    leader === null &&
+    nodes.filter(({ status }) => status?.clusterId && !isDisabled(status)).length >
+      nodes.length / 2;
+  const endMs = performance.now() + ELECTION_MS_MAX;
+  let cluster = await statusAs(saved, endpoints);
+  while (isElecting(cluster) && performance.now() < endMs) {
+    await sleep(RETRY_MS);
+    cluster = await statusAs(saved, endpoints);
   }
+  const failed = cluster.nodes.flatMap(({ endpoint, status }) => (status === null ? endpoint : []));
+  const accepts = await Promise.all(failed.map(isListening));
+  return { ...cluster, unknown: failed.filter((_, at) => accepts[at]) };
 }
 
 function isListening(address: string): Promise<boolean> {
@@ -97,7 +99,7 @@ export function requireTrust(own: Machine, before: ClusterStatus, after: Cluster
 /**
  * Requires that no other node runs with other extensions.
  *
- * @param isChange whether the machine has had other files or declarations
+ * @param isChange whether the node has run with other files or declarations
  */
 export function requireSameExtensions(
   staged: SavedCluster,
