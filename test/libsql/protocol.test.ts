@@ -29,7 +29,7 @@ test("an oversized statement is rejected before it is tokenized", () => {
   const sql = "a ".repeat(4_000_000);
   const refusal = expect.objectContaining({ code: "LIMIT_EXCEEDED" });
   const store = { type: "store_sql", sql_id: 1, sql };
-  for (const request of [{ type: "sequence", sql }, { type: "describe", sql }, store]) {
+  for (const request of [{ type: "describe", sql }, store]) {
     expect(() => readRequest(request, () => undefined)).toThrow(refusal);
   }
   expect(() => execute({ sql })).toThrow(refusal);

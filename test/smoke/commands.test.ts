@@ -471,7 +471,7 @@ test("a cluster from balsa init starts, and the commands that maintain it work",
   await succeeds("start the node", "install", site.file(1), "--dir", site.dir(1));
   site.start(1);
   await succeeds(
-    "sudo balsa install",
+    "balsa install - <",
     "machine",
     "add",
     second,
@@ -481,7 +481,13 @@ test("a cluster from balsa init starts, and the commands that maintain it work",
   );
   await succeeds("Removed node 2", "machine", "replace", second, third, ...context);
   await succeeds("Removed node 3", "machine", "remove", third, ...context);
-  await succeeds("sudo balsa install", "renew", ...context);
+  await succeeds("balsa install - <", "renew", ...context);
+  const rotate = async (step: string, ...flags: string[]) =>
+    (await balsa("rotate", step, ...flags, ...context)).err;
+  expect(await rotate("begin", "--archive", `file://${site.home}/next`)).not.toContain("balsa:");
+  expect(await rotate("switch")).toContain("begin is not in effect");
+  for (const step of ["distrust", "finish"])
+    expect(await rotate(step)).toContain("the next step is balsa rotate switch");
   await site.kill(1);
   await succeeds("restart your apps", "rebuild", first, "--yes", ...context);
 });
