@@ -197,7 +197,23 @@ async function importEdited(schema: string, edits: string): Promise<string> {
   return name;
 }
 
+/** Whether SQLite ignores what follows a definition. Newer versions reject such a schema. */
+function ignoresTails(): boolean {
+  const file = open(`tail-${count++}`).unsafeMode();
+  file.exec(`CREATE TABLE t (a); PRAGMA writable_schema = ON;
+    UPDATE sqlite_schema SET sql = sql || '; SELECT 1'; PRAGMA writable_schema = RESET`);
+  try {
+    return file.prepare("SELECT * FROM t").reader;
+  } catch (error) {
+    expect(`${error}`).toContain("malformed database schema");
+    return false;
+  }
+}
+
 test.each([".dump", ".schema"])("no schema text in %s becomes a command", async (command) => {
+  const tails = `
+    UPDATE sqlite_schema SET sql = sql || ';\n.print injected\n' WHERE name IN ('t', 'v_star');
+    UPDATE sqlite_schema SET sql = sql || '; SELECT ''injected''' WHERE name = 'v_half';`;
   const name = await importEdited(
     `CREATE TABLE t (print); INSERT INTO t VALUES (6);
     CREATE TABLE pragma_table_xinfo (name);
@@ -205,10 +221,9 @@ test.each([".dump", ".schema"])("no schema text in %s becomes a command", async 
     CREATE VIEW v_half AS SELECT print\n/\n.5 FROM t;
     CREATE VIEW v_open AS SELECT 1; CREATE VIEW v_line AS SELECT 2; CREATE VIEW v_nul AS SELECT 3;
     CREATE VIEW v_star AS SELECT '*/;\n.print injected\n'`,
-    `UPDATE sqlite_schema SET sql = sql || ';\n.print injected\n' WHERE name IN ('t', 'v_star');
+    `${ignoresTails() ? tails : ""}
     UPDATE sqlite_schema SET sql = sql || ' /* open' WHERE name = 'v_open';
     UPDATE sqlite_schema SET sql = sql || ' -- line' WHERE name = 'v_line';
-    UPDATE sqlite_schema SET sql = sql || '; SELECT ''injected''' WHERE name = 'v_half';
     UPDATE sqlite_schema SET sql = sql || ' -- ' || char(0) || '\n, 4' WHERE name = 'v_nul'`,
   );
   const { out, err } = await tryShell(name, command);
