@@ -53,12 +53,6 @@ export function aborted(reason: string): Failure {
 }
 
 /**
- * The writer's response to a step that is too much for a transaction that locks rows. The node then
- * takes the database's lock for it, so no client receives this error.
- */
-export const NEEDS_DATABASE = aborted("it needs the lock of its database");
-
-/**
  * Builds the error for a transaction rolled back by a failed statement. Clients do not retry, since
  * it would fail again.
  */
@@ -70,17 +64,4 @@ export function rolledBackByStatement({ code, message, statementIndex }: Failure
     message,
     ...(statementIndex > 0 && { statementIndex: `${statementIndex}` }),
   });
-}
-
-/**
- * Encodes a failure after which a transaction that locks rows continues, in place of the step's
- * result. No encoded result begins with a zero byte.
- */
-export function encodeStepFailure(error: Failure): Uint8Array {
-  return new TextEncoder().encode(`\0${JSON.stringify(error)}`);
-}
-
-/** Returns the argument of `encodeStepFailure`, or null for an ordinary result. */
-export function stepFailureOf(result: Uint8Array): Failure | null {
-  return result[0] === 0 ? JSON.parse(new TextDecoder().decode(result.subarray(1))) : null;
 }

@@ -25,9 +25,7 @@ export type WriteAction =
    */
   | { readonly kind: "begin"; readonly batch: Uint8Array }
   | StepAction
-  | RowsAction
-  /** Releases the locks of the transaction or blocked request that has the id of this job. */
-  | { readonly kind: "unlock" };
+  | RowsAction;
 
 /**
  * A request of the transaction `lockOwner`, which locks rows. It is scheduled like a plain write.

@@ -20,6 +20,17 @@ export interface ExecuteJob extends WriteContext {
   readonly isEarly?: boolean;
 }
 
+/** Why a transaction that locks rows needs the lock of its database. */
+export type EscalationReason =
+  /** It has too many steps, or they are too large. */
+  | "size"
+  /** Repeating its steps has taken too long. */
+  | "time"
+  /** The statement changes the schema, or its locks are unknown. */
+  | "statement"
+  /** It is new, and recent transactions have not gained from row locks. */
+  | "fallback";
+
 export type ExecuteOutcome =
   /**
    * The request was executed in the open transaction, and `payload` (an encoded Command) must now
@@ -45,21 +56,25 @@ export type ExecuteOutcome =
    */
   | { readonly kind: "answer"; readonly result: Uint8Array; readonly index: number }
   /**
-   * The result of a step of a transaction that locks rows, or its `encodeStepFailure`. The end of
-   * the transaction validates it, so it does not wait for Raft.
+   * The result of a step of a transaction that locks rows. The end of the transaction validates it,
+   * so it does not wait for Raft.
    */
   | { readonly kind: "provisional"; readonly result: Uint8Array }
+  /** Like `provisional`, for a step that has failed. Its transaction continues. */
+  | { readonly kind: "stepFailed"; readonly failure: Failure }
+  /** The step was not executed, because its transaction must lock the database instead of rows. */
+  | { readonly kind: "needsDatabase"; readonly reason: EscalationReason }
   /**
-   * The request was not executed, and must be resent when the lock owner `by` has ended. Those of
-   * the owners in `wake` must be resent now. An owner is a `lockOwner`, or else the id of a job. It
-   * ends with the outcome `proposal` or `answer`, or with the action `unlock`.
+   * The request was not executed, and must be resent when the lock owner `by` has ended. That of
+   * the owner `wake` must be resent now. An owner is a `lockOwner`, or else the id of a job. It
+   * ends with the outcome `proposal` or `answer`, or with `Writer.unlock`.
    */
-  | { readonly kind: "blocked"; readonly by: number; readonly wake: readonly number[] }
+  | { readonly kind: "blocked"; readonly by: number; readonly wake?: number | undefined }
   /**
    * The request was refused or failed without any effect. An SQLite error may depend on uncommitted
-   * data.
+   * data. After a deadlock, `statements` has the two that were waiting, without their values.
    */
-  | { readonly kind: "failure"; readonly failure: Failure }
+  | { readonly kind: "failure"; readonly failure: Failure; readonly statements?: readonly string[] }
   /**
    * The request failed and rolled back its database's whole SQLite transaction (INSERT OR
    * ROLLBACK). With the scope `database`, the writer has restored the earlier writes. Otherwise it
@@ -273,6 +288,8 @@ export interface Writer {
   interrupt?(id: number): void;
   /** In leader mode, executes the job in the open transaction, opening one if necessary. */
   execute(job: ExecuteJob): void;
+  /** In leader mode, releases the row locks of an owner, or its place in their queues. */
+  unlock(database: string, owner: number): void;
   /**
    * In follower mode, applies and commits entries as one transaction. Must not be called while a
    * leader transaction is open.

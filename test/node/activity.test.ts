@@ -5,7 +5,6 @@
 
 import { beforeEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import { failure } from "../../src/model/errors.ts";
-import { NEEDS_DATABASE } from "../../src/model/transaction-ends.ts";
 import { NodeActivity } from "../../src/node/activity.ts";
 import { AdmissionControl } from "../../src/node/admission.ts";
 import { checkOptions } from "../../src/node/config.ts";
@@ -385,7 +384,7 @@ function openWithRows(user: string, more: Partial<BeginCall> = {}) {
   const transaction = begin(user, 20_000, { locksRows: true, ...more });
   const by = engine.writer.jobs.at(-1)?.lockOwner ?? 0;
   answerLast(STEPPED);
-  return { ...transaction, blocked: { kind: "blocked", by, wake: [] } as const };
+  return { ...transaction, blocked: { kind: "blocked", by } as const };
 }
 
 describe("with row locks", () => {
@@ -409,8 +408,7 @@ describe("with row locks", () => {
     const facts = { blockedBy: requestOf("ana").id() };
     clock.advance(1_100);
     expect(answers).toMatchObject([{ code: "DEADLINE_EXCEEDED", outcome: "not-applied", facts }]);
-    const [, blocked, unlock] = engine.writer.jobs;
-    expect(unlock).toMatchObject({ id: blocked?.id, action: { kind: "unlock" } });
+    expect(engine.writer.unlocks).toEqual([engine.writer.jobs[1]?.id]);
   });
 
   test.each([
@@ -423,12 +421,13 @@ describe("with row locks", () => {
     answerLast(holder.blocked);
     end();
     expect(holder.answers).toMatchObject(["open", { outcome: "not-applied" }]);
+    clock.advance(20);
     for (let at = 2; executed()[at] !== "eva begin" && at < 5; at += 1) {
       engine.writer.answer(STEPPED, at);
       clock.advance(20);
     }
     answerLast(ANSWER);
-    expect([executed()[2], waiter.answers]).toEqual(["ana unlock", ["open"]]);
+    expect([engine.writer.unlocks, waiter.answers]).toEqual([[holder.blocked.by], ["open"]]);
   });
 
   test("a cancelled transaction that was waiting does not run when its blocker ends", () => {
@@ -436,21 +435,95 @@ describe("with row locks", () => {
     waiter.step("run");
     answerLast(holder.blocked);
     requestOf("eva").cancel?.(CANCELLED);
-    answerLast(STEPPED);
+    expect(engine.writer.unlocks).toEqual([waiter.blocked.by]);
     holder.step("commit");
     answerLast(ANSWER);
-    expect(executed().slice(2)).toEqual(["eva rows", "eva unlock", "ana rows"]);
+    expect(executed().slice(2)).toEqual(["eva rows", "ana rows"]);
   });
 
   test("a transaction that needs the database's lock takes it, and then sends its pending steps", () => {
     const holder = openWithRows("ana");
     holder.step("run");
     holder.step("commit");
-    answerLast({ kind: "failure", failure: NEEDS_DATABASE });
+    answerLast({ kind: "needsDatabase", reason: "size" });
     write("eva");
     expect(engine.writer.jobs.at(-1)).toMatchObject({ lockOwner: holder.blocked.by });
     answerLast(ANSWER);
     expect(executed().slice(2)).toEqual(["ana begin", "ana run", "ana commit", "eva batch"]);
+  });
+
+  test("a new transaction that falls back to the database's lock begins as an ordinary one", () => {
+    const info = vi.spyOn(silent, "info");
+    onTestFinished(() => info.mockRestore());
+    const { answers } = begin("ana", 20_000, { locksRows: true });
+    answerLast({ kind: "needsDatabase", reason: "fallback" });
+    clock.advance(100);
+    write("eva");
+    expect(engine.writer.jobs.at(-1)).toMatchObject({
+      action: { kind: "begin" },
+      lockOwner: undefined,
+    });
+    answerLast(ANSWER);
+    expect([answers, executed()]).toEqual([["open"], ["ana rows", "ana begin"]]);
+    expect(info).toHaveBeenCalledWith(
+      { database: "main" },
+      expect.stringContaining("gained nothing"),
+    );
+  });
+
+  /** Sends three writes of a session, of which the first is blocked. @returns their errors */
+  function pipelineBehind(blocked: Parameters<FakeWriter["answer"]>[0]) {
+    const errors: [number, string][] = [];
+    const failure = { ...CANCELLED, code: "OUT_OF_ORDER" } as const;
+    for (const sequence of [1, 2, 3]) {
+      const action = { kind: "batch", batch: NOTHING } as const;
+      const call = { ...NUMBERS, action, user: "eva", session: 9, sequence, follows: sequence - 1 };
+      const failed = ({ code }: { code: string }) => errors.push([sequence, code]);
+      writes.execute({ ...call, timeoutMs: sequence < 3 ? 9_000 : 1_000 }, { done() {}, failed });
+      answerLast(sequence === 1 ? blocked : { kind: "failure", failure });
+    }
+    return errors;
+  }
+
+  test("the later writes of a session wait behind its blocked one, and run together with it", () => {
+    const holder = openWithRows("ana");
+    const errors = pipelineBehind(holder.blocked);
+    expect(requestOf("ana")).toMatchObject({ blocks: 3 });
+    holder.step("commit");
+    answerLast(ANSWER);
+    expect([errors, engine.writer.jobs.slice(5).map(({ sequence }) => sequence)]).toEqual([
+      [],
+      [1, 2, 3],
+    ]);
+  });
+
+  test("a write that waits behind a blocked one of its session fails at its own deadline", () => {
+    const errors = pipelineBehind(openWithRows("ana").blocked);
+    clock.advance(1_100);
+    expect(errors).toEqual([[3, "DEADLINE_EXCEEDED"]]);
+  });
+
+  test("a deadlock is logged with its table and both statements", () => {
+    const warn = vi.spyOn(silent, "warn");
+    onTestFinished(() => warn.mockRestore());
+    openWithRows("ana").step("run");
+    const error = failure("TRANSACTION_ABORTED", "deadlock", "not-applied", { table: "t" });
+    answerLast({ kind: "failure", failure: error, statements: ["one", "other"] });
+    const facts = { database: "main", table: "t", statements: ["one", "other"] };
+    expect(warn.mock.calls).toEqual([[facts, expect.stringContaining("deadlock")]]);
+  });
+
+  test("a handover withdraws a blocked write, so that the step behind it can run", () => {
+    const [holder, second] = [openWithRows("ana"), openWithRows("rui")];
+    const answers = write("eva");
+    const by = engine.writer.jobs.at(-1)?.id ?? 0;
+    answerLast(holder.blocked);
+    second.step("run");
+    answerLast({ kind: "blocked", by });
+    driver.leader.drain(() => {});
+    clock.advance(100);
+    expect([engine.writer.unlocks, answers]).toEqual([[by], []]);
+    expect(executed().slice(2)).toEqual(["eva batch", "rui rows", "rui rows"]);
   });
 
   test("a handover lets open transactions finish, and holds back other writes", () => {

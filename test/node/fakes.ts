@@ -62,6 +62,7 @@ export const EMPTY_STATE: EngineState = {
 export class FakeWriter implements Writer {
   readonly events: WriterEvents;
   readonly jobs: ExecuteJob[] = [];
+  readonly unlocks: number[] = [];
   readonly applies: (readonly Entry[])[] = [];
   readonly commits: EntryId[] = [];
   readonly configurations: Configuration[] = [];
@@ -76,6 +77,10 @@ export class FakeWriter implements Writer {
 
   execute(job: ExecuteJob): void {
     this.jobs.push(job);
+  }
+
+  unlock(_database: string, owner: number): void {
+    this.unlocks.push(owner);
   }
 
   apply(entries: readonly Entry[]): void {

@@ -448,6 +448,10 @@ class SimWriter implements Writer {
     });
   }
 
+  unlock(database: string, owner: number): void {
+    this.#do((engine) => engine.unlock(database, owner));
+  }
+
   apply(entries: readonly Entry[]): void {
     this.#do((engine) => {
       const { last, mismatch } = engine.apply(entries);

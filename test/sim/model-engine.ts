@@ -4,6 +4,7 @@ import { crc32 } from "node:zlib";
 import type { ResultChunk, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
 import { FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/writer/database/wal-state.ts";
+import { LockHistory } from "../../src/engine/writer/locks/lock-history.ts";
 import { type LockedConnection, RowLocks } from "../../src/engine/writer/locks/row-locks.ts";
 import { CATALOG_ID } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
@@ -13,7 +14,8 @@ import {
   otherEngineText,
   withSetting,
 } from "../../src/model/settings.ts";
-import type { WriteAction } from "../../src/model/write-action.ts";
+import { aborted } from "../../src/model/transaction-ends.ts";
+import { isStep, type StepAction, type WriteAction } from "../../src/model/write-action.ts";
 import type {
   DigestMismatch,
   EngineState,
@@ -221,7 +223,9 @@ export class ModelWriter implements WriterEngine {
   readonly #engineVersion: string;
   /** The settings as of the last commit. */
   #stored: ClusterSettings;
-  readonly #locks = new RowLocks();
+  readonly #locks = new RowLocks(new LockHistory());
+  /** The steps of the transaction that has the database's lock, or null if none has. */
+  #held: Uint8Array[] | null = null;
 
   constructor(file: ModelStore, engineVersion: string) {
     this.#file = file;
@@ -239,24 +243,47 @@ export class ModelWriter implements WriterEngine {
     this.detectChange();
     // The model is a catalog. If a leader logged wrong digests for it, all followers would halt.
     if (this.#file.state.rows[0] === FOREIGN_ROW) throw new FileChanged("it has a foreign row");
-    this.#locks.advanceTo(job.timeMs);
-    const outcome = this.#execute(job);
-    this.#locks.ran(job, outcome);
-    return outcome;
+    return this.#locks.execute(job, () => this.#execute(job));
+  }
+
+  unlock(_database: string, owner: number): void {
+    this.#locks.unlock(owner);
   }
 
   #execute(job: ExecuteJob): ExecuteOutcome {
     const { action } = job;
-    if (action.kind === "unlock") return { kind: "provisional", result: NOTHING };
+    if (isStep(action)) return this.#step(job, action);
     const refusal = action.kind === "setting" ? null : this.#refusal(job);
-    if (refusal?.kind === "answer" && action.kind === "rows")
+    if (refusal?.kind === "answer" && (action.kind === "rows" || action.kind === "begin"))
       return fail(new BalsaError("SEQUENCE_EXPIRED", "it has ended"));
     if (refusal !== null) return refusal;
     if (action.kind === "rows")
       return this.#locks.step(this.#connectionFor(job), job, action) as ExecuteOutcome;
+    if (action.kind === "begin") {
+      const blocked = this.#locks.admitHolder(job.lockOwner ?? job.id);
+      if (blocked !== null) return blocked;
+      this.#held = [];
+      return this.#step(job, { kind: "run", batch: action.batch });
+    }
     if (action.kind !== "batch" || this.#locks.isEmpty) return this.#propose(job);
     const admitted = this.#locks.admit(this.#connectionFor(job), job.id, action.batch);
     return "kind" in admitted ? admitted : this.#propose(job);
+  }
+
+  /** Continues a transaction that has fallen back to the database's lock. */
+  #step(job: ExecuteJob, action: StepAction): ExecuteOutcome {
+    const held = this.#held;
+    if (held !== null && action.kind === "run") {
+      const mark = this.#undo.length;
+      held.push(Buffer.from(action.batch));
+      const results = held.map((batch) => this.#runAll(batch, 0, false));
+      this.#rollback(mark);
+      return { kind: "answer", result: results.at(-1) ?? NOTHING, index: 0 };
+    }
+    this.#held = null;
+    if (action.kind !== "commit") return { kind: "answer", result: NOTHING, index: 0 };
+    if (held === null) return { kind: "aborted", failure: aborted("it has not begun") };
+    return this.#propose({ ...job, action: { kind: "batch", batch: Buffer.concat(held) } });
   }
 
   /** Lets the real locks and checksums run a transaction. Its commit is logged as one batch. */

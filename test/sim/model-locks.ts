@@ -1,7 +1,7 @@
 /** Derives the row locks of the model's statements. */
 
-import { DATABASE } from "../../src/engine/writer/locks/batch-locks.ts";
-import type { LockMode } from "../../src/engine/writer/locks/lock-table.ts";
+import { DATABASE, IN_DATABASE } from "../../src/engine/writer/locks/batch-locks.ts";
+import type { Lock } from "../../src/engine/writer/locks/lock-set.ts";
 import type { LockedConnection } from "../../src/engine/writer/locks/row-locks.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
 
@@ -9,10 +9,11 @@ import { decodeBatch } from "../../src/wire/statement-codec.ts";
 export const MODEL_PLANNER: LockedConnection["planner"] = {
   isTaken: () => false,
   locksOf(batch) {
-    const needs = new Map<string, LockMode>([[DATABASE, "shared"]]);
+    const needs = new Map<string, Lock>([[DATABASE, IN_DATABASE]]);
     for (const { sql, args } of decodeBatch(batch).statements) {
       const key = args.kind === "positional" ? Number(args.values[0]) : 0;
-      if (/(FROM|INTO) counter/.test(sql) && key % 3 > 0) needs.set(`${key}`, "row");
+      if (/(FROM|INTO) counter/.test(sql) && key % 3 > 0)
+        needs.set(`${key}`, { mode: "row", table: "counter", writes: sql.includes("INTO") });
     }
     return { needs, needsDatabase: false, withRowids: () => batch };
   },

@@ -1,7 +1,5 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
-import { failure } from "../../src/model/errors.ts";
-import { encodeStepFailure, stepFailureOf } from "../../src/model/transaction-ends.ts";
 import { BatchResultWriter, encodePlainResult, splitRowids } from "../../src/wire/result-codec.ts";
 import {
   contextOf,
@@ -23,12 +21,6 @@ test("a replay, and the context of a step, survive a round trip", () => {
     }),
   );
   expect(contextOf(RESULT)).toBeNull();
-});
-
-test("the failure of a step is distinguished from any result", () => {
-  const error = failure("SQLITE_CONSTRAINT", "no");
-  expect(stepFailureOf(encodeStepFailure(error))).toMatchObject(error);
-  expect([stepFailureOf(RESULT), stepFailureOf(new Uint8Array(0))]).toEqual([null, null]);
 });
 
 test("a result's content ignores rowids but depends on which statement made the changes", () => {

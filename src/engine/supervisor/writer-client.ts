@@ -164,6 +164,11 @@ export class WriterClient implements Writer {
     this.#await();
   }
 
+  unlock(database: string, owner: number): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.unlock, 0, encodeJson([database, owner]));
+  }
+
   apply(entries: readonly Entry[]): void {
     if (this.#state !== "open") return;
     invariant(entries.length > 0, "apply of no entries");

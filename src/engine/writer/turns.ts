@@ -43,7 +43,7 @@ export class DatabaseTurns {
    */
   refusal(job: ExecuteJob, heldCount = 0): ExecuteOutcome | null {
     const [database, { kind }] = [databaseNameOf(job), job.action];
-    if (kind === "setting" || kind === "unlock" || isStep(job.action)) return null;
+    if (kind === "setting" || isStep(job.action)) return null;
     if (this.#usedMs.size >= this.#databasesMax && !this.#usedMs.has(database))
       return { kind: "needsCommit" };
     if (kind !== "batch" && kind !== "begin" && kind !== "rows") return null;
@@ -64,7 +64,6 @@ export class DatabaseTurns {
 
   record(job: ExecuteJob, outcome: ExecuteOutcome, tookMs: number): void {
     const [database, { kind }] = [databaseNameOf(job), job.action];
-    if (kind === "unlock") return;
     this.#totalMs += tookMs;
     let usedMs = tookMs;
     if (isStep(job.action) || kind === "begin") {

@@ -252,6 +252,8 @@ class WriterLoop {
           for (const part of outcome.parts) channel.send(FROM_WRITER.part, 0, part);
         return channel.sendParts(FROM_WRITER.executed, id, encodeOutcome(outcome));
       }
+      case TO_WRITER.unlock:
+        return engine.unlock(...decodeJson<[database: string, owner: number]>(payload));
       case TO_WRITER.apply: {
         const { last, mismatch } = engine.apply(decodeEntries(payload));
         this.#sendSettings();

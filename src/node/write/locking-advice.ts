@@ -1,4 +1,4 @@
-/** Suggests row locks in the log, if transactions often wait for the lock of a database. */
+/** Says in the log when row locks might help, and when they have stopped helping. */
 
 import type { Environment, Logger } from "../../ports/environment.ts";
 
@@ -6,6 +6,7 @@ import type { Environment, Logger } from "../../ports/environment.ts";
 const WAITS_MIN = 1_000;
 const PERIOD_MS = 60_000;
 const REPEAT_MS = 86_400_000;
+const FALLBACK_REPEAT_MS = 600_000;
 
 interface LockingAdviceParts {
   readonly environment: Pick<Environment, "monotonicMs">;
@@ -17,6 +18,7 @@ export class LockingAdvice {
   #waits = 0;
   #periodEndsAtMs = Number.NEGATIVE_INFINITY;
   #quietUntilMs = Number.NEGATIVE_INFINITY;
+  #fallbackLoggedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(parts: LockingAdviceParts) {
     this.#parts = parts;
@@ -34,7 +36,18 @@ export class LockingAdvice {
     this.#quietUntilMs = nowMs + REPEAT_MS;
     const message =
       `${WAITS_MIN} transactions have waited for the lock of their database within a minute. ` +
-      'They can run concurrently if their clients set locking: "rows", or ?locking=rows in the URL (docs/SQL.md#locking)';
+      'Those that access rows by key can run concurrently with locking: "rows", or ?locking=rows in the URL. ' +
+      "That breaks polling for ids above the last one, and Sequelize reads that omit their transaction (docs/SQL.md#locking)";
+    this.#parts.logger.info({ database }, message);
+  }
+
+  /** Reports a transaction that asked for row locks, and takes the database's lock instead. */
+  fellBack(database: string): void {
+    const nowMs = this.#parts.environment.monotonicMs();
+    if (nowMs < this.#fallbackLoggedAtMs + FALLBACK_REPEAT_MS) return;
+    this.#fallbackLoggedAtMs = nowMs;
+    const message =
+      "new transactions lock the database for now, because recent ones have gained nothing from row locks (docs/SQL.md#locking)";
     this.#parts.logger.info({ database }, message);
   }
 }

@@ -6,13 +6,15 @@
  * request. If the writer requires it, it takes the database's lock, and from then on only forwards.
  */
 
-import { NEEDS_DATABASE, stepFailureOf } from "../../model/transaction-ends.ts";
+import type { Failure } from "../../model/errors.ts";
 import type { RowsAction, WriteAction } from "../../model/write-action.ts";
 import type { ExecuteSink } from "../../ports/node-service.ts";
 import { Deque } from "../../std/deque.ts";
+import { CANCELLED } from "../writer-driver/waiting-writes.ts";
 import {
   type HoldingTransaction,
   NO_OWNER,
+  type ReturnedStep,
   type RowOwner,
   WriteRequest,
 } from "../writer-driver/write-request.ts";
@@ -28,24 +30,31 @@ const NO_BYTES = new Uint8Array(0);
 export class RowSteps {
   readonly #leader: Leader;
   readonly #nextId: () => number;
+  readonly #fellBack: (database: string) => void;
   /** Null until the transaction has been submitted. */
   #owner: RowOwner | null = null;
   /** The unsent steps. The scheduler would send those in the transaction's own list. */
   readonly #waiting = new Deque<WriteRequest>();
-  /** The request that has been sent and not answered. */
-  #sent: WriteRequest | null = null;
+  /** The request that has been sent and not answered, and the step that it is for. */
+  #sent: { readonly request: WriteRequest; readonly step: WriteRequest } | null = null;
   #hasDatabase = false;
 
-  constructor(leader: Leader, nextId: () => number) {
+  constructor(leader: Leader, nextId: () => number, fellBack: (database: string) => void) {
     this.#leader = leader;
+    this.#fellBack = fellBack;
     this.#nextId = nextId;
   }
 
   submit(begin: WriteRequest): void {
     const transaction = begin.transaction as HoldingTransaction;
-    this.#owner = { id: this.#nextId(), transaction };
+    const owner: RowOwner = {
+      id: this.#nextId(),
+      transaction,
+      returned: (request, outcome) => this.#returned(owner, request, outcome),
+    };
+    this.#owner = owner;
     if (begin.isReplay) this.#leader.supersede(begin);
-    this.#sendStep(this.#owner, begin);
+    this.#sendStep(owner, begin);
   }
 
   stepQueued(transaction: HoldingTransaction): void {
@@ -54,19 +63,21 @@ export class RowSteps {
     this.#sendNext();
   }
 
-  /** The transaction aborts itself next, which calls `ended`. */
-  cancel(): void {}
+  /** With row locks, there is nothing to do: the transaction aborts next, which calls `ended`. */
+  cancel(begin: WriteRequest, error?: Failure): void {
+    if (this.#hasDatabase) this.#leader.cancel(begin, error);
+  }
 
   abandon(transaction: HoldingTransaction, rollback: WriteRequest): void {
     this.#leader.abandon(transaction, rollback);
   }
 
   ended(): void {
-    const sent = this.#sent;
+    const sent = this.#sent?.request;
     this.#sent = null;
-    if (sent !== null) this.#leader.cancel(sent);
+    if (sent !== undefined) this.#leader.cancel(sent);
     // This keeps a request that the writer returns from being queued again.
-    sent?.fail(NEEDS_DATABASE);
+    sent?.fail(CANCELLED);
     if (this.#owner !== null) this.#leader.rowLocks.unlock(this.#owner.id);
   }
 
@@ -83,21 +94,35 @@ export class RowSteps {
     const own = { kind: "rows", step: action.kind as RowsAction["step"], batch } as const;
     this.#send(owner, step, own, {
       done: (result, index) => {
-        const error = stepFailureOf(result);
-        if (error === null) step.done(result, index);
-        else step.fail(error);
+        step.done(result, index);
         this.#sendNext();
       },
       failed: (error) => {
-        if (error.message === NEEDS_DATABASE.message) this.#lockDatabase(owner, step);
-        else if (step.isProvisional) owner.transaction.abort(error);
+        if (step.isProvisional) owner.transaction.abort(error);
         else step.fail(error);
       },
     });
   }
 
-  /** Makes the transaction an ordinary one, which then executes `step`. */
-  #lockDatabase(owner: RowOwner, step: WriteRequest): void {
+  #returned(owner: RowOwner, request: WriteRequest, outcome: ReturnedStep): void {
+    if (this.#sent?.request !== request) return;
+    const { step } = this.#sent;
+    this.#sent = null;
+    if (outcome.kind === "stepFailed") {
+      step.fail(outcome.failure);
+      return this.#sendNext();
+    }
+    if (outcome.reason === "fallback") this.#fellBack(step.database);
+    if (step.call.action.kind !== "begin") return this.#escalate(owner, step);
+    // The transaction has not opened, so it begins as an ordinary one, and keeps its turn.
+    this.#hasDatabase = true;
+    this.#leader.rowLocks.unlock(owner.id);
+    step.turn = request.turn;
+    this.#leader.submit(step);
+  }
+
+  /** Makes the open transaction an ordinary one, which then executes `step`. */
+  #escalate(owner: RowOwner, step: WriteRequest): void {
     const { transaction } = owner;
     step.stage = "waiting";
     this.#send(
@@ -117,7 +142,7 @@ export class RowSteps {
 
   #send(owner: RowOwner, step: WriteRequest, action: WriteAction, sink: ExecuteSink): void {
     const ifPending = (respond: () => void) => {
-      if (this.#sent !== request) return;
+      if (this.#sent?.request !== request) return;
       this.#sent = null;
       respond();
     };
@@ -133,7 +158,7 @@ export class RowSteps {
       action.kind === "begin" ? owner.transaction : null,
     );
     request.rowOwner = owner;
-    this.#sent = request;
+    this.#sent = { request, step };
     this.#leader.submit(request);
   }
 }

@@ -199,7 +199,8 @@ export class Writes {
     const longMs = call.writeOptions?.longRunning === true ? Math.min(call.totalMs, DAY_MS) : 0;
     const nextId = () => this.#newId();
     const locksRows = call.locksRows === true && call.writeOptions?.foreignKeys !== false;
-    const rows = locksRows ? new RowSteps(this.#leader, nextId) : null;
+    const fellBack = (name: string) => this.#advice.fellBack(name);
+    const rows = locksRows ? new RowSteps(this.#leader, nextId, fellBack) : null;
     const database = databaseNameOf(call);
     if (rows === null && this.#leader.isLocked(database)) this.#advice.waited(database);
     const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {

@@ -9,17 +9,26 @@
 import type { Failure } from "../../model/errors.ts";
 import { rolledBackByStatement } from "../../model/transaction-ends.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
-import { type HoldingTransaction, NO_OWNER, queueTimeout, WriteRequest } from "./write-request.ts";
+import type { Logger } from "../../ports/environment.ts";
+import {
+  type HoldingTransaction,
+  isSameSession,
+  queueTimeout,
+  type ReturnedStep,
+  type WriteRequest,
+} from "./write-request.ts";
 import type { WriteScheduler } from "./write-scheduler.ts";
 import type { WriterHolder } from "./writer-holder.ts";
 
 type Whole = WriteRequest["whole"];
+type Blocked = Extract<ExecuteOutcome, { kind: "blocked" }>;
 
 export interface LockWaitsParts {
-  readonly scheduler: Pick<WriteScheduler, "unblock" | "release" | "holders">;
+  readonly scheduler: Pick<WriteScheduler, "push" | "release" | "holders">;
   nowMs(): number;
-  /** Sends a request to the writer at once. */
-  execute(request: WriteRequest): void;
+  /** Calls `Writer.unlock`, and then lets the requeued requests run. */
+  unlock(database: string, owner: number): void;
+  readonly warn: Logger["warn"];
 }
 
 /** A transaction that locks rows, or another request that has been blocked. */
@@ -27,13 +36,17 @@ interface Owner {
   readonly id: number;
   readonly whole: Whole;
   readonly locksRows: boolean;
+  /** The last of its requests that has had an outcome. */
+  request: WriteRequest;
   readonly waiters: Set<Owner>;
-  wait: { readonly request: WriteRequest; readonly by: Owner; readonly sinceMs: number } | null;
+  wait: { readonly by: Owner; readonly sinceMs: number } | null;
+  /** The later writes of its session, which wait and run with it. */
+  followers: WriteRequest[];
 }
 
 /** How many of the requests that expire together name their blocker, which takes a search. */
 const EXPLAINED_MAX = 20;
-const NO_SINK = { done() {}, failed() {} };
+const DEADLOCK_LOG_INTERVAL_MS = 1_000;
 
 export class LockWaits {
   readonly #parts: LockWaitsParts;
@@ -41,6 +54,9 @@ export class LockWaits {
   readonly #byWhole = new Map<Whole, Owner>();
   /** The number of blocked requests, by database. */
   readonly #blocked = new Map<string, number>();
+  /** The blocked write that each follower waits behind. */
+  readonly #heads = new WeakMap<Whole, Owner>();
+  #deadlockLoggedAtMs = Number.NEGATIVE_INFINITY;
 
   constructor(parts: LockWaitsParts) {
     this.#parts = parts;
@@ -59,7 +75,9 @@ export class LockWaits {
   }
 
   waiting(): WriteRequest[] {
-    return [...this.#owners.values()].flatMap(({ wait }) => wait?.request ?? []);
+    return [...this.#owners.values()].flatMap(({ wait, request, followers }) =>
+      wait === null ? [] : [request, ...followers],
+    );
   }
 
   /** Lists the open transactions that lock rows. */
@@ -70,7 +88,7 @@ export class LockWaits {
   }
 
   blockerOf(whole: Whole): Whole | null {
-    return this.#byWhole.get(whole)?.wait?.by.whole ?? null;
+    return (this.#byWhole.get(whole) ?? this.#heads.get(whole))?.wait?.by.whole ?? null;
   }
 
   /**
@@ -87,60 +105,114 @@ export class LockWaits {
     });
   }
 
-  /** Call this with each outcome, before the request is answered. */
-  executed(request: WriteRequest, outcome: ExecuteOutcome): void {
-    const { rowOwner, transaction, call } = request;
-    if (rowOwner === null && outcome.kind !== "blocked" && this.isEmpty) return;
-    const id = rowOwner?.id ?? request.id;
-    if (outcome.kind === "proposal" || outcome.kind === "answer") return this.#remove(id);
-    if (call.action.kind === "unlock" || (rowOwner === null && outcome.kind !== "blocked")) return;
-    const owner = this.#owners.get(id) ?? this.#add(id, request);
-    if (outcome.kind === "blocked") {
-      if (transaction !== null) this.#parts.scheduler.release(transaction);
-      for (const other of outcome.wake) this.#unblock(this.#owners.get(other));
+  /**
+   * Call this with each outcome, before the request is answered.
+   * @returns the outcome, or null if it needs no further handling
+   */
+  executed(
+    request: WriteRequest,
+    outcome: ExecuteOutcome,
+  ): Exclude<ExecuteOutcome, Blocked | ReturnedStep> | null {
+    const { rowOwner } = request;
+    switch (outcome.kind) {
+      case "proposal":
+      case "answer":
+        if (!this.isEmpty) this.#remove(rowOwner?.id ?? request.id);
+        return outcome;
+      case "blocked":
+        this.#block(request, outcome);
+        return null;
+      case "stepFailed":
+      case "needsDatabase":
+        this.#track(request);
+        rowOwner?.returned(request, outcome);
+        return null;
+      case "failure":
+        if (outcome.failure.code === "OUT_OF_ORDER" && this.#follow(request)) return null;
+        if (outcome.statements !== undefined) this.#logDeadlock(request, outcome);
+        break;
+      default:
     }
-    if (owner.whole.isOver || (rowOwner === null && request.isOver)) this.unlock(id);
-    else if (outcome.kind === "blocked") this.#block(owner, request, outcome.by);
-    else if (outcome.kind === "broken" && endsWithStatement(request, outcome.failure))
+    const isOpen = rowOwner !== null && this.#track(request) !== null;
+    if (isOpen && outcome.kind === "broken" && endsWithStatement(request, outcome.failure))
       request.fail(rolledBackByStatement(outcome.failure));
+    return outcome;
   }
 
-  #add(id: number, request: WriteRequest): Owner {
+  /** Returns the request's owner. If that has ended meanwhile, it is unlocked instead. */
+  #track(request: WriteRequest): Owner | null {
     const { whole, rowOwner } = request;
-    const owner: Owner = {
-      id,
-      whole,
-      locksRows: rowOwner !== null,
-      waiters: new Set(),
-      wait: null,
-    };
-    this.#owners.set(id, owner);
-    this.#byWhole.set(whole, owner);
-    if (rowOwner === null) request.onAnswered = () => this.unlock(id);
-    return owner;
+    const id = rowOwner?.id ?? request.id;
+    let owner = this.#owners.get(id);
+    if (owner === undefined) {
+      const locksRows = rowOwner !== null;
+      owner = { id, whole, locksRows, request, waiters: new Set(), wait: null, followers: [] };
+      this.#owners.set(id, owner);
+      this.#byWhole.set(whole, owner);
+      if (!locksRows) request.onAnswered = () => this.unlock(id);
+    }
+    owner.request = request;
+    if (!whole.isOver && (owner.locksRows || !request.isOver)) return owner;
+    this.unlock(id);
+    return null;
   }
 
-  #block(owner: Owner, request: WriteRequest, blocker: number): void {
-    if (request.isOver) return;
-    const by = this.#owners.get(blocker);
+  #block(request: WriteRequest, outcome: Blocked): void {
+    const { transaction, database } = request;
+    if (transaction !== null) this.#parts.scheduler.release(transaction);
+    if (outcome.wake !== undefined) this.#unblock(this.#owners.get(outcome.wake));
+    const owner = this.#track(request);
+    if (owner === null || request.isOver) return;
+    const by = this.#owners.get(outcome.by);
     // The blocker's `unlock` is already on its way to the writer.
-    if (by === undefined) return this.#parts.scheduler.unblock(request);
+    if (by === undefined) return this.#parts.scheduler.push(request);
     request.stage = "blocked";
-    owner.wait = { request, by, sinceMs: this.#parts.nowMs() };
+    owner.wait = { by, sinceMs: this.#parts.nowMs() };
     by.waiters.add(owner);
-    this.#blocked.set(request.database, (this.#blocked.get(request.database) ?? 0) + 1);
+    this.#blocked.set(database, (this.#blocked.get(database) ?? 0) + 1);
   }
 
-  /** Ends an owner's wait, and requeues its request unless that has been answered. */
+  /**
+   * Keeps a write that was refused because an earlier one of its session is blocked. Its client
+   * would resend it only after that one has finished, and it would join the end of the queue.
+   *
+   * @returns false if there is no such write
+   */
+  #follow(request: WriteRequest): boolean {
+    const head = this.#headOf(request);
+    if (head === null || request.isOver) return false;
+    if (request.transaction !== null) this.#parts.scheduler.release(request.transaction);
+    if (head.wait === null) this.#parts.scheduler.push(request);
+    else {
+      request.stage = "blocked";
+      head.followers.push(request);
+      this.#heads.set(request.whole, head);
+    }
+    return true;
+  }
+
+  #headOf({ call, turn }: WriteRequest): Owner | null {
+    for (const owner of this.#owners.values()) {
+      const { request } = owner;
+      const isEarlier = request.call.sequence < call.sequence && request.turn < turn;
+      if (isEarlier && !owner.locksRows && isSameSession(request.call, call)) return owner;
+    }
+    return null;
+  }
+
+  /** Ends an owner's wait, and requeues its requests unless they have been answered. */
   #unblock(owner: Owner | undefined): void {
     if (owner?.wait == null) return;
-    const { request, by } = owner.wait;
+    const { request, followers } = owner;
+    owner.wait.by.waiters.delete(owner);
     owner.wait = null;
-    by.waiters.delete(owner);
+    owner.followers = [];
     const left = (this.#blocked.get(request.database) ?? 0) - 1;
     if (left > 0) this.#blocked.set(request.database, left);
     else this.#blocked.delete(request.database);
-    if (!request.isOver) this.#parts.scheduler.unblock(request);
+    // In this order, the scheduler finds each position at once.
+    for (const each of [request, ...followers].reverse())
+      if (!each.isOver) this.#parts.scheduler.push(each);
   }
 
   #remove(id: number): void {
@@ -155,12 +227,30 @@ export class LockWaits {
   unlock(id: number): void {
     const whole = this.#owners.get(id)?.whole;
     if (whole === undefined) return;
-    const { user, writeOptions } = whole.call;
-    const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs: 0 };
-    const call = { ...numbers, action: { kind: "unlock" }, user, writeOptions } as const;
-    // The writer identifies the owner by the id of the job.
-    this.#parts.execute(new WriteRequest(id, call, Number.POSITIVE_INFINITY, NO_SINK, NO_OWNER));
+    this.#parts.unlock(whole.database, id);
     this.#remove(id);
+  }
+
+  /**
+   * Takes all requests out of the lock queues, apart from the steps of open transactions. A
+   * handover holds those requests back, so a step behind one would never run.
+   */
+  withdrawClaims(): void {
+    for (const { id, request } of this.#owners.values())
+      if (!request.isRowStep && (request.stage === "blocked" || request.stage === "waiting"))
+        this.unlock(id);
+  }
+
+  #logDeadlock({ database }: WriteRequest, outcome: ExecuteOutcome & { kind: "failure" }): void {
+    const nowMs = this.#parts.nowMs();
+    if (nowMs < this.#deadlockLoggedAtMs + DEADLOCK_LOG_INTERVAL_MS) return;
+    this.#deadlockLoggedAtMs = nowMs;
+    const facts = {
+      database,
+      table: outcome.failure.facts["table"],
+      statements: outcome.statements,
+    };
+    this.#parts.warn(facts, "a deadlock between two statements has aborted a transaction");
   }
 
   /** Fails the expired requests. @returns whether any request was waiting */

@@ -4,7 +4,7 @@ import { CATALOG, databaseNameOf, MAIN } from "../../model/databases.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import { isOfDatabase } from "../../model/settings.ts";
 import { batchBytes, withoutForeignKeys } from "../../model/write-action.ts";
-import type { ExecuteJob } from "../../ports/engine.ts";
+import type { ExecuteJob, ExecuteOutcome } from "../../ports/engine.ts";
 import type {
   BeginCall,
   ExecuteCall,
@@ -48,7 +48,11 @@ export interface RowOwner {
   /** See `WriteContext.lockOwner`. */
   readonly id: number;
   readonly transaction: HoldingTransaction;
+  /** Receives the outcomes that neither complete a request nor end the transaction. */
+  returned(request: WriteRequest, outcome: ReturnedStep): void;
 }
+
+export type ReturnedStep = Extract<ExecuteOutcome, { kind: "stepFailed" | "needsDatabase" }>;
 
 export type WriteStage = "waiting" | "executing" | "blocked" | "proposed" | "answered";
 

@@ -69,11 +69,13 @@ class DatabaseQueue {
    */
   lost: Pick<WriteRequest | HoldingTransaction, "call"> | null = null;
 
-  first(): WriteRequest | undefined {
+  /** @param isDraining whether open transactions go before administrative requests too */
+  first(isDraining = false): WriteRequest | undefined {
     if (this.holder !== null)
       return this.early?.stage === "executing" ? undefined : this.holder.waiting.first();
     const first = this.waiting.first();
-    return this.rowSteps.length === 0 || first?.isUrgent ? first : (this.rowSteps.first() ?? first);
+    if (this.rowSteps.length === 0 || (first?.isUrgent && !isDraining)) return first;
+    return this.rowSteps.first() ?? first;
   }
 
   listOf({ isRowStep }: WriteRequest): WaitingWrites {
@@ -167,6 +169,7 @@ export class WriteScheduler {
 
   // --- adding and removing requests --------------------------------------------------------------
 
+  /** Queues a request. One that has had a turn already returns to its earlier position. */
   push(request: WriteRequest): void {
     this.#noteActivity(request);
     const queue = this.#queueOf(request);
@@ -174,8 +177,10 @@ export class WriteScheduler {
     if (request.isReplay && lost !== null && isSameSession(lost.call, request.call)) {
       queue.lost = null;
       request.turn = 0;
-      queue.listOf(request).putBack(request);
-    } else queue.listOf(request).push(request);
+    }
+    request.stage = "waiting";
+    if (request.turn === Number.POSITIVE_INFINITY) queue.listOf(request).push(request);
+    else queue.listOf(request).putBack(request);
     // The queue may have been paused for another request.
     if (request.isRowStep && this.#paused.includes(queue)) this.resume();
     this.#list(queue);
@@ -219,14 +224,6 @@ export class WriteScheduler {
       queue.mustCommit = true;
       queue.listOf(request).putBack(request);
     }
-    this.#list(queue);
-  }
-
-  /** Requeues a request that has waited for a row lock, at its earlier position. */
-  unblock(request: WriteRequest): void {
-    const queue = this.#queueOf(request);
-    request.stage = "waiting";
-    queue.listOf(request).putBack(request);
     this.#list(queue);
   }
 
@@ -335,7 +332,7 @@ export class WriteScheduler {
   ): WriteRequest | undefined {
     if (this.#hasSetting || executing.length >= EXECUTING_MAX) return undefined;
     for (let queue = this.#ready.first(); queue !== undefined; queue = this.#ready.first()) {
-      const request = queue.first();
+      const request = queue.first(isDraining);
       const head = executing.first();
       // A suspect in a crash runs alone. A setting stays in its queue, from where it can preempt a
       // slow request.

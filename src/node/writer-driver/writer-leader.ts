@@ -99,7 +99,12 @@ export class WriterLeader {
   readonly rowLocks = new LockWaits({
     scheduler: this.#scheduler,
     nowMs: () => this.#clock.nowMs(),
-    execute: (unlock) => this.#isLeading && this.#execute(unlock),
+    unlock: (database, owner) => {
+      if (this.#isLeading) this.#progress.state.writer?.unlock(database, owner);
+      this.#scheduleDeadlineCheck();
+      this.#parts.environment.defer(() => this.#driver.pump());
+    },
+    warn: (facts, message) => this.#parts.logger.warn(facts, message),
   });
   readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
@@ -435,6 +440,7 @@ export class WriterLeader {
       const isPaused = isDue && this.#isReplicated;
       const isDraining = this.#handover.kind === "draining";
       const onlySteps = isDue || this.#handover.kind !== "none";
+      if (isDraining) this.rowLocks.withdrawClaims();
       while (!isPaused) {
         const request = this.#scheduler.next(this.executing, onlySteps, isDraining);
         if (request === undefined) break;
@@ -524,8 +530,8 @@ export class WriterLeader {
   }
 
   /** Handles the writer's outcome for the oldest executing request. */
-  executed(id: number, outcome: ExecuteOutcome): void {
-    if (this.#large !== null) return this.#postponed.push([id, outcome]);
+  executed(id: number, received: ExecuteOutcome): void {
+    if (this.#large !== null) return this.#postponed.push([id, received]);
     const { proposals, events } = this.#parts;
     const request = this.executing.shift();
     if (request === undefined || request.id !== id) {
@@ -533,12 +539,13 @@ export class WriterLeader {
     }
     const stop = this.#stop;
     this.#stop = null;
-    if (request.isDiscarded && outcome.kind === "proposal")
+    if (request.isDiscarded && received.kind === "proposal")
       return this.#driver.replaceWriter("cancel", STOP_REASONS.cancel);
     this.#scheduler.executed(request);
     this.#driver.progressed();
     this.#headSinceMs = this.#clock.nowMs();
-    this.rowLocks.executed(request, outcome);
+    const outcome = this.rowLocks.executed(request, received);
+    if (outcome === null) return this.#driver.pump();
     if (outcome.kind === "proposal" && outcome.parts !== undefined) {
       request.stage = "proposed";
       const chain = proposals.chain([...outcome.parts, outcome.payload]);
@@ -559,7 +566,7 @@ export class WriterLeader {
     } else if (outcome.kind === "provisional") request.done(outcome.result, UNCOMMITTED);
     else if (outcome.kind === "interrupted") this.#interrupted(request, stop?.error ?? null);
     else if (outcome.kind === "aborted") this.#endTransaction(request, outcome.failure);
-    else if (outcome.kind !== "blocked") {
+    else {
       proposals.respond(request, outcome, this.#lastProposed);
       if (outcome.kind === "broken") return this.#broken(request, outcome);
       if (outcome.kind === "failure" && request.call.action.kind === "begin")

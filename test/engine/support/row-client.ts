@@ -1,8 +1,8 @@
 /** Sends the requests of a transaction that locks rows to a `TestLeader`, as a node would. */
 
+import { databaseNameOf } from "../../../src/model/databases.ts";
 import { toError } from "../../../src/model/errors.ts";
 import type { StatementResult } from "../../../src/model/result.ts";
-import { stepFailureOf } from "../../../src/model/transaction-ends.ts";
 import type { BindValue } from "../../../src/model/value.ts";
 import type { RowsAction } from "../../../src/model/write-action.ts";
 import type { ExecuteOutcome } from "../../../src/ports/engine.ts";
@@ -42,9 +42,8 @@ export class RowClient {
   /** Executes a statement that must neither wait nor end the transaction. @throws its error */
   run(sql: string, ...args: BindValue[]): StatementResult {
     const outcome = this.send(sql, ...args);
+    if (outcome.kind === "stepFailed") throw toError(outcome.failure);
     if (outcome.kind !== "provisional") throw new Error(`${sql}: ${JSON.stringify(outcome)}`);
-    const failure = stepFailureOf(outcome.result);
-    if (failure !== null) throw toError(failure);
     return decodeBatchResult(outcome.result, "auto")[0] as StatementResult;
   }
 
@@ -58,6 +57,6 @@ export class RowClient {
   }
 
   unlock(): void {
-    this.#leader.transact("unlock", { id: this.id });
+    this.#leader.core.unlock(databaseNameOf(this.#request), this.id);
   }
 }

@@ -183,7 +183,7 @@ const TRANSACTIONS: readonly Mutant[] = [
     guards: ["P11"],
     effect: "a transaction that locks rows commits although its results have changed",
     function: "RowTransaction.add",
-    change: { begin: "this.validate = (runner) => (runner.run(step), null);" },
+    change: { begin: "this.validate = (again) => (again.run(step), null);" },
     killedBy: ["engine/writer/locks/row-locks"],
   },
   {

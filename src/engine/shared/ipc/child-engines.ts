@@ -77,6 +77,7 @@ export interface WriterEngine {
   quarantine?(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void;
   repair?(job: RepairJob): void;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
+  unlock(database: string, owner: number): void;
   apply(entries: readonly Entry[]): {
     readonly last: EntryId;
     readonly mismatch: DigestMismatch | null;

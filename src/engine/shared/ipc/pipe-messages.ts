@@ -55,6 +55,7 @@ export const TO_WRITER = {
   quarantine: 12,
   repair: 13,
   trace: 14,
+  unlock: 15,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -219,7 +220,6 @@ const ACTIONS: readonly ActionKind[] = [
   "rollbackTo",
   "commit",
   "rollback",
-  "unlock",
 ];
 
 /** Added to the number of a step if its transaction locks rows. */
@@ -320,6 +320,8 @@ export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
     case "broken":
     case "aborted":
     case "blocked":
+    case "stepFailed":
+    case "needsDatabase":
       return [Uint8Array.of(OUTCOME.failure), encodeJson(outcome)];
     case "interrupted":
     case "turnOver":

@@ -366,8 +366,6 @@ export class ReplicatedDatabase {
       case "rows":
         invariant(locks !== undefined, "a transaction that locks rows has a lock table");
         return this.#stepWithRowLocks(context, action, locks);
-      case "unlock":
-        return invariant(false, "locks are released without their database") as never;
       case "resolveTransaction":
         return this.#deduplicate(context) ?? this.#resolveTransaction(context);
       default: {

@@ -41,7 +41,7 @@ export interface AccessPlan {
 }
 
 /** Stands for all virtual tables, because the bytecode does not name them. */
-const VIRTUAL_TABLES = "\0virtual";
+export const VIRTUAL_TABLES = "\0virtual";
 export const SEQUENCES = "sqlite_sequence";
 /** Registers are not followed through longer programs. */
 const INSTRUCTIONS_MAX = 2_000;
@@ -141,7 +141,8 @@ class ProgramReader {
 
   #write({ opcode, p1, p2, p3 }: Instruction): void {
     this.#plan.writes = true;
-    if (opcode === "VUpdate" || (opcode === "OpenWrite" && p3 !== 0n)) return;
+    if (opcode === "VUpdate") return void this.#plan.changed.add(VIRTUAL_TABLES);
+    if (opcode === "OpenWrite" && p3 !== 0n) return;
     const tree = this.#keys.treeAt(opcode === "Clear" ? p1 : p2);
     if (tree !== null) this.#plan.changed.add(tree.table.name);
   }

@@ -25,18 +25,21 @@ import {
   type ValueTerm,
 } from "./access-plan.ts";
 import { type InsertTemplate, insertTemplateOf } from "./insert-template.ts";
-import type { LockMode, LockNeeds, LockTable } from "./lock-table.ts";
+import { combined, type Lock, type LockMode, type LockNeeds } from "./lock-set.ts";
+import type { LockTable } from "./lock-table.ts";
 import { type LockedTable, TableKeys } from "./table-keys.ts";
 
 /** The key of the lock on the whole database. */
 export const DATABASE = "\0database";
-export const WHOLE_DATABASE: LockNeeds = new Map([[DATABASE, "whole"]]);
+export const IN_DATABASE: Lock = { mode: "intent", table: DATABASE, writes: false };
+const ALL_OF_DATABASE: Lock = { mode: "whole", table: DATABASE, writes: true };
+export const WHOLE_DATABASE: LockNeeds = new Map([[DATABASE, ALL_OF_DATABASE]]);
 /** A larger batch locks the database. It also limits the total size of a transaction's steps. */
 export const BATCH_BYTES_MAX = 256 * 1024;
 /** A statement that names more rows of a table locks the table. */
 const ROWS_MAX = 100;
 const PLANS_MAX = 500;
-/** ORMs send these with ordinary queries. The database's shared lock keeps the schema fixed. */
+/** ORMs send these with ordinary queries. The database's intent lock keeps the schema fixed. */
 const LOCK_FREE_PRAGMAS = /^(table_|index_|foreign_key_list$)|foreign_keys$/;
 
 /** A rowid that a transaction has been given. */
@@ -61,7 +64,7 @@ interface Insert {
 
 /** The locks of one batch, and its inserts whose rowids can be reserved. */
 export class BatchLocks {
-  readonly needs = new Map<string, LockMode>([[DATABASE, "shared"]]);
+  readonly needs = new Map<string, Lock>([[DATABASE, IN_DATABASE]]);
   readonly #encoded: Uint8Array;
   #batch: BoundBatch | null = null;
   readonly #inserts: Insert[] = [];
@@ -73,42 +76,52 @@ export class BatchLocks {
   }
 
   get needsDatabase(): boolean {
-    return this.needs.get(DATABASE) === "whole";
+    return this.needs.get(DATABASE) === ALL_OF_DATABASE;
+  }
+
+  lockDatabase(): void {
+    this.needs.set(DATABASE, ALL_OF_DATABASE);
   }
 
   /** Adds the statement at this position. */
   add(plan: Plan, { classified: { shape }, args }: RequestStep, batch: BoundBatch, at: number) {
     this.#batch = batch;
     const valueFor = (term: ValueTerm) => valueOfTerm(term, shape, args);
-    for (const name of plan.tables) this.needs.set(name, "whole");
-    for (const access of plan.rows) this.#addRows(access, valueFor);
-    for (const name of plan.changed) this.#changed.add(name);
     const { generates, template } = plan;
+    const writes = (name: string) => plan.changed.has(name) || generates?.table.name === name;
+    for (const name of plan.tables) this.#need("whole", name, writes(name));
+    for (const access of plan.rows) this.#addRows(access, valueFor, writes(access.table.name));
+    for (const name of plan.changed) this.#changed.add(name);
     if (generates === null) return;
     const { table, given } = generates;
     if (given.every((term) => valueFor(term) !== null)) return void this.#changed.add(table.name);
     const isPredictable = !this.#changed.has(table.name) && !this.#changed.has(SEQUENCES);
     const isUsable = isPredictable && !batch.script && template?.accepts(args) === true;
     const nextRowid = isUsable ? table.nextRowid() : NEAR_END;
-    if (template === null || nextRowid >= NEAR_END) return void this.needs.set(table.name, "whole");
-    this.#share(table);
+    if (template === null || nextRowid >= NEAR_END) return this.#need("whole", table.name, true);
+    this.#need("intent", table.name, true);
     this.#inserts.push({ at, table, template, nextRowid });
   }
 
-  #addRows({ table, key, columns }: KeyAccess, valueFor: (term: ValueTerm) => SqliteValue): void {
+  #addRows(
+    { table, key, columns }: KeyAccess,
+    valueFor: (term: ValueTerm) => SqliteValue,
+    writes: boolean,
+  ): void {
     let rows: SqliteValue[][] = [[]];
     for (const terms of columns) {
       // NULL equals no key.
       const values = [...new Set(terms.map(valueFor))].filter((value) => value !== null);
-      if (rows.length * values.length > ROWS_MAX) return void this.needs.set(table.name, "whole");
+      if (rows.length * values.length > ROWS_MAX) return this.#need("whole", table.name, writes);
       rows = rows.flatMap((row) => values.map((value) => [...row, value]));
     }
-    this.#share(table);
-    for (const row of rows) for (const lock of key.locksOf(row)) this.needs.set(lock, "row");
+    this.#need("intent", table.name, writes);
+    for (const row of rows)
+      for (const lock of key.locksOf(row)) this.#need("row", table.name, writes, lock);
   }
 
-  #share({ name }: LockedTable): void {
-    if (!this.needs.has(name)) this.needs.set(name, "shared");
+  #need(mode: LockMode, table: string, writes: boolean, key = table): void {
+    this.needs.set(key, combined(this.needs.get(key), { mode, table, writes }));
   }
 
   /**
@@ -127,7 +140,7 @@ export class BatchLocks {
   ): Uint8Array {
     // With a whole table, an earlier statement of the batch could take any rowid.
     const inserts = this.#inserts.filter(
-      ({ table: { name } }) => this.needs.get(name) === "shared" && locks.isHeld(name),
+      ({ table: { name } }) => this.needs.get(name)?.mode === "intent" && locks.isHeld(name),
     );
     if (this.#batch === null || inserts.length === 0 || this.needsDatabase) return this.#encoded;
     const statements = [...this.#batch.statements];
@@ -150,7 +163,7 @@ export class BatchLocks {
         next.set(table, rowid + 1n);
       }
       for (const rowid of reserved === null ? [] : rowids) {
-        locks.hold(owner, table.rowLock([rowid]));
+        locks.reserve(owner, table.rowLock([rowid]), table.name);
         reserved?.push({ table: table.name, rowid });
       }
       statements[at] = template.fill(statements[at]?.args as BoundArgs, rowids);
@@ -198,20 +211,20 @@ export class LockPlanner {
       );
     } catch {
       // The execution reports the error, and runs the other statements if the batch continues.
-      if (batch?.onError === "continue") locks.needs.set(DATABASE, "whole");
+      if (batch?.onError === "continue") locks.lockDatabase();
       return locks;
     }
     try {
       const changesSchema = steps.some(({ classified: { shape } }) => isSchemaChange(shape));
-      if (changesSchema || encoded.length > BATCH_BYTES_MAX) locks.needs.set(DATABASE, "whole");
+      if (changesSchema || encoded.length > BATCH_BYTES_MAX) locks.lockDatabase();
       for (const [at, step] of locks.needsDatabase ? [] : steps.entries()) {
         const plan = this.#planOf(step);
-        if (plan === "schema" && locksReads) locks.needs.set(DATABASE, "whole");
+        if (plan === "schema" && locksReads) locks.lockDatabase();
         else if (typeof plan === "object" && (plan.writes || locksReads))
           locks.add(plan, step, batch, at);
       }
     } catch {
-      locks.needs.set(DATABASE, "whole");
+      locks.lockDatabase();
     }
     return locks;
   }

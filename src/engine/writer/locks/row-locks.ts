@@ -6,16 +6,19 @@
  * connection, which may be closed or replaced between two steps.
  */
 
-import { failure } from "../../../model/errors.ts";
+import { type Failure, failure } from "../../../model/errors.ts";
 import { overloaded } from "../../../model/overload.ts";
-import { aborted, NEEDS_DATABASE } from "../../../model/transaction-ends.ts";
+import { quoteName } from "../../../model/tokenizer.ts";
+import { aborted } from "../../../model/transaction-ends.ts";
 import type { RowsAction } from "../../../model/write-action.ts";
-import type { ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
+import type { EscalationReason, ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
 import { NO_BYTES } from "../../../wire/codec.ts";
 import type { InnerStepKind } from "../../../wire/generated/messages.ts";
+import { textOf } from "../../../wire/statement-text.ts";
 import { decodeReplay, isReplay } from "../../../wire/transaction-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import type { StepOutcome, TransactionExecutor } from "../execution/transaction-executor.ts";
+import { VIRTUAL_TABLES } from "./access-plan.ts";
 import {
   type BatchLocks,
   DATABASE,
@@ -23,13 +26,14 @@ import {
   type Reservation,
   WHOLE_DATABASE,
 } from "./batch-locks.ts";
-import { type Blocked, LockTable } from "./lock-table.ts";
-import { RowTransaction, resultOf, type StepRunner, timeRun } from "./row-transaction.ts";
+import type { LockHistory } from "./lock-history.ts";
+import { type Blocked, type Deadlock, LockTable } from "./lock-table.ts";
+import { CONFLICT, RowTransaction, type StepRunner } from "./row-transaction.ts";
 
 /** What the locks need from the database's connection. */
 export interface LockedConnection {
   readonly planner: Pick<LockPlanner, "isTaken"> & {
-    locksOf(batch: Uint8Array, locksReads: boolean): Omit<BatchLocks, "add">;
+    locksOf(batch: Uint8Array, locksReads: boolean): Omit<BatchLocks, "add" | "lockDatabase">;
   };
   readonly transactions: Pick<
     TransactionExecutor,
@@ -46,18 +50,7 @@ export interface LockedConnection {
 /** Each open transaction keeps its steps in the writer's memory. */
 const TRANSACTIONS_MAX = 1_000;
 const OPENED: StepOutcome = { kind: "provisional", result: NO_BYTES };
-const TOO_LONG: StepOutcome = { kind: "failure", failure: NEEDS_DATABASE };
 const LOST: StepOutcome = { kind: "failure", failure: aborted("the writer no longer has it") };
-const DEADLOCK: StepOutcome = {
-  kind: "failure",
-  failure: failure(
-    "TRANSACTION_ABORTED",
-    "the transaction was rolled back because of a deadlock: it needs a row that another transaction has locked, " +
-      "which is waiting for this one. It is safe to retry; to avoid deadlocks, access rows in the same order everywhere",
-    "not-applied",
-    { reason: "deadlock" },
-  ),
-};
 
 class MustWait extends Error {
   readonly outcome: Blocked;
@@ -69,23 +62,58 @@ class MustWait extends Error {
 }
 
 export class RowLocks {
-  readonly #table = new LockTable();
+  readonly #history: LockHistory;
+  readonly #table: LockTable;
   readonly #transactions = new Map<number, RowTransaction>();
+
+  constructor(history: LockHistory) {
+    this.#history = history;
+    this.#table = new LockTable({
+      updatedAfterRead: history.updatedAfterRead,
+      deadlocked: (deadlock) => this.#deadlocked(deadlock),
+    });
+  }
 
   get isEmpty(): boolean {
     return this.#table.isEmpty && this.#transactions.size === 0;
   }
 
-  /** Call this before each job, so that it finds the waiting requests at their true age. */
-  advanceTo(timeMs: number): void {
-    this.#table.advanceTo(timeMs);
+  /** Wraps each job of the database. It releases the job's owner if that has ended. */
+  execute(job: ExecuteJob, run: () => ExecuteOutcome): ExecuteOutcome {
+    const owner = job.lockOwner ?? job.id;
+    this.#table.timeMs = job.timeMs;
+    const outcome = run();
+    this.#count(job, outcome);
+    if (outcome.kind === "proposal" || outcome.kind === "answer") this.unlock(owner);
+    return outcome;
   }
 
-  /** Call this after each job. It releases the job's owner if that has ended. */
-  ran({ id, lockOwner: owner = id, action }: ExecuteJob, { kind }: ExecuteOutcome): void {
-    if (action.kind !== "unlock" && kind !== "proposal" && kind !== "answer") return;
+  /** Releases the locks and claims of an owner, and forgets its transaction. */
+  unlock(owner: number): void {
     this.#table.release(owner);
     this.#transactions.delete(owner);
+  }
+
+  /** Records whether a job has gained from row locks. */
+  #count({ lockOwner, timeMs }: ExecuteJob, outcome: ExecuteOutcome): void {
+    const history = this.#history;
+    const code = outcome.kind === "failure" ? outcome.failure.code : null;
+    if (lockOwner === undefined) {
+      // The write is waiting for an earlier one of its session, which is blocked.
+      if (code === "OUT_OF_ORDER") history.lost(1, timeMs);
+    } else if (outcome.kind === "needsDatabase" || code === "TRANSACTION_ABORTED") {
+      // Its steps were in vain, although each may have counted as a gain.
+      history.lost(2 * (this.#transactions.get(lockOwner)?.stepCount ?? 0), timeMs);
+    } else if (outcome.kind === "provisional" || outcome.kind === "blocked") {
+      if (this.#table.isSerial) history.lost(1, timeMs);
+      else history.gained();
+    }
+  }
+
+  #deadlocked(deadlock: Deadlock): void {
+    const both = deadlock.owners.flatMap((owner) => this.#transactions.get(owner) ?? []);
+    const noted = { ...deadlock, batches: both.map(({ requested }) => requested) };
+    for (const each of both) if (deadlock.risk >= (each.deadlock?.risk ?? 0)) each.deadlock = noted;
   }
 
   // --- other requests ----------------------------------------------------------------------------
@@ -172,13 +200,21 @@ export class RowLocks {
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
+    if (this.#fallsBack(transaction, job)) return needsDatabase("fallback");
     const hasStep = batch.length > 0 && !isReplay(batch);
-    const step = { kind: "run", batch, isFirst: true } as const;
-    const first = hasStep ? this.#extend(connection, job, transaction, step) : TOO_LONG;
     // Without a step it holds no lock yet, so it waits for nothing.
-    const outcome = first === TOO_LONG ? OPENED : first;
+    const first = hasStep
+      ? this.#extend(connection, job, transaction, { kind: "run", batch })
+      : OPENED;
+    if (first.kind === "stepFailed") transaction.forget(job.id);
+    const outcome = first.kind === "stepFailed" ? OPENED : first;
     if (outcome.kind === "provisional") this.#transactions.set(owner, transaction);
     return outcome;
+  }
+
+  /** Only new transactions fall back, because open ones that escalate together can deadlock. */
+  #fallsBack({ isNew }: RowTransaction, { timeMs }: ExecuteJob): boolean {
+    return isNew && this.#history.isFallingBack(timeMs);
   }
 
   /** Validates the earlier steps, takes the locks for a new one, and executes it. */
@@ -186,9 +222,13 @@ export class RowLocks {
     connection: LockedConnection,
     job: ExecuteJob,
     transaction: RowTransaction,
-    next: { readonly kind: InnerStepKind; readonly batch: Uint8Array; readonly isFirst?: true },
+    next: { readonly kind: InnerStepKind; readonly batch: Uint8Array },
   ): StepOutcome {
-    if (transaction.isTooLongWith(next.batch)) return TOO_LONG;
+    // Copy the batch, because the frame's memory will be reused.
+    transaction.requested = Buffer.from(next.batch);
+    if (this.#fallsBack(transaction, job)) return needsDatabase("fallback");
+    if (transaction.isTooLargeWith(next.batch)) return needsDatabase("size");
+    if (transaction.isTooSlow) return needsDatabase("time");
     const { planner, transactions } = connection;
     const { lockOwner: owner = 0 } = job;
     const timeMs = Math.min(transaction.remainingTimesMs[0] || job.timeMs, job.timeMs);
@@ -198,40 +238,61 @@ export class RowLocks {
       return outcome;
     };
     return transactions.repeat(context, () => {
-      const isSlow = timeRun();
       const invalid = validate(connection, transaction);
       if (invalid !== null) return invalid;
       const reserved: Reservation[] = [];
-      let { batch } = next;
+      let batch = transaction.requested;
       if (next.kind === "run") {
         // The keys and rowids depend on the transaction's own writes, which are visible now.
         const locks = planner.locksOf(batch, true);
-        if (locks.needsDatabase) return undo(TOO_LONG);
-        const refusal = this.#table.acquire(owner, locks.needs);
-        if (refusal !== null) return undo(refusal === "deadlock" ? DEADLOCK : refusal);
+        if (locks.needsDatabase) return undo(needsDatabase("statement"));
+        const blocked = this.#table.acquire(owner, locks.needs);
+        if (blocked !== null) return undo(blocked);
         batch = locks.withRowids(this.#table, owner, reserved, transaction.earlierRowid);
       }
       const step = { kind: next.kind, batch, timeMs, reserved };
-      const outcome = transactions.runStep(step);
+      const outcome = transaction.add(job.id, step, runnerOf(connection));
       if (outcome.kind === "broken") return outcome;
-      if (transactions.hasChangedSchema) return undo(TOO_LONG);
-      if (next.isFirst && outcome.kind === "failure") return undo(OPENED);
-      transaction.add(job.id, step, outcome);
-      transaction.isSlow = isSlow();
+      if (transactions.hasChangedSchema) {
+        transaction.forget(job.id);
+        return undo(needsDatabase("statement"));
+      }
       const answer = next.kind === "run" ? transactions.withContext(outcome, timeMs) : outcome;
-      return undo({ kind: "provisional", result: resultOf(answer) });
+      if (answer.kind !== "answer") return undo({ kind: "stepFailed", failure: answer.failure });
+      return undo({ kind: "provisional", result: answer.result });
     });
   }
 }
 
-/** Executes the transaction's steps, and rolls back unless they have their earlier results. */
-function validate(connection: LockedConnection, transaction: RowTransaction): StepOutcome | null {
-  const { planner, transactions } = connection;
-  const runner: StepRunner = {
+function needsDatabase(reason: EscalationReason): StepOutcome {
+  return { kind: "needsDatabase", reason };
+}
+
+function runnerOf({ planner, transactions }: LockedConnection): StepRunner {
+  return {
     run: (step) => transactions.runStep(step),
     isTaken: (reservation) => planner.isTaken(reservation),
   };
-  const invalid = transaction.validate(runner);
-  if (invalid?.kind === "failure") transactions.discard();
-  return invalid;
+}
+
+/** Executes the transaction's steps, and rolls back unless they have their earlier results. */
+function validate(connection: LockedConnection, transaction: RowTransaction): StepOutcome | null {
+  const invalid = transaction.validate(runnerOf(connection));
+  if (invalid?.kind !== "failure") return invalid;
+  connection.transactions.discard();
+  const { deadlock } = transaction;
+  if (invalid.failure !== CONFLICT || deadlock === null) return invalid;
+  const statements = deadlock.batches.map((bytes) => textOf({ kind: "batch", bytes }) ?? "");
+  return { ...invalid, failure: deadlockOn(deadlock.table), statements };
+}
+
+function deadlockOn(table: string): Failure {
+  const unnamed = { [DATABASE]: "the whole database", [VIRTUAL_TABLES]: "a virtual table" };
+  const isNamed = !Object.hasOwn(unnamed, table);
+  const what = isNamed ? `the table ${quoteName(table)}` : unnamed[table as keyof typeof unnamed];
+  const message =
+    `the transaction was rolled back because of a deadlock on ${what}: it and another transaction were waiting for each other. ` +
+    "It is safe to retry; to avoid deadlocks, access rows in the same order everywhere. The leader's log has both statements";
+  const facts = { reason: "deadlock", ...(isNamed && { table }) };
+  return failure("TRANSACTION_ABORTED", message, "not-applied", facts);
 }

@@ -9,15 +9,17 @@
 import { performance } from "node:perf_hooks";
 import { type Failure, failure } from "../../../model/errors.ts";
 import { SEED_BYTES } from "../../../model/limits.ts";
-import { encodeStepFailure, ROW_STEPS_MAX } from "../../../model/transaction-ends.ts";
+import { ROW_STEPS_MAX } from "../../../model/transaction-ends.ts";
 import type { InnerStepKind, Replay } from "../../../wire/generated/messages.ts";
 import { checksumOf } from "../../../wire/transaction-codec.ts";
 import type { RunOutcome } from "../execution/transaction-executor.ts";
 import { BATCH_BYTES_MAX, type Reservation } from "./batch-locks.ts";
+import type { Deadlock } from "./lock-table.ts";
 
 /** Executing the steps again has a quadratic cost, so their number, size and time are limited. */
-const RUN_MS_MAX = 200;
-const SAMPLE_MS = RUN_MS_MAX / 4;
+const REPEAT_MS_MAX = { base: 10, perStep: 0.5 };
+/** Reading the CPU time can make a busy host switch processes, so shorter runs use the clock. */
+const CPU_TIMED_MS_MIN = 1;
 /** Later steps of a replay get a new time, so that a request cannot occupy much memory. */
 const TIMES_MAX = 10_000;
 
@@ -50,10 +52,17 @@ export interface StepRunner {
 
 export class RowTransaction {
   readonly seed: Uint8Array;
-  /** Whether the steps took too much CPU time when they last ran. */
-  isSlow = false;
+  /** The batch of its latest request, which may be blocked. */
+  requested: Uint8Array = new Uint8Array(0);
+  /** The deadlock that is most likely to change its results, with the two blocked requests. */
+  deadlock: (Deadlock & { readonly batches: readonly Uint8Array[] }) | null = null;
   readonly #steps: AnsweredStep[] = [];
   readonly #replay: Replay | null;
+  /** How long all steps took when they last ran. */
+  #runMs = 0;
+  /** How long the last repetition took, and all of them together. */
+  #lastRepeatMs = 0;
+  #repeatedMs = 0;
 
   constructor(seed: Uint8Array, replay: Replay | null) {
     this.seed = Buffer.from(replay?.seed.length === SEED_BYTES ? replay.seed : seed);
@@ -74,22 +83,41 @@ export class RowTransaction {
     return this.#steps.filter(({ kind }) => kind === "run").length;
   }
 
-  /** Whether a further step with this batch needs the database's lock. */
-  isTooLongWith(batch: Uint8Array): boolean {
-    const bytes = this.#steps.reduce((sum, step) => sum + step.batch.length, batch.length);
-    return this.#steps.length >= ROW_STEPS_MAX || bytes > BATCH_BYTES_MAX || this.isSlow;
+  get stepCount(): number {
+    return this.#steps.length;
   }
 
-  /** Removes the step of a job that runs again, because it was interrupted just as it ended. */
+  /** Whether it has no result to keep, not even from an earlier attempt. */
+  get isNew(): boolean {
+    return this.#steps.length === 0 && this.#replay === null;
+  }
+
+  /** Whether the steps are too many or too large to add one with this batch. */
+  isTooLargeWith(batch: Uint8Array): boolean {
+    const bytes = this.#steps.reduce((sum, step) => sum + step.batch.length, batch.length);
+    return this.#steps.length >= ROW_STEPS_MAX || bytes > BATCH_BYTES_MAX;
+  }
+
+  /** Whether one more repetition would exceed the time for all of them. */
+  get isTooSlow(): boolean {
+    const { base, perStep } = REPEAT_MS_MAX;
+    return this.#repeatedMs + this.#lastRepeatMs > base + perStep * this.#steps.length;
+  }
+
+  /** Removes a job's step, because it was undone, or was interrupted just as it ended. */
   forget(job: number): void {
     if (this.#steps.at(-1)?.job === job) this.#steps.pop();
   }
 
-  add(job: number, step: RowStep, outcome: RunOutcome): void {
-    const { kind, timeMs, reserved } = step;
-    const checksum = checksumOf(resultOf(outcome));
-    // Copy the batch, because the frame's memory will be reused.
-    this.#steps.push({ kind, batch: Buffer.from(step.batch), timeMs, reserved, job, checksum });
+  /** Executes a new step after `validate`, and keeps it. */
+  add(job: number, step: RowStep, runner: StepRunner): RunOutcome {
+    const { kind, batch, timeMs, reserved } = step;
+    const startMs = performance.now();
+    const outcome = runner.run(step);
+    this.#runMs += performance.now() - startMs;
+    const checksum = checksumOfOutcome(outcome);
+    this.#steps.push({ kind, batch, timeMs, reserved, job, checksum });
+    return outcome;
   }
 
   /**
@@ -97,6 +125,8 @@ export class RowTransaction {
    * @returns null if each has the result that the client has seen
    */
   validate(runner: StepRunner): Exclude<RunOutcome, { kind: "answer" }> | null {
+    const nowMs = this.#runMs < CPU_TIMED_MS_MIN ? () => performance.now() : cpuMs;
+    const startMs = nowMs();
     for (const step of this.#steps) {
       // An upsert or a REPLACE would overwrite the other row, and return the same result.
       if (step.reserved.some(runner.isTaken)) return { kind: "failure", failure: CONFLICT };
@@ -105,28 +135,24 @@ export class RowTransaction {
         const isConflict = outcome.failure.code.startsWith("SQLITE_CONSTRAINT");
         return isConflict ? { ...outcome, failure: CONFLICT } : outcome;
       }
-      const isSame = Buffer.compare(checksumOf(resultOf(outcome)), step.checksum) === 0;
+      const isSame = Buffer.compare(checksumOfOutcome(outcome), step.checksum) === 0;
       if (!isSame) return { kind: "failure", failure: CONFLICT };
     }
+    const tookMs = nowMs() - startMs;
+    // A pause, or compiling a statement, makes only one of two runs slow.
+    this.#lastRepeatMs = Math.min(tookMs, this.#runMs);
+    this.#repeatedMs += this.#lastRepeatMs;
+    this.#runMs = tookMs;
     return null;
   }
 }
 
-/** Reading the CPU time can make a busy host switch to another process, so it is only sampled. */
-let sample = { atMs: Number.NEGATIVE_INFINITY, usage: process.cpuUsage() };
-
-/** Starts timing a run of the steps. @returns a function that tells whether it has been slow */
-export function timeRun(): () => boolean {
-  const atMs = performance.now();
-  if (atMs - sample.atMs > SAMPLE_MS) sample = { atMs, usage: process.cpuUsage() };
-  return () => {
-    if (performance.now() - atMs <= RUN_MS_MAX) return false;
-    const { user, system } = process.cpuUsage(sample.usage);
-    return user + system > RUN_MS_MAX * 1_000;
-  };
+function cpuMs(): number {
+  const { user, system } = process.cpuUsage();
+  return (user + system) / 1_000;
 }
 
-/** Encodes the outcome of a step, whether or not it has failed. */
-export function resultOf(outcome: RunOutcome): Uint8Array {
-  return outcome.kind === "answer" ? outcome.result : encodeStepFailure(outcome.failure);
+function checksumOfOutcome(outcome: RunOutcome): Uint8Array {
+  const isAnswer = outcome.kind === "answer";
+  return checksumOf(isAnswer ? outcome.result : Buffer.from(JSON.stringify(outcome.failure)));
 }

@@ -16,13 +16,13 @@ import { EngineFault, isSqliteError } from "../../shared/sqlite/engine-fault.ts"
 import { activatesOwnDatabase, denialOf } from "../database/permission.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import { AHEAD } from "../files/file-faults.ts";
+import { LockHistory } from "../locks/lock-history.ts";
 import { RowLocks } from "../locks/row-locks.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 import type { WriterFiles } from "./writer-files.ts";
 
 const INTERRUPTED: ExecuteOutcome = { kind: "interrupted" };
 const ROLLED_BACK: ExecuteOutcome = { kind: "answer", result: Buffer.alloc(0), index: 0 };
-const UNLOCKED: ExecuteOutcome = { kind: "provisional", result: Buffer.alloc(0) };
 const NO_TRANSACTION = {
   kind: "aborted",
   failure: aborted("its database has been closed, moved or taken out of service"),
@@ -30,6 +30,8 @@ const NO_TRANSACTION = {
 const NO_ROOM = aborted(
   "together with larger transactions in other databases, it exceeds --max-transaction-bytes",
 );
+/** The number of databases whose `LockHistory` is kept. */
+const HISTORIES_MAX = 1_000;
 /** After these errors, repeating the earlier writes would probably fail too. */
 const SHORTAGE = /^NO_SPACE$|NOMEM$/;
 
@@ -48,8 +50,9 @@ export interface LeaderJobsParts extends Pick<StateMachineOptions, "engineVersio
 export class LeaderJobs {
   readonly #files: WriterFiles;
   readonly #parts: LeaderJobsParts;
-  /** By database name. */
+  /** By database name, while they have an owner. */
   readonly #locks = new Map<string, RowLocks>();
+  readonly #histories = new Map<string, LockHistory>();
 
   constructor(files: WriterFiles, parts: LeaderJobsParts) {
     this.#files = files;
@@ -57,16 +60,29 @@ export class LeaderJobs {
   }
 
   execute(job: ExecuteJob): ExecuteOutcome {
-    const isPlain = job.lockOwner === undefined && job.action.kind !== "unlock";
+    const isPlain = job.lockOwner === undefined;
     if (isPlain && this.#locks.size === 0) return this.#execute(job);
     const name = databaseNameOf(job);
-    const locks = this.#locks.get(name) ?? new RowLocks();
-    if (job.lockOwner !== undefined) this.#locks.set(name, locks);
-    locks.advanceTo(job.timeMs);
-    const outcome = job.action.kind === "unlock" ? UNLOCKED : this.#execute(job);
-    locks.ran(job, outcome);
+    const locks = this.#locks.get(name) ?? (isPlain ? null : this.#createLocks(name));
+    if (locks === null) return this.#execute(job);
+    const outcome = locks.execute(job, () => this.#execute(job));
     if (locks.isEmpty) this.#locks.delete(name);
     return outcome;
+  }
+
+  unlock(name: string, owner: number): void {
+    const locks = this.#locks.get(name);
+    locks?.unlock(owner);
+    if (locks?.isEmpty === true) this.#locks.delete(name);
+  }
+
+  #createLocks(name: string): RowLocks {
+    const history = this.#histories.get(name) ?? new LockHistory();
+    if (this.#histories.size > HISTORIES_MAX) this.#histories.clear();
+    this.#histories.set(name, history);
+    const locks = new RowLocks(history);
+    this.#locks.set(name, locks);
+    return locks;
   }
 
   #execute(job: ExecuteJob): ExecuteOutcome {

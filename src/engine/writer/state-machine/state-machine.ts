@@ -177,6 +177,11 @@ export class StateMachine {
     return this.#jobs.execute(inOrder);
   }
 
+  /** See `Writer.unlock`. */
+  unlock(database: string, owner: number): void {
+    this.#jobs.unlock(database, owner);
+  }
+
   /** Advances the phase and the log time after a job. */
   #ran(database: ReplicatedDatabase, job: ExecuteJob, outcome: ExecuteOutcome): void {
     if (outcome.kind === "proposal") {

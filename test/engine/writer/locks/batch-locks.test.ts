@@ -3,7 +3,6 @@
 import Database from "better-sqlite3";
 import { beforeEach, expect, test } from "vitest";
 import type { StatementWithArgs } from "../../../../src/model/statement.ts";
-import { NEEDS_DATABASE } from "../../../../src/model/transaction-ends.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
 import { expectAgreement, leaderWith, TEXTS } from "../../support/agreement.ts";
 import { TestLeader } from "../../support/engine-harness.ts";
@@ -110,7 +109,7 @@ test.each(CASES)("only the conflicting statements wait for %s", (first, conflict
     const other = new RowClient(leader);
     const { kind } = other.step("run", encodeBatch([withParameters(text)]));
     other.unlock();
-    return kind !== "provisional";
+    return kind === "blocked" || kind === "needsDatabase";
   };
   expect([...conflicting, ...others].filter(waits)).toEqual(conflicting);
   for (const text of conflicting) {
@@ -247,6 +246,6 @@ test.each(["PRAGMA user_version", "INSERT INTO missing VALUES (1)"])(
   (sql) => {
     const transaction = new RowClient(leader);
     transaction.run("SELECT * FROM post WHERE id = 1");
-    expect(transaction.send(sql)).toEqual({ kind: "failure", failure: NEEDS_DATABASE });
+    expect(transaction.send(sql)).toEqual({ kind: "needsDatabase", reason: "statement" });
   },
 );

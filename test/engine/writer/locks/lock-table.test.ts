@@ -1,20 +1,28 @@
 import fc from "fast-check";
 import { beforeEach, expect, test } from "vitest";
-import { type LockMode, LockTable } from "../../../../src/engine/writer/locks/lock-table.ts";
+import type { Lock, LockNeeds } from "../../../../src/engine/writer/locks/lock-set.ts";
+import { type Deadlock, LockTable } from "../../../../src/engine/writer/locks/lock-table.ts";
 import { cases } from "../../../support/cases.ts";
 
 let table: LockTable;
-beforeEach(() => {
-  table = new LockTable();
-});
+let deadlocks: Deadlock[];
 
-const row = (key: number | string) =>
-  new Map<string, LockMode>([
-    ["t", "shared"],
-    [`${key}`, "row"],
+function reset(): void {
+  deadlocks = [];
+  table = new LockTable({ updatedAfterRead: new Set(), deadlocked: (one) => deadlocks.push(one) });
+}
+beforeEach(reset);
+
+const row = (key: number, writes = true, name = "t") =>
+  new Map<string, Lock>([
+    [name, { mode: "intent", table: name, writes }],
+    [`${name} ${key}`, { mode: "row", table: name, writes }],
   ]);
-const WHOLE = new Map<string, LockMode>([["t", "whole"]]);
-const blocked = (by: number, ...wake: number[]) => ({ kind: "blocked", by, wake });
+const read = (key: number, name = "t") => row(key, false, name);
+const whole = (writes: boolean) =>
+  new Map<string, Lock>([["t", { mode: "whole", table: "t", writes }]]);
+const [WHOLE, SCAN] = [whole(true), whole(false)];
+const blocked = (by: number, wake?: number) => ({ kind: "blocked", by, wake });
 
 test("owners get a row in the order in which they have asked for it", () => {
   expect([1, 2, 3].map((id) => table.acquire(id, row(7)))).toEqual([null, blocked(1), blocked(2)]);
@@ -23,32 +31,22 @@ test("owners get a row in the order in which they have asked for it", () => {
 });
 
 test.for([
-  [100, 5],
-  [0, 500],
-] as const)(
-  "lock holders that arrive every %i ms overtake a waiter at most %i times",
-  ([everyMs, most]) => {
-    table.advanceTo(0);
-    table.acquire(2, row(0));
-    expect(table.acquire(1, row(0))).toEqual(blocked(2));
-    let id = 3;
-    for (; id < 1_000; id += 1) {
-      table.advanceTo((id - 2) * everyMs);
-      table.acquire(id, row(id));
-      table.acquire(id, row(0));
-      table.release(id - 1);
-      if (table.acquire(1, row(0)) === null) break;
-      expect(table.acquire(id, row(0))).toBeNull();
-    }
-    expect(id).toBeGreaterThan(3);
-    expect(id - 3).toBeLessThanOrEqual(most);
-  },
-);
+  [499, 1],
+  [500, 2],
+] as const)("a lock holder that arrives %i ms after a waiter waits for owner %i", ([ms, by]) => {
+  table.acquire(1, row(0));
+  table.acquire(2, row(0));
+  table.timeMs = ms;
+  table.acquire(3, row(3));
+  expect(table.acquire(3, row(0))).toEqual(blocked(by));
+  table.release(1);
+  expect(table.acquire(2, row(0))).toEqual(by === 1 ? blocked(3) : null);
+});
 
 test("a lock in another table gives no head start over a write that waits for a whole table", () => {
   table.acquire(1, row(1));
   expect(table.check(2, WHOLE)).toEqual(blocked(1));
-  table.acquire(3, new Map([["other", "shared"]]));
+  table.acquire(3, row(3, true, "other"));
   expect(table.acquire(3, row(3))).toEqual(blocked(2));
 });
 
@@ -63,80 +61,130 @@ test("new transactions do not overtake a write that waits for a whole table", ()
   expect(table.acquire(3, row(3))).toBeNull();
 });
 
-test.each([2, 3, 5])("the request that closes a cycle of %i rows is a deadlock", (count) => {
+test.each([2, 3, 5])("the request that closes a cycle of %i written rows goes ahead", (count) => {
   for (let id = 1; id <= count; id += 1) table.acquire(id, row(id));
   for (let id = 1; id < count; id += 1)
     expect(table.acquire(id, row(id + 1))).toEqual(blocked(id + 1));
-  expect(table.acquire(count, row(1))).toBe("deadlock");
+  expect(table.acquire(count, row(1))).toBeNull();
+  expect(deadlocks).toMatchObject([{ owners: [count, 1], table: "t" }]);
 });
 
-test("a request for a whole table goes ahead of the owners that are waiting for it", () => {
-  for (const id of [1, 2]) table.acquire(id, row(id));
-  expect([table.acquire(1, WHOLE), table.acquire(2, WHOLE)]).toEqual([blocked(2), null]);
+/** What an owner holds, and what the other one needs of it. */
+type Clash = readonly [held: LockNeeds, needed: LockNeeds];
+
+test.for<[string, string, Clash, Clash]>([
+  ["a scan", "a read of a row", [row(1), SCAN], [read(2, "u"), read(2, "u")]],
+  ["a read of a read row", "one of a written row", [read(1), read(1)], [row(2), read(2)]],
+  ["a read of a written row", "a write of a read row", [row(1), read(1)], [read(2), row(2)]],
+  ["a write of a table", "one of a row", [row(1), WHOLE], [row(2, true, "u"), row(2, true, "u")]],
+  [
+    "a read in a table that is only read",
+    "one in a table whose rows are updated after a read",
+    [read(1), read(1)],
+    [read(2, "updated"), read(2, "updated")],
+  ],
+])("in a deadlock, %s goes ahead rather than %s, whichever comes first", ([, , weak, strong]) => {
+  for (const isWeakFirst of [true, false]) {
+    reset();
+    table.acquire(9, read(9, "updated"));
+    table.acquire(9, row(9, true, "updated"));
+    table.acquire(1, strong[0]);
+    table.acquire(2, weak[0]);
+    if (isWeakFirst) expect(table.acquire(1, weak[1])).toEqual(blocked(2));
+    expect(table.acquire(2, strong[1])).toEqual(blocked(1, isWeakFirst ? 1 : undefined));
+    expect(table.acquire(1, weak[1])).toBeNull();
+  }
 });
 
-test("a request for a row wakes its holder if that is only waiting for a whole table", () => {
-  for (const id of [1, 2]) table.acquire(id, row(id));
-  table.acquire(1, WHOLE);
-  expect([table.acquire(2, row(1)), table.acquire(1, WHOLE)]).toEqual([blocked(1, 1), null]);
+test("an owner that has gone ahead to read a row lets the other reader finish before it writes", () => {
+  for (const id of [1, 2]) table.acquire(id, read(id, `t${id}`));
+  table.acquire(1, read(2, "t2"));
+  expect(table.acquire(2, read(1, "t1"))).toBeNull();
+  expect(table.acquire(2, row(1, true, "t1"))).toEqual(blocked(1, 1));
 });
 
 test("a write for a whole table does not overtake a holder that is only queueing behind it", () => {
   table.acquire(1, row(1));
-  table.acquire(2, row(2));
-  table.acquire(3, row(1));
-  expect(table.check(4, WHOLE)).toEqual(blocked(2));
+  table.acquire(2, row(2, true, "u"));
+  const both = new Map([...row(2, true, "u"), ...WHOLE]);
+  expect([table.check(3, both), table.acquire(2, row(2))]).toEqual([blocked(1), blocked(3)]);
   table.release(1);
-  expect([table.acquire(3, row(1)), table.acquire(3, WHOLE)]).toEqual([null, blocked(4)]);
-  table.release(2);
-  expect([table.check(4, WHOLE), table.acquire(3, WHOLE)]).toEqual([blocked(3, 3), null]);
+  expect([table.check(3, both), table.acquire(2, row(2))]).toEqual([blocked(2, 2), null]);
 });
 
-test("of two owners that need a whole table, the one with the later rowid goes ahead", () => {
+test("of two owners that write a whole table, the one with the later rowid goes ahead", () => {
   for (const id of [1, 2]) {
     table.acquire(id, row(id));
-    table.hold(id, `new ${id}`);
+    table.reserve(id, `new ${id}`, "t");
   }
   const outcomes = [2, 1, 2].map((id) => table.acquire(id, WHOLE));
   expect(outcomes).toEqual([blocked(1), blocked(2, 2), null]);
 });
 
-test("every owner finishes, and only those that take rows out of order are deadlocked", () => {
-  const steps = fc.array(fc.integer({ min: 0, max: 4 }), { minLength: 1, maxLength: 4 });
+interface Plan {
+  readonly steps: readonly LockNeeds[];
+  readonly holds: boolean;
+}
+
+/**
+ * Runs the plans as a node does, which resends a request only when it is woken.
+ * @returns the number of requests
+ */
+function run(plans: readonly Plan[], choose: (count: number, turn: number) => number): number {
+  const owners = plans.map(({ steps, holds }, at) => ({
+    id: at + 1,
+    holds,
+    left: [...steps],
+    by: 0,
+  }));
+  let requests = 0;
+  for (let turn = 0; owners.length > 0; turn += 1) {
+    const ready = owners.filter(({ by }) => by === 0);
+    expect([ready.length > 0, turn < 5_000]).toEqual([true, true]);
+    const owner = ready[choose(ready.length, turn)] as (typeof owners)[number];
+    const [needs] = owner.left;
+    const outcome = needs && table[owner.holds ? "acquire" : "check"](owner.id, needs);
+    if (outcome !== undefined) requests += 1;
+    if (outcome === undefined || (outcome === null && !owner.holds)) {
+      table.release(owner.id);
+      owners.splice(owners.indexOf(owner), 1);
+      for (const other of owners) if (other.by === owner.id) other.by = 0;
+    } else if (outcome === null) {
+      owner.left.shift();
+      if (turn % 3 > 0) table.reserve(owner.id, `new ${turn}`, "t");
+    } else {
+      for (const other of owners) if (other.id === outcome.wake) other.by = 0;
+      owner.by = outcome.by;
+    }
+  }
+  expect(table.isEmpty).toBe(true);
+  return requests;
+}
+
+test.for([
+  ["read", SCAN],
+  ["write", WHOLE],
+] as const)("100 owners that insert and then %s the table ask a few times each", ([, needs]) => {
+  const plans = Array.from({ length: 100 }, (_, id) => ({ steps: [row(id), needs], holds: true }));
+  expect(run(plans, (count, turn) => (turn < 100 ? turn : turn % count))).toBeLessThan(500);
+});
+
+test("every owner finishes, and none goes ahead if all take their rows in order", () => {
+  const step = fc.record({ key: fc.integer({ min: 0, max: 4 }), writes: fc.boolean() });
+  const steps = fc.array(step, { minLength: 1, maxLength: 4 });
   const plans = fc.array(fc.record({ steps, holds: fc.boolean() }), { maxLength: 7 });
-  const check = fc.property(
-    plans,
-    fc.boolean(),
-    fc.infiniteStream(fc.nat()),
-    (all, isOrdered, choices) => {
-      const locks = new LockTable();
-      const owners = all.map(({ steps, holds }, at) => {
-        const sorted = steps.filter((key) => key > 0).sort();
-        const left = steps.map((key) => (isOrdered && key > 0 ? (sorted.shift() as number) : key));
-        return { id: at + 1, holds, left, by: 0 };
-      });
-      for (let turn = 0; owners.length > 0; turn += 1) {
-        const ready = owners.filter(({ by }) => !owners.some(({ id }) => id === by));
-        expect([ready.length > 0, turn < 500]).toEqual([true, true]);
-        const owner = ready[Number(choices.next().value) % ready.length] as (typeof owners)[number];
-        const [key] = owner.left;
-        const needs = key ? row(key) : WHOLE;
-        const outcome =
-          key === undefined ? null : locks[owner.holds ? "acquire" : "check"](owner.id, needs);
-        if (outcome === "deadlock") expect(isOrdered).toBe(false);
-        if (outcome === "deadlock" || key === undefined || (outcome === null && !owner.holds)) {
-          locks.release(owner.id);
-          owners.splice(owners.indexOf(owner), 1);
-        } else if (outcome === null) {
-          owner.left.shift();
-          if (Number(choices.next().value) % 2 === 0) locks.hold(owner.id, `new ${turn}`);
-        } else {
-          for (const other of owners) if (outcome.wake.includes(other.id)) other.by = 0;
-          owner.by = outcome.by;
-        }
-      }
-      expect(locks.isEmpty).toBe(true);
-    },
-  );
+  const choices = fc.infiniteStream(fc.nat());
+  const check = fc.property(plans, fc.boolean(), choices, (all, isOrdered, stream) => {
+    reset();
+    const given = all.map(({ steps, holds }) => ({
+      holds,
+      steps: (isOrdered ? steps.toSorted((one, other) => one.key - other.key) : steps).map(
+        ({ key, writes }) => (key > 0 || isOrdered ? row(key, writes) : whole(writes)),
+      ),
+    }));
+    run(given, (count) => Number(stream.next().value) % count);
+    if (isOrdered) expect(deadlocks).toEqual([]);
+    for (const { owners } of deadlocks) expect(all[owners[0] - 1]?.holds).toBe(true);
+  });
   fc.assert(check, { numRuns: cases(1_000) });
 });

@@ -1,10 +1,9 @@
 /** Tests transactions that lock rows against a leader's state machine. */
 
 import fc from "fast-check";
-import { expect, onTestFinished, test, vi } from "vitest";
+import { beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { LockTable } from "../../../../src/engine/writer/locks/lock-table.ts";
 import type { ProcedureFunction } from "../../../../src/engine/writer/procedure/procedure-run.ts";
-import { NEEDS_DATABASE, stepFailureOf } from "../../../../src/model/transaction-ends.ts";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";
 import { commitTimeOf, decodeCommand } from "../../../../src/wire/log-codec.ts";
 import { encodeCall } from "../../../../src/wire/procedure-codec.ts";
@@ -26,6 +25,27 @@ const ADD = "UPDATE account SET balance = balance + 1 WHERE id = ?";
 const NOTE = "INSERT INTO history (note) VALUES (?)";
 
 const reasonOf = (outcome: ExecuteOutcome) => failureOf(outcome).facts["reason"];
+
+/** How far both clocks advance with each reading, and so how long a step seems to take. */
+let tickMs: { wall: number; cpu: number };
+
+beforeEach(() => {
+  tickMs = { wall: 0, cpu: 0 };
+  const nowMs = { wall: 0, cpu: 0 };
+  const tick = (clock: keyof typeof nowMs) => {
+    nowMs[clock] += tickMs[clock];
+    return nowMs[clock];
+  };
+  const spies = [
+    vi.spyOn(performance, "now").mockImplementation(() => tick("wall")),
+    vi
+      .spyOn(process, "cpuUsage")
+      .mockImplementation(() => ({ user: 1e3 * tick("cpu"), system: 0 })),
+  ];
+  return () => {
+    for (const spy of spies) spy.mockRestore();
+  };
+});
 
 /** Lets every request run at once, as if all of its locks had been missed. */
 function missAllLocks(): void {
@@ -65,16 +85,112 @@ test("a lock holder queues behind a transaction that has waited for half a secon
   expect(late.send(ADD, 1)).toMatchObject({ kind: "blocked", by: waiter.id });
 });
 
-test("a deadlock aborts the transaction that causes it, and the other continues", () => {
+test("a deadlock aborts the transaction whose result changes, and names the table and statements", () => {
   const leader = leaderWith(ACCOUNTS);
   const [first, second] = [new RowClient(leader), new RowClient(leader)];
+  first.run(READ, 1);
   first.run(ADD, 1);
   second.run(ADD, 2);
-  expect(first.send(ADD, 2).kind).toBe("blocked");
-  expect(reasonOf(second.send(ADD, 1))).toBe("deadlock");
-  second.unlock();
-  first.run(ADD, 2);
-  expect([first.commit().kind, second.commit().kind]).toEqual(["proposal", "failure"]);
+  const blocked = "UPDATE account SET balance = 1234 WHERE id = 2";
+  expect(first.send(blocked).kind).toBe("blocked");
+  second.run(ADD, 1);
+  expect(second.commit().kind).toBe("proposal");
+  const message = expect.stringContaining('deadlock on the table "account"');
+  expect(first.send(blocked)).toMatchObject({
+    failure: {
+      code: "TRANSACTION_ABORTED",
+      message,
+      facts: { reason: "deadlock", table: "account" },
+    },
+    statements: [ADD.replace("1", "?"), "UPDATE account SET balance = ? WHERE id = ?"],
+  });
+});
+
+/** Sends the transactions' statements alternately, and expects all of them to commit. */
+function expectAllCommit(leader: TestLeader, ...plans: Plan[]): void {
+  for (const first of plans.keys()) {
+    const turns = Array.from({ length: 1_000 }, (_, turn) => first + turn).values();
+    expect(interleave(leader, plans, turns)).toHaveLength(plans.length);
+  }
+}
+
+const PRICES = `${ACCOUNTS} CREATE TABLE price (id INTEGER PRIMARY KEY, cents); INSERT INTO price VALUES (1, 5), (2, 7);`;
+const PRICE = "SELECT cents FROM price WHERE id = ?";
+const REPRICE = "UPDATE price SET cents = cents + 1 WHERE id = ?";
+
+// biome-ignore format: one transaction a line
+test.for<[string, Plan, Plan]>([
+  ["read rows in opposite orders",
+    [[PRICE, 1], [PRICE, 2], [NOTE, 1]],
+    [[PRICE, 2], [PRICE, 1], [NOTE, 2]]],
+  ["scan tables in opposite orders",
+    [["SELECT ? FROM price", 1], ["SELECT ? FROM account", 1], [NOTE, 1]],
+    [["SELECT ? FROM account", 1], ["SELECT ? FROM price", 1], [NOTE, 2]]],
+  ["read a row before and after they read and update another",
+    [[PRICE, 1], [NOTE, 1], [READ, 1], [ADD, 1]],
+    [[READ, 1], [ADD, 1], [PRICE, 1]]],
+  ["read a row before and between their read and their update of another",
+    [[READ, 2], [ADD, 2], [PRICE, 1], [READ, 1], [ADD, 1]],
+    [[READ, 3], [ADD, 3], [READ, 1], [PRICE, 1], [ADD, 1]]],
+  ["read and update rows in opposite orders, one doing each",
+    [[PRICE, 2], [PRICE, 1], [NOTE, 1]],
+    [[REPRICE, 1], [REPRICE, 2]]],
+  ["update rows in opposite orders without reading them",
+    [[ADD, 1], [ADD, 2]],
+    [[ADD, 2], [ADD, 1]]],
+])("two transactions that %s both commit", ([, ...plans]) => {
+  const leader = leaderWith(PRICES);
+  expectAllCommit(leader, ...plans);
+  expectAgreement(leader);
+});
+
+const FALLBACK = { kind: "needsDatabase", reason: "fallback" };
+const beginsWith = (leader: TestLeader, batch: Uint8Array) =>
+  leader.transact({ kind: "rows", step: "begin", batch }, { lockOwner: 99 });
+const FIRST_STEP = encodeBatch([{ sql: READ, args: [3] }]);
+
+test("new transactions lock the database for a while once they only take turns", () => {
+  const leader = leaderWith(ACCOUNTS);
+  const [open, unused] = [new RowClient(leader), new RowClient(leader)];
+  const waiters = Array.from({ length: 40 }, () => new RowClient(leader));
+  open.run(READ, 1);
+  for (let round = 0; round < 3; round += 1) for (const each of waiters) each.send(READ, 1);
+  expect([beginsWith(leader, FIRST_STEP), unused.send(READ, 2)]).toEqual([FALLBACK, FALLBACK]);
+  const replay = encodeReplay({ seed: new Uint8Array(0), stepTimesMs: [], stepRowids: [] });
+  expect([open.send(ADD, 1).kind, new RowClient(leader, {}, replay).send(READ, 2).kind]).toEqual([
+    "provisional",
+    "provisional",
+  ]);
+  leader.timeMs += 2_000;
+  expect(beginsWith(leader, FIRST_STEP).kind).toBe("provisional");
+});
+
+test("transactions keep their row locks while several of them run, however many others wait", () => {
+  const leader = leaderWith(ACCOUNTS);
+  for (const id of [1, 2]) new RowClient(leader).run(READ, id);
+  for (let count = 0; count < 500; count += 1) new RowClient(leader).send(READ, 1);
+  expect(beginsWith(leader, FIRST_STEP).kind).toBe("provisional");
+});
+
+test("new transactions lock the database after earlier ones have escalated, but not after one", () => {
+  const leader = leaderWith(ACCOUNTS);
+  const counts = [1, 2, 3].map(() => {
+    const transaction = new RowClient(leader);
+    let count = 0;
+    while (count < 100 && transaction.send(NOTE, 1).kind === "provisional") count += 1;
+    transaction.unlock();
+    return count;
+  });
+  expect(counts).toEqual([50, 50, 0]);
+});
+
+test("new transactions lock the database if many writes wait for a blocked one of their session", () => {
+  const leader = leaderWith(ACCOUNTS);
+  const session = leader.openSession();
+  new RowClient(leader).run(READ, 1);
+  for (let sequence = 1; sequence < 100; sequence += 1)
+    leader.batch([{ sql: ADD, args: [1] }], { session, sequence, follows: sequence - 1 });
+  expect(beginsWith(leader, FIRST_STEP)).toEqual(FALLBACK);
 });
 
 test.each(["run", "commit", "rollback", "escalate"] as const)(
@@ -136,17 +252,17 @@ test("a transaction that locks the database waits for the open ones, and later o
 });
 
 test.each([
-  ["creates a table", 1, "CREATE TABLE other(x)"],
-  ["creates a temporary table", 1, "CREATE TEMP TABLE other(x)"],
-  ["analyzes", 1, "ANALYZE"],
-  ["sends a full-text command", 1, "INSERT INTO f(f) VALUES ('optimize')"],
-  ["has too many steps", 50, "DELETE FROM a"],
-  ["is too large", 1, `DELETE FROM a -- ${"x".repeat(300_000)}`],
-])("a transaction that %s continues with the database's lock", (_what, count, sql) => {
+  ["creates a table", 1, "CREATE TABLE other(x)", "statement"],
+  ["creates a temporary table", 1, "CREATE TEMP TABLE other(x)", "statement"],
+  ["analyzes", 1, "ANALYZE", "statement"],
+  ["sends a full-text command", 1, "INSERT INTO f(f) VALUES ('optimize')", "statement"],
+  ["has too many steps", 50, "DELETE FROM a", "size"],
+  ["is too large", 1, `DELETE FROM a -- ${"x".repeat(300_000)}`, "size"],
+])("a transaction that %s continues with the database's lock", (_what, count, sql, reason) => {
   const leader = leaderWith(ACCOUNTS, TEXTS);
   const transaction = new RowClient(leader);
   for (let at = 0; at < count; at += 1) transaction.run(NOTE, at);
-  expect(failureOf(transaction.send(sql))).toEqual(NEEDS_DATABASE);
+  expect(transaction.send(sql)).toEqual({ kind: "needsDatabase", reason });
   expect(transaction.escalate().kind).toBe("answer");
   expect([leader.step(sql).kind, leader.transact("commit").kind]).toEqual(["answer", "proposal"]);
   expect(leader.all("SELECT count(*) AS count FROM history")).toEqual([{ count }]);
@@ -223,21 +339,18 @@ test("a transaction continues after a failed statement, a savepoint and another 
 });
 
 test.each([
-  [300, "failure"],
-  [100, "provisional"],
-])("after a long step with %i ms of CPU time, the next one's outcome is a %s", (cpuMs, kind) => {
+  [40, 40, 2],
+  [2, 2, 7],
+  [40, 0, 50],
+])("with repetitions of %i ms and %i ms of CPU time, %i steps lock rows", (wall, cpu, count) => {
   const transaction = new RowClient(leaderWith(ACCOUNTS));
-  let nowMs = performance.now();
-  const spies = [
-    vi.spyOn(performance, "now").mockImplementation(() => (nowMs += 300)),
-    vi.spyOn(process, "cpuUsage").mockReturnValue({ user: cpuMs * 1_000, system: 0 }),
-  ];
-  try {
-    transaction.run(ADD, 1);
-  } finally {
-    for (const spy of spies) spy.mockRestore();
+  tickMs = { wall, cpu };
+  let steps = 0;
+  while (steps < 100 && transaction.send(ADD, 1).kind === "provisional") {
+    steps += 1;
+    tickMs.wall = 0;
   }
-  expect(transaction.send(ADD, 2).kind).toBe(kind);
+  expect(steps).toBe(count);
 });
 
 test("a step that is sent again after an interrupt takes effect once", () => {
@@ -285,9 +398,8 @@ const STATE = `SELECT (SELECT group_concat(code || ':' || v ORDER BY code) FROM 
   (SELECT group_concat(item ORDER BY item) FROM part) AS parts, n FROM total`;
 
 function seenIn(outcome: ExecuteOutcome): unknown {
+  if (outcome.kind === "stepFailed") return outcome.failure.message;
   if (!("result" in outcome)) return failureOf(outcome).message;
-  const error = stepFailureOf(outcome.result);
-  if (error !== null) return error.message;
   return decodeBatchResult(outcome.result, "auto").map(({ rows, changes }) => [rows, changes]);
 }
 
@@ -308,13 +420,14 @@ function interleave(leader: TestLeader, plans: readonly Plan[], choices: Iterato
     const one = ready[Number(choices.next().value) % ready.length] as (typeof open)[number];
     const step = one.plan[one.seen.length];
     const outcome = step === undefined ? one.client.commit() : one.client.send(...step);
-    if (outcome.kind === "provisional") one.seen.push(seenIn(outcome));
+    if (outcome.kind === "provisional" || outcome.kind === "stepFailed")
+      one.seen.push(seenIn(outcome));
     else if (outcome.kind === "blocked") {
-      for (const other of open) if (outcome.wake.includes(other.client.id)) other.by = 0;
+      for (const other of open) if (outcome.wake === other.client.id) other.by = 0;
       one.by = outcome.by;
     } else {
       if (outcome.kind === "failure") expect(reasonOf(outcome)).toMatch(/conflict|deadlock/);
-      else committed.push(one);
+      else if (outcome.kind !== "needsDatabase") committed.push(one);
       one.client.unlock();
       open.splice(open.indexOf(one), 1);
     }
