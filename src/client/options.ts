@@ -58,8 +58,10 @@ export interface CallOptions {
   /**
    * What a transaction locks. With `database` (the default), other writes to the database wait
    * until it ends, as in SQLite. With `rows`, only those wait that need the same rows or tables.
-   * A deadlock then fails with TRANSACTION_ABORTED, and generated ids can have gaps. Both modes are
-   * serializable. `pessimistic` and `optimistic` are earlier names for `database` and `rows`.
+   * Both modes are serializable, but with `rows`, ids can commit out of order, so polling for those
+   * above the last one misses rows; a Sequelize read that omits its transaction is not protected;
+   * and a deadlock can fail with TRANSACTION_ABORTED. See docs/SQL.md#locking.
+   * `pessimistic` and `optimistic` are earlier names for `database` and `rows`.
    *
    * @example
    * await db.transaction(transfer, { locking: "rows", retries: 3 });

@@ -4,7 +4,6 @@ import { crc32 } from "node:zlib";
 import type { ResultChunk, WriterEngine } from "../../src/engine/shared/ipc/child-engines.ts";
 import { FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/writer/database/wal-state.ts";
-import { LockHistory } from "../../src/engine/writer/locks/lock-history.ts";
 import { type LockedConnection, RowLocks } from "../../src/engine/writer/locks/row-locks.ts";
 import { CATALOG_ID } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
@@ -35,7 +34,7 @@ import {
 } from "../../src/wire/statement-codec.ts";
 import { headerOf } from "../support/header.ts";
 import type { Content, SimReader, SimSnapshot, Store } from "./engine.ts";
-import { MODEL_PLANNER } from "./model-locks.ts";
+import { MODEL_PLANNER, ModelHistory } from "./model-locks.ts";
 import type { Prng } from "./prng.ts";
 
 /** The row that another program inserts. */
@@ -223,7 +222,7 @@ export class ModelWriter implements WriterEngine {
   readonly #engineVersion: string;
   /** The settings as of the last commit. */
   #stored: ClusterSettings;
-  readonly #locks = new RowLocks(new LockHistory());
+  readonly #locks = new RowLocks(new ModelHistory());
   /** The steps of the transaction that has the database's lock, or null if none has. */
   #held: Uint8Array[] | null = null;
 

@@ -184,13 +184,14 @@ export class SimClient extends SimSession {
 
   /**
    * Reads two counters in a transaction that locks rows, in any order, and then either increments
-   * the first or ends without writing. Some take the database's lock on the way.
+   * one or ends without writing. Some take the database's lock on the way.
    */
   #transact(): void {
     const { history, random, trace, coverage, writeOptions, isSqlite } = this.#parts;
     const keys = [this.#key(), this.#key()] as const;
     const tickets = keys.map((key) => history.beginRead(key));
     const [row, raises] = [this.#parts.nextRow(), random.chance(0.7)];
+    const raised = keys[row % 2 === 0 ? 0 : 1];
     const seen = new Map<number, number>();
     let [isOver, isAttempted] = [false, false];
     const confirmed = (): void => {
@@ -198,12 +199,12 @@ export class SimClient extends SimSession {
       if (!raises) return;
       coverage.add("transactions");
       trace.event("done", row);
-      history.acknowledge(keys[0], row);
+      history.acknowledge(raised, row);
     };
     const write = this.numbered(
       NOTHING,
       confirmed,
-      () => isAttempted && history.refuse(keys[0], row),
+      () => isAttempted && history.refuse(raised, row),
     );
     /** Continues after its end is confirmed, and otherwise asks for the outcome. */
     const end = (isConfirmed = false): void => {
@@ -235,9 +236,9 @@ export class SimClient extends SimSession {
         note(keys[1], result);
         if (!raises) return finish();
         isAttempted = true;
-        history.attempt(keys[0], row, seen);
-        const set = { sql: SET, args: [keys[0], (seen.get(keys[0]) ?? 0) + 1] };
-        const batch = encodeBatch([{ sql: INSERT, args: [row, keys[0]] }, set]);
+        history.attempt(raised, row, seen);
+        const set = { sql: SET, args: [raised, (seen.get(raised) ?? 0) + 1] };
+        const batch = encodeBatch([{ sql: INSERT, args: [row, raised] }, set]);
         if (!isSqlite || row % 5 > 0) return step("run", batch, finish);
         step("run", encodeBatch([{ sql: SCHEMA[0] as string }]), () => step("run", batch, finish));
       };
