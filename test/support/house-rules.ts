@@ -56,6 +56,7 @@ const FOLDER_ORDER: { readonly [module: string]: readonly string[] } = {
     "request",
     "procedure",
     "execution",
+    "transaction",
     "locks",
     "database",
     "files",

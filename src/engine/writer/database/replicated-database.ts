@@ -59,15 +59,12 @@ import { digestOfSetting } from "../../shared/tables/cluster-settings.ts";
 import type { StoredMeta } from "../../shared/tables/meta-table.ts";
 import { TokenTable } from "../../shared/tables/token-table.ts";
 import { NO_SEED } from "../determinism/deterministic-functions.ts";
-import type {
-  InterruptedTransaction,
-  StepOutcome,
-  UncommittedWrites,
-} from "../execution/transaction-executor.ts";
 import type { RowLocks } from "../locks/row-locks.ts";
 import { findProcedure, type LoadedProcedures } from "../procedure/procedure-module.ts";
 import { loggedBatch } from "../request/logged-batch.ts";
 import { type Done, describe, type RequestOutcome } from "../request/request-outcome.ts";
+import type { InterruptedTransaction, UncommittedWrites } from "../transaction/held-transaction.ts";
+import type { StepOutcome } from "../transaction/step-recorder.ts";
 import { ChainJoiner, indexBefore, stepsOf, type WholeEntry } from "./chain-joiner.ts";
 import {
   commandOf,
@@ -221,7 +218,7 @@ export class ReplicatedDatabase {
 
   /** Whether an interactive transaction is open. */
   get isHeld(): boolean {
-    return this.connection.transactions.isOpen;
+    return this.connection.held.isOpen;
   }
 
   // --- the SQLite transaction --------------------------------------------------------------------
@@ -275,7 +272,7 @@ export class ReplicatedDatabase {
     this.begin();
     this.connection.space.mode = "enforce";
     this.connection.requests.quota.clear();
-    this.connection.transactions.resume(interrupted);
+    this.connection.held.resume(interrupted);
   }
 
   /**
@@ -345,7 +342,7 @@ export class ReplicatedDatabase {
       return { kind: "failure", failure: failure("REFUSED", message) };
     }
     if (this.#parts.id === undefined && runsSql(action)) return NO_SQL;
-    const { settings, requests, transactions } = this.connection;
+    const { settings, requests, held } = this.connection;
     const blocked = action.kind === "begin" && locks?.admitHolder(context.lockOwner ?? context.id);
     if (blocked) return blocked;
     const isFirst = action.kind === "batch" || action.kind === "begin" || action.kind === "rows";
@@ -373,8 +370,8 @@ export class ReplicatedDatabase {
           locks !== undefined && action.kind === "run"
             ? { ...action, batch: locks.avoidReserved(this.connection, action.batch) }
             : action;
-        const outcome = this.#finishStep(transactions.continue(step, context.timeMs, uncommitted));
-        return transactions.isOpen ? outcome : this.#endTurn(context, outcome);
+        const outcome = this.#finishStep(held.continue(step, context.timeMs, uncommitted));
+        return held.isOpen ? outcome : this.#endTurn(context, outcome);
       }
     }
   }
@@ -429,7 +426,7 @@ export class ReplicatedDatabase {
     const found = findProcedure(this.#parts.leader.procedures(), call.name);
     if (typeof found !== "function") return { kind: "failure", failure: found };
     const run = (admit?: (batch: Uint8Array) => Uint8Array) =>
-      this.connection.transactions.call(context, call, found, admit);
+      this.connection.procedure.run(context, call, found, admit);
     return this.#finishStep(locks?.call(this.connection, context.id, run) ?? run());
   }
 
@@ -523,7 +520,7 @@ export class ReplicatedDatabase {
    * the write must be executed.
    */
   #deduplicate(context: WriteContext): ExecuteOutcome | null {
-    invariant(!this.connection.transactions.isOpen, "writes must wait for the open transaction");
+    invariant(!this.connection.held.isOpen, "writes must wait for the open transaction");
     if (context.session === 0) return null;
     try {
       const known = this.connection.sessions.admit(context);
@@ -558,7 +555,7 @@ export class ReplicatedDatabase {
       return { kind: "failure", failure: toStatementFailure(error, 0), guarded: false };
     }
     if (batch.onError === "stop") return this.connection.requests.run(batch, length, bounds);
-    return this.connection.transactions.runBatch(batch, length, bounds, expected);
+    return this.connection.continuingBatch.run(batch, length, bounds, expected);
   }
 
   #resultBytesMax(session: number, { resultBytes }: Limits): number {
@@ -575,7 +572,7 @@ export class ReplicatedDatabase {
     const refusal = this.#refuseEnded(context);
     if (refusal !== null) return refusal;
     if (locks === undefined || context.lockOwner === undefined)
-      return this.#finishStep(this.connection.transactions.begin(context, batch, uncommitted));
+      return this.#finishStep(this.connection.held.begin(context, batch, uncommitted));
     if (uncommitted === "here") return { kind: "needsCommit" };
     return this.#finishStep(locks.escalate(this.connection, context));
   }
@@ -731,7 +728,7 @@ export class ReplicatedDatabase {
       }
       case "transaction": {
         if (partCountOf(action) !== (entry.parts?.length ?? 0)) return "its parts are missing";
-        const outcome = this.connection.transactions.apply(command, action, stepsOf(entry, action));
+        const outcome = this.connection.applied.apply(command, action, stepsOf(entry, action));
         if ("difference" in outcome) return outcome.difference;
         return { digest: outcome.digest, result: action.result, wrote: true };
       }

@@ -22,9 +22,15 @@ import { ActiveSettings } from "../../shared/tables/cluster-settings.ts";
 import { MetaTable, prepareFile } from "../../shared/tables/meta-table.ts";
 import { DeterministicFunctions } from "../determinism/deterministic-functions.ts";
 import { RequestExecutor } from "../execution/request-executor.ts";
-import { TransactionExecutor } from "../execution/transaction-executor.ts";
 import { LockPlanner } from "../locks/batch-locks.ts";
 import { SpaceGuard } from "../request/space-guard.ts";
+import { AppliedTransactionExecutor } from "../transaction/applied-transaction.ts";
+import { ContinuingBatchExecutor } from "../transaction/continuing-batch.ts";
+import { HeldTransactionExecutor } from "../transaction/held-transaction.ts";
+import { OpenTransaction } from "../transaction/open-transaction.ts";
+import { ProcedureTransactionExecutor } from "../transaction/procedure-transaction.ts";
+import { RepeatedTransactionExecutor } from "../transaction/repeated-transaction.ts";
+import { StepRecorder } from "../transaction/step-recorder.ts";
 import { type SessionLimits, Sessions } from "./sessions.ts";
 import { WalState } from "./wal-state.ts";
 
@@ -78,7 +84,12 @@ export class WriterConnection {
   readonly sessions: Sessions;
   readonly functions: DeterministicFunctions;
   readonly requests: RequestExecutor;
-  readonly transactions: TransactionExecutor;
+  readonly held: HeldTransactionExecutor;
+  /** Executes the transactions that lock rows. */
+  readonly transactions: RepeatedTransactionExecutor;
+  readonly procedure: ProcedureTransactionExecutor;
+  readonly continuingBatch: ContinuingBatchExecutor;
+  readonly applied: AppliedTransactionExecutor;
   readonly planner: LockPlanner;
   readonly wal: WalState;
   readonly space: SpaceGuard;
@@ -105,12 +116,14 @@ export class WriterConnection {
     });
     const { requests, functions } = this;
     const { limits } = options;
-    this.transactions = new TransactionExecutor(this.database, {
-      requests,
-      functions,
-      limits,
-      flush,
-    });
+    const parts = { requests, functions, limits, flush };
+    const transaction = new OpenTransaction(this.database, parts);
+    const recorder = new StepRecorder(parts, transaction);
+    this.held = new HeldTransactionExecutor(parts, transaction, recorder);
+    this.transactions = new RepeatedTransactionExecutor(parts, transaction, recorder, this.held);
+    this.procedure = new ProcedureTransactionExecutor(parts, transaction, recorder);
+    this.continuingBatch = new ContinuingBatchExecutor(parts, transaction);
+    this.applied = new AppliedTransactionExecutor(parts, transaction);
     this.planner = new LockPlanner(this.database, requests, limits);
     this.wal = new WalState(this.database, options.path);
   }

@@ -352,7 +352,7 @@ export class RequestExecutor {
       steps = stepsOf(batch, bounds.limits, this.#cache, (index) => {
         this.#current = index;
       });
-      if (transaction?.isProcedure === true && steps.some(hasSchemaVerb))
+      if (transaction?.kind === "procedure" && steps.some(hasSchemaVerb))
         throw changesSchemaInProcedure();
       steps = markLegacyAlters(steps, batch.connection);
       if (transaction === null && steps.some(switchesKeys)) steps = this.#withKeys(batch, steps);
@@ -367,7 +367,7 @@ export class RequestExecutor {
     // Its orphans are compared with those at the last commit.
     if (isMixed && this.#followsUncommitted) return NEEDS_COMMIT;
     if (steps.some(({ classified }) => walksSchema(classified))) {
-      if (transaction?.isRepeated === true) {
+      if (transaction?.kind === "repeated") {
         transaction.changedSchema = true;
         return NEEDS_OWN_TRANSACTION;
       }
@@ -467,7 +467,7 @@ export class RequestExecutor {
     });
     // The errors below carry their own statement index.
     this.#current = 0;
-    if (transaction !== null && !transaction.isBatch)
+    if (transaction !== null && transaction.kind !== "batch")
       return this.keys.mustSuspend(switches, "transaction");
     return this.keys.mustSuspend(switches, steps.length === 1 ? "alone" : "request") && !needsKeys;
   }

@@ -17,7 +17,8 @@ import type { InnerStepKind } from "../../../wire/generated/messages.ts";
 import { textOf } from "../../../wire/statement-text.ts";
 import { decodeReplay, isReplay } from "../../../wire/transaction-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
-import type { StepOutcome, TransactionExecutor } from "../execution/transaction-executor.ts";
+import type { RepeatedTransactionExecutor } from "../transaction/repeated-transaction.ts";
+import type { StepOutcome } from "../transaction/step-recorder.ts";
 import { VIRTUAL_TABLES } from "./access-plan.ts";
 import {
   type BatchLocks,
@@ -36,7 +37,7 @@ export interface LockedConnection {
     locksOf(batch: Uint8Array, locksReads: boolean): Omit<BatchLocks, "add" | "lockDatabase">;
   };
   readonly transactions: Pick<
-    TransactionExecutor,
+    RepeatedTransactionExecutor,
     | "repeat"
     | "runStep"
     | "withContext"

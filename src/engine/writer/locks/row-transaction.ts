@@ -12,7 +12,7 @@ import { SEED_BYTES } from "../../../model/limits.ts";
 import { ROW_STEPS_MAX } from "../../../model/transaction-ends.ts";
 import type { InnerStepKind, Replay } from "../../../wire/generated/messages.ts";
 import { checksumOf } from "../../../wire/transaction-codec.ts";
-import type { RunOutcome } from "../execution/transaction-executor.ts";
+import type { RunOutcome } from "../transaction/step-recorder.ts";
 import { BATCH_BYTES_MAX, type Reservation } from "./batch-locks.ts";
 import type { Deadlock } from "./lock-table.ts";
 

@@ -67,8 +67,21 @@ export interface RequestBounds {
   readonly resultBytesMax: number;
 }
 
+export type TransactionKind =
+  /** It has the database's lock, and stays open between requests. */
+  | "held"
+  /** It locks rows and is rolled back after each step, so sessions must not be flushed into it. */
+  | "repeated"
+  /** A batch that continues on error. */
+  | "batch"
+  /** A procedure call, which must not change the schema. */
+  | "procedure"
+  /** A follower executes the leader's steps. */
+  | "applied";
+
 /** State that one step of a transaction passes to the next. */
 export interface TransactionProgress extends LastValues {
+  readonly kind: TransactionKind;
   /** The number of the next step's first statement, which selects its stream of random numbers. */
   statement: number;
   /** See `RequestProgress.isRowidInternal`. */
@@ -78,15 +91,6 @@ export interface TransactionProgress extends LastValues {
    * differs from that of a new connection.
    */
   changedSchema: boolean;
-  /**
-   * Whether the transaction locks rows. If so, it is rolled back after each step, so sessions
-   * must not be flushed into it.
-   */
-  readonly isRepeated: boolean;
-  /** Whether the transaction is a batch that continues on error. */
-  readonly isBatch: boolean;
-  /** Whether the transaction is a procedure call, which must not change the schema. */
-  readonly isProcedure: boolean;
   /**
    * Whether a read in the current step may stop after its first row. Reads are not logged, so
    * followers never set this.

@@ -167,11 +167,11 @@ export class LeaderJobs {
    */
   #mustMakeRoom({ connection }: ReplicatedDatabase): boolean {
     const { requestBytes, transactionBytes } = this.#parts.limits;
-    const own = connection.transactions.bytes;
+    const own = connection.held.bytes;
     if (own <= requestBytes) return false;
     let [total, largest] = [0, 0];
-    for (const held of this.#files.databases.held.values()) {
-      const { bytes } = held.connection.transactions;
+    for (const database of this.#files.databases.held.values()) {
+      const { bytes } = database.connection.held;
       if (bytes > requestBytes) total += bytes;
       largest = Math.max(largest, bytes);
     }

@@ -239,7 +239,7 @@ export class StateMachine {
     this.#requireTransaction();
     const { held } = databases;
     const early = [...held].filter(([, database]) => database.hasProposals);
-    const steps = early.map(([, database]) => database.connection.transactions.interrupt());
+    const steps = early.map(([, database]) => database.connection.held.interrupt());
     this.#commit(last);
     this.#maintain();
     committed();
