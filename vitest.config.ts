@@ -74,7 +74,7 @@ const ALONE = [
   ...(IS_SOAK ? ["test/soak/**/*.test.ts"] : []),
   "test/e2e/cluster/{overload,small-container}.test.ts",
   "test/e2e/engine/writer.test.ts",
-  "test/e2e/sql/{deadlines,follower-reads}.test.ts",
+  "test/e2e/sql/{deadlines,follower-reads,transaction-shapes}.test.ts",
 ];
 
 /** The longest file, and the folders of other slow files. */

@@ -24,6 +24,7 @@ import { readers, readLinearizable, readSession, readSpread, readStale } from ".
 import { reset } from "./reset-metric.ts";
 import { service } from "./service/service-metric.ts";
 import { type Settings, settingsOf, USAGE } from "./settings.ts";
+import { shapes } from "./shapes-metric.ts";
 import { shards } from "./shards-metric.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
 import { tenants } from "./tenants-metric.ts";
@@ -68,6 +69,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   restore,
   reset,
   footprint,
+  shapes,
   jobs,
   databases,
   tenants,
@@ -114,7 +116,7 @@ async function main(): Promise<void> {
   }
   if (
     settings.against !== "" &&
-    !settings.metrics.some((name) => /^(service|tenants)$/.test(name))
+    !settings.metrics.some((name) => /^(service|shapes|tenants)$/.test(name))
   ) {
     console.log(`\n${table(await compareBuilds(settings))}\nload average ${loadAverage()}`);
     return;

@@ -1,6 +1,7 @@
 /** The command-line options of the benchmark. */
 
 import { parseArgs } from "node:util";
+import { SHAPES } from "../support/transaction-shapes.ts";
 import { CONDITIONS, type Condition, WORKLOADS, type Workload } from "./service/comparisons.ts";
 
 /** How a leader is lost: killed, suspended, stopped cleanly, or cut off from all others. */
@@ -36,6 +37,12 @@ export interface Settings {
   readonly pairs: number;
   readonly rounds: number;
   readonly service: ServiceSettings;
+  readonly shapes: ShapesSettings;
+}
+
+/** The options of the `shapes` metric, which has its own defaults. */
+interface ShapesSettings extends Pick<Settings, "callers" | "warmup" | "window" | "rounds"> {
+  readonly names: readonly string[];
 }
 
 /** The options of the `service` metric, which has its own defaults. */
@@ -71,6 +78,14 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --against DIR    another built checkout: compares reads, writes and transactions of both builds, instead of --metric
   --pairs 5        pairs of new clusters (--against)
   --rounds 40      turns of each cluster (--against)
+
+Options of --metric shapes:
+  --shapes LIST      default all in test/support/transaction-shapes.ts
+  --callers LIST     default 16,64
+  --warmup 5         seconds of load with each kind of locking at the start
+  --window 1         seconds of a turn
+  --rounds 3         turns of each kind of locking
+  --against DIR      also measures another built checkout
 
 Options of --metric service:
   --conditions LIST  default ${Object.keys(CONDITIONS)}
@@ -110,6 +125,7 @@ export function settingsOf(args: readonly string[]): Settings {
       rounds: { type: "string" },
       conditions: { type: "string", default: Object.keys(CONDITIONS).join() },
       clusters: { type: "string", default: "3" },
+      shapes: { type: "string", default: Object.keys(SHAPES).join() },
       workloads: { type: "string" },
       "no-postgres": { type: "boolean", default: false },
       json: { type: "string" },
@@ -136,6 +152,13 @@ export function settingsOf(args: readonly string[]): Settings {
     against: values.against,
     pairs: positive("pairs", values.pairs),
     rounds: positive("rounds", values.rounds ?? "40"),
+    shapes: {
+      names: listOf("shapes", values.shapes, Object.keys(SHAPES)),
+      callers: (values.callers ?? "16,64").split(",").map((text) => positive("callers", text)),
+      warmup: positive("warmup", values.warmup ?? "5"),
+      window: positive("window", values.window ?? "1"),
+      rounds: positive("rounds", values.rounds ?? "3"),
+    },
     service: {
       conditions: listOf("conditions", values.conditions, Object.keys(CONDITIONS) as Condition[]),
       workloads:
