@@ -30,6 +30,11 @@ export class CatalogClient extends SimSession {
     this.#steps = names.map((name) => this.#change({ verb: "create", name }, "databases created"));
   }
 
+  /** Whether it is still creating the databases of the other clients. */
+  get isSettingUp(): boolean {
+    return this.#round === 0;
+  }
+
   protected opened(): void {
     // The outcome of a change in an expired session is unknown, so its round is abandoned.
     if (this.#round > 0) this.#steps = [];

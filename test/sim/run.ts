@@ -189,6 +189,7 @@ class Simulation {
   readonly #adversary: Adversary;
   readonly #operator: Operator | null;
   readonly #clients: readonly SimSession[];
+  readonly #catalog: CatalogClient | null;
   readonly #victim: VictimClient | null;
   readonly #parts: WorkloadParts;
   readonly #blobs = new WholeBlobs();
@@ -247,7 +248,8 @@ class Simulation {
       );
     });
     const names = victim === null || victim === MAIN ? ["a", "b"] : ["a", "b", victim];
-    if (hasNamed) clients.push(new CatalogClient(this.#partsOf("catalog"), names));
+    this.#catalog = hasNamed ? new CatalogClient(this.#partsOf("catalog"), names) : null;
+    if (this.#catalog !== null) clients.push(this.#catalog);
     this.#victim =
       victim === null
         ? null
@@ -307,6 +309,10 @@ class Simulation {
     world.lines.push("=== all nodes are repaired");
     mendAll(world);
     this.#mustProgress("a healthy cluster makes progress");
+    // Writes to main count as progress, so the other databases may not have been created yet.
+    const isSetUp = () => this.#catalog?.isSettingUp !== true;
+    this.#until(PROGRESS_MS, isSetUp);
+    demand(isSetUp(), "a healthy cluster creates databases", () => JSON.stringify(this.#indexes()));
     for (const client of this.#clients) client.stop();
     if (this.#victim !== null) this.#healVictim(this.#victim, world.victim ?? MAIN);
     // A node that has installed a snapshot serves only after its writer has opened the files.

@@ -34,6 +34,8 @@ export const FAILED_SEEDS = {
     2857960,
     // A simulated client left a transaction open on a paused node.
     2858912, 2860092,
+    // The simulator stopped its administrator before the victim's database had been created.
+    60500172,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
