@@ -23,7 +23,6 @@ const LIMITS = {
     "finish some of them, then try again",
   ],
   openTransactions: ["databases with an open transaction", LATER],
-  rowTransactions: ["open transactions that lock rows in one database", LATER],
   callMemoryBytes: [
     "bytes held on the node by all users' calls",
     "send fewer large requests concurrently, and read the responses",

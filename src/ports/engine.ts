@@ -28,6 +28,8 @@ export type EscalationReason =
   | "time"
   /** The statement changes the schema, or its locks are unknown. */
   | "statement"
+  /** It is new, and too many others are open. */
+  | "count"
   /** It is new, and recent transactions have not gained from row locks. */
   | "fallback";
 

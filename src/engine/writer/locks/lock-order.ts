@@ -2,13 +2,24 @@
 
 import type { Lock } from "./lock-set.ts";
 
+export const PRIORITY = {
+  /** A transaction that holds no lock yet. */
+  newcomer: 0,
+  /**
+   * A transaction that holds locks, for which others may be waiting.
+   * See Tian et al., "Contention-Aware Lock Scheduling for Transactional Databases".
+   */
+  holder: 1,
+  /** A plain write. It keeps no lock, and the later writes of its session wait for it. */
+  write: 2,
+} as const;
+
 /** A request's place in the queues, which it keeps from its first wait until it runs. */
 export interface Place {
   /** Counts the requests in order of arrival. */
   readonly arrival: number;
   readonly sinceMs: number;
-  /** Whether its transaction already holds locks. */
-  readonly holdsLocks: boolean;
+  readonly priority: (typeof PRIORITY)[keyof typeof PRIORITY];
   /** Whether it needs a whole table or the database. */
   readonly needsWhole: boolean;
 }
@@ -17,10 +28,8 @@ export interface Place {
 const OVERTAKE_MS = 500;
 
 /**
- * Whether one request gets a lock before another. It is first come, first served, with one
- * exception for rows: a transaction that holds locks overtakes recent requests that hold none,
- * because others may be waiting for it.
- * See Tian et al., "Contention-Aware Lock Scheduling for Transactional Databases".
+ * Whether one request gets a lock before another. It is first come, first served, except that a
+ * request for rows overtakes recent ones with a lower priority.
  */
 export function precedes(one: Place, other: Place): boolean {
   return one.arrival < other.arrival ? !overtakes(other, one) : overtakes(one, other);
@@ -28,7 +37,7 @@ export function precedes(one: Place, other: Place): boolean {
 
 function overtakes(later: Place, earlier: Place): boolean {
   if (later.needsWhole || earlier.needsWhole) return false;
-  return later.holdsLocks && !earlier.holdsLocks && later.sinceMs - earlier.sinceMs < OVERTAKE_MS;
+  return later.priority > earlier.priority && later.sinceMs - earlier.sinceMs < OVERTAKE_MS;
 }
 
 /** The risk of passing a request that is only queueing. */

@@ -8,7 +8,7 @@
  */
 
 import type { ExecuteOutcome } from "../../../ports/engine.ts";
-import { NO_RISK, type Place, precedes, riskOf } from "./lock-order.ts";
+import { NO_RISK, type Place, PRIORITY, precedes, riskOf } from "./lock-order.ts";
 import { combined, type LockNeeds, LockSet } from "./lock-set.ts";
 
 export type Blocked = Extract<ExecuteOutcome, { kind: "blocked" }>;
@@ -101,7 +101,8 @@ export class LockTable {
       const own = writes ? this.#held.get(owner, key) : undefined;
       if (own?.writes === false && own.mode !== "intent") this.#parts.updatedAfterRead.add(table);
     }
-    const blocked = this.#request(owner, needs);
+    const priority = this.#held.hasAny(owner) ? PRIORITY.holder : PRIORITY.newcomer;
+    const blocked = this.#request(owner, needs, priority);
     if (blocked !== null) return blocked;
     for (const [key, lock] of needs) this.#held.add(owner, key, lock);
     return null;
@@ -118,7 +119,7 @@ export class LockTable {
     owner?.waitFor(null);
     for (const [key, { mode }] of needs)
       if (this.#held.conflicts(owner, key, mode).length > 0)
-        return this.#request(this.#ownerOf(id), needs);
+        return this.#request(this.#ownerOf(id), needs, PRIORITY.write);
     return null;
   }
 
@@ -139,11 +140,11 @@ export class LockTable {
   }
 
   /** Makes an owner wait, unless it may run now. */
-  #request(owner: Owner, needs: LockNeeds): Blocked | null {
+  #request(owner: Owner, needs: LockNeeds, priority: Place["priority"]): Blocked | null {
     const place = this.#places.get(owner) ?? {
       arrival: ++this.#arrivals,
       sinceMs: this.timeMs,
-      holdsLocks: this.#held.hasAny(owner),
+      priority,
       needsWhole: [...needs.values()].some(({ mode }) => mode === "whole"),
     };
     this.#leaveQueues(owner);

@@ -7,7 +7,6 @@
  */
 
 import { type Failure, failure } from "../../../model/errors.ts";
-import { overloaded } from "../../../model/overload.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import { aborted } from "../../../model/transaction-ends.ts";
 import type { RowsAction } from "../../../model/write-action.ts";
@@ -48,7 +47,7 @@ export interface LockedConnection {
   >;
 }
 
-/** Each open transaction keeps its steps in the writer's memory. */
+/** Each open transaction keeps its steps in the writer's memory. Further ones lock the database. */
 const TRANSACTIONS_MAX = 1_000;
 const OPENED: StepOutcome = { kind: "provisional", result: NO_BYTES };
 const LOST: StepOutcome = { kind: "failure", failure: aborted("the writer no longer has it") };
@@ -193,8 +192,7 @@ export class RowLocks {
   /** As for any transaction, the result is empty if the first step must be sent again. */
   #begin(connection: LockedConnection, job: ExecuteJob, batch: Uint8Array): StepOutcome {
     const { lockOwner: owner = 0, seed } = job;
-    if (this.#transactions.size >= TRANSACTIONS_MAX)
-      return { kind: "failure", failure: overloaded("rowTransactions", TRANSACTIONS_MAX) };
+    if (this.#transactions.size >= TRANSACTIONS_MAX) return needsDatabase("count");
     let transaction: RowTransaction;
     try {
       transaction = new RowTransaction(seed, isReplay(batch) ? decodeReplay(batch) : null);

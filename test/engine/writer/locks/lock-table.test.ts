@@ -43,6 +43,14 @@ test.for([
   expect(table.acquire(2, row(0))).toEqual(by === 1 ? blocked(3) : null);
 });
 
+test("a plain write waits only for the holder of a row, and not for its recent queue", () => {
+  table.acquire(2, row(2));
+  for (const id of [1, 2]) table.acquire(id, row(0));
+  expect(table.check(3, row(0))).toEqual(blocked(1));
+  table.release(1);
+  expect([table.acquire(2, row(0)), table.check(3, row(0))]).toEqual([blocked(3), null]);
+});
+
 test("a lock in another table gives no head start over a write that waits for a whole table", () => {
   table.acquire(1, row(1));
   expect(table.check(2, WHOLE)).toEqual(blocked(1));

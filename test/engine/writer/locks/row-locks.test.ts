@@ -165,6 +165,12 @@ test("new transactions lock the database for a while once they only take turns",
   expect(beginsWith(leader, FIRST_STEP).kind).toBe("provisional");
 });
 
+test("a transaction locks the database if 1,000 others are open", () => {
+  const leader = leaderWith(ACCOUNTS);
+  for (let count = 0; count < 1_000; count += 1) new RowClient(leader);
+  expect(beginsWith(leader, FIRST_STEP)).toEqual({ kind: "needsDatabase", reason: "count" });
+});
+
 test("transactions keep their row locks while several of them run, however many others wait", () => {
   const leader = leaderWith(ACCOUNTS);
   for (const id of [1, 2]) new RowClient(leader).run(READ, id);
