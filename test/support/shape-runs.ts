@@ -2,7 +2,7 @@
 
 import { deepStrictEqual } from "node:assert";
 import Sqlite from "better-sqlite3";
-import type { BalsaError, Database, Row, Transaction } from "../../src/client/index.ts";
+import type { BalsaError, BindValue, Database, Row, Transaction } from "../../src/client/index.ts";
 import { CONTENT, PLAIN_WRITES, SCHEMA, type Shape, type ShapeSql } from "./transaction-shapes.ts";
 
 export const LOCKINGS = ["database", "rows"] as const;
@@ -97,9 +97,9 @@ function recorded(target: Database | Transaction, recording: Recording): ShapeSq
   const { steps } = recording;
   const execute = async (sql: string, args: readonly unknown[]) => {
     try {
-      const { rows, changes, index } = await target.prepare(sql).query(args);
-      recording.index = index;
-      return { rows, changes };
+      const result = await target.prepare(sql).query(args as BindValue[]);
+      if ("index" in result) recording.index = Number(result.index);
+      return { rows: [...result.rows], changes: result.changes };
     } catch (error) {
       steps.push({ sql, args, result: { code: (error as BalsaError).code } });
       throw error;
