@@ -293,7 +293,7 @@ export class ModelWriter implements WriterEngine {
       this.#rollback(mark);
       return { kind: "answer", result: NOTHING, index: 0 } as const;
     };
-    const transactions: LockedConnection["transactions"] = {
+    const repeated: LockedConnection["repeated"] = {
       hasChangedSchema: false,
       repeat: (_context, run) => run(),
       hold: () => {
@@ -312,7 +312,7 @@ export class ModelWriter implements WriterEngine {
         return this.#propose({ ...job, action }) as never;
       },
     };
-    return { planner: MODEL_PLANNER, transactions };
+    return { planner: MODEL_PLANNER, repeated };
   }
 
   #propose(job: ExecuteJob): ExecuteOutcome {

@@ -86,7 +86,7 @@ export class WriterConnection {
   readonly requests: RequestExecutor;
   readonly held: HeldTransactionExecutor;
   /** Executes the transactions that lock rows. */
-  readonly transactions: RepeatedTransactionExecutor;
+  readonly repeated: RepeatedTransactionExecutor;
   readonly procedure: ProcedureTransactionExecutor;
   readonly continuingBatch: ContinuingBatchExecutor;
   readonly applied: AppliedTransactionExecutor;
@@ -120,7 +120,7 @@ export class WriterConnection {
     const transaction = new OpenTransaction(this.database, parts);
     const recorder = new StepRecorder(parts, transaction);
     this.held = new HeldTransactionExecutor(parts, transaction, recorder);
-    this.transactions = new RepeatedTransactionExecutor(parts, transaction, recorder, this.held);
+    this.repeated = new RepeatedTransactionExecutor(parts, transaction, recorder, this.held);
     this.procedure = new ProcedureTransactionExecutor(parts, transaction, recorder);
     this.continuingBatch = new ContinuingBatchExecutor(parts, transaction);
     this.applied = new AppliedTransactionExecutor(parts, transaction);

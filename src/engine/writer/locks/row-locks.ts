@@ -35,7 +35,7 @@ export interface LockedConnection {
   readonly planner: Pick<LockPlanner, "isTaken"> & {
     locksOf(batch: Uint8Array, locksReads: boolean): Omit<BatchLocks, "add" | "lockDatabase">;
   };
-  readonly transactions: Pick<
+  readonly repeated: Pick<
     RepeatedTransactionExecutor,
     | "repeat"
     | "runStep"
@@ -142,7 +142,7 @@ export class RowLocks {
       });
     } catch (error) {
       if (!(error instanceof MustWait)) throw error;
-      connection.transactions.discard();
+      connection.repeated.discard();
       return error.outcome;
     }
   }
@@ -171,11 +171,11 @@ export class RowLocks {
     transaction.forget(job.id);
     if (step !== "commit" && step !== "rollback")
       return this.#extend(connection, job, transaction, { kind: step, batch });
-    const { transactions } = connection;
+    const { repeated } = connection;
     const context = { ...job, seed: transaction.seed };
     const end = () =>
-      step === "commit" ? transactions.commitRepeated(context) : transactions.discard();
-    return transactions.repeat(context, () => validate(connection, transaction) ?? end());
+      step === "commit" ? repeated.commitRepeated(context) : repeated.discard();
+    return repeated.repeat(context, () => validate(connection, transaction) ?? end());
   }
 
   /**
@@ -185,7 +185,7 @@ export class RowLocks {
   escalate(connection: LockedConnection, job: ExecuteJob): StepOutcome {
     const transaction = this.#transactions.get(job.lockOwner ?? 0);
     if (transaction === undefined) return LOST;
-    connection.transactions.hold({ ...job, seed: transaction.seed }, transaction.remainingTimesMs);
+    connection.repeated.hold({ ...job, seed: transaction.seed }, transaction.remainingTimesMs);
     return validate(connection, transaction) ?? { kind: "answer", result: NO_BYTES, index: 0 };
   }
 
@@ -228,15 +228,15 @@ export class RowLocks {
     if (this.#fallsBack(transaction, job)) return needsDatabase("fallback");
     if (transaction.isTooLargeWith(next.batch)) return needsDatabase("size");
     if (transaction.isTooSlow) return needsDatabase("time");
-    const { planner, transactions } = connection;
+    const { planner, repeated } = connection;
     const { lockOwner: owner = 0 } = job;
     const timeMs = Math.min(transaction.remainingTimesMs[0] || job.timeMs, job.timeMs);
     const context = { timeMs, seed: transaction.seed };
     const undo = (outcome: StepOutcome) => {
-      transactions.discard();
+      repeated.discard();
       return outcome;
     };
-    return transactions.repeat(context, () => {
+    return repeated.repeat(context, () => {
       const invalid = validate(connection, transaction);
       if (invalid !== null) return invalid;
       const reserved: Reservation[] = [];
@@ -252,11 +252,11 @@ export class RowLocks {
       const step = { kind: next.kind, batch, timeMs, reserved };
       const outcome = transaction.add(job.id, step, runnerOf(connection));
       if (outcome.kind === "broken") return outcome;
-      if (transactions.hasChangedSchema) {
+      if (repeated.hasChangedSchema) {
         transaction.forget(job.id);
         return undo(needsDatabase("statement"));
       }
-      const answer = next.kind === "run" ? transactions.withContext(outcome, timeMs) : outcome;
+      const answer = next.kind === "run" ? repeated.withContext(outcome, timeMs) : outcome;
       if (answer.kind !== "answer") return undo({ kind: "stepFailed", failure: answer.failure });
       return undo({ kind: "provisional", result: answer.result });
     });
@@ -267,9 +267,9 @@ function needsDatabase(reason: EscalationReason): StepOutcome {
   return { kind: "needsDatabase", reason };
 }
 
-function runnerOf({ planner, transactions }: LockedConnection): StepRunner {
+function runnerOf({ planner, repeated }: LockedConnection): StepRunner {
   return {
-    run: (step) => transactions.runStep(step),
+    run: (step) => repeated.runStep(step),
     isTaken: (reservation) => planner.isTaken(reservation),
   };
 }
@@ -278,7 +278,7 @@ function runnerOf({ planner, transactions }: LockedConnection): StepRunner {
 function validate(connection: LockedConnection, transaction: RowTransaction): StepOutcome | null {
   const invalid = transaction.validate(runnerOf(connection));
   if (invalid?.kind !== "failure") return invalid;
-  connection.transactions.discard();
+  connection.repeated.discard();
   const { deadlock } = transaction;
   if (invalid.failure !== CONFLICT || deadlock === null) return invalid;
   const statements = deadlock.batches.map((bytes) => textOf({ kind: "batch", bytes }) ?? "");
