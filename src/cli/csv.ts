@@ -69,7 +69,8 @@ function fieldsOf(values: readonly string[], raw: string): (string | null)[] | n
 }
 
 function malformed(file: string, line: number): CliError {
-  return new CliError(EXIT.failed, `${file}: line ${line}: a quote inside a field must be doubled`);
+  const rules = "a quote inside a field must be doubled, and a line must end with LF or CR LF";
+  return new CliError(EXIT.failed, `${file}: line ${line}: ${rules}`);
 }
 
 /** Decodes whole lines at a time, because csv-parse would silently replace invalid UTF-8. */

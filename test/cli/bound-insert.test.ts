@@ -18,6 +18,10 @@ test("a text that is too large for a parameter stays a literal", () => {
   expect(bind(`INSERT INTO t VALUES(1,'${"x".repeat(6.5 * 2 ** 20)}')`)?.args).toEqual([1]);
 });
 
+test("a text is measured without its doubled quotes", () => {
+  expect(bind(`INSERT INTO t VALUES('${"it''s".repeat(1_400_000)}')`)?.args.length).toBe(1);
+});
+
 test.each([
   [true, 'INSERT INTO "a b"(x, y) VALUES(1, 2)'],
   [true, "REPLACE INTO t VALUES('select')"],

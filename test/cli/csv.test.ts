@@ -72,7 +72,7 @@ test("each record reports the line on which it starts", async () => {
 test.each(['a\n"b" c\n', 'a\n"b\nc\n', "a\nb\rc\n"])(
   "%j is rejected with its line number",
   async (text) => {
-    await expect(read(text)).rejects.toThrow("line 2: a quote inside a field must be doubled");
+    await expect(read(text)).rejects.toThrow(/line 2: a quote .* doubled, .* LF or CR LF/);
   },
 );
 

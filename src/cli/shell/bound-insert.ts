@@ -54,10 +54,12 @@ function bindLiterals(text: string, tokens: readonly Token[]): BoundInsert {
     if (!(depth === 1 ? isColumnValue(text, tokens, index) : isCastValue(text, tokens, index)))
       continue;
     const literal = text.slice(start, end);
-    // A text between the limits for a value and for a statement fits only as a literal.
-    if (kind === "string" && Buffer.byteLength(literal) > DEFAULT_LIMITS.valueBytes) continue;
-    if (kind === "string") args.push(literal.slice(1, -1).replaceAll("''", "'"));
-    else if (kind === "blob") args.push(Buffer.from(literal.slice(2, -1), "hex"));
+    if (kind === "string") {
+      const value = literal.slice(1, -1).replaceAll("''", "'");
+      // A text between the limits for a value and for a statement fits only as a literal.
+      if (Buffer.byteLength(value) > DEFAULT_LIMITS.valueBytes) continue;
+      args.push(value);
+    } else if (kind === "blob") args.push(Buffer.from(literal.slice(2, -1), "hex"));
     else if (kind === "number" && INTEGER.test(literal)) args.push(Number(literal));
     else continue;
     parts.push(text.slice(at, start));

@@ -5,7 +5,7 @@
  */
 
 import { isUtf8 } from "node:buffer";
-import type { Database, Transaction } from "../../client/index.ts";
+import type { Value } from "../../client/index.ts";
 import { placedStatements, tokenize } from "../../model/tokenizer.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 
@@ -19,7 +19,8 @@ export interface Definition {
 
 export type Encoding = "UTF-8" | "UTF-16le" | "UTF-16be";
 
-type Reader = Pick<Database, "prepare"> | Pick<Transaction, "prepare">;
+/** Runs a query, and returns its rows as arrays. */
+export type RawQuery = (sql: string, args: Value[]) => Promise<readonly Value[][]>;
 
 /** sqlite3 recognizes a trigger, whose body has semicolons, by these words. */
 const START =
@@ -34,18 +35,15 @@ const USE_EXPORT = "Use balsa export";
  * @throws CliError for a definition that cannot be printed safely and exactly
  */
 export async function readDefinitions(
-  db: Reader,
+  query: RawQuery,
   filter: string,
   args: readonly string[],
   output: Pick<Output, "err">,
 ): Promise<Definition[]> {
-  const encoding = await encodingOf(db);
+  const encoding = await encodingOf(query);
   const select = `SELECT CAST(name AS BLOB), CAST(sql AS BLOB) FROM sqlite_schema
     WHERE sql <> '' AND name NOT GLOB 'sqlite_*' AND ${args.length === 0 ? "1" : filter}`;
-  const rows = (await db
-    .prepare(select)
-    .raw()
-    .all(...args)) as [Buffer, Buffer][];
+  const rows = (await query(select, [...args])) as [Buffer, Buffer][];
   return rows.map((row) => {
     const bytes = row.map((text) => toUtf8(text, encoding));
     // SQLite stops reading at NUL.
@@ -95,8 +93,8 @@ function withoutTerminatorLines(sql: string): string {
   return [0, ...starts].map((start, at) => sql.slice(start, starts[at])).join("/**/");
 }
 
-export async function encodingOf(db: Reader): Promise<Encoding> {
-  return (await db.prepare("PRAGMA encoding").pluck().get()) as Encoding;
+export async function encodingOf(query: RawQuery): Promise<Encoding> {
+  return (await query("PRAGMA encoding", []))[0]?.[0] as Encoding;
 }
 
 /**

@@ -8,7 +8,7 @@ import { linesOf } from "../../std/terminal-text.ts";
 import { formatNodes } from "../commands/status.ts";
 import { CliError, EXIT } from "../result.ts";
 import { MODES, type Mode } from "../row-printer.ts";
-import { readDefinitions } from "./definitions.ts";
+import { type RawQuery, readDefinitions } from "./definitions.ts";
 import { dumpDatabase } from "./dump.ts";
 import { type ImportTarget, importCsv } from "./import-csv.ts";
 
@@ -89,7 +89,7 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
   {
     names: [".exit", ".quit"],
     usage: "?CODE?",
-    help: "exit the shell; a script fails if CODE is not 0",
+    help: "exit the shell, or end a file of .read; a script fails if CODE is not 0",
     run: (shell, [code = "0"]) => {
       shell.isOver = true;
       if (code !== "0") throw new CliError(EXIT.failed, `the script exited with code ${code}`);
@@ -171,14 +171,17 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
       await shell
         .script({ pieces, name, place: `${name}:`, bytes })
         .finally(() => pieces.destroy());
+      // As in sqlite3, .quit ends only the file that it is in.
+      shell.isOver = false;
     },
   },
   {
     names: [".schema"],
     usage: "?TABLE?",
     help: "print the CREATE statements",
-    run: async ({ db, output }, tables) => {
-      const definitions = await readDefinitions(db, "tbl_name LIKE ?", tables, output);
+    run: async (shell, tables) => {
+      const { output } = shell;
+      const definitions = await readDefinitions(queryOf(shell), "tbl_name LIKE ?", tables, output);
       output.data(definitions.map(({ sql }) => linesOf(sql)));
     },
   },
@@ -233,16 +236,22 @@ function commandOf(name: string): DotCommand {
   throw new CliError(EXIT.usage, `${what}; .help lists all commands`);
 }
 
+/** Reads as a SELECT would: in the open transaction, or with the selected consistency. */
+function queryOf(shell: ShellState): RawQuery {
+  return (sql, args) =>
+    shell.isInTransaction ? shell.read(sql, args) : shell.db.prepare(sql).raw().all(args);
+}
+
 async function printNames(
-  { db, output }: ShellState,
+  shell: ShellState,
   types: readonly string[],
   column: "name" | "tbl_name",
   pattern = "%",
 ): Promise<void> {
   const text = `SELECT name FROM sqlite_schema WHERE type IN ('${types.join("', '")}')
     AND name NOT GLOB 'sqlite_*' AND ${column} LIKE ? ORDER BY name`;
-  const rows = await db.prepare<{ name: string }>(text).all(pattern);
-  output.out(rows.map(({ name }) => `${name}\n`));
+  const rows = await queryOf(shell)(text, [pattern]);
+  shell.output.out(rows.map(([name]) => `${name}\n`));
 }
 
 /**

@@ -11,6 +11,7 @@ import {
   type Definition,
   type Encoding,
   encodingOf,
+  type RawQuery,
   readDefinitions,
   toUtf8,
 } from "./definitions.ts";
@@ -59,7 +60,8 @@ async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void
 
 async function dump(tx: Transaction, output: Output, only: readonly string[]): Promise<void> {
   const filter = `tbl_name COLLATE NOCASE IN (${only.map(() => "?").join()})`;
-  const objects = await readDefinitions(tx, filter, only, output);
+  const query: RawQuery = (sql, args) => tx.prepare(sql).raw().all(args);
+  const objects = await readDefinitions(query, filter, only, output);
   const missing = only.find((table) =>
     objects.every(
       ({ kind, name }) =>
@@ -72,7 +74,7 @@ async function dump(tx: Transaction, output: Output, only: readonly string[]): P
     throw new CliError(EXIT.failed, message);
   }
   const print = (sql: string) => output.data(linesOf(sql));
-  const encoding = await encodingOf(tx);
+  const encoding = await encodingOf(query);
   const tables = objects.filter(({ kind }) => kind === "table");
   print("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
   for (const { name, sql } of tables) {

@@ -16,7 +16,8 @@ import {
 import { SqlConnection } from "../../client/sql-connection.ts";
 import { routeOf } from "../../client/sql-text.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
-import { controlOf } from "../../model/control-statement.ts";
+import { controlOf, pragmaSwitchOf, readsPragma } from "../../model/control-statement.ts";
+import { LEGACY_ALTER } from "../../model/pragma.ts";
 import type { Consistency } from "../../model/statement.ts";
 import { placedStatements, type SplitStatement, tokensOf } from "../../model/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
@@ -60,6 +61,12 @@ const UNBATCHABLE = /\b(returning|last_insert_rowid|changes)\b/i;
 const CHANGES_ROWS = /^(insert|replace|update|delete)\b/i;
 /** A longer statement is always sent with parameters, because its text may not fit in a request. */
 const VERBATIM_LENGTH_MAX = 100_000;
+/** Setting these pragmas returns no row in SQLite, but nodes answer with the value in effect. */
+const SILENT_PRAGMAS = `auto_vacuum automatic_index cache_size cache_spill cell_size_check
+  checkpoint_fullfsync count_changes encoding full_column_names fullfsync ignore_check_constraints
+  page_size query_only read_uncommitted recursive_triggers reverse_unordered_selects
+  short_column_names synchronous temp_store trusted_schema`.split(/\s+/);
+const SETS_PRAGMA = /^pragma\s+(?:\w+\.)?(\w+)\s*[=(]/i;
 
 const COMMENT = "/*";
 
@@ -106,7 +113,7 @@ export class Shell implements ShellState {
   /** Statements executed so far. */
   #executed = 0;
   /** The file that results are redirected to, if any. */
-  #file: { readonly fd: number; readonly isOnce: boolean } | null = null;
+  #file: { readonly fd: number; readonly isOnce: boolean; isUsed?: boolean } | null = null;
 
   constructor(db: Database, output: Output, isInteractive: boolean) {
     // An aborted signal would also cancel all later transactions, so only use it for a script,
@@ -171,7 +178,7 @@ export class Shell implements ShellState {
 
   /**
    * Redirects results to a new file, or back to `output` if `path` is null. `isOnce` limits this to
-   * the next result.
+   * the next command or line of statements.
    */
   redirect(path: string | null, isOnce = false): void {
     if (path?.startsWith("|"))
@@ -288,6 +295,14 @@ export class Shell implements ShellState {
   }
 
   async #line(source: Source, text: string): Promise<void> {
+    try {
+      await this.#executeLine(source, text);
+    } finally {
+      if (this.#file?.isOnce && this.#file.isUsed && source.pending === "") this.redirect(null);
+    }
+  }
+
+  async #executeLine(source: Source, text: string): Promise<void> {
     const { pending, queue } = source;
     source.line += 1;
     // A line that begins with # is a comment.
@@ -355,11 +370,11 @@ export class Shell implements ShellState {
   async #run(task: () => Promise<void>): Promise<void> {
     if (this.signal.aborted) throw new Interrupted();
     const began = performance.now();
-    const isLastForFile = this.#file?.isOnce === true;
+    const file = this.#file;
     try {
       await task();
     } finally {
-      if (isLastForFile) this.redirect(null);
+      if (file !== null) file.isUsed = true;
       const seconds = ((performance.now() - began) / 1_000).toFixed(3);
       if (this.hasTimer) this.output.err(`Run Time: real ${seconds}\n`);
     }
@@ -390,16 +405,23 @@ export class Shell implements ShellState {
     if (control.kind === "rollback") this.#lostCommitsSeen = this.#connection.lostCommits;
     this.#refuseAfterLostCommit();
     const isControl = control.kind !== "none" || opensSavepoint(sql);
+    const needsConnection =
+      this.isInTransaction ||
+      isControl ||
+      pragmaSwitchOf(sql, LEGACY_ALTER) !== null ||
+      readsPragma(sql, LEGACY_ALTER);
+    const isSilent = SILENT_PRAGMAS.includes(SETS_PRAGMA.exec(sql)?.[1]?.toLowerCase() ?? "");
     const route = routeOf(sql);
-    if (route === "read" && !isControl && !this.isInTransaction && !isQueryPlan(sql)) {
+    if (route === "read" && !needsConnection && !isSilent && !isQueryPlan(sql)) {
       const rows = this.db.prepare(sql).raw().iterate();
       for await (const row of rows) printer.add(rows.columns, row);
       return printer.end(rows.columns);
     }
     const db = isTyped || route === "read" ? this.db : this.#writeDb;
-    const { columns, rows, changes } = await (this.isInTransaction || isControl
+    const { columns, rows, changes } = await (needsConnection
       ? this.#connection.queryRaw(sql)
       : db.prepare(sql).raw().query());
+    if (isSilent) return;
     if (columns.length === 0 || changes > 0) this.changes = (this.changes ?? 0) + changes;
     if (isQueryPlan(sql) && this.mode !== "jsonl") return this.output.out(queryPlanText(rows));
     printer.all(columns, rows);

@@ -4,6 +4,7 @@
  */
 
 import { SqlError, withSql } from "../../model/errors.ts";
+import { HEAD_TOKENS, tokensOf } from "../../model/tokenizer.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 
 type Nested = Exclude<InnerStepKind, "run">;
@@ -11,9 +12,21 @@ type Nested = Exclude<InnerStepKind, "run">;
 const STATEMENT =
   /^\s*(savepoint|release(?:\s+savepoint)?|rollback(?:\s+transaction)?\s+to(?:\s+savepoint)?)\s*(?:\s([\w$\u0080-\uffff]+)|(["'`[])([^"'`\]]+)["'`\]])[\s;]*$/i;
 
+/** A cheap prefilter, because most statements have nothing to do with savepoints. */
+const CANDIDATE = /^\s*(?:savepoint|release|rollback|--|\/\*)/i;
+
+/** Matches `STATEMENT` against the text without its comments. */
+function match(sql: string): RegExpExecArray | null {
+  if (!CANDIDATE.test(sql)) return null;
+  const words: string[] = [];
+  for (const { start, end } of tokensOf(sql))
+    if (words.push(sql.slice(start, end)) > HEAD_TOKENS) return null;
+  return STATEMENT.exec(words.join(" "));
+}
+
 /** Whether the text is `SAVEPOINT name`. */
 export function opensSavepoint(sql: string): boolean {
-  return /^\s*savepoint/i.test(sql) && STATEMENT.test(sql);
+  return match(sql)?.[1]?.toLowerCase() === "savepoint";
 }
 
 export class Savepoints {
@@ -34,7 +47,7 @@ export class Savepoints {
    * null.
    */
   run(sql: string): Promise<void> | null {
-    const found = STATEMENT.exec(sql);
+    const found = match(sql);
     if (found === null) return null;
     const [, verb = "", word, , quoted] = found;
     const name = (word ?? quoted ?? "").toLowerCase();

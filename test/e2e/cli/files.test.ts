@@ -1,7 +1,7 @@
 /** SQL and CSV files, through every command and function that runs them. */
 
 import { once } from "node:events";
-import { createReadStream, mkdirSync, writeFileSync } from "node:fs";
+import { createReadStream, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
@@ -72,6 +72,12 @@ describe.each<[string, typeof shell]>([
     ["honours ROLLBACK", "BEGIN 1 ROLLBACK 2", [2], null],
     ["honours savepoints", "SAVEPOINT_a 1 SAVEPOINT_b 2 ROLLBACK_TO_b 3 RELEASE_a", [1, 3], null],
     [
+      "honours savepoints with comments",
+      "SAVEPOINT/*;*/a 1 SAVEPOINT_b--\n 2 ROLLBACK_TO/**/b 3 RELEASE_a_/*x*/",
+      [1, 3],
+      null,
+    ],
+    [
       "rolls back a transaction without COMMIT",
       "1 BEGIN 2",
       [1],
@@ -103,6 +109,64 @@ test("a later COMMIT cannot complete a truncated file, unless the transaction be
     code: 0,
   });
   expect(await column("SELECT n FROM t")).toEqual([2]);
+});
+
+test(".quit ends only the file that it is in, unless it has an error code", async () => {
+  const quit = (code: string) =>
+    shell(`.read ${fileWith("read.sql", `.quit ${code}\nSELECT 1;`)}\nSELECT 2;`);
+  expect(await quit("")).toEqual({ code: 0, out: "2\n", err: "" });
+  expect(await quit("3")).toMatchObject({ code: 1, out: "" });
+});
+
+test(".tables, .indexes and .schema see the open transaction", async () => {
+  const schema = "CREATE TABLE u (a);\nCREATE INDEX i ON u (a);\n";
+  const done = await shell(`BEGIN; DROP TABLE t; ${schema}.tables\n.indexes\n.schema\nROLLBACK;`);
+  expect(done).toEqual({ code: 0, out: `u\ni\n${schema}`, err: "" });
+});
+
+test(".once lasts for a whole line, and does not end the redirection that replaces it", async () => {
+  const [first, second] = [fileWith("first", ""), fileWith("second", "")];
+  const done = await shell(`.once ${first}\n.output ${second}\nSELECT 1;\nSELECT 2;
+.once ${first}\nBEGIN; SELECT 3; SELECT\n4; COMMIT;\nSELECT 5;`);
+  expect(done).toEqual({ code: 0, out: "5\n", err: "" });
+  expect([first, second].map((file) => readFileSync(file, "utf8"))).toEqual(["3\n4\n", "1\n2\n"]);
+});
+
+test(".once before .read receives the file's first result, even after a comment", async () => {
+  const target = fileWith("first", "");
+  await shell(`.once ${target}\n.read ${fileWith("read.sql", "-- report\n\nSELECT 1;")}`);
+  expect(readFileSync(target, "utf8")).toBe("1\n");
+});
+
+test("setting a pragma prints a row only if SQLite returns one", async () => {
+  const pragmas =
+    `auto_vacuum=0 automatic_index=1 main.cache_size(9) cache_spill=1 cell_size_check=1
+    checkpoint_fullfsync=0 count_changes=0 encoding=utf8 full_column_names=0 fullfsync=0
+    ignore_check_constraints=0 page_size=4096 query_only=0 read_uncommitted=0 recursive_triggers=0
+    reverse_unordered_selects=0 short_column_names=1 SYNCHRONOUS=OFF temp_store=2 trusted_schema=1
+    busy_timeout=1 journal_mode=WAL synchronous`.split(/\s+/);
+  const plain = new Sqlite(":memory:");
+  const counts = pragmas.map((pragma) => (plain.pragma(pragma) as unknown[]).length);
+  plain.close();
+  const done = await shell(pragmas.map((pragma) => `PRAGMA ${pragma};\n.print #\n`).join(""));
+  const printed = done.out.split("#\n").map((rows) => rows.split("\n").length - 1);
+  expect(printed).toEqual([...counts, 0]);
+});
+
+test.each([
+  ["PRAGMA legacy_alter_table = ON;", "t"],
+  ["BEGIN; PRAGMA legacy_alter_table = ON; COMMIT; PRAGMA legacy_alter_table = OFF;", '"u"'],
+])("%s lasts until it is set again", async (pragmas, name) => {
+  const done = await shell(`CREATE VIEW v AS SELECT * FROM t; ${pragmas} ALTER TABLE t RENAME TO u;
+    PRAGMA legacy_alter_table; SELECT sql FROM sqlite_schema WHERE name = 'v'; DROP VIEW v;`);
+  const out = `${Number(name === "t")}\nCREATE VIEW v AS SELECT * FROM ${name}\n`;
+  expect(done).toEqual({ code: 0, out, err: "" });
+});
+
+test("a temporary table outside a transaction is refused with advice that works in a file", async () => {
+  const script = "CREATE TEMP TABLE x (a); SELECT count(*) FROM x;";
+  expect((await shell(script)).err).toContain("between BEGIN and COMMIT");
+  expect(await shell(`BEGIN; ${script} COMMIT;`)).toEqual({ code: 0, out: "0\n", err: "" });
 });
 
 test("balsa sql - prints results and kept changes, and runs no dot commands", async () => {

@@ -152,8 +152,8 @@ function refuseStatement(
   }
   if (shape.temporary && mode === "write" && !onlySelects(shape)) {
     throw refused(
-      "a temporary table exists on one connection of one node: create and use it within one transaction or script, " +
-        "without the temp. prefix, or use an ordinary table",
+      "a temporary table exists on one connection of one node: create and use it within one transaction or script " +
+        "(in the shell, between BEGIN and COMMIT), without the temp. prefix, or use an ordinary table",
     );
   }
   if (shape.pragma !== null || shape.explain) return;
