@@ -178,7 +178,11 @@ export async function runProgram(
       output.out((await import("./commands/completion.ts")).completions(program, words));
     } else if (instead !== undefined) {
       throw new CliError(EXIT.usage, `there is no command ${called}: ${instead}`);
-    } else await program.parseAsync(argv, { from: "user" });
+    } else {
+      // SQL that begins with a comment would be taken for an option.
+      const isSql = called === "sql" && /^--[^=]*\s/.test(argv[1] ?? "");
+      await program.parseAsync(isSql ? argv.with(1, ` ${argv[1]}`) : argv, { from: "user" });
+    }
     return status;
   } catch (thrown) {
     const error = bindingFailure(thrown) ?? thrown;

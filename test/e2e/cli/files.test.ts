@@ -459,6 +459,11 @@ test("the guide's import of PostgreSQL's CSV keeps NULL, booleans, times and byt
   ]);
 });
 
+test("the SQL of balsa sql can begin with a comment", async () => {
+  expect((await withInput("", "sql", `-- the first row\n${insert(1)}`)).code).toBe(0);
+  expect(await column("SELECT n FROM t")).toEqual([1]);
+});
+
 test("a large script refuses savepoints as a small one does, even alone in a step", async () => {
   const single = cluster.connect({ limits: { statements: 1 }, deadlineMs: 60_000 });
   for (const on of [db, single]) {
