@@ -63,11 +63,6 @@ export class SqlConnection {
   #waiting = 0;
   #open: HeldTransaction | null = null;
   /**
-   * Whether the transaction began with IMMEDIATE but has not executed anything, so that no node has
-   * opened it yet.
-   */
-  #isUnopened = false;
-  /**
    * Why the last COMMIT failed, until a ROLLBACK, BEGIN or write. As in SQLite, the transaction
    * stays open after a constraint violation, but it rejects other statements. After any other error
    * it is lost, and the connection is in autocommit mode.
@@ -209,15 +204,8 @@ export class SqlConnection {
   async release(): Promise<void> {
     this.#isOver = true;
     if (this.#hasSetKeys) this.#tracker.shareKeys();
+    if (this.#isBeginning) await this.#transition;
     if (this.#open !== null) await this.#end(false);
-  }
-
-  /**
-   * Waits until a node has opened the transaction, because BEGIN IMMEDIATE guarantees that no other
-   * client can write.
-   */
-  async opened(): Promise<void> {
-    if (this.#isUnopened) await this.queryRaw("SELECT 1");
   }
 
   /** Executes a statement and returns its rows as objects keyed by column name. */
@@ -270,10 +258,7 @@ export class SqlConnection {
       return (raw ? statement.raw() : statement).query(args) as Promise<object>;
     };
     const open = this.#transaction();
-    if (open !== null) {
-      this.#isUnopened = false;
-      return (await open.run(run)) as StatementResult<R>;
-    }
+    if (open !== null) return (await open.run(run)) as StatementResult<R>;
     if (this.#commitFailure !== null && routeOf(sql) !== "read") this.#beforeWrite();
     return (await run(this.#db)) as StatementResult<R>;
   }
@@ -410,7 +395,7 @@ export class SqlConnection {
     if (isImmediate) options.locking = "database";
     // Resume in a later turn, so that a read outside this connection does not wait for a
     // transaction that is awaiting it.
-    const begun = HeldTransaction.begin(this.#db, options).then(async (open) => {
+    const begun = HeldTransaction.begin(this.#db, options, isImmediate).then(async (open) => {
       await nextTurn();
       return open;
     });
@@ -421,7 +406,6 @@ export class SqlConnection {
     } finally {
       this.#isBeginning = false;
     }
-    this.#isUnopened = isImmediate;
   }
 
   #end(isCommit: boolean): Promise<void> {
@@ -437,7 +421,6 @@ export class SqlConnection {
     const [open, failed] = [this.#open, this.#commitFailure];
     this.#open = null;
     this.#savepoints = null;
-    this.#isUnopened = false;
     this.#isOver ||= this.#isForOneTransaction;
     if (failed !== null) {
       if (isCommit) throw failed.error;

@@ -181,7 +181,7 @@ export class LibsqlService {
       length += result.length;
       results.push(result);
     }
-    return `{${await this.#batonFields(stream, caller)},"results":[${results.join()}]}`;
+    return `{${this.#batonFields(stream, caller)},"results":[${results.join()}]}`;
   }
 
   /** Handles protocol version 1, which executes a single request and then closes the stream. */
@@ -201,12 +201,11 @@ export class LibsqlService {
   async #cursor(stream: SqlStream, body: JsonObject, caller: Caller, keep: Keep): Promise<string> {
     const steps = readSteps(body["batch"], stream.storedText);
     const entries = await stream.runCursor(steps, keep);
-    return `{${await this.#batonFields(stream, caller)}}\n${entries}`;
+    return `{${this.#batonFields(stream, caller)}}\n${entries}`;
   }
 
   /** Returns the response fields that the client needs to continue the stream. */
-  async #batonFields(stream: SqlStream, caller: Caller): Promise<string> {
-    await stream.awaitBegin();
+  #batonFields(stream: SqlStream, caller: Caller): string {
     const baton = stream.isClosed ? null : this.#streams.keep(stream, caller);
     return `"baton":${JSON.stringify(baton)},"base_url":null`;
   }

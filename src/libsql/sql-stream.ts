@@ -171,11 +171,6 @@ export class SqlStream {
     }
   }
 
-  /** Waits until a pending BEGIN has taken effect. Call it before each response. */
-  awaitBegin(): Promise<void> {
-    return this.#connection.opened();
-  }
-
   /** Closes the stream, rolling back any open transaction. */
   async close(): Promise<void> {
     this.isClosed = true;

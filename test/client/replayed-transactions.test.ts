@@ -172,6 +172,34 @@ test("a replay asks for the times and the seed that its steps have used", async 
   expect(replay).toMatchObject({ stepTimesMs: [0, 77], seed: Buffer.from(writeSeed(3)) });
 });
 
+test("only a transaction whose outer reads cannot be detected waits for earlier writes", async () => {
+  await db.transaction((tx) => run(tx, "INSERT 1"));
+  const held = new SqlConnection(db);
+  for (const sql of ["BEGIN", "INSERT 2", "INSERT 3", "COMMIT"]) await held.query(sql);
+  // The fake node does not run the step in a begin request, and the barrier is an empty step.
+  expect(received.join()).toBe("begin,INSERT 1,commit,begin,,INSERT 2,INSERT 3,commit");
+});
+
+test("a transaction fails if it could not wait for earlier writes", async () => {
+  at("", (_, id, stream) => stream.fail(id, "LIMIT_EXCEEDED"));
+  const held = new SqlConnection(db);
+  await expect(held.query("BEGIN IMMEDIATE")).rejects.toMatchObject({ code: "LIMIT_EXCEEDED" });
+  expect(held.isInTransaction).toBe(false);
+});
+
+test("a connection that is released while BEGIN IMMEDIATE waits does not keep the lock", async () => {
+  const held = new SqlConnection(db);
+  await Promise.all([held.query("BEGIN IMMEDIATE"), held.release()]);
+  expect(received).toEqual(["begin", "", "rollback"]);
+});
+
+test("a replay asks for no time for the step that waits for earlier writes", async () => {
+  at("commit", failOver);
+  const held = new SqlConnection(db);
+  for (const sql of ["BEGIN", "SELECT now", "COMMIT"]) await held.query(sql);
+  expect(decodeReplay(begins()[1]?.batch ?? EMPTY).stepTimesMs).toEqual([77]);
+});
+
 test("the client sends a replay ahead of its later writes, which follow it", async () => {
   await db.exec("FIRST");
   const held = new SqlConnection(db);

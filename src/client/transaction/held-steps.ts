@@ -28,7 +28,7 @@ import { publishRetry } from "../diagnostics.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
 import { StepRowids } from "./rowids.ts";
 import type { TransactionBeginCall, TransactionStepCall } from "./transaction-call.ts";
-import type { OuterReadGuard } from "./transaction-scope.ts";
+import { isInScopeOf, type OuterReadGuard } from "./transaction-scope.ts";
 import {
   NO_NODE,
   notAwaited,
@@ -118,6 +118,7 @@ export class HeldSteps implements OuterReadGuard {
   /** Whether the function has read the database outside the transaction. */
   #hasOuterRead = false;
   #locked: Promise<void> | null = null;
+  #barrier: Promise<void> | null = null;
   /** Null before the first step and after the end. */
   #attempt: Attempt | null = null;
   #begin: TransactionBeginCall | null = null;
@@ -151,12 +152,33 @@ export class HeldSteps implements OuterReadGuard {
 
   /** Steps take effect in call order. `batch` is an encoded balsa.v1.Batch for "run". */
   step(kind: StepKind, batch: Uint8Array = NOTHING): Promise<StepResponse> {
+    // Outside the function's async context, a read on another connection cannot be detected.
+    if (batch.length > 0 && !isInScopeOf(this)) void this.barrier();
     return answerOf((resolve, reject) => {
       if (this.#ended !== null) return reject(this.#ended);
       this.#steps.push({ kind, batch, resolve, reject, checksum: "", rowids: null, timeMs: 0 });
       if (this.numbered === null) this.open(kind === "run" ? batch : NOTHING);
       else this.#sendSteps();
     });
+  }
+
+  /**
+   * Resolves once the transaction has the database's lock and all earlier writes have committed, or
+   * once it has failed. Otherwise it runs ahead of those writes, which other connections cannot see
+   * yet. It does nothing in a transaction that takes no such lock.
+   */
+  barrier(): Promise<void> {
+    if (this.#parts.options.readOnly || this.#locksRows) return Promise.resolve();
+    // The leader answers an empty step only when the earlier writes have committed.
+    this.#barrier ??= this.step("run").then(
+      () => {},
+      (error: StepError) => this.#end(error),
+    );
+    return this.#barrier;
+  }
+
+  exposeEarlierWrites(): Promise<void> | null {
+    return this.#seen === 0 ? null : this.barrier();
   }
 
   /** Resolves if all data that the steps have read is confirmed as committed. */
@@ -181,10 +203,8 @@ export class HeldSteps implements OuterReadGuard {
     if (this.#locksRows) return Promise.reject(unprotectedRead());
     this.#locked ??= new Promise((resolve) => {
       const timer = setInterval(() => this.#avoidDeadlock(), OUTER_READ_MS);
-      const done = () => resolve(clearTimeout(timer));
-      // The leader answers an empty step only when the writes before the transaction have
-      // committed. If the transaction fails, other callers may still need the read.
-      this.step("run").then(done, done);
+      // If the transaction fails, other callers may still need the read.
+      void this.barrier().then(() => resolve(clearTimeout(timer)));
     });
     return this.#locked;
   }
@@ -401,7 +421,9 @@ export class HeldSteps implements OuterReadGuard {
    * attempts used.
    */
   #context(): Uint8Array {
-    const runs = (this.#steps.slice(0, this.#seen) as Step[]).filter(({ kind }) => kind === "run");
+    const runs = (this.#steps.slice(0, this.#seen) as Step[]).filter(
+      ({ batch }) => batch.length > 0,
+    );
     const stepTimesMs = runs.map(({ timeMs }) => timeMs);
     const stepRowids = runs.slice(0, this.#locksRows ? ROW_STEPS_MAX : 0).map(({ rowids }) => {
       const last = rowids?.last;

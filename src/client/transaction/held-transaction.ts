@@ -39,10 +39,16 @@ export class HeldTransaction {
     this.#outcome = outcome;
   }
 
-  static async begin(db: Database, options: TransactionOptions): Promise<HeldTransaction> {
+  /** @param isImmediate whether to wait for the database's lock, instead of the first statement */
+  static async begin(
+    db: Database,
+    options: TransactionOptions,
+    isImmediate: boolean,
+  ): Promise<HeldTransaction> {
     const { promise: end, resolve: finish } = withResolvers<End>();
     const { promise: opened, resolve: open } = withResolvers<Started>();
     const outcome = db.transaction(async (tx) => {
+      if (isImmediate) await tx.lockDatabase();
       open({ tx, enter: AsyncLocalStorage.snapshot() });
       if ((await end) === "rollback") throw ROLLED_BACK;
     }, options);

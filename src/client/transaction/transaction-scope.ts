@@ -22,6 +22,11 @@ export interface OuterReadGuard {
    * NESTED_CALL if the transaction locks rows.
    */
   lock(): Promise<void>;
+  /**
+   * Returns a promise that resolves once reads outside the transaction see every write that the
+   * transaction has seen, or null if it has not seen any result yet.
+   */
+  exposeEarlierWrites(): Promise<void> | null;
 }
 
 interface Scope {
@@ -79,15 +84,17 @@ export function outsideScopes<T>(run: () => T): T {
   return scopes.getStore() === undefined ? run() : scopes.run(undefined, run);
 }
 
-/**
- * Returns this client's open read-write transaction whose callback the caller is running in, or
- * null.
- */
-function enclosing(client: object): Scope | null {
+/** Returns the innermost matching read-write transaction whose callback is running the caller. */
+function enclosing(matches: (scope: Scope) => boolean): Scope | null {
   for (let scope = scopes.getStore(); scope !== undefined; scope = scope.outer) {
-    if (scope.client === client && scope.isOpen) return scope;
+    if (scope.isOpen && matches(scope)) return scope;
   }
   return null;
+}
+
+/** Whether `noteOuterRead` would attribute the caller's reads to this guard's transaction. */
+export function isInScopeOf(guard: OuterReadGuard): boolean {
+  return enclosing((scope) => scope.guard === guard) !== null;
 }
 
 /** Whether the caller is running inside the callback of an open transaction on any client. */
@@ -98,7 +105,7 @@ export function isInTransaction(): boolean {
 
 /** @throws BalsaError NESTED_CALL if called inside one of this client's transactions */
 export function refuseInside(client: object, what: string, options: InnerCall): void {
-  const scope = enclosing(client);
+  const scope = enclosing((one) => one.client === client);
   if (scope === null) return;
   const message =
     scope.database === databaseNameOf(options)
@@ -119,8 +126,13 @@ const warned = new WeakSet<object>();
  * @returns a promise that the read must wait for, or null
  */
 export function noteOuterRead(client: object, options: InnerCall): Promise<void> | null {
-  const scope = enclosing(client);
-  if (scope?.guard === undefined || scope.database !== databaseNameOf(options)) return null;
+  const database = databaseNameOf(options);
+  const scope = enclosing((one) => one.client === client && one.database === database);
+  if (scope?.guard === undefined) {
+    if (options.consistency === "stale") return null;
+    // Another client may belong to another cluster, so its read must not make the transaction fail.
+    return enclosing((one) => one.database === database)?.guard?.exposeEarlierWrites() ?? null;
+  }
   scope.guard.preventReplay();
   if (options.consistency === "stale") return null;
   if (!warned.has(client)) warnOfOuterRead();

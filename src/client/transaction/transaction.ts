@@ -218,6 +218,14 @@ export class Transaction {
     }
   }
 
+  /** Waits for the database's lock and for all earlier writes, like BEGIN IMMEDIATE. @internal */
+  async lockDatabase(): Promise<void> {
+    this.#check();
+    await this.#shared.steps.barrier();
+    const { ended } = this.#shared;
+    if (ended !== null) throw endingError(ended) ?? ended;
+  }
+
   /** @internal */
   get outerReadGuard(): OuterReadGuard {
     return this.#shared.steps;

@@ -62,8 +62,8 @@ const BaseTransaction: new <T extends Tables>(
 export type DrizzleOptions<T extends Tables> = Omit<orm.DrizzleConfig<T>, "cache">;
 
 /**
- * Options for a Drizzle transaction. A `behavior` of "immediate" or "exclusive" locks the database,
- * even if the client locks rows.
+ * Options for a Drizzle transaction. A `behavior` of "immediate" or "exclusive" locks the database
+ * before the callback runs, even if the client locks rows.
  */
 export interface DrizzleTransactionOptions
   extends TransactionOptions,
@@ -245,7 +245,8 @@ class Session extends version.Session {
     const isImmediate = ["immediate", "exclusive"].includes(behavior) && "close" in this.#on;
     const options = isImmediate ? { ...own, locking: own.locking ?? "database" } : own;
     const { dialect, schema } = this.#parts;
-    const inside = (tx: Transaction): Promise<R> => {
+    const inside = async (tx: Transaction): Promise<R> => {
+      if (isImmediate) await tx.lockDatabase();
       return run(new DrizzleTransaction("async", dialect, new Session(tx, this.#parts), schema));
     };
     // A nested transaction rejects any options argument, even an empty one.
