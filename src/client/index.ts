@@ -80,10 +80,10 @@ export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
 export type { DatabaseOrUrl } from "./to-database.ts";
 export type { AnyTransaction } from "./transaction/any-transaction.ts";
 export {
-  type OptimisticOptions,
-  optimistically,
+  type RowLockOptions,
+  withRowLocks,
   type TransactionOf,
-} from "./transaction/optimistically.ts";
+} from "./transaction/with-row-locks.ts";
 export { Transaction } from "./transaction/transaction.ts";
 export { TransactionStatement } from "./transaction/transaction-statement.ts";
 export type { ConnectTarget } from "./url.ts";

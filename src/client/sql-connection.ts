@@ -21,7 +21,7 @@ import type { Database } from "./database.ts";
 import { type Attempts, attemptsIn, type TransactionOptions, trackedBy } from "./options.ts";
 import { routeOf } from "./sql-text.ts";
 import { HeldTransaction } from "./transaction/held-transaction.ts";
-import { takeOptimisticOptions } from "./transaction/optimistically.ts";
+import { takeRowLockOptions } from "./transaction/with-row-locks.ts";
 import { opensSavepoint, Savepoints } from "./transaction/savepoints.ts";
 import type { Transaction } from "./transaction/transaction.ts";
 import type { OuterReadGuard } from "./transaction/transaction-scope.ts";
@@ -69,7 +69,7 @@ export class SqlConnection {
    */
   #commitFailure: { readonly error: unknown; readonly isLost: boolean } | null = null;
   #lostCommits = 0;
-  /** The retry state of the last transaction, if `optimistically` began it. */
+  /** The retry state of the last transaction, if `withRowLocks` began it. */
   #attempts: Attempts | undefined;
   readonly #tracker: ConnectionTracker;
   #hasSetKeys = false;
@@ -185,7 +185,7 @@ export class SqlConnection {
   }
 
   /**
-   * Prevents `optimistically` from rerunning the transaction, because its callback has written
+   * Prevents `withRowLocks` from rerunning the transaction, because its callback has written
    * outside of it.
    */
   preventRetry(): void {
@@ -388,8 +388,8 @@ export class SqlConnection {
   }): Promise<void> {
     if (this.#open !== null) throw refused("cannot start a transaction within a transaction");
     this.#commitFailure = null;
-    // Only `optimistically` can rerun the code that sends the statements.
-    const options = { ...this.#options, ...(takeOptimisticOptions() ?? { retries: 0 }) };
+    // Only `withRowLocks` can rerun the code that sends the statements.
+    const options = { ...this.#options, ...(takeRowLockOptions() ?? { retries: 0 }) };
     this.#attempts = attemptsIn(options);
     if (isReadOnly) options.readOnly = true;
     if (isImmediate) options.locking = "database";

@@ -39,7 +39,7 @@ export async function startBalsa(
   const { TestCluster }: typeof import("../../../src/testing/index.ts") =
     await load("balsa/testing");
   const { BalsaDialect } = await load("balsa/kysely");
-  const { Database, optimistically } = await load("balsa");
+  const { Database, withRowLocks } = await load("balsa");
   const hasProcedures = "procedures" in Database.prototype;
 
   await seed(root, dir, data);
@@ -68,7 +68,7 @@ export async function startBalsa(
     version: commit.trim(),
     lacks: [
       ...(hasProcedures ? [] : ["procedures"]),
-      ...(optimistically ? [] : ["`optimistically`"]),
+      ...(withRowLocks ? [] : ["`withRowLocks`"]),
     ],
     transfers: {
       held: interactive({}),
@@ -77,8 +77,8 @@ export async function startBalsa(
       kysely(from, to) {
         kysely ??= new Kysely({ dialect: new BalsaDialect({ database: db }) });
         const body = (tx: Kysely<Tables>) => kyselyTransfer(tx, from, to);
-        return optimistically
-          ? optimistically(kysely, body, RETRYING)
+        return withRowLocks
+          ? withRowLocks(kysely, body, RETRYING)
           : kysely.transaction().execute(body);
       },
       batch: (from, to) =>

@@ -5,7 +5,7 @@
 
 import { DataSource, EntitySchema, type QueryRunner } from "typeorm";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { optimistically } from "../../../src/client/index.ts";
+import { withRowLocks } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
@@ -184,7 +184,7 @@ test("a lost transaction's late calls through its manager fail, as do its late w
   let late: Promise<unknown>[] = [];
   let unrelated: Promise<unknown> = Promise.resolve();
   const other = cluster.connect();
-  const lost = optimistically(
+  const lost = withRowLocks(
     balsa,
     async (manager) => {
       const calls: (() => Promise<unknown>)[] = [

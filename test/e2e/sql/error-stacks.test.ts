@@ -159,7 +159,7 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
   ...callsOf("Jobs", () => jobs, ["createTables", "list"]),
   ...callsOf("Jobs", () => jobs, ["get", "retry", "cancel"], 1),
   ...callsOf("Jobs", () => jobs, ["add", "addMany"], "a", [{ payload: 1 }]),
-  ["optimistically", () => balsa.optimistically(db, async () => {}, { retries: -1 })],
+  ["withRowLocks", () => balsa.withRowLocks(db, async () => {}, { retries: -1 })],
   ["migrate", () => migrations.migrate(DOWN, folder)],
   ["migrateAll", () => migrations.migrateAll(down, folder)],
   ["migrationStatus", () => migrations.migrationStatus(DOWN, folder)],

@@ -1,5 +1,5 @@
 /**
- * Tests `optimistically` with each tool on a cluster. The test of docs/guides/prisma.md uses the
+ * Tests `withRowLocks` with each tool on a cluster. The test of docs/guides/prisma.md uses the
  * real Prisma client.
  */
 
@@ -22,8 +22,8 @@ import {
 import {
   BalsaError,
   type Database,
-  type OptimisticOptions,
-  optimistically,
+  type RowLockOptions,
+  withRowLocks,
   type Transaction,
 } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -53,7 +53,7 @@ beforeEach(() =>
 type Send = (text: string) => Promise<unknown>;
 
 interface Tool {
-  optimistically<T>(run: (send: Send) => Promise<T>, options?: OptimisticOptions): Promise<T>;
+  withRowLocks<T>(run: (send: Send) => Promise<T>, options?: RowLockOptions): Promise<T>;
   /** Runs the tool's own transaction. */
   transaction(run: (send: Send) => Promise<unknown>): Promise<unknown>;
   /** Sends a statement through the outer client. */
@@ -77,7 +77,7 @@ function kysely(database?: Database): Tool {
   const on = (target: typeof db) => async (text: string) =>
     (await sql.raw(text).execute(target)).rows;
   return {
-    optimistically: (run, options) => optimistically(db, (trx) => run(on(trx)), options),
+    withRowLocks: (run, options) => withRowLocks(db, (trx) => run(on(trx)), options),
     transaction: (run) => db.transaction().execute((trx) => run(on(trx))),
     send: on(db),
   };
@@ -87,7 +87,7 @@ function onKnex(): Tool {
   const k = openKnex();
   const on = (target: Knex) => async (text: string) => target.raw(text);
   return {
-    optimistically: (run, options) => optimistically(k, (trx) => run(on(trx)), options),
+    withRowLocks: (run, options) => withRowLocks(k, (trx) => run(on(trx)), options),
     transaction: (run) => k.transaction((trx) => run(on(trx))),
     send: on(k),
   };
@@ -98,7 +98,7 @@ async function typeorm(): Promise<Tool> {
   onTestFinished(() => source.destroy());
   const on = (manager: EntityManager) => (text: string) => manager.query(text);
   return {
-    optimistically: (run, options) => optimistically(source, (tx) => run(on(tx)), options),
+    withRowLocks: (run, options) => withRowLocks(source, (tx) => run(on(tx)), options),
     transaction: (run) => source.transaction((tx) => run(on(tx))),
     send: on(source.manager),
   };
@@ -131,7 +131,7 @@ async function prisma(): Promise<Tool> {
   }
   const client = { $transaction: _transactionWithCallback };
   return {
-    optimistically: (run, options) => optimistically(client, run, options),
+    withRowLocks: (run, options) => withRowLocks(client, run, options),
     transaction: client.$transaction,
     send: on(adapter),
   };
@@ -191,7 +191,7 @@ describe.each([
 ])("with %s", (_name, open) => {
   it("a deadlock reruns the callback", async () => {
     const tool = await open();
-    expect(await tool.optimistically(conflicting(), RETRIES)).toBe(100);
+    expect(await tool.withRowLocks(conflicting(), RETRIES)).toBe(100);
     expect(await counter()).toBe(101);
   });
 
@@ -203,7 +203,7 @@ describe.each([
       sent.push(...three);
       return Promise.all(three);
     });
-    await tool.optimistically(together, RETRIES);
+    await tool.withRowLocks(together, RETRIES);
     const failed = (await Promise.allSettled(sent)).filter(({ status }) => status === "rejected");
     expect([failed.length, await read(tool.send)]).toEqual([3, 103]);
   });
@@ -218,7 +218,7 @@ describe.each([
         await send("UPDATE counter SET n = n + 1");
         await complete(send);
       };
-      await tool.optimistically(count, RETRIES);
+      await tool.withRowLocks(count, RETRIES);
       await tool.transaction(count);
     });
     await expect.poll(async () => (await jobs.get(id))?.error).toContain("no longer holds");
@@ -227,7 +227,7 @@ describe.each([
 
   it("a conflict is reported if no retries are allowed", async () => {
     const run = conflicting();
-    await expect((await open()).optimistically(run)).rejects.toThrow(/rolled back/);
+    await expect((await open()).withRowLocks(run)).rejects.toThrow(/rolled back/);
     expect(run).toHaveBeenCalledOnce();
     expect(await counter()).toBe(100);
   });
@@ -237,19 +237,19 @@ describe.each([
     ["replaces", () => Promise.reject(new Error("could not save"))],
   ])("a callback that %s the conflict error is rerun", async (_verb, onError) => {
     const run = conflicting((send, n) => send(`UPDATE counter SET n = ${n + 1}`).catch(onError));
-    await (await open()).optimistically(run, RETRIES);
+    await (await open()).withRowLocks(run, RETRIES);
     expect(await counter()).toBe(101);
   });
 
   it("the callback's error is thrown only if it is based on current data", async () => {
     const run = conflicting((_send, n) => Promise.reject(new Error(`saw ${n}`)));
-    await expect((await open()).optimistically(run, RETRIES)).rejects.toThrow("saw 100");
+    await expect((await open()).withRowLocks(run, RETRIES)).rejects.toThrow("saw 100");
     expect(run).toHaveBeenCalledTimes(2);
   });
 
   it("an abort of some other transaction does not rerun the callback", async () => {
-    const run = vi.fn(() => kysely().optimistically(conflicting()));
-    await expect((await open()).optimistically(run, RETRIES)).rejects.toThrow(/rolled back/);
+    const run = vi.fn(() => kysely().withRowLocks(conflicting()));
+    await expect((await open()).withRowLocks(run, RETRIES)).rejects.toThrow(/rolled back/);
     expect(run).toHaveBeenCalledOnce();
   });
 
@@ -258,14 +258,14 @@ describe.each([
     const increment = async (send: Send) =>
       send(`UPDATE counter SET n = ${(await read(send)) + 1}`);
     await Promise.all(
-      Array.from({ length: 20 }, () => tool.optimistically(increment, { retries: 1 })),
+      Array.from({ length: 20 }, () => tool.withRowLocks(increment, { retries: 1 })),
     );
     expect(await counter()).toBe(20);
   });
 
   it("a transaction that changes the schema runs once", async () => {
     const run = vi.fn((send: Send) => send("CREATE TABLE extra (a)"));
-    await (await open()).optimistically(run, RETRIES);
+    await (await open()).withRowLocks(run, RETRIES);
     expect(run).toHaveBeenCalledOnce();
     await other.exec("DROP TABLE extra");
   });
@@ -279,7 +279,7 @@ describe.each([
       write = outside(() => other.exec("INSERT INTO note DEFAULT VALUES"));
       await untilBlocked(cluster);
     };
-    await tool.optimistically(async () => {
+    await tool.withRowLocks(async () => {
       later = AsyncResource.bind(() => tool.transaction(run));
     });
     await later();
@@ -294,7 +294,7 @@ it.each([
 ])("a write through the outer %s client fails inside the callback", async (_name, open) => {
   const tool = await open();
   const run = async () => await tool.send("INSERT INTO note DEFAULT VALUES");
-  await expect(tool.optimistically(run, RETRIES)).rejects.toMatchObject({ code: "NESTED_CALL" });
+  await expect(tool.withRowLocks(run, RETRIES)).rejects.toMatchObject({ code: "NESTED_CALL" });
 });
 
 it.each([
@@ -313,7 +313,7 @@ it.each([
   await Promise.all([true, true, false].map(async (late) => increment(await open(), late)));
   expect(await counter()).toBe(30);
   const tool = await open();
-  const withRows = tool.optimistically(async () => await read(tool.send), RETRIES);
+  const withRows = tool.withRowLocks(async () => await read(tool.send), RETRIES);
   await expect(withRows).rejects.toMatchObject({ code: "NESTED_CALL" });
 });
 
@@ -349,7 +349,7 @@ it("a callback that has started a write through the outer Prisma client is not r
     writes.push(tool.send("INSERT INTO note DEFAULT VALUES"));
     await send("UPDATE counter SET n = 1");
   });
-  await expect(tool.optimistically(run, RETRIES)).rejects.toMatchObject({ code: "P2034" });
+  await expect(tool.withRowLocks(run, RETRIES)).rejects.toMatchObject({ code: "P2034" });
   expect(await Promise.all(writes)).toHaveLength(1);
 });
 
@@ -361,7 +361,7 @@ it("a transaction that has committed is not rerun, whatever its callback throws 
     await sql`BEGIN`.execute(trx);
     throw new BalsaError("TRANSACTION_ABORTED", "lost", { facts: { reason: "conflict" } });
   });
-  await expect(optimistically(db, run, RETRIES)).rejects.toThrow("lost");
+  await expect(withRowLocks(db, run, RETRIES)).rejects.toThrow("lost");
   expect(await counter()).toBe(1);
 });
 
@@ -371,7 +371,7 @@ it("a conflict inside a nested Knex transaction reruns the whole callback", asyn
     await trx("note").insert({});
     await trx.transaction((inner) => run(async (text) => inner.raw(text))).catch(() => {});
   };
-  await optimistically(openKnex(), outer, RETRIES);
+  await withRowLocks(openKnex(), outer, RETRIES);
   expect(await counter()).toBe(101);
   expect(await other.prepare("SELECT id FROM note").all()).toEqual([{ id: 1 }]);
 });
@@ -380,7 +380,7 @@ it("concurrent Kysely inserts return the ids that their rows have after the comm
   const db = openKysely();
   const insertId = async (trx: typeof db) =>
     (await trx.insertInto("note").defaultValues().executeTakeFirstOrThrow()).insertId;
-  const insert = () => optimistically(db, insertId, RETRIES);
+  const insert = () => withRowLocks(db, insertId, RETRIES);
   expectTypeOf(insert).returns.resolves.toEqualTypeOf<bigint | undefined>();
   const ids = (await Promise.all(Array.from({ length: 20 }, insert)))
     .map(Number)
@@ -392,7 +392,7 @@ describe.each([
   [
     "Kysely",
     (use: (id: () => unknown) => Promise<unknown>) =>
-      optimistically(openKysely(), async (trx) => {
+      withRowLocks(openKysely(), async (trx) => {
         const result = await trx.insertInto("note").defaultValues().executeTakeFirstOrThrow();
         await use(() => Number(result.insertId));
         return result;
@@ -401,7 +401,7 @@ describe.each([
   [
     "Knex",
     (use: (id: () => unknown) => Promise<unknown>) =>
-      optimistically(openKnex(), async (trx) => {
+      withRowLocks(openKnex(), async (trx) => {
         const ids = await trx("note").insert({});
         await use(() => ids[0]);
         return ids;
@@ -422,7 +422,7 @@ describe.each([
 
 it("the client's retries apply by default, and repeatTransactions runs the callback twice", async () => {
   const run = vi.fn((send: Send) => send("UPDATE counter SET n = n + 1"));
-  await kysely(cluster.connect({ retries: 1, repeatTransactions: true })).optimistically(run);
+  await kysely(cluster.connect({ retries: 1, repeatTransactions: true })).withRowLocks(run);
   expect(run).toHaveBeenCalledTimes(2);
   expect(await counter()).toBe(1);
 });
@@ -432,12 +432,12 @@ it("the callback does not run if the client or an option is invalid", async () =
   const local = new Kysely({ dialect: new SqliteDialect({ database: new Sqlite(":memory:") }) });
   const k = openKnex();
   for (const call of [
-    () => optimistically(local, run),
-    () => optimistically(other, run),
-    () => optimistically(undefined as never, run),
-    () => k.transaction((trx) => optimistically(trx, run)),
-    () => optimistically(k, run, { retries: -1 }),
-    () => optimistically(k, run, { locking: "database" } as never),
+    () => withRowLocks(local, run),
+    () => withRowLocks(other, run),
+    () => withRowLocks(undefined as never, run),
+    () => k.transaction((trx) => withRowLocks(trx, run)),
+    () => withRowLocks(k, run, { retries: -1 }),
+    () => withRowLocks(k, run, { locking: "database" } as never),
   ]) {
     await expect(call()).rejects.toMatchObject({ code: "INVALID_ARGUMENT" });
   }

@@ -18,8 +18,8 @@ import {
 
 const OPTION_NAMES = ["retries", "deadlineMs", "signal", "idleMs", "totalMs"] as const;
 
-/** Options for `optimistically`, with the same meanings and defaults as for `db.transaction`. */
-export type OptimisticOptions = Pick<TransactionOptions, (typeof OPTION_NAMES)[number]>;
+/** Options for `withRowLocks`, with the same meanings and defaults as for `db.transaction`. */
+export type RowLockOptions = Pick<TransactionOptions, (typeof OPTION_NAMES)[number]>;
 
 /** The object that a Prisma, Kysely, TypeORM or Knex client passes to its transaction callbacks. */
 export type TransactionOf<Orm> = Orm extends { $transaction(run: (tx: infer Tx) => never): unknown }
@@ -56,7 +56,7 @@ const offers = new AsyncLocalStorage<Offer>();
  * import { Kysely } from "kysely";
  *
  * const kysely = new Kysely<{ city: City }>({ dialect: new BalsaDialect({ database: db }) });
- * await optimistically(
+ * await withRowLocks(
  *   kysely,
  *   async (trx) => {
  *     const city = await trx
@@ -73,15 +73,15 @@ const offers = new AsyncLocalStorage<Offer>();
  *   { retries: 10 },
  * );
  */
-export async function optimistically<
+export async function withRowLocks<
   Orm extends { readonly transaction: unknown } | { readonly $transaction: unknown },
   T,
 >(
   orm: Orm,
   run: (tx: TransactionOf<Orm>) => PromiseLike<T>,
-  options: OptimisticOptions = {},
+  options: RowLockOptions = {},
 ): Promise<T> {
-  checkNames("optimistically", options, OPTION_NAMES);
+  checkNames("withRowLocks", options, OPTION_NAMES);
   checkTransactionOptions(options);
   if (typeof run !== "function") throw misused();
   const attempts: Attempts = { retried: 0, conflicts: 0, mayRetry: true };
@@ -104,11 +104,11 @@ export async function optimistically<
 }
 
 /**
- * Returns the options for a BEGIN that `optimistically` has requested, or null for any other BEGIN.
+ * Returns the options for a BEGIN that `withRowLocks` has requested, or null for any other BEGIN.
  * They are returned only once, before the callback runs, so they cannot reach other work that
  * inherits the async context.
  */
-export function takeOptimisticOptions(): TransactionOptions | null {
+export function takeRowLockOptions(): TransactionOptions | null {
   const offer = offers.getStore();
   if (offer === undefined) return null;
   const { options } = offer;
@@ -117,7 +117,7 @@ export function takeOptimisticOptions(): TransactionOptions | null {
 }
 
 /** Calls the tool's own transaction method. */
-function transact(orm: unknown, callback: unknown, { totalMs }: OptimisticOptions): unknown {
+function transact(orm: unknown, callback: unknown, { totalMs }: RowLockOptions): unknown {
   const tool = Object(orm);
   // Check for Prisma first, because its client has a `transaction` property if a model has that
   // name.
@@ -132,7 +132,7 @@ function transact(orm: unknown, callback: unknown, { totalMs }: OptimisticOption
 
 function misused(): BalsaError {
   const message =
-    "optimistically(orm, callback) expects a Kysely, Knex, Prisma or TypeORM client that uses Balsa's adapter and is not in a " +
+    "withRowLocks(orm, callback) expects a Kysely, Knex, Prisma or TypeORM client that uses Balsa's adapter and is not in a " +
     'transaction. With db.transaction or Drizzle, pass { locking: "rows", retries } instead';
   return new BalsaError("INVALID_ARGUMENT", message);
 }
