@@ -77,7 +77,7 @@ const RULES: { readonly [name: string]: Case } = {
       ],
     ],
   },
-  "a folder of the engine imports only earlier ones": {
+  "a folder of the engine or the client imports only earlier ones": {
     rule: folderOrder,
     folders: SRC,
     broken: [
@@ -88,6 +88,8 @@ const RULES: { readonly [name: string]: Case } = {
       ],
       ["src/engine/writer/files/a.ts", 'import { w } from "../b.ts";', /the order is/],
       ["src/engine/reader/drawer/a.ts", "", /has no place/],
+      ["src/client/call/a.ts", 'import type { C } from "../core/client.ts";', /the order is/],
+      ["src/client/drawer/a.ts", "", /has no place/],
     ],
   },
   "the Raft core is synchronous": {

@@ -9,8 +9,8 @@ import {
   Databases,
   type SecurityOptions,
 } from "../client/index.ts";
-import { resolveConnectOptions } from "../client/options.ts";
-import { toConnectOptions } from "../client/url.ts";
+import { resolveConnectOptions } from "../client/options/options.ts";
+import { toConnectOptions } from "../client/options/url.ts";
 import { isMain } from "../model/databases.ts";
 import { formatExtension } from "../model/extension.ts";
 import {

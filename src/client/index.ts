@@ -36,6 +36,13 @@ export type {
   SlowStatement,
   UserToken,
 } from "../wire/generated/messages.ts";
+export type { OrmWatchOptions, OrmWatchResult } from "./adapter/orm-watch.ts";
+export type { DatabaseOrUrl } from "./adapter/to-database.ts";
+export {
+  type RowLockOptions,
+  type TransactionOf,
+  withRowLocks,
+} from "./adapter/with-row-locks.ts";
 export {
   type ClusterActivity,
   ClusterAdmin,
@@ -52,18 +59,14 @@ export type {
 } from "./blob/blob-options.ts";
 export type { BlobSource } from "./blob/blob-source.ts";
 export { StagedBlob, type WrittenBlob } from "./blob/blob-upload.ts";
-export type { Served } from "./connection/served.ts";
-export { type BatchStatementResult, connect, Database } from "./database.ts";
-export { type CreateDatabaseOptions, Databases, type ListDatabasesOptions } from "./databases.ts";
+export type { Served } from "./call/served.ts";
+export { type BatchStatementResult, connect, Database } from "./database/database.ts";
 export {
-  type CallMessage,
-  type CallMethod,
-  type ChannelMessages,
-  type LeaderMessage,
-  type RetryMessage,
-  subscribe,
-} from "./diagnostics.ts";
-export type { CopyProgress } from "./load-database.ts";
+  type CreateDatabaseOptions,
+  Databases,
+  type ListDatabasesOptions,
+} from "./database/databases.ts";
+export type { CopyProgress } from "./database/load-database.ts";
 export type {
   BatchOptions,
   CallOptions,
@@ -72,19 +75,20 @@ export type {
   Locking,
   SecurityOptions,
   TransactionOptions,
-} from "./options.ts";
-export type { OrmWatchOptions, OrmWatchResult } from "./orm-watch.ts";
-export type { Procedures } from "./procedures.ts";
-export { Query, type SqlTag } from "./query.ts";
-export { type QueryResult, type RowIterator, Statement } from "./statement.ts";
-export type { DatabaseOrUrl } from "./to-database.ts";
-export type { AnyTransaction } from "./transaction/any-transaction.ts";
+} from "./options/options.ts";
+export type { ConnectTarget } from "./options/url.ts";
+export type { Procedures } from "./statement/procedures.ts";
+export { Query, type SqlTag } from "./statement/query.ts";
+export { type QueryResult, type RowIterator, Statement } from "./statement/statement.ts";
+export type { WatchResult } from "./statement/watch.ts";
 export {
-  type RowLockOptions,
-  withRowLocks,
-  type TransactionOf,
-} from "./transaction/with-row-locks.ts";
+  type CallMessage,
+  type CallMethod,
+  type ChannelMessages,
+  type LeaderMessage,
+  type RetryMessage,
+  subscribe,
+} from "./tracking/diagnostics.ts";
+export type { AnyTransaction } from "./transaction/any-transaction.ts";
 export { Transaction } from "./transaction/transaction.ts";
 export { TransactionStatement } from "./transaction/transaction-statement.ts";
-export type { ConnectTarget } from "./url.ts";
-export type { WatchResult } from "./watch.ts";

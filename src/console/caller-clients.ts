@@ -6,9 +6,13 @@
 import { ClusterAdmin } from "../client/admin/cluster-admin.ts";
 import type { EndpointStatus } from "../client/admin/status.ts";
 import { NodeCalls, type NodeRoute } from "../client/admin/survey.ts";
-import { Client } from "../client/client.ts";
+import { Client } from "../client/core/client.ts";
 import { Database } from "../client/index.ts";
-import { inDatabase, type ResolvedCallOptions, resolveConnectOptions } from "../client/options.ts";
+import {
+  inDatabase,
+  type ResolvedCallOptions,
+  resolveConnectOptions,
+} from "../client/options/options.ts";
 import { type ChannelTls, TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
 
 /** How the console reaches the cluster. */

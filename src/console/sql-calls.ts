@@ -5,8 +5,8 @@
 
 import { isUtf8 } from "node:buffer";
 import type { Database } from "../client/index.ts";
-import { withKeysOff } from "../client/options.ts";
-import { routeOf } from "../client/sql-text.ts";
+import { withKeysOff } from "../client/options/options.ts";
+import { routeOf } from "../client/statement/sql-text.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { LIBRARY_TABLE } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";

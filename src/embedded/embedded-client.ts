@@ -3,19 +3,19 @@
  * database file. See docs/decisions/reads.md#embedded-nodes.
  */
 
-import { Client, type WriteResponse } from "../client/client.ts";
-import type { Call } from "../client/connection/call.ts";
-import { AllRowsCall, FirstRowCall } from "../client/connection/read-call.ts";
-import { Database } from "../client/database.ts";
-import { UNPUBLISHED } from "../client/diagnostics.ts";
-import type { LocalNode } from "../client/local-node.ts";
+import type { Call } from "../client/call/call.ts";
+import { AllRowsCall, FirstRowCall } from "../client/call/read-call.ts";
+import { Client, type WriteResponse } from "../client/core/client.ts";
+import type { LocalNode } from "../client/core/local-node.ts";
+import { Database } from "../client/database/database.ts";
 import {
   type CallOptions,
   type ConnectOptions,
   type ResolvedCallOptions,
   resolveConnectOptions,
-} from "../client/options.ts";
-import { noteOuterRead } from "../client/transaction/transaction-scope.ts";
+} from "../client/options/options.ts";
+import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
+import { noteOuterRead } from "../client/tracking/transaction-scope.ts";
 import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";

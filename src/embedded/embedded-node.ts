@@ -8,7 +8,7 @@ import { resolve } from "node:path";
 import { types } from "node:util";
 import { Worker } from "node:worker_threads";
 import { type ArchiveCredentials, checkCredentials } from "../archive/s3-store.ts";
-import { noteNodeInProcess } from "../client/connection/lease-witness.ts";
+import { noteNodeInProcess } from "../client/call/lease-witness.ts";
 import type { CallOptions, Database } from "../client/index.ts";
 import { readExtensions } from "../engine/shared/sqlite/extension-files.ts";
 import { throwWithCaller, traceCallers } from "../model/caller-stack.ts";

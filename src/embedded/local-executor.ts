@@ -3,7 +3,7 @@
  * encoded.
  */
 
-import { type CallMethod, hasSubscribers, ObservedCall } from "../client/diagnostics.ts";
+import { type CallMethod, hasSubscribers, ObservedCall } from "../client/tracking/diagnostics.ts";
 import type { ReadExecutor } from "../engine/reader/read-executor.ts";
 import { isSqliteError } from "../engine/shared/sqlite/engine-fault.ts";
 import {

@@ -4,7 +4,7 @@
  * docs/decisions/reads.md#local-reads.
  */
 
-import type { ReadCall } from "../client/connection/read-call.ts";
+import type { ReadCall } from "../client/call/read-call.ts";
 import { DatabaseReaders, type DatabaseReadersOptions } from "../engine/reader/database-readers.ts";
 import { openLimits } from "../engine/shared/sqlite/open-files.ts";
 import { MAIN } from "../model/databases.ts";

@@ -1,6 +1,6 @@
 /** Describes a statement's parameters and columns without executing it. */
 
-import { routeOf } from "../client/sql-text.ts";
+import { routeOf } from "../client/statement/sql-text.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { onlyStatement, wordOf } from "../model/tokenizer.ts";
 import { parameterNames } from "./parameters.ts";

@@ -1,6 +1,6 @@
 /** The "balsa/libsql" entry point: a `fetch` that connects libSQL clients to a whole cluster. */
 
-import { type ConnectTarget, toConnectOptions } from "../client/url.ts";
+import { type ConnectTarget, toConnectOptions } from "../client/options/url.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import { LibsqlService } from "./libsql-service.ts";
 

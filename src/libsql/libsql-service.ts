@@ -1,6 +1,6 @@
 /** Executes libSQL HTTP requests through a cluster client that carries the caller's credentials. */
 
-import { Client } from "../client/client.ts";
+import { Client } from "../client/core/client.ts";
 import { type ConnectOptions, Database } from "../client/index.ts";
 import {
   type ClientOptions,
@@ -8,7 +8,7 @@ import {
   openCredentials,
   type ResolvedCallOptions,
   resolveConnectOptions,
-} from "../client/options.ts";
+} from "../client/options/options.ts";
 import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import { includesRole } from "../model/users.ts";

@@ -4,7 +4,7 @@
  */
 
 import { randomBytes } from "node:crypto";
-import { CALL_DEFAULTS } from "../client/options.ts";
+import { CALL_DEFAULTS } from "../client/options/options.ts";
 import { CONNECTION_KEYS, type ConnectionState } from "../model/connection.ts";
 import { isMain, MAIN } from "../model/databases.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";

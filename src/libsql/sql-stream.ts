@@ -3,11 +3,11 @@
  * client.
  */
 
-import { ConnectionTracker } from "../client/connection-tracker.ts";
+import { SqlConnection } from "../client/adapter/sql-connection.ts";
 import type { Database } from "../client/index.ts";
-import { trackedBy } from "../client/options.ts";
-import { SqlConnection } from "../client/sql-connection.ts";
-import { routeOf } from "../client/sql-text.ts";
+import { trackedBy } from "../client/options/options.ts";
+import { routeOf } from "../client/statement/sql-text.ts";
+import { ConnectionTracker } from "../client/tracking/connection-tracker.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import { type ConnectionState, legacyAlterLeft } from "../model/connection.ts";
 import { controlOf, pragmaSwitchOf, readsPragma, ScriptKeys } from "../model/control-statement.ts";

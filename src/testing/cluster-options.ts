@@ -1,7 +1,7 @@
 /** Types and validation for the options of a test cluster and its methods. */
 
 import * as v from "valibot";
-import { type ConnectOptions, invalid } from "../client/options.ts";
+import { type ConnectOptions, invalid } from "../client/options/options.ts";
 import {
   BOOLEAN,
   integer,

@@ -19,7 +19,7 @@ import {
   type NodeStatus,
   type TlsOptions,
 } from "../client/index.ts";
-import { formatUrl } from "../client/url.ts";
+import { formatUrl } from "../client/options/url.ts";
 import { checkNames, definedOf } from "../model/option-names.ts";
 import { FIRST_ADMIN } from "../model/users.ts";
 import type { NodeProcess } from "../server/node-process.ts";

@@ -7,8 +7,8 @@
 
 import { inspect } from "node:util";
 import type { Database, RowIterator, Statement, Transaction } from "../client/index.ts";
-import { type SqlTag, tagOf } from "../client/query.ts";
-import { routeOf } from "../client/sql-text.ts";
+import { type SqlTag, tagOf } from "../client/statement/query.ts";
+import { routeOf } from "../client/statement/sql-text.ts";
 import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
 import { type Given, toArgs } from "../model/args.ts";

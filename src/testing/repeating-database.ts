@@ -5,8 +5,8 @@
  * conflict in production.
  */
 
-import { Client } from "../client/client.ts";
-import { Database } from "../client/database.ts";
+import { Client } from "../client/core/client.ts";
+import { Database } from "../client/database/database.ts";
 import {
   type CallOptions,
   type ConnectOptions,
@@ -16,7 +16,7 @@ import {
   resolveConnectOptions,
   resolveTransactionOptions,
   type TransactionOptions,
-} from "../client/options.ts";
+} from "../client/options/options.ts";
 import { checkFunction, type Transaction } from "../client/transaction/transaction.ts";
 import { BalsaError } from "../model/errors.ts";
 

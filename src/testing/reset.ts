@@ -3,7 +3,7 @@
  * behind.
  */
 
-import { Client } from "../client/client.ts";
+import { Client } from "../client/core/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
 import { REMOVE_LIMITS } from "../model/database-limits.ts";
 import { CATALOG, MAIN } from "../model/databases.ts";

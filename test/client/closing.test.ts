@@ -1,9 +1,9 @@
 /** Tests that `close` waits for work in progress and refuses new work. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { ConnectionTracker } from "../../src/client/connection-tracker.ts";
 import { connect, type Database } from "../../src/client/index.ts";
-import { trackedBy } from "../../src/client/options.ts";
+import { trackedBy } from "../../src/client/options/options.ts";
+import { ConnectionTracker } from "../../src/client/tracking/connection-tracker.ts";
 import { gate } from "../support/gate.ts";
 import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 

@@ -1,7 +1,7 @@
 /** Tests that many responses in one frame are delivered in groups and that none are lost. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { Call, type CallOwner, type Receipt } from "../../src/client/connection/call.ts";
+import { Call, type CallOwner, type Receipt } from "../../src/client/call/call.ts";
 import { Connection } from "../../src/client/connection/connection.ts";
 import { connect } from "../../src/client/index.ts";
 import { BalsaError } from "../../src/model/errors.ts";

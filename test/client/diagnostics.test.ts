@@ -1,6 +1,7 @@
 import * as channels from "node:diagnostics_channel";
 import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
+import { SqlConnection } from "../../src/client/adapter/sql-connection.ts";
 import {
   type CallMessage,
   type ChannelMessages,
@@ -8,7 +9,6 @@ import {
   type Database,
   subscribe,
 } from "../../src/client/index.ts";
-import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 
 let cluster: TransactionCluster;

@@ -4,8 +4,8 @@
 
 import { inspect } from "node:util";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { SqlConnection } from "../../src/client/adapter/sql-connection.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
-import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { CONFLICT, insert, TransactionCluster } from "./transaction-cluster.ts";
 
 let cluster: TransactionCluster;

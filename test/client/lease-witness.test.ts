@@ -3,9 +3,9 @@
 import { once } from "node:events";
 import { Worker } from "node:worker_threads";
 import { expect, test } from "vitest";
-import type { CallOwner, Carrier } from "../../src/client/connection/call.ts";
-import { LeaseWitness, noteNodeInProcess } from "../../src/client/connection/lease-witness.ts";
-import { AllRowsCall, type ReadTerms } from "../../src/client/connection/read-call.ts";
+import type { CallOwner, Carrier } from "../../src/client/call/call.ts";
+import { LeaseWitness, noteNodeInProcess } from "../../src/client/call/lease-witness.ts";
+import { AllRowsCall, type ReadTerms } from "../../src/client/call/read-call.ts";
 import type { Consistency } from "../../src/model/statement.ts";
 import { bundled } from "../support/bundle.ts";
 
@@ -55,7 +55,7 @@ test("a client uses no lease while its process runs a node, even on another thre
   const forgetNode = noteNodeInProcess();
   send(connection, 100).answer(7);
   const thread = new Worker(
-    `import("${bundled("src/client/connection/lease-witness.ts")}").then(({ LeaseWitness }) => {
+    `import("${bundled("src/client/call/lease-witness.ts")}").then(({ LeaseWitness }) => {
       const witness = new LeaseWitness();
       witness.granted(7, 100);
       require("node:worker_threads").parentPort.postMessage(witness.idAt(101) ?? "none");

@@ -1,9 +1,9 @@
 import { setImmediate } from "node:timers/promises";
 import { expect, onTestFinished, test, vi } from "vitest";
-import type { Client } from "../../src/client/client.ts";
-import { FileUpload } from "../../src/client/load-database.ts";
-import type { ResolvedCallOptions } from "../../src/client/options.ts";
-import { Statement } from "../../src/client/statement.ts";
+import type { Client } from "../../src/client/core/client.ts";
+import { FileUpload } from "../../src/client/database/load-database.ts";
+import type { ResolvedCallOptions } from "../../src/client/options/options.ts";
+import { Statement } from "../../src/client/statement/statement.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
 import { performance } from "../../src/std/timers.ts";

@@ -4,10 +4,10 @@
  */
 
 import { expect, test } from "vitest";
-import { pauseMs } from "../../src/client/connection/retry.ts";
+import { pauseMs } from "../../src/client/call/retry.ts";
+import { Session, WINDOW } from "../../src/client/call/session.ts";
 import { type ConnectOptions, connect } from "../../src/client/index.ts";
-import { Session, WINDOW } from "../../src/client/session.ts";
-import { routeOf, type StatementRoute } from "../../src/client/sql-text.ts";
+import { routeOf, type StatementRoute } from "../../src/client/statement/sql-text.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 const ROUTES: [string, StatementRoute][] = [

@@ -1,16 +1,16 @@
 /** Tests when reads move to followers, using fake timers and fake connections. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
-import type { CallOwner } from "../../src/client/connection/call.ts";
-import type { Connection } from "../../src/client/connection/connection.ts";
+import type { CallOwner } from "../../src/client/call/call.ts";
 import {
   AllRowsCall,
   type ReadCall,
   type ReadTerms,
   RowStream,
-} from "../../src/client/connection/read-call.ts";
-import { ReadSpreader } from "../../src/client/connection/read-spreader.ts";
-import type { Router } from "../../src/client/connection/router.ts";
+} from "../../src/client/call/read-call.ts";
+import type { Connection } from "../../src/client/connection/connection.ts";
+import { ReadSpreader } from "../../src/client/routing/read-spreader.ts";
+import type { Router } from "../../src/client/routing/router.ts";
 import { type Failure, failure } from "../../src/model/errors.ts";
 
 vi.mock("../../src/std/timers.ts", async (original) => ({

@@ -4,8 +4,8 @@
  */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { SqlConnection } from "../../src/client/adapter/sql-connection.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
-import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { WRITER_EXITED } from "../../src/model/transaction-ends.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter } from "../../src/wire/result-codec.ts";

@@ -10,7 +10,7 @@ import { type Body, FakeCluster, type FakeNode, type Script, until } from "./fak
 
 /** Lets a test override the delay between attempts. If it is 0, the client's own delay is used. */
 const pauses = vi.hoisted(() => ({ next: 0 }));
-vi.mock(import("../../src/client/connection/retry.ts"), async (original) => {
+vi.mock(import("../../src/client/call/retry.ts"), async (original) => {
   const real = await original();
   const pauseMs: typeof real.pauseMs = (...given) => pauses.next || real.pauseMs(...given);
   return { ...real, pauseMs };

@@ -1,11 +1,11 @@
 /** Tests what the client sends for transactions that lock rows, and when it reruns the function. */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
-import { UnorderedQueue } from "../../src/client/connection/unordered-queue.ts";
-import type { NumberedCall } from "../../src/client/connection/write-call.ts";
+import { SqlConnection } from "../../src/client/adapter/sql-connection.ts";
+import { WINDOW } from "../../src/client/call/session.ts";
+import type { NumberedCall } from "../../src/client/call/write-call.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
-import { WINDOW } from "../../src/client/session.ts";
-import { SqlConnection } from "../../src/client/sql-connection.ts";
+import { UnorderedQueue } from "../../src/client/write-order/unordered-queue.ts";
 import { gate } from "../support/gate.ts";
 import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 

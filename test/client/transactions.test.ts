@@ -1,8 +1,8 @@
 /** Tests interactive transactions in the client, including retries, lost responses and outcomes. */
 
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { WINDOW } from "../../src/client/call/session.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
-import { WINDOW } from "../../src/client/session.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter, NOT_APPLIED } from "../../src/wire/result-codec.ts";
 import { headerOf } from "../support/header.ts";

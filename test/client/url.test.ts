@@ -1,8 +1,8 @@
 import { inspect } from "node:util";
 import { expect, test } from "vitest";
 import { ClusterAdmin, type ConnectOptions, connect } from "../../src/client/index.ts";
-import { resolveConnectOptions } from "../../src/client/options.ts";
-import { formatAppUrl, formatUrl, toConnectOptions } from "../../src/client/url.ts";
+import { resolveConnectOptions } from "../../src/client/options/options.ts";
+import { formatAppUrl, formatUrl, toConnectOptions } from "../../src/client/options/url.ts";
 import { createAuthority } from "../../src/tls/certificate.ts";
 import { createToken } from "../../src/tls/token.ts";
 

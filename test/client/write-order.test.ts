@@ -4,8 +4,8 @@
  */
 
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { SqlConnection } from "../../src/client/adapter/sql-connection.ts";
 import { connect, type Database } from "../../src/client/index.ts";
-import { SqlConnection } from "../../src/client/sql-connection.ts";
 import { NO_BLOB_TABLES } from "../../src/model/databases.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
 import { type Body, FakeCluster, type FakeStream, type Script, until } from "./fake-cluster.ts";

@@ -1,5 +1,5 @@
 import { expect, onTestFinished, test, vi } from "vitest";
-import { Client } from "../../src/client/client.ts";
+import { Client } from "../../src/client/core/client.ts";
 import { LibsqlService } from "../../src/libsql/libsql-service.ts";
 
 test("the service keeps at most 256 idle clients, and never closes one that has an open stream", async () => {

@@ -6,14 +6,14 @@
 import {
   ABANDON,
   BEGIN_CONTENT,
-  BLOB_TABLES,
   DISCARD,
   PUBLISH,
   PUT_CHUNK,
   REMOVE_CHUNKS,
   REMOVE_CONTENT,
   TOUCH_CONTENT,
-} from "../../src/client/blob/blob-tables.ts";
+} from "../../src/client/blob/blob-statements.ts";
+import { BLOB_TABLES } from "../../src/client/core/blob-tables.ts";
 import type { StatementResult } from "../../src/model/result.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import type { Value } from "../../src/model/value.ts";

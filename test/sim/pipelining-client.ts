@@ -3,8 +3,8 @@
  * checks that they take effect in the order in which they were issued.
  */
 
-import type { NumberedCall } from "../../src/client/connection/write-call.ts";
-import { WriteQueue } from "../../src/client/connection/write-queue.ts";
+import type { NumberedCall } from "../../src/client/call/write-call.ts";
+import { WriteQueue } from "../../src/client/write-order/write-queue.ts";
 import { type Failure, isBalsaCode } from "../../src/model/errors.ts";
 import { decodeBatchResult } from "../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../src/wire/statement-codec.ts";

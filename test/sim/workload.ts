@@ -3,7 +3,7 @@
  * linearizable and session reads.
  */
 
-import { LeaseWitness } from "../../src/client/connection/lease-witness.ts";
+import { LeaseWitness } from "../../src/client/call/lease-witness.ts";
 import type { Failure } from "../../src/model/errors.ts";
 import type { ExecuteSink, NodeService } from "../../src/ports/node-service.ts";
 import type { StepKind } from "../../src/wire/generated/messages.ts";

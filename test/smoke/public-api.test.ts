@@ -42,7 +42,9 @@ test("every example in a docstring compiles, and a wrong one is reported with it
 test("every public function has an example", () => {
   expect(functionsWithout(api, "@example")).toEqual([]);
   // Guards against a search that finds nothing: this method cannot fail, so it has no @throws.
-  expect(functionsWithout(api, "@throws")).toContain("src/client/statement.ts: Statement.raw");
+  expect(functionsWithout(api, "@throws")).toContain(
+    "src/client/statement/statement.ts: Statement.raw",
+  );
 });
 
 test("publint finds no problem in the package", async () => {

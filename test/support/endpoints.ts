@@ -16,7 +16,7 @@ import {
   type SecurityOptions,
   type TlsOptions,
 } from "../../src/client/index.ts";
-import { openCredentials } from "../../src/client/options.ts";
+import { openCredentials } from "../../src/client/options/options.ts";
 import { parseAddress } from "../../src/rpc/addresses.ts";
 import { messageOf } from "../../src/std/error-message.ts";
 import { TlsCredentials } from "../../src/tls/credentials.ts";

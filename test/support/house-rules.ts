@@ -63,6 +63,21 @@ const FOLDER_ORDER: { readonly [module: string]: readonly string[] } = {
     "state-machine",
   ],
   "engine/supervisor": ["children", "readers", "snapshots"],
+  client: [
+    "tracking",
+    "options",
+    "call",
+    "connection",
+    "admin",
+    "routing",
+    "write-order",
+    "core",
+    "statement",
+    "transaction",
+    "blob",
+    "database",
+    "adapter",
+  ],
 };
 
 // Biome's noRestrictedImports sees only the relative specifier, and cannot allow type-only imports
@@ -102,6 +117,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "model",
       "tls",
       "wire",
+      "client/call",
       "client/connection",
       "engine/shared/sqlite/math-fingerprint.ts",
     ],
@@ -279,10 +295,10 @@ export const importMatrix: Rule = (file) => {
   return findings;
 };
 
-/** Imports inside the engine's modules go one way too, including those of types. */
+/** Imports inside the engine and the client go one way too, including those of types. */
 export const folderOrder: Rule = (file) => {
   const own = moduleOf(file.path);
-  if (!own.startsWith("engine/")) return [];
+  if (!own.startsWith("engine/") && own !== "client") return [];
   const order = [...(FOLDER_ORDER[own] ?? []), "."];
   const folderOf = (path: string) => posix.dirname(posix.relative(`src/${own}`, path));
   const from = folderOf(file.path);

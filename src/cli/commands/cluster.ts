@@ -6,7 +6,7 @@
 
 import { join, relative, resolve } from "node:path";
 import { type Command, Option } from "commander";
-import { formatUrl } from "../../client/url.ts";
+import { formatUrl } from "../../client/options/url.ts";
 import type { DevelopmentConsole } from "../../console/development-console.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { formatExtension } from "../../model/extension.ts";

@@ -1,7 +1,7 @@
 /** `balsa database`: creates, lists, drops and rewinds the named databases of a cluster. */
 
 import type { Command } from "commander";
-import { Databases } from "../../client/databases.ts";
+import { Databases } from "../../client/database/databases.ts";
 import { checkDatabaseName, isStagingName, MAIN } from "../../model/databases.ts";
 import { DIRECTORY, SHARD_MARK } from "../../model/moves.ts";
 import { confirm } from "../confirm.ts";

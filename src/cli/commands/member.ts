@@ -3,7 +3,7 @@
 import { type Command, Option } from "commander";
 import { healthOf } from "../../client/admin/health.ts";
 import { ProgressDeadline, statusOfNode } from "../../client/admin/progress-deadline.ts";
-import { Databases } from "../../client/databases.ts";
+import { Databases } from "../../client/database/databases.ts";
 import type { ClusterAdmin, MemberStatus, NodeStatus } from "../../client/index.ts";
 import { messageOf } from "../../std/error-message.ts";
 import {

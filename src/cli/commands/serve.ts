@@ -6,7 +6,7 @@
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
 import { Command, Option } from "commander";
-import { noteNodeInProcess } from "../../client/connection/lease-witness.ts";
+import { noteNodeInProcess } from "../../client/call/lease-witness.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { LogMissingError } from "../../log/errors.ts";
 import { variableWarnings } from "../../model/environment-names.ts";

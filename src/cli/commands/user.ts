@@ -2,7 +2,7 @@
 
 import { type Command, Option } from "commander";
 import type { Role, UserStatus } from "../../client/index.ts";
-import { formatAppUrl } from "../../client/url.ts";
+import { formatAppUrl } from "../../client/options/url.ts";
 import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import { hashToken } from "../../tls/token.ts";

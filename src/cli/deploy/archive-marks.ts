@@ -5,7 +5,7 @@
 
 import { openStore } from "../../archive/open-store.ts";
 import { ObjectMissing } from "../../archive/store.ts";
-import { isAddress } from "../../client/options.ts";
+import { isAddress } from "../../client/options/options.ts";
 import type { ClusterRecord, Machine } from "../saved-cluster.ts";
 import type { MachineSettings } from "./machine-file.ts";
 

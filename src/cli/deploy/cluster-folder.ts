@@ -16,7 +16,7 @@ import { type Command, InvalidArgumentError } from "commander";
 import { parseKeys, readKeys } from "../../archive/encryption/archive-keys.ts";
 import { ofOneCluster } from "../../client/admin/status.ts";
 import type { ClusterAdmin, MemberStatus } from "../../client/index.ts";
-import { toAddress } from "../../client/options.ts";
+import { toAddress } from "../../client/options/options.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_FILE, syncPath } from "../../std/files.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";

@@ -21,7 +21,7 @@ import { writeFile } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pipeline } from "node:stream/promises";
-import { toAddress } from "../../client/options.ts";
+import { toAddress } from "../../client/options/options.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { renameDurably } from "../files.ts";
 import { CliError, EXIT } from "../result.ts";

@@ -8,9 +8,9 @@ import {
   QUOTED_DEFINITION,
   statementThatUses,
   unresolvedName,
-} from "../../client/double-quotes.ts";
+} from "../../client/adapter/double-quotes.ts";
+import type { SqlConnection } from "../../client/adapter/sql-connection.ts";
 import { BalsaError, SqlError } from "../../client/index.ts";
-import type { SqlConnection } from "../../client/sql-connection.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { LineError } from "./write-batcher.ts";
 

@@ -5,7 +5,8 @@
 
 import { closeSync, openSync } from "node:fs";
 import { setTimeout as sleep } from "node:timers/promises";
-import { unresolvedName } from "../../client/double-quotes.ts";
+import { unresolvedName } from "../../client/adapter/double-quotes.ts";
+import { SqlConnection } from "../../client/adapter/sql-connection.ts";
 import {
   BalsaError,
   type Database,
@@ -13,8 +14,7 @@ import {
   type StatementInput,
   type Value,
 } from "../../client/index.ts";
-import { SqlConnection } from "../../client/sql-connection.ts";
-import { routeOf } from "../../client/sql-text.ts";
+import { routeOf } from "../../client/statement/sql-text.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { controlOf, pragmaSwitchOf, readsPragma } from "../../model/control-statement.ts";
 import { LEGACY_ALTER } from "../../model/pragma.ts";

@@ -34,9 +34,9 @@ import type {
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
 import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
-import { FATAL_CODES } from "../connection/retry.ts";
-import { type ConnectOptions, resolveConnectOptions } from "../options.ts";
-import { type ConnectTarget, toConnectOptions } from "../url.ts";
+import { FATAL_CODES } from "../call/retry.ts";
+import { type ConnectOptions, resolveConnectOptions } from "../options/options.ts";
+import { type ConnectTarget, toConnectOptions } from "../options/url.ts";
 import {
   type ClusterStatus,
   type EndpointStatus,

@@ -3,9 +3,9 @@
 import type { StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import { encodeBatch } from "../../wire/statement-codec.ts";
-import type { Client } from "../client.ts";
-import type { ResolvedCallOptions } from "../options.ts";
-import { decodeResults } from "../statement.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions } from "../options/options.ts";
+import { decodeResults } from "../statement/statement.ts";
 
 /** Executes statements as one write. */
 export async function execute(

@@ -7,7 +7,7 @@ import {
   integerIn,
   mergeCallOptions,
   type ResolvedCallOptions,
-} from "../options.ts";
+} from "../options/options.ts";
 
 export interface BlobWriteOptions extends CallOptions {
   /** Media type such as `image/png`, up to 255 bytes. Default: none. */

@@ -7,10 +7,11 @@ import { createHash } from "node:crypto";
 import { types } from "node:util";
 import { BalsaError } from "../../model/errors.ts";
 import { asBuffer } from "../../std/bytes.ts";
-import type { Client } from "../client.ts";
-import type { ResolvedCallOptions } from "../options.ts";
-import { Statement } from "../statement.ts";
-import { CHUNKS, isWithoutTables } from "./blob-tables.ts";
+import { isWithoutTables } from "../core/blob-tables.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions } from "../options/options.ts";
+import { Statement } from "../statement/statement.ts";
+import { CHUNKS } from "./blob-statements.ts";
 
 /** Number of bytes requested per read. */
 const GROUP_BYTES = 2 * 1024 * 1024;

@@ -1,10 +1,11 @@
 /** Garbage-collects removed blobs in small steps. Multiple sweeps can run concurrently. */
 
-import type { Client } from "../client.ts";
-import type { ResolvedCallOptions } from "../options.ts";
-import { Statement } from "../statement.ts";
+import { isWithoutTables } from "../core/blob-tables.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions } from "../options/options.ts";
+import { Statement } from "../statement/statement.ts";
 import { execute } from "./blob-execute.ts";
-import { ABANDON, DUE, isWithoutTables, REMOVE_CHUNKS, REMOVE_CONTENT } from "./blob-tables.ts";
+import { ABANDON, DUE, REMOVE_CHUNKS, REMOVE_CONTENT } from "./blob-statements.ts";
 
 /** Number of chunks deleted per request (8 MiB). */
 const STEP_CHUNKS = 32;

@@ -12,24 +12,17 @@ import type { StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Semaphore } from "../../std/semaphore.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
-import type { Client } from "../client.ts";
-import { observe } from "../diagnostics.ts";
-import { onAbort } from "../on-abort.ts";
-import type { ResolvedCallOptions } from "../options.ts";
-import { decodeResults } from "../statement.ts";
+import { onAbort } from "../call/on-abort.ts";
+import { BLOB_TABLES, isWithoutTables } from "../core/blob-tables.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions } from "../options/options.ts";
+import { decodeResults } from "../statement/statement.ts";
+import { observe } from "../tracking/diagnostics.ts";
 import { type AnyTransaction, withTransaction } from "../transaction/any-transaction.ts";
 import { execute } from "./blob-execute.ts";
 import { type BlobSource, cut } from "./blob-source.ts";
+import { BEGIN_CONTENT, DISCARD, PUBLISH, PUT_CHUNK, TOUCH_CONTENT } from "./blob-statements.ts";
 import { remove, sweep } from "./blob-sweep.ts";
-import {
-  BEGIN_CONTENT,
-  BLOB_TABLES,
-  DISCARD,
-  isWithoutTables,
-  PUBLISH,
-  PUT_CHUNK,
-  TOUCH_CONTENT,
-} from "./blob-tables.ts";
 
 const CHUNK_BYTES = 256 * 1024;
 /** Maximum number of chunks in flight per upload. */

@@ -7,11 +7,21 @@ import { BalsaError } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import type { Value } from "../../model/value.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
-import type { Client } from "../client.ts";
-import { type CallMethod, observe, observeIterator, shouldObserve } from "../diagnostics.ts";
-import { onAbort } from "../on-abort.ts";
-import { type CallOptions, type ResolvedCallOptions, resolveCallOptions } from "../options.ts";
-import { Statement } from "../statement.ts";
+import { onAbort } from "../call/on-abort.ts";
+import { isWithoutTables, KEPT_SECONDS } from "../core/blob-tables.ts";
+import type { Client } from "../core/client.ts";
+import {
+  type CallOptions,
+  type ResolvedCallOptions,
+  resolveCallOptions,
+} from "../options/options.ts";
+import { Statement } from "../statement/statement.ts";
+import {
+  type CallMethod,
+  observe,
+  observeIterator,
+  shouldObserve,
+} from "../tracking/diagnostics.ts";
 import { execute } from "./blob-execute.ts";
 import {
   type BlobListOptions,
@@ -22,8 +32,8 @@ import {
 } from "./blob-options.ts";
 import { readContent, type StoredContent } from "./blob-reader.ts";
 import { type BlobSource, closeSource, keepErrors } from "./blob-source.ts";
+import { BLOB_COLUMNS } from "./blob-statements.ts";
 import { sweep } from "./blob-sweep.ts";
-import { BLOB_COLUMNS, isWithoutTables, KEPT_SECONDS } from "./blob-tables.ts";
 import {
   cancelled,
   cleanUpAfter,

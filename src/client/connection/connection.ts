@@ -42,10 +42,10 @@ import {
   sentFailure,
   tlsError,
 } from "../../wire/status.ts";
-import { ANSWER_MS_MAX, type Carried } from "./call.ts";
+import { ANSWER_MS_MAX, type Carried } from "../call/call.ts";
+import { LeaseWitness } from "../call/lease-witness.ts";
+import { FATAL_CODES, pauseMs } from "../call/retry.ts";
 import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
-import { LeaseWitness } from "./lease-witness.ts";
-import { FATAL_CODES, pauseMs } from "./retry.ts";
 
 /** Maximum frame size. A request that is larger than this gets a frame of its own. */
 const FRAME_BYTES = 900 * 1024;

@@ -19,16 +19,16 @@ import type { StepKind } from "../../wire/generated/messages.ts";
 import { type Rowid, splitRowids } from "../../wire/result-codec.ts";
 import { encodeScript } from "../../wire/statement-codec.ts";
 import { checksumOf, contextOf, encodeReplay } from "../../wire/transaction-codec.ts";
-import { BLOB_TABLES, isKeyWithoutTables } from "../blob/blob-tables.ts";
-import type { Client } from "../client.ts";
-import { answerOf } from "../connection/answer.ts";
-import { RETRY } from "../connection/retry.ts";
-import type { Served } from "../connection/served.ts";
-import { publishRetry } from "../diagnostics.ts";
-import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
-import { StepRowids } from "./rowids.ts";
-import type { TransactionBeginCall, TransactionStepCall } from "./transaction-call.ts";
-import { isInScopeOf, type OuterReadGuard } from "./transaction-scope.ts";
+import { answerOf } from "../call/answer.ts";
+import { RETRY } from "../call/retry.ts";
+import type { Served } from "../call/served.ts";
+import type { TransactionBeginCall, TransactionStepCall } from "../call/transaction-call.ts";
+import { BLOB_TABLES, isKeyWithoutTables } from "../core/blob-tables.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options/options.ts";
+import { publishRetry } from "../tracking/diagnostics.ts";
+import { StepRowids } from "../tracking/rowids.ts";
+import { isInScopeOf, type OuterReadGuard } from "../tracking/transaction-scope.ts";
 import {
   NO_NODE,
   notAwaited,

@@ -15,7 +15,7 @@ import {
   tokensOf,
   wordOf,
 } from "../../model/tokenizer.ts";
-import type { TransactionOptions } from "../options.ts";
+import type { TransactionOptions } from "../options/options.ts";
 
 interface OpenTransaction {
   exec(sql: string): Promise<ExecResult>;

@@ -9,15 +9,15 @@
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import type { ExecuteResponse } from "../../wire/generated/messages.ts";
 import { isNotApplied } from "../../wire/result-codec.ts";
-import type { Client } from "../client.ts";
-import type { NumberedCall } from "../connection/write-call.ts";
-import { publishRetry } from "../diagnostics.ts";
-import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options.ts";
+import { abortedBy, endingError } from "../call/transaction-call.ts";
+import type { NumberedCall } from "../call/write-call.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options/options.ts";
+import { publishRetry } from "../tracking/diagnostics.ts";
+import { noteOuterRead, refuseInside } from "../tracking/transaction-scope.ts";
 import { HeldSteps, isConflict } from "./held-steps.ts";
 import { OpenCalls } from "./open-calls.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
-import { abortedBy, endingError } from "./transaction-call.ts";
-import { noteOuterRead, refuseInside } from "./transaction-scope.ts";
 import type { TransactionEnds } from "./transaction-steps.ts";
 
 type Run<T> = (tx: Transaction) => Promise<T>;

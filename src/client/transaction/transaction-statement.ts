@@ -11,11 +11,11 @@ import {
 } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import type { Row, Value } from "../../model/value.ts";
-import type { CallMethod } from "../diagnostics.ts";
-import { routeOf } from "../sql-text.ts";
-import { iterateResult, type RowIterator } from "../statement.ts";
+import { routeOf } from "../statement/sql-text.ts";
+import { iterateResult, type RowIterator } from "../statement/statement.ts";
+import type { CallMethod } from "../tracking/diagnostics.ts";
+import { withRowid } from "../tracking/rowids.ts";
 import type { OpenCalls } from "./open-calls.ts";
-import { withRowid } from "./rowids.ts";
 
 type Execute = (
   method: CallMethod,

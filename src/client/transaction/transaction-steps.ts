@@ -1,8 +1,8 @@
 /** What a transaction and held-steps.ts, which executes its steps, have in common. */
 
 import { BalsaError, type SqlError } from "../../model/errors.ts";
-import type { Served } from "../connection/served.ts";
-import type { StepRowids } from "./rowids.ts";
+import type { Served } from "../call/served.ts";
+import type { StepRowids } from "../tracking/rowids.ts";
 
 export interface StepResponse {
   /** Encoded balsa.v1.BatchResult. */

@@ -3,13 +3,8 @@
  * client.
  */
 
-import {
-  type Carried,
-  type Carrier,
-  type Receipt,
-  unexpected,
-} from "../../client/connection/call.ts";
-import { servedOf } from "../../client/connection/served.ts";
+import { type Carried, type Carrier, type Receipt, unexpected } from "../../client/call/call.ts";
+import { servedOf } from "../../client/call/served.ts";
 import { failure } from "../../model/errors.ts";
 import type { RunningQuery } from "../../ports/engine.ts";
 import type { QueryCall, QueryCallSink } from "../../ports/node-service.ts";

@@ -4,12 +4,7 @@
  * can check them.
  */
 
-import {
-  type Carried,
-  type Carrier,
-  type Receipt,
-  unexpected,
-} from "../../client/connection/call.ts";
+import { type Carried, type Carrier, type Receipt, unexpected } from "../../client/call/call.ts";
 import { KEEPALIVE_OPTIONS } from "../../client/connection/channel.ts";
 import { Connection } from "../../client/connection/connection.ts";
 import { BalsaError, type Failure, failure } from "../../model/errors.ts";

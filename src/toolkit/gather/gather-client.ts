@@ -4,9 +4,9 @@
  */
 
 import { Worker } from "node:worker_threads";
-import { toBinding } from "../../client/args.ts";
-import { answerOf } from "../../client/connection/answer.ts";
-import { onAbort } from "../../client/on-abort.ts";
+import { answerOf } from "../../client/call/answer.ts";
+import { onAbort } from "../../client/call/on-abort.ts";
+import { toBinding } from "../../client/statement/args.ts";
 import { byNumber } from "../../model/args.ts";
 import { BalsaError, toError } from "../../model/errors.ts";
 import type { StatementInput } from "../../model/statement.ts";

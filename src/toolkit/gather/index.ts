@@ -3,10 +3,10 @@
  * SQLite file.
  */
 
+import { type DatabaseOrUrl, withClient } from "../../client/adapter/to-database.ts";
 import { type Database, Databases } from "../../client/index.ts";
-import { invalid } from "../../client/options.ts";
-import { routeOf } from "../../client/sql-text.ts";
-import { type DatabaseOrUrl, withClient } from "../../client/to-database.ts";
+import { invalid } from "../../client/options/options.ts";
+import { routeOf } from "../../client/statement/sql-text.ts";
 import { BalsaError, SqlError, toError, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { checkNames } from "../../model/option-names.ts";

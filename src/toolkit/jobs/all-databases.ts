@@ -1,6 +1,9 @@
 /** Runs a loop in each named database, including those that are created later. */
 
-import { DatabaseChanges, type DatabaseSubscription } from "../../client/database-changes.ts";
+import {
+  DatabaseChanges,
+  type DatabaseSubscription,
+} from "../../client/database/database-changes.ts";
 import type { Database } from "../../client/index.ts";
 import { Semaphore } from "../../std/semaphore.ts";
 import { performance } from "../../std/timers.ts";

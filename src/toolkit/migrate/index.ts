@@ -7,8 +7,8 @@
  * The script fails if another instance has changed the history, so there is no lock to go stale.
  */
 
+import { type DatabaseOrUrl, withClient } from "../../client/adapter/to-database.ts";
 import { type Database, Databases } from "../../client/index.ts";
-import { type DatabaseOrUrl, withClient } from "../../client/to-database.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
 import { statementTexts } from "../../model/tokenizer.ts";

@@ -3,10 +3,14 @@
  * it loads that package.
  */
 
-import { throwAsSqliteError, toParameter, withNumbers } from "../../client/better-sqlite3.ts";
+import {
+  throwAsSqliteError,
+  toParameter,
+  withNumbers,
+} from "../../client/adapter/better-sqlite3.ts";
+import { SqlConnection } from "../../client/adapter/sql-connection.ts";
 import { connect } from "../../client/index.ts";
-import { SqlConnection } from "../../client/sql-connection.ts";
-import { routeOf } from "../../client/sql-text.ts";
+import { routeOf } from "../../client/statement/sql-text.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { splitStatements } from "../../model/tokenizer.ts";

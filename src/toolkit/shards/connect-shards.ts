@@ -3,15 +3,15 @@
  * on the first shard.
  */
 
-import { Client } from "../../client/client.ts";
-import { Database } from "../../client/database.ts";
+import { Client } from "../../client/core/client.ts";
+import { Database } from "../../client/database/database.ts";
 import type {
   CallOptions,
   ClientOptions,
   ConnectOptions,
   ResolvedCallOptions,
-} from "../../client/options.ts";
-import type { ConnectTarget } from "../../client/url.ts";
+} from "../../client/options/options.ts";
+import type { ConnectTarget } from "../../client/options/url.ts";
 import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { Directory, resolveShardOptions } from "./directory.ts";
 

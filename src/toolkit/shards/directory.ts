@@ -6,17 +6,17 @@
  */
 
 import { randomUUID } from "node:crypto";
-import { Client, type DatabasePlacer, type OnCluster } from "../../client/client.ts";
-import { Database } from "../../client/database.ts";
-import { UNPUBLISHED } from "../../client/diagnostics.ts";
+import { Client, type DatabasePlacer, type OnCluster } from "../../client/core/client.ts";
+import { Database } from "../../client/database/database.ts";
 import {
   type ClientOptions,
   type ConnectOptions,
   invalid,
   type ResolvedCallOptions,
   resolveConnectOptions,
-} from "../../client/options.ts";
-import { type ConnectTarget, toConnectOptions } from "../../client/url.ts";
+} from "../../client/options/options.ts";
+import { type ConnectTarget, toConnectOptions } from "../../client/options/url.ts";
+import { UNPUBLISHED } from "../../client/tracking/diagnostics.ts";
 import {
   databaseExists,
   isMain,

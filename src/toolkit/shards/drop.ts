@@ -3,8 +3,8 @@
  * brings it back.
  */
 
-import type { Database } from "../../client/database.ts";
-import type { ResolvedCallOptions } from "../../client/options.ts";
+import type { Database } from "../../client/database/database.ts";
+import type { ResolvedCallOptions } from "../../client/options/options.ts";
 import { databaseProtected } from "../../model/database-limits.ts";
 import { CATALOG, noSuchDatabase } from "../../model/databases.ts";
 import { copyName, type MoveRecord, SHARD_MARK } from "../../model/moves.ts";

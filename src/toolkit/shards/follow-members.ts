@@ -1,6 +1,6 @@
 /** Updates a shard's addresses in the directory after its members have changed. */
 
-import type { ConnectOptions } from "../../client/options.ts";
+import type { ConnectOptions } from "../../client/options/options.ts";
 import { Directory, resolveShardOptions } from "./directory.ts";
 import { ShardAdmin } from "./shard-admin.ts";
 

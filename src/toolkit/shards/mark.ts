@@ -5,7 +5,7 @@
  * identities of dropped databases.
  */
 
-import type { Database } from "../../client/database.ts";
+import type { Database } from "../../client/database/database.ts";
 import { SqlError } from "../../model/errors.ts";
 import { SHARD_MARK } from "../../model/moves.ts";
 import { hasCode, refusal, type Shard, type ShardRow } from "./shard.ts";

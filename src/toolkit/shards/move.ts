@@ -13,7 +13,7 @@ import {
   FileUpload,
   readFromCluster,
   sizeOfDatabase,
-} from "../../client/load-database.ts";
+} from "../../client/database/load-database.ts";
 import { CATALOG } from "../../model/databases.ts";
 import { copyName, type MoveRecord } from "../../model/moves.ts";
 import { performance } from "../../std/timers.ts";

@@ -1,7 +1,7 @@
 /** Adds and removes shards, and moves databases between them. `balsa shards` is built on this. */
 
-import { type ConnectOptions, integerIn, invalid } from "../../client/options.ts";
-import type { ConnectTarget } from "../../client/url.ts";
+import { type ConnectOptions, integerIn, invalid } from "../../client/options/options.ts";
+import type { ConnectTarget } from "../../client/options/url.ts";
 import { traceCallers } from "../../model/caller-stack.ts";
 import { checkDatabaseName, isDatabaseName, MAIN, noSuchDatabase } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";

@@ -2,10 +2,10 @@
 
 import { ClusterAdmin } from "../../client/admin/cluster-admin.ts";
 import { NodeCalls } from "../../client/admin/survey.ts";
-import type { Client } from "../../client/client.ts";
-import { pauseMs, RETRY } from "../../client/connection/retry.ts";
-import { Database } from "../../client/database.ts";
-import type { ResolvedCallOptions } from "../../client/options.ts";
+import { pauseMs, RETRY } from "../../client/call/retry.ts";
+import type { Client } from "../../client/core/client.ts";
+import { Database } from "../../client/database/database.ts";
+import type { ResolvedCallOptions } from "../../client/options/options.ts";
 import type { DatabaseLimits } from "../../model/database-limits.ts";
 import { isStagingName } from "../../model/databases.ts";
 import { type BalsaCode, BalsaError, toError, toFailure } from "../../model/errors.ts";

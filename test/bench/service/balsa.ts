@@ -66,10 +66,7 @@ export async function startBalsa(
   return {
     ...sessionOf(db),
     version: commit.trim(),
-    lacks: [
-      ...(hasProcedures ? [] : ["procedures"]),
-      ...(withRowLocks ? [] : ["`withRowLocks`"]),
-    ],
+    lacks: [...(hasProcedures ? [] : ["procedures"]), ...(withRowLocks ? [] : ["`withRowLocks`"])],
     transfers: {
       held: interactive({}),
       rows: interactive(ROW_LOCKS),

@@ -23,8 +23,8 @@ import {
   BalsaError,
   type Database,
   type RowLockOptions,
-  withRowLocks,
   type Transaction,
+  withRowLocks,
 } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";

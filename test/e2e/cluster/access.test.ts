@@ -10,7 +10,7 @@ import { gzipSync } from "node:zlib";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
 import { ClusterAdmin, type Role, type SecurityOptions } from "../../../src/client/index.ts";
-import { openCredentials } from "../../../src/client/options.ts";
+import { openCredentials } from "../../../src/client/options/options.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { createAuthority, issueCertificate } from "../../../src/tls/certificate.ts";

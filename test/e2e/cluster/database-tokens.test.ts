@@ -12,7 +12,7 @@ import type { ServiceError } from "@grpc/grpc-js";
 import { afterAll, beforeAll, describe, expect, onTestFinished, test, vi } from "vitest";
 import { openChannel } from "../../../src/client/connection/channel.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
-import { openCredentials } from "../../../src/client/options.ts";
+import { openCredentials } from "../../../src/client/options/options.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
 import { outsideDatabase } from "../../../src/model/database-tokens.ts";
 import type { Failure } from "../../../src/model/errors.ts";

@@ -9,7 +9,7 @@ import Sqlite from "better-sqlite3";
 import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
-import { Client } from "../../../src/client/client.ts";
+import { Client } from "../../../src/client/core/client.ts";
 import { BalsaError, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";

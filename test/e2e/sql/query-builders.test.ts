@@ -2,8 +2,8 @@
 
 import { type Generated, Kysely, Migrator, sql } from "kysely";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
+import { SqlConnection } from "../../../src/client/adapter/sql-connection.ts";
 import type { Database } from "../../../src/client/index.ts";
-import { SqlConnection } from "../../../src/client/sql-connection.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 

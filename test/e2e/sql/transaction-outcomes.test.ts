@@ -5,8 +5,8 @@
 
 import { createClient } from "@libsql/client/http";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { SqlConnection } from "../../../src/client/adapter/sql-connection.ts";
 import type { Database } from "../../../src/client/index.ts";
-import { SqlConnection } from "../../../src/client/sql-connection.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
 let cluster: TestCluster;

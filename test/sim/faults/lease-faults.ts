@@ -3,7 +3,7 @@
  * independent faults would rarely fall within it.
  */
 
-import { LeaseWitness } from "../../../src/client/connection/lease-witness.ts";
+import { LeaseWitness } from "../../../src/client/call/lease-witness.ts";
 import { LEASE_MS, VOTE_DELAY_MS } from "../../../src/model/read-lease.ts";
 import { encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { demand } from "../checkers/violation.ts";

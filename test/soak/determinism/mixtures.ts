@@ -12,7 +12,7 @@ import {
   PUT_CHUNK,
   REMOVE_CHUNKS,
   REMOVE_CONTENT,
-} from "../../../src/client/blob/blob-tables.ts";
+} from "../../../src/client/blob/blob-statements.ts";
 import { type Made, made } from "./draft.ts";
 import type { RandomChoices } from "./random-choices.ts";
 import type { Schema } from "./schemas.ts";

@@ -1,6 +1,6 @@
 /** Generates random schemas, along with the metadata that the statement generators need. */
 
-import { BLOB_TABLES } from "../../../src/client/blob/blob-tables.ts";
+import { BLOB_TABLES } from "../../../src/client/core/blob-tables.ts";
 import { splitStatements } from "../../../src/model/tokenizer.ts";
 import type { Expressions } from "./expressions.ts";
 import { CONFLICTS, type Position } from "./plan.ts";

@@ -13,7 +13,7 @@ import {
   connect,
   SqlError,
 } from "../../../src/client/index.ts";
-import { routeOf } from "../../../src/client/sql-text.ts";
+import { routeOf } from "../../../src/client/statement/sql-text.ts";
 import type { EmbeddedNode } from "../../../src/embedded/index.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Args, Row } from "../../../src/model/value.ts";

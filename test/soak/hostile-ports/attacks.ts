@@ -7,7 +7,7 @@ import { connect as connectHttp2 } from "node:http2";
 import { Metadata } from "@grpc/grpc-js";
 import { openChannel } from "../../../src/client/connection/channel.ts";
 import type { SecurityOptions } from "../../../src/client/index.ts";
-import { openCredentials } from "../../../src/client/options.ts";
+import { openCredentials } from "../../../src/client/options/options.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
 import {
   encodeSnapshotFrame,

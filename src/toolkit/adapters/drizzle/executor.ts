@@ -1,11 +1,11 @@
 /** Sends Drizzle's queries, and returns their results as better-sqlite3 would. */
 
-import { throwAsSqliteError, toParameter } from "../../../client/better-sqlite3.ts";
-import type { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import { throwAsSqliteError, toParameter } from "../../../client/adapter/better-sqlite3.ts";
+import { type RowSource, watching } from "../../../client/adapter/orm-watch.ts";
+import { setForeignKeys } from "../../../client/adapter/sql-connection.ts";
 import type { BatchStatementResult, Database, Transaction, Value } from "../../../client/index.ts";
-import { type RowSource, watching } from "../../../client/orm-watch.ts";
-import { setForeignKeys } from "../../../client/sql-connection.ts";
-import { withRowid } from "../../../client/transaction/rowids.ts";
+import type { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
+import { withRowid } from "../../../client/tracking/rowids.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
 

@@ -8,8 +8,19 @@
 import type * as orm from "drizzle-orm";
 import type { BatchItem, BatchResponse } from "drizzle-orm/batch";
 import type * as core from "drizzle-orm/sqlite-core";
-import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
-import { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import {
+  throwAsSqliteError,
+  toParameter,
+  withNumbers,
+} from "../../../client/adapter/better-sqlite3.ts";
+import {
+  notWatchable,
+  type OrmWatchOptions,
+  type OrmWatchResult,
+  watchOrmQuery,
+} from "../../../client/adapter/orm-watch.ts";
+import { inTransaction } from "../../../client/adapter/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../../../client/adapter/to-database.ts";
 import type {
   Database,
   RunResult,
@@ -17,15 +28,8 @@ import type {
   TransactionOptions,
   Value,
 } from "../../../client/index.ts";
-import { trackedBy } from "../../../client/options.ts";
-import {
-  notWatchable,
-  type OrmWatchOptions,
-  type OrmWatchResult,
-  watchOrmQuery,
-} from "../../../client/orm-watch.ts";
-import { inTransaction } from "../../../client/sql-connection.ts";
-import { type DatabaseOrUrl, toDatabase } from "../../../client/to-database.ts";
+import { trackedBy } from "../../../client/options/options.ts";
+import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { type Executor, executorOf, resultOf, withSource } from "./executor.ts";

@@ -3,7 +3,7 @@
 import * as orm from "drizzle-orm";
 import * as core from "drizzle-orm/sqlite-core";
 import * as proxy from "drizzle-orm/sqlite-proxy";
-import { checkPeer } from "../../../client/peer-packages.ts";
+import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { type Executor, type ResultShape, withSource } from "./executor.ts";
 
 checkPeer("drizzle-orm");

@@ -6,14 +6,21 @@ import { types } from "node:util";
 import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
-import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
-import { type IssuePlace, IssueQueue } from "../../../client/call-order.ts";
-import { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import {
+  throwAsSqliteError,
+  toParameter,
+  withNumbers,
+} from "../../../client/adapter/better-sqlite3.ts";
+import { checkPeer } from "../../../client/adapter/peer-packages.ts";
+import {
+  SqlConnection,
+  type SqlConnectionOptions,
+} from "../../../client/adapter/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../../../client/adapter/to-database.ts";
 import type { Database } from "../../../client/index.ts";
-import { checkPeer } from "../../../client/peer-packages.ts";
-import { SqlConnection, type SqlConnectionOptions } from "../../../client/sql-connection.ts";
-import { type DatabaseOrUrl, toDatabase } from "../../../client/to-database.ts";
-import { withRowid } from "../../../client/transaction/rowids.ts";
+import { type IssuePlace, IssueQueue } from "../../../client/tracking/call-order.ts";
+import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
+import { withRowid } from "../../../client/tracking/rowids.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";

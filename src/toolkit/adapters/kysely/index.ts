@@ -12,22 +12,26 @@ import {
   SqliteIntrospector,
   SqliteQueryCompiler,
 } from "kysely";
-import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
-import { IssueQueue } from "../../../client/call-order.ts";
-import { ConnectionTracker } from "../../../client/connection-tracker.ts";
-import type { Database, Row } from "../../../client/index.ts";
+import {
+  throwAsSqliteError,
+  toParameter,
+  withNumbers,
+} from "../../../client/adapter/better-sqlite3.ts";
 import {
   notWatchable,
   type OrmWatchOptions,
   type OrmWatchResult,
   watching,
   watchOrmQuery,
-} from "../../../client/orm-watch.ts";
-import { checkPeer } from "../../../client/peer-packages.ts";
-import { SqlConnection } from "../../../client/sql-connection.ts";
-import { type DatabaseOrUrl, toDatabase } from "../../../client/to-database.ts";
-import { withRowid } from "../../../client/transaction/rowids.ts";
-import { enableScopes, reserveScope } from "../../../client/transaction/transaction-scope.ts";
+} from "../../../client/adapter/orm-watch.ts";
+import { checkPeer } from "../../../client/adapter/peer-packages.ts";
+import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
+import { type DatabaseOrUrl, toDatabase } from "../../../client/adapter/to-database.ts";
+import type { Database, Row } from "../../../client/index.ts";
+import { IssueQueue } from "../../../client/tracking/call-order.ts";
+import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
+import { withRowid } from "../../../client/tracking/rowids.ts";
+import { enableScopes, reserveScope } from "../../../client/tracking/transaction-scope.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";

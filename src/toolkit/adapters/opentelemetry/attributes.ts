@@ -5,7 +5,7 @@
 
 import { types } from "node:util";
 import type { Attributes } from "@opentelemetry/api";
-import type { CallMessage } from "../../../client/diagnostics.ts";
+import type { CallMessage } from "../../../client/tracking/diagnostics.ts";
 import { isMain } from "../../../model/databases.ts";
 import { BALSA_CODES, BalsaError, SqlError } from "../../../model/errors.ts";
 import { tokenize } from "../../../model/tokenizer.ts";

@@ -14,8 +14,12 @@ import {
   type TracerProvider,
   trace,
 } from "@opentelemetry/api";
-import { type CallMessage, type RetryMessage, subscribe } from "../../../client/diagnostics.ts";
-import { invalid } from "../../../client/options.ts";
+import { invalid } from "../../../client/options/options.ts";
+import {
+  type CallMessage,
+  type RetryMessage,
+  subscribe,
+} from "../../../client/tracking/diagnostics.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { addressAttributes, callAttributes, describeError } from "./attributes.ts";
 

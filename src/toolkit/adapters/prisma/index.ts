@@ -1,10 +1,10 @@
 /** Entry point "balsa/prisma": a driver adapter for Prisma ORM. */
 
-import { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
-import { SqlConnection } from "../../../client/sql-connection.ts";
-import type { OuterReadGuard } from "../../../client/transaction/transaction-scope.ts";
-import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
+import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
+import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
+import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import { checkNames } from "../../../model/option-names.ts";

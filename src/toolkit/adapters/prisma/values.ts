@@ -4,7 +4,7 @@
  */
 
 import { types } from "node:util";
-import { toParameter } from "../../../client/better-sqlite3.ts";
+import { toParameter } from "../../../client/adapter/better-sqlite3.ts";
 import type { StatementResult } from "../../../model/result.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 

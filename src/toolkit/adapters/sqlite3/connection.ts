@@ -2,19 +2,19 @@
 
 import type { EventEmitter } from "node:events";
 import { resolve } from "node:path";
-import { withNumbers } from "../../../client/better-sqlite3.ts";
-import { ConnectionTracker } from "../../../client/connection-tracker.ts";
+import { withNumbers } from "../../../client/adapter/better-sqlite3.ts";
 import {
   QUOTED_DEFINITION,
   requoteDefinition,
   withOriginalNames,
   withQuotedStrings,
-} from "../../../client/double-quotes.ts";
+} from "../../../client/adapter/double-quotes.ts";
+import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
-import { resolveConnectOptions } from "../../../client/options.ts";
-import { SqlConnection } from "../../../client/sql-connection.ts";
-import { routeOf } from "../../../client/sql-text.ts";
-import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
+import { resolveConnectOptions } from "../../../client/options/options.ts";
+import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
+import { routeOf } from "../../../client/statement/sql-text.ts";
+import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { statementTexts } from "../../../model/tokenizer.ts";

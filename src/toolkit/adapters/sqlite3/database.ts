@@ -2,7 +2,7 @@
 
 import { EventEmitter } from "node:events";
 import { basename, extname, resolve } from "node:path";
-import { Databases } from "../../../client/databases.ts";
+import { Databases } from "../../../client/database/databases.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import type { Row } from "../../../model/value.ts";
 import { Backup, copyToFile } from "./backup.ts";

@@ -4,9 +4,9 @@
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import { ConnectionTracker } from "../../../client/connection-tracker.ts";
-import type { Database } from "../../../client/database.ts";
-import { SqlConnection } from "../../../client/sql-connection.ts";
+import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
+import type { Database } from "../../../client/database/database.ts";
+import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import type { Connections, Ticket } from "./connection-queue.ts";
 
 /** A connection, for one transaction or for one statement outside transactions. */

@@ -7,7 +7,7 @@
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
-import type { SqlConnection } from "../../../client/sql-connection.ts";
+import type { SqlConnection } from "../../../client/adapter/sql-connection.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { clearTimeout, setTimeout } from "../../../std/timers.ts";
 

@@ -21,14 +21,18 @@ import { BetterSqlite3Driver } from "typeorm/driver/better-sqlite3/BetterSqlite3
 import { BetterSqlite3QueryRunner } from "typeorm/driver/better-sqlite3/BetterSqlite3QueryRunner.js";
 import type { IsolationLevel } from "typeorm/driver/types/IsolationLevel.js";
 import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
-import { throwAsSqliteError, toParameter, withNumbers } from "../../../client/better-sqlite3.ts";
+import {
+  throwAsSqliteError,
+  toParameter,
+  withNumbers,
+} from "../../../client/adapter/better-sqlite3.ts";
+import { checkPeer } from "../../../client/adapter/peer-packages.ts";
+import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
 import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
-import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options.ts";
-import { checkPeer } from "../../../client/peer-packages.ts";
-import { SqlConnection } from "../../../client/sql-connection.ts";
-import { routeOf } from "../../../client/sql-text.ts";
+import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options/options.ts";
+import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
+import { routeOf } from "../../../client/statement/sql-text.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
-import { type ConnectTarget, toConnectOptions } from "../../../client/url.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";

@@ -4,7 +4,6 @@ import { beforeEach, describe, expect, test } from "vitest";
 import {
   ABANDON,
   BEGIN_CONTENT,
-  BLOB_TABLES,
   DISCARD,
   DUE,
   PUBLISH,
@@ -12,7 +11,8 @@ import {
   REMOVE_CHUNKS,
   REMOVE_CONTENT,
   TOUCH_CONTENT,
-} from "../../../../src/client/blob/blob-tables.ts";
+} from "../../../../src/client/blob/blob-statements.ts";
+import { BLOB_TABLES } from "../../../../src/client/core/blob-tables.ts";
 import { expectAgreement } from "../../support/agreement.ts";
 import { openReader, readAll, TestLeader } from "../../support/engine-harness.ts";
 
