@@ -347,6 +347,21 @@ describe("three nodes", () => {
     expect(await ranges()).toEqual([2, 3, 4, 5].map((index) => [index, index]));
   });
 
+  test("a first follower that catches up uploads an interval after the commit", async () => {
+    await begin(3);
+    const [first, others] = [cluster.node(2), [cluster.node(1), cluster.node(3)]];
+    cluster.intervalMs = 10_000;
+    for (const node of cluster.nodes) node.restart();
+    first.isBehind = true;
+    insert();
+    await cluster.pass(8_000, others);
+    first.applied = 2;
+    await cluster.pass(1_000);
+    expect(await ranges()).toEqual([]);
+    await cluster.pass(2_000);
+    expect(await ranges()).toEqual([[2, 2]]);
+  });
+
   test("a node whose log does not go back far enough leaves uploads to the other nodes", async () => {
     await begin(3);
     insert(3);

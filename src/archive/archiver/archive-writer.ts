@@ -19,7 +19,7 @@ import {
   timingOf,
 } from "./archiver-parts.ts";
 import { BaseUploader } from "./base-uploader.ts";
-import { collectEntries } from "./node-log.ts";
+import { collectEntries, firstCommitMs } from "./node-log.ts";
 import { removeExpired } from "./retention.ts";
 
 /**
@@ -64,6 +64,8 @@ export class ArchiveWriter {
   #repeats = { count: 0, index: 0 };
   /** The index of the last copy whose damage has made an `archived` call wait, or 0. */
   #demandedAfter = 0;
+  /** The commit time at the start of the pending entries, cached to save reads of the log. */
+  #oldest: { readonly index: number; readonly timeMs: number } | null = null;
   /** When this node last uploaded a log object. */
   uploadedAtMs = Number.NEGATIVE_INFINITY;
   /** When the newest base copy became due for replacement, or null if it is current. */
@@ -109,7 +111,14 @@ export class ArchiveWriter {
     const nowMs = environment.monotonicMs();
     const rank = this.#hasTakenOver(nowMs) ? 0 : rankOf(now);
     if (age.ageMs(nowMs) >= intervalMs + rank * timingOf(this.#parts).takeoverMs) return true;
-    return rank === 0 && log.tailFrom(Number.MAX_SAFE_INTEGER, LOG_OBJECT_BYTES) > end + 1;
+    if (rank > 0) return false;
+    if (log.tailFrom(Number.MAX_SAFE_INTEGER, LOG_OBJECT_BYTES) > end + 1) return true;
+    // A node that has restarted or caught up has applied these entries long after their commit.
+    if (this.#oldest?.index !== end + 1) {
+      const timeMs = firstCommitMs(this.monitor.log, end + 1, appliedOf(now));
+      this.#oldest = timeMs === null ? null : { index: end + 1, timeMs };
+    }
+    return this.#oldest !== null && environment.wallMs() - this.#oldest.timeMs >= intervalMs;
   }
 
   #hasTakenOver(nowMs: number): boolean {

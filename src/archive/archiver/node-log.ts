@@ -3,6 +3,7 @@
 import type { Log } from "../../ports/log.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { checksum } from "../../std/crc.ts";
+import { readCommitTime } from "../../wire/log-codec.ts";
 import {
   type LogObjectHeader,
   LogObjectWriter,
@@ -12,6 +13,7 @@ import {
 
 const CHUNK_BYTES = 256 * 1024;
 const CHUNK_ENTRIES = 4_096;
+const UNTIMED_ENTRIES_MAX = 16;
 
 export type ReadableLog = Pick<Log, "firstIndex" | "term" | "entries">;
 
@@ -58,6 +60,18 @@ export async function hasSameEntries(
 ): Promise<boolean> {
   const writer = await collectEntries(log, origin, range, turn, true);
   return logObjectName(writer.seal()) === logObjectName(range);
+}
+
+/** Returns the first commit time among the few entries from `first` to at most `last`, or null. */
+export function firstCommitMs(log: ReadableLog, first: LogIndex, last: LogIndex): number | null {
+  const from = Math.max(first, log.firstIndex());
+  // Elections and membership changes add entries without a time.
+  for (let index = from; index <= Math.min(last, from + UNTIMED_ENTRIES_MAX); index += 1) {
+    const [entry] = log.entries(index, index + 1, 1);
+    const timeMs = entry?.kind === "command" ? readCommitTime(entry.payload) : 0;
+    if (timeMs > 0) return timeMs;
+  }
+  return null;
 }
 
 /** Returns the CRC-32 of an entry's payload, or null if the entry is not in the log. */
