@@ -9,6 +9,7 @@ import { isServiceVariable, variableWarnings } from "../model/environment-names.
 import { packageVersion } from "../std/package-files.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import { linesOf, terminalText } from "../std/terminal-text.ts";
+import { setRenewal } from "../tls/explain.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
 import { openOutput } from "./output.ts";
 import {
@@ -23,7 +24,7 @@ import {
   type Streams,
   startHint,
 } from "./result.ts";
-import { machinesText, useSavedCluster } from "./saved-cluster.ts";
+import { machinesText, renewalOf, useSavedCluster } from "./saved-cluster.ts";
 
 interface CommandFile {
   /** Adds the command's options and its action. */
@@ -149,6 +150,7 @@ export async function runProgram(
     const flags = command.options.flatMap(({ long }) => long ?? []);
     for (const warning of variableWarnings(process.env, flags)) output.err(`warning: ${warning}\n`);
     const { name, machines = [] } = useSavedCluster(command)?.record ?? {};
+    setRenewal(name === undefined ? renewalOf(command.opts()) : "folder");
     if (name !== undefined) {
       output.err(`cluster ${name} (${machinesText(machines)})\n`);
       isSilent = true;

@@ -3,7 +3,7 @@
  * cluster's addresses, credentials and archive (docs/decisions/operations.md#saved-clusters).
  */
 
-import { existsSync, readFileSync, statSync } from "node:fs";
+import { existsSync, readdirSync, readFileSync, statSync } from "node:fs";
 import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { RestoreTarget } from "../archive/coverage.ts";
@@ -49,6 +49,8 @@ export type Founding =
       readonly target: RestoreTarget;
       /** The id of the archived cluster, or null for the newest one that has the target. */
       readonly cluster: string | null;
+      /** A former location of the archive, to restore from instead of the current one. */
+      readonly from?: string | undefined;
       /** If the archive has later writes, a cluster has run since, and this rebuild is outdated. */
       readonly requestedAtMs: number;
       /** The addresses of the lost cluster, which may only have been unreachable. */
@@ -137,6 +139,14 @@ export function savedTls({ dir, record }: SavedCluster) {
   return certificateOf(join(dir, SAVED_FILES.certificates), record.certificate);
 }
 
+/** Infers from the location of a command's certificate whether a folder has issued it. */
+export function renewalOf({ id, tlsCert }: { readonly id?: number; readonly tlsCert?: string }) {
+  if (tlsCert === undefined) return "unknown";
+  if (existsSync(join(dirname(tlsCert), "..", SAVED_FILES.record))) return "folder";
+  // Only a node has an id. A client may have a copy of a certificate from the folder.
+  return id === undefined ? "unknown" : "manual";
+}
+
 export function savedExtensions({ dir, record }: SavedCluster): ExtensionOptions[] {
   return record.extensions.map((one) => ({ ...one, path: join(dir, one.path) }));
 }
@@ -145,6 +155,11 @@ export function savedExtensions({ dir, record }: SavedCluster): ExtensionOptions
 export function possibleAddresses({ machines, founding }: ClusterRecord): string[] {
   const former = founding?.kind === "archive" ? founding.former : [];
   return [...new Set([...machines.map(({ address }) => address), ...former])];
+}
+
+/** Returns the former location of the archive that a rebuild restores from, if any. */
+export function formerSourceOf({ founding }: ClusterRecord): string | null {
+  return founding?.kind === "archive" ? (founding.from ?? null) : null;
 }
 
 /** Formats machines for a message, without the default port. */
@@ -207,11 +222,13 @@ export function useSavedCluster(command: Command): SavedCluster | null {
  * @param uses whether the command takes an option's value from the folder
  * @throws CliError if the command would run the folder's code, or send it the user's secrets
  */
-function requireHarmless({ dir, record }: SavedCluster, uses: (option: string) => boolean): void {
-  const hasCredentials = record.optionalFiles.includes(SAVED_FILES.archiveCredentials);
+function requireHarmless(saved: SavedCluster, uses: (option: string) => boolean): void {
+  const { dir, record } = saved;
+  const hasCredentials = credentialsOf(saved) !== null;
   const hasCa = record.optionalFiles.includes(SAVED_FILES.archiveCa);
   const isStandard = /^(file:.*|s3:[^?]*(\?region=[\w-]+)?)$/.test(record.archive);
   const risks = {
+    "follow its links or paths to other files": leadsOutside(saved),
     "load its extensions": uses("extension") && record.extensions.length > 0,
     "send BALSA_TOKEN to its hosts": uses("endpoints") && Boolean(process.env["BALSA_TOKEN"]),
     "send your AWS credentials to its store":
@@ -226,6 +243,26 @@ function requireHarmless({ dir, record }: SavedCluster, uses: (option: string) =
   throw new CliError(EXIT.usage, `${message}. If you trust the folder, add: --context .`);
 }
 
+/** Whether the folder has a symbolic link, or its record has a name that could leave the folder. */
+function leadsOutside({ dir, record }: SavedCluster): boolean {
+  const hasLink = (path: string): boolean =>
+    readdirSync(path, { withFileTypes: true }).some(
+      (one) => one.isSymbolicLink() || (one.isDirectory() && hasLink(join(path, one.name))),
+    );
+  const { certificate, optionalFiles, machines, extensions } = record;
+  const names = [certificate, optionalFiles, machines.map(({ id, address }) => [id, address])];
+  const paths = extensions.map(({ path }) => path);
+  return /[/\\]/.test(names.join()) || paths.join().includes("..") || hasLink(dir);
+}
+
+/** Returns the path of the folder's credentials for the bucket, or null if it has none. */
+function credentialsOf({ dir, record }: SavedCluster): string | null {
+  const name = SAVED_FILES.archiveCredentials;
+  return record.optionalFiles.includes(name) && existsSync(join(dir, name))
+    ? join(dir, name)
+    : null;
+}
+
 /** Lets this process reach the bucket as the nodes do. Only a named machine sets the proxy. */
 function useBucket({ dir, record }: SavedCluster, isNamed: boolean): void {
   if (record.optionalFiles.includes(SAVED_FILES.archiveCa))
@@ -233,8 +270,8 @@ function useBucket({ dir, record }: SavedCluster, isNamed: boolean): void {
   for (const [name, value] of Object.entries(record.settings))
     if (isNamed && record.certificate.startsWith("node-") && /_proxy$/i.test(name))
       process.env[name] ??= value;
-  const path = join(dir, SAVED_FILES.archiveCredentials);
-  if (!record.optionalFiles.includes(SAVED_FILES.archiveCredentials) || !existsSync(path)) return;
+  const path = credentialsOf({ dir, record });
+  if (path === null) return;
   if (!isPlainCredentials(readFileSync(path, "utf8")))
     throw new CliError(EXIT.failed, `${path} must have only a [default] profile with its keys`);
   for (const name of ["AWS_PROFILE", "AWS_ACCESS_KEY_ID"]) delete process.env[name];

@@ -10,7 +10,7 @@ import { type Problem, problem } from "../model/problems.ts";
 import type { Logger } from "../ports/environment.ts";
 import { messageOf } from "../std/error-message.ts";
 import { TlsCredentials, type TlsOptions } from "../tls/credentials.ts";
-import { HOW_TO_RENEW } from "../tls/explain.ts";
+import { howToRenew } from "../tls/explain.ts";
 import { roleOf } from "../tls/identity.ts";
 import { remoteOf } from "./access/strangers.ts";
 import { ConnectionLog } from "./connection-log.ts";
@@ -100,7 +100,7 @@ export class NodeTls {
     const id = this.#id;
     const subject = `the certificate of node ${id}`;
     const copy = `copy node-${id}.pem and node-${id}.key over the node's files`;
-    const renew = `${HOW_TO_RENEW}; then install the new files`;
+    const renew = `${howToRenew()}; then install the new files`;
     const problems: Problem[] = [];
     if (timeFault !== null) {
       const fix = `check the node's clock; ${renew}`;
@@ -224,7 +224,7 @@ export class NodeTls {
     if (days > WARN_BEFORE_DAYS || days === this.#warnedDays) return;
     this.#warnedDays = days;
     const expires = new Date(this.credentials.expiresMs).toISOString();
-    const renew = `${HOW_TO_RENEW}; no restart is needed`;
+    const renew = `${howToRenew()}; no restart is needed`;
     const facts = { expires, certificate: "of this node or its CA" };
     if (days > 0) this.#logger.warn(facts, `a certificate expires soon: ${renew}`);
     else

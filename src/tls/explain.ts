@@ -3,14 +3,30 @@
  * it.
  */
 
-export const HOW_TO_RENEW =
-  "run balsa renew in the folder of balsa init, or balsa cert --renew if the cluster has no folder";
+const RENEWALS = {
+  folder: "run balsa renew in the folder of balsa init",
+  manual: "run balsa cert --renew in the directory that has ca.key",
+  unknown:
+    "run balsa renew in the folder of balsa init, or balsa cert --renew if the cluster has no folder",
+};
 
+let renewal: keyof typeof RENEWALS = "unknown";
+
+/** Sets how this process's cluster gets its certificates. An application cannot know that. */
+export function setRenewal(kind: keyof typeof RENEWALS): void {
+  renewal = kind;
+}
+
+export function howToRenew(): string {
+  return RENEWALS[renewal];
+}
+
+const EXPIRED = "it has expired";
 const UNKNOWN_CA = "it was issued by an unknown CA";
 
 /** Each pattern matches both OpenSSL's message and Node's error code. */
 const REASONS: readonly [pattern: RegExp, reason: string][] = [
-  [/certificate has expired|CERT_HAS_EXPIRED/i, `it has expired; ${HOW_TO_RENEW}`],
+  [/certificate has expired|CERT_HAS_EXPIRED/i, EXPIRED],
   [/not yet valid|CERT_NOT_YET_VALID/i, "it is not valid yet; check the clocks on both hosts"],
   [/self.signed.cert|unable to (get|verify)|UNABLE_TO_|SELF_SIGNED/i, UNKNOWN_CA],
   [
@@ -19,9 +35,14 @@ const REASONS: readonly [pattern: RegExp, reason: string][] = [
   ],
 ];
 
+function reasonOf(error: string): string | undefined {
+  const reason = REASONS.find(([pattern]) => pattern.test(error))?.[1];
+  return reason === EXPIRED ? `${reason}; ${howToRenew()}` : reason;
+}
+
 /** Explains why a peer's certificate was rejected. The message is addressed to that peer. */
 export function explainCertificate(error: string): string {
-  const reason = REASONS.find(([pattern]) => pattern.test(error))?.[1] ?? error;
+  const reason = reasonOf(error) ?? error;
   return reason === UNKNOWN_CA
     ? `${reason}; use one that is signed by the cluster's CA (--tls-cert)`
     : reason;
@@ -50,7 +71,7 @@ export function explainConnection(error: string): string | null {
   if (names !== undefined) {
     return `the node's certificate is not valid for this address (${names}); add the name with balsa cert --nodes`;
   }
-  const reason = REASONS.find(([pattern]) => pattern.test(error))?.[1];
+  const reason = reasonOf(error);
   if (reason === undefined) return null;
   const advice = reason === UNKNOWN_CA ? "; --tls-ca must be the cluster's CA" : "";
   return `the node's certificate was rejected: ${reason}${advice}`;

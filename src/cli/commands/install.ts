@@ -100,9 +100,12 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .description("set up this machine's node and start it with systemd; safe to repeat")
     .argument("<file>", "this machine's file from the folder of balsa init, or - to read the input")
     .option("--dry-run", "check the machine, and only print what would be done")
-    .option("--discard", "drop the settings and changes that the machine has and the folder lacks")
+    .option("--discard", "drop the settings that the machine has and the folder lacks")
     .option("--dir <dir>", "put everything into this folder, without a system user or systemd")
-    .option("--allow-root", "with --dir: let root run the file's extensions and procedures")
+    .option(
+      "--allow-root",
+      "with --dir: let root run the file's extensions, procedures and variables",
+    )
     .addOption(new Option("--as-node <task>").argParser((text) => JSON.parse(text)).hideHelp())
     .optionsGroup("For a rebuild:")
     .addOption(otherEngineOption())
@@ -204,13 +207,17 @@ class Installer {
   }
 
   #checkUser(): void {
-    const { extensions, optionalFiles } = this.#file.record;
-    const hasCode = extensions.length > 0 || optionalFiles.includes(SAVED_FILES.procedures);
+    const { extensions, optionalFiles, settings } = this.#file.record;
+    const hasCode =
+      extensions.length > 0 ||
+      optionalFiles.includes(SAVED_FILES.procedures) ||
+      // Other variables, such as NODE_OPTIONS and LD_PRELOAD, can load code.
+      Object.keys(settings).some((name) => !/^BALSA_|^(https?|no)_proxy$/i.test(name));
     const { dryRun, allowRoot } = this.#options;
     if (!hasCode || process.getuid?.() !== 0 || dryRun || allowRoot) return;
     const message =
-      "the file has extensions or procedures, which would run as root. Run this command as the user " +
-      "that will run the node, or add --allow-root";
+      "the file has extensions, procedures or variables whose code would run as root. Run this command " +
+      "as the user that will run the node, or add --allow-root";
     throw new CliError(EXIT.usage, message);
   }
 
@@ -244,10 +251,17 @@ class Installer {
   }
 
   async #stage(staged: SavedCluster): Promise<void> {
-    const { files, machine } = this.#file;
+    const { files, allKeys, machine } = this.#file;
     await makeConfigDirectory(staged.dir, this.#account);
     for (const [name, content] of Object.entries(files))
       await writeConfigFile(staged.dir, name, Buffer.from(content, "base64"), this.#account);
+    if (allKeys !== undefined)
+      await writeConfigFile(
+        staged.dir,
+        SAVED_FILES.formerKeys,
+        Buffer.from(allKeys),
+        this.#account,
+      );
     const { timeFault } = new TlsCredentials(savedTls(staged), { node: machine.id });
     if (timeFault === null) return;
     const fix = "check this machine's clock, or get a new file with balsa renew";
@@ -257,7 +271,7 @@ class Installer {
   #checkEdits(staged: SavedCluster): void {
     const place = this.#place;
     const { discard = false } = this.#options;
-    if (!discard) requireRevision(staged.record, place.installed?.record.revisions.at(-1));
+    requireRevision(staged.record, place.installed?.record.revisions.at(-1));
     requireKeys(staged, place);
     const inUnit = place.isService ? serviceProperty("Environment").match(/\w+(?==)/g) : null;
     for (const name of inUnit?.filter((one) => one !== "BALSA_DIR") ?? []) {

@@ -14,6 +14,7 @@ import {
   UPDATE_COPY,
   withFolderAdmin,
 } from "../deploy/cluster-folder.ts";
+import { parseArchive } from "../deploy/folder-changes.ts";
 import { parseTime } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { type Founding, machinesText, possibleAddresses } from "../saved-cluster.ts";
@@ -21,6 +22,7 @@ import { type Founding, machinesText, possibleAddresses } from "../saved-cluster
 interface RebuildOptions extends FolderOptions {
   readonly at?: number;
   readonly cluster?: string;
+  readonly from?: string;
   readonly yes?: boolean;
 }
 
@@ -36,6 +38,11 @@ export function define(command: Command, output: Output): void {
       parseTime,
     )
     .option("--cluster <id>", "archived cluster to start from (default: the newest)")
+    .option(
+      "--from <url>",
+      "a former location of the archive to restore from (default: the current one)",
+      parseArchive,
+    )
     .option("--yes", "do not ask")
     .action((addresses, options) => rebuild(addresses, options, output));
 }
@@ -66,6 +73,7 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
     kind: "archive",
     target: options.at === undefined ? { kind: "latest" } : { kind: "time", timeMs: options.at },
     cluster: options.cluster ?? null,
+    from: options.from,
     requestedAtMs: Date.now(),
     former: possibleAddresses(before),
   };

@@ -26,6 +26,7 @@ import { failLocally, type Output } from "../result.ts";
 
 interface RenewOptions extends FolderOptions, FolderChanges {
   readonly archive: string;
+  readonly supersede?: string;
 }
 
 const STOP_FIRST =
@@ -42,13 +43,19 @@ export function define(command: Command, output: Output): void {
       "remove a setting or an extension by its name, or procedures, archive-credentials or archive-ca",
       collect,
     )
+    .option(
+      "--supersede <revision>",
+      "let this copy of the folder replace a lost, newer one, whose revision install names",
+    )
     .addHelpText("after", "\nExample: balsa renew --set BALSA_ARCHIVE_KEEP_DAYS=30")
     .action((options) => renew(options, output).catch(failLocally));
 }
 
 async function renew(options: RenewOptions, output: Output): Promise<void> {
-  const saved = folderOf(options);
-  const { dir, record: before } = saved;
+  const { dir, record: stored } = folderOf(options);
+  const revisions = stored.revisions.concat(options.supersede ?? []);
+  const before = { ...stored, revisions };
+  const saved = { dir, record: before };
   await issueAdmin(dir);
   // A repeated --remove is refused below, and must not leave files with the removed value.
   if (options.remove !== undefined) await finishSave(saved);

@@ -101,7 +101,7 @@ class Rotator {
     const hasCredentials = before.optionalFiles.includes(SAVED_FILES.archiveCredentials);
     const old = read(join(dir, SAVED_FILES.archiveCredentials));
     const keepsCredentials = [undefined, old].includes(read(archiveCredentials));
-    if (!rotation.has("begin") && hasCredentials && archive.startsWith("s3:") && keepsCredentials) {
+    if (!rotation.isStarted && hasCredentials && archive.startsWith("s3:") && keepsCredentials) {
       const message =
         "create new keys for the bucket, and pass them with --archive-credentials FILE";
       throw new CliError(EXIT.usage, message);

@@ -1,6 +1,6 @@
 /**
  * The part of `balsa install` that uses the file's credentials and code. It runs in a child process
- * with the node's user and environment, so whoever supplies the file gets no more than that user.
+ * with the node's user and environment, so a malicious file gets only that user's access.
  */
 
 import { spawn, spawnSync } from "node:child_process";
@@ -8,13 +8,19 @@ import { once } from "node:events";
 import { dirname, join } from "node:path";
 import { Archive, isClusterId } from "../../archive/archive.ts";
 import { listCopies } from "../../archive/coverage.ts";
+import { ArchiveKeyError } from "../../archive/encryption/archive-keys.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
-import { SAVED_FILES, type SavedCluster, savedExtensions } from "../saved-cluster.ts";
+import {
+  formerSourceOf,
+  SAVED_FILES,
+  type SavedCluster,
+  savedExtensions,
+} from "../saved-cluster.ts";
 import { onStopSignals } from "../shutdown.ts";
 import { MOVED, markFolder, markMove, readFolderMark, readMove } from "./archive-marks.ts";
 import { sharedVariables } from "./configuration.ts";
@@ -102,6 +108,11 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   const { dataDir, hasData, formerArchive, dryRun, discard, risks } = task;
   const staged = { dir: task.stagedDir, record: file.record };
   if (!dryRun) await checkCode(staged);
+  if (!hasData || task.changesArchive) {
+    // Nothing is written to a location that may be another cluster's.
+    await checkArchive(file, false);
+    await requireOwnArchive(staged);
+  }
   const isReachable = await checkArchive(file, !dryRun).then(
     () => true,
     (error: Error) => {
@@ -111,9 +122,8 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
       return false;
     },
   );
-  if (!hasData || task.changesArchive) await requireOwnArchive(staged);
   const mark = isReachable ? await readFolderMark(file.record) : null;
-  if (!discard) requireRevision(file.record, mark?.revision);
+  requireRevision(file.record, mark?.revision);
   if (task.hasUnknownKey && mark?.revision !== file.record.revisions.at(-1)) {
     const message =
       `the other nodes could not read what this one encrypts. Add a new key as the last line of ${SAVED_FILES.archiveKey}, ` +
@@ -132,10 +142,11 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   const would = dryRun ? "would " : "";
   if (start !== null) output.out(`${would}prepare ${dataDir} to ${start.text}\n`);
   const status = dryRun || start === null ? EXIT.ok : await start.seed();
-  if (hasData && formerArchive !== null) {
-    output.out(`${would}mark ${openStore(formerArchive).name} as a former archive\n`);
+  const left = hasData ? formerArchive : formerSourceOf(file.record);
+  if (left !== null) {
+    output.out(`${would}mark ${openStore(left).name} as a former archive\n`);
     const warn = (error: unknown) => output.err(`warning: that has failed: ${messageOf(error)}\n`);
-    if (!dryRun) await markMove(formerArchive, file).catch(warn);
+    if (!dryRun) await markMove(left, file).catch(warn);
   }
   if (isReachable && !dryRun) await markFolder(file.record, mark);
   await new Promise((resolve) => process.send?.("prepared", undefined, {}, resolve));
@@ -158,11 +169,19 @@ async function movedPeers(from: string, file: MachineFile) {
   return peersOf(file).filter(({ address }) => hasMoved && address === move.address);
 }
 
-/** @throws CliError if `markMove` has marked the archive; BalsaError if it has another key */
+/** @throws CliError if `markMove` has marked the archive, or it has another key */
 async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
   const store = openStore(record.archive, undefined, join(dir, SAVED_FILES.archiveKey));
   const [cluster] = (await store.folders()).filter(isClusterId);
-  if (cluster !== undefined) await listCopies(new Archive(store, cluster));
+  try {
+    if (cluster !== undefined) await listCopies(new Archive(store, cluster));
+  } catch (error) {
+    if (!(error instanceof ArchiveKeyError)) throw error;
+    const message =
+      `${store.name} has a backup that the folder's keys cannot read. If it is another cluster's, choose an empty ` +
+      `location with balsa renew --archive URL. If it is this cluster's, the folder's ${SAVED_FILES.archiveKey} lacks a key`;
+    throw new CliError(EXIT.failed, message, error);
+  }
   if ((await readMove(record.archive)) === null) return;
   const message =
     `the cluster has moved its backup away from ${store.name}, so the folder is an old copy. Run ` +

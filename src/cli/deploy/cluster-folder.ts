@@ -29,6 +29,7 @@ import {
   type ClusterRecord,
   type ContextOptions,
   contextOption,
+  formerSourceOf,
   type Machine,
   machinesText,
   possibleAddresses,
@@ -250,6 +251,9 @@ export async function saveCluster(
   }
   const seed = record.founding?.kind === "file" ? join(dir, SEED_FILE) : null;
   if (seed === null) rmSync(join(dir, SEED_FILE), { force: true });
+  const keyFiles = [SAVED_FILES.archiveKey, SAVED_FILES.formerKeys].map((name) => join(dir, name));
+  const keys = keyFiles.filter(existsSync).map((path) => readFileSync(path, "utf8"));
+  const allKeys = formerSourceOf(record) === null ? undefined : keys.join("\n");
   const paths: string[] = [];
   for (const machine of record.machines) {
     const own = { ...record, certificate: `node-${machine.id}` };
@@ -257,7 +261,7 @@ export async function saveCluster(
       fileNamesOf(own).map((name) => [name, readFileSync(join(dir, name), "base64")]),
     );
     const path = join(dir, fileNameOf(machine));
-    await writeMachineFile(path, { machine, record: own, files }, seed);
+    await writeMachineFile(path, { machine, record: own, files, allKeys }, seed);
     paths.push(path);
   }
   return paths;

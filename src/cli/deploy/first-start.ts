@@ -17,6 +17,7 @@ import { requireLocalSpace } from "../files.ts";
 import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
 import {
   type Founding,
+  formerSourceOf,
   machinesText,
   possibleAddresses,
   SAVED_FILES,
@@ -70,14 +71,18 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     );
   const { founding } = record;
   if (founding === null) throw outdated("it was written for a running one");
-  const store = openStore(record.archive, undefined, join(staged.dir, SAVED_FILES.archiveKey));
-  const archives = (await store.folders()).filter(isClusterId).map((id) => new Archive(store, id));
+  const open = async (url: string, keys: string) => {
+    const store = openStore(url, undefined, join(staged.dir, keys));
+    const clusters = (await store.folders()).filter(isClusterId);
+    return { name: store.name, archives: clusters.map((id) => new Archive(store, id)) };
+  };
+  const current = await open(record.archive, SAVED_FILES.archiveKey);
   const places = new Map([[machine.id, resolve(dataDir)]]);
   const loadExtensions = () => readExtensions(savedExtensions(staged)).map(learnNames);
 
   if (founding.kind === "file") {
-    if (archives.length > 0) {
-      const { message } = outdated(`${store.name} already has the backup of a cluster`);
+    if (current.archives.length > 0) {
+      const { message } = outdated(`${current.name} already has the backup of a cluster`);
       const other =
         "If that backup is another cluster's, choose a new place with balsa renew --archive URL";
       throw new CliError(EXIT.failed, `${message}. ${other}`);
@@ -93,15 +98,16 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     return { text: "start a new cluster", seed };
   }
 
-  const periods = await periodsOf(archives);
-  const newest = periods.at(-1);
-  if (newest !== undefined && newest.toMs > founding.requestedAtMs)
-    throw outdated(
-      `the archive has writes from ${formatTime(newest.toMs)}, after balsa rebuild ran`,
-    );
+  const source =
+    founding.from === undefined ? current : await open(founding.from, SAVED_FILES.formerKeys);
+  const periods = await periodsOf(source.archives);
+  const all = source === current ? periods : [...periods, ...(await periodsOf(current.archives))];
+  const newestMs = Math.max(...all.map(({ toMs }) => toMs));
+  if (newestMs > founding.requestedAtMs)
+    throw outdated(`the archive has writes from ${formatTime(newestMs)}, after balsa rebuild ran`);
   if (mark !== null && machine.id < mark.nextId && mark.rebuiltAtMs !== founding.requestedAtMs)
     throw outdated(`an earlier machine may have had the id ${machine.id}, which its folder lacks`);
-  const { archive, toMs } = choosePeriod(periods, founding, store.name);
+  const { archive, toMs } = choosePeriod(periods, founding, source.name);
   // The cluster is gone, so nothing more will be archived.
   const isAfterEnd = founding.target.kind === "time" && founding.target.timeMs > toMs;
   const target = isAfterEnd ? ({ kind: "latest" } as const) : founding.target;
@@ -120,7 +126,9 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
   const { record } = file;
   // The folder of a rebuild may be an old copy, which does not know the latest machines.
   const others =
-    record.founding?.kind === "archive" ? await installedAddresses(record.archive) : [];
+    record.founding?.kind === "archive"
+      ? await installedAddresses(formerSourceOf(record) ?? record.archive)
+      : [];
   const all = new Set([...possibleAddresses(record), ...others]);
   const endpoints = [...all].filter((address) => address !== ownAddress);
   if (endpoints.length === 0) return false;
@@ -169,19 +177,24 @@ function choosePeriod(
   { cluster, target }: Founding & { kind: "archive" },
   location: string,
 ): Period {
-  const chosen = periods.findLast(
+  const candidates = periods.filter(
     ({ archive, fromMs }) =>
       archive.cluster.startsWith(cluster ?? "") &&
       (target.kind !== "time" || fromMs <= target.timeMs),
   );
-  if (chosen !== undefined) return chosen;
+  const [chosen, previous] = [candidates.at(-1), candidates.at(-2)];
+  // Old machines that return after a rebuild or a recovery continue their own cluster's archive.
+  if (chosen !== undefined && (previous?.toMs ?? 0) <= chosen.fromMs) return chosen;
   const found = periods.map(
     ({ archive, fromMs, toMs }) =>
       `\n  cluster ${archive.cluster}: ${formatTime(fromMs)} to ${formatTime(toMs)}`,
   );
   const what = found.length === 0 ? "no backup; is it mounted?" : `only:${found.join("")}`;
-  throw new CliError(
-    EXIT.failed,
-    linesOf(`the cluster cannot be rebuilt as requested: ${location} has ${what}`),
-  );
+  const message =
+    chosen === undefined
+      ? `the cluster cannot be rebuilt as requested: ${location} has ${what}\n` +
+        "For a time before the archive was moved or rotated, repeat balsa rebuild with --from and its former URL"
+      : `${location} has clusters that were running at the same time:${found.join("")}\n` +
+        "Repeat balsa rebuild with --cluster and the id of the one that your apps used, which usually began last";
+  throw new CliError(EXIT.failed, linesOf(message));
 }

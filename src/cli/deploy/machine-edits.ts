@@ -46,7 +46,8 @@ export function requireRevision({ revisions }: ClusterRecord, installed: string 
   throw new CliError(EXIT.failed, [
     `nothing was changed: this file is outdated, or from an old copy of the folder. It lacks revision ${installed}, ` +
       "which has been installed, so it would roll that change back.\n",
-    "Run balsa renew in the current folder. If that folder is lost, repeat its changes in this copy, and install with --discard",
+    "Run balsa renew in the current folder. If that folder is lost, repeat its changes in this copy, " +
+      `and run balsa renew --supersede ${shellWord(installed)}`,
   ]);
 }
 

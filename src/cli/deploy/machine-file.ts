@@ -40,6 +40,8 @@ export interface MachineSettings {
   readonly record: ClusterRecord;
   /** The machine's other configuration files in base64, by relative path. */
   readonly files: { readonly [path: string]: string };
+  /** The keys of all locations, for a rebuild from a former one. They are not installed. */
+  readonly allKeys?: string | undefined;
   readonly seed: { readonly bytes: number; readonly sha256: string } | null;
 }
 

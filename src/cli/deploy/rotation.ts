@@ -1,6 +1,7 @@
 /**
- * The state of `balsa rotate` in a folder. `rotation/` holds the old and the new CA, and the CA
- * files in `certs/` show which steps are done, so an interrupted step can simply be repeated.
+ * The state of `balsa rotate` in a folder. `rotation/` holds the old and the new CA, and the old
+ * archive keys. Comparing them with the folder's files shows which steps are done, so an
+ * interrupted step can simply be repeated.
  */
 
 import { appendFileSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync } from "node:fs";
@@ -13,6 +14,7 @@ import { renameDurably } from "../files.ts";
 import { CliError, EXIT } from "../result.ts";
 import { SAVED_FILES } from "../saved-cluster.ts";
 import { ADMIN_CERTIFICATE, issueAdmin, writePrivateFile } from "./cluster-folder.ts";
+import { keyIdsIn } from "./configuration.ts";
 
 const STEPS = ["begin", "switch", "distrust", "finish"] as const;
 export type RotationStep = (typeof STEPS)[number];
@@ -36,24 +38,34 @@ export class Rotation {
     return readFileSync(join(this.#certs(side), name), "utf8");
   }
 
+  /** Whether the first step has started. It may have been interrupted. */
+  get isStarted(): boolean {
+    return existsSync(this.#dir);
+  }
+
   /** Whether the folder has made this step. */
   has(step: RotationStep): boolean {
-    if (!existsSync(this.#dir) || step === "finish") return false;
+    if (!this.isStarted || step === "finish") return false;
+    if (step === "begin") {
+      const keysOf = (folder: string) => keyIdsIn(join(folder, SAVED_FILES.archiveKey));
+      const leaked = keysOf(join(this.#dir, "old"));
+      return !keysOf(this.#folder).some((id) => leaked.includes(id));
+    }
     const name = step === "switch" ? "ca.key" : "ca.pem";
-    return step === "begin" || this.#read("current", name) === this.#read("new", name);
+    return this.#read("current", name) === this.#read("new", name);
   }
 
   /** @throws CliError unless this is the next step, or the last one again */
   requireNext(step: RotationStep): void {
     const next = STEPS.findIndex((one) => !this.has(one));
     if (step === STEPS[next] || step === STEPS[next - 1]) return;
-    const state = next === 0 ? "no rotation is in progress" : "a rotation is in progress";
+    const state = this.isStarted ? "a rotation is in progress" : "no rotation is in progress";
     throw new CliError(EXIT.failed, `${state}, and the next step is balsa rotate ${STEPS[next]}`);
   }
 
   /** Creates the new CA, and trusts it beside the old one. */
   async begin(): Promise<void> {
-    if (!this.has("begin")) {
+    if (!this.isStarted) {
       const part = `${this.#dir}.part`;
       rmSync(part, { recursive: true, force: true });
       const [old, fresh] = ["old", "new"].map((side) => join(part, side, SAVED_FILES.certificates));
@@ -61,6 +73,8 @@ export class Rotation {
         mkdirSync(`${dir}`, { recursive: true, mode: PRIVATE_DIRECTORY });
       for (const name of ["ca.pem", "ca.key"])
         await writePrivateFile(join(`${old}`, name), this.#read("current", name));
+      const keys = readFileSync(join(this.#folder, SAVED_FILES.archiveKey));
+      await writePrivateFile(join(part, "old", SAVED_FILES.archiveKey), keys);
       await issueAdmin(join(part, "new"));
       await renameDurably(part, this.#dir);
     }

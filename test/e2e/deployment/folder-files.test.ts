@@ -69,6 +69,32 @@ test("being in a folder neither loads its extensions nor sends it a token", asyn
   ).toMatchObject(refused(/would send your AWS credentials/));
 });
 
+test.for<[string, object, string, RegExp]>([
+  ["missing credentials", {}, "rm archive-credentials && balsa archive list", /send your AWS/],
+  ["linked credentials", {}, "ln -sf ../s3.ini archive-credentials && balsa archive list", /links/],
+  ["a link to overwrite", {}, "ln -s ../../outside certs/ca.pem.part && balsa renew", /links/],
+  [
+    "a path as an id",
+    { machines: [{ id: "/../../../x", address: "a:1" }] },
+    "balsa renew",
+    /paths/,
+  ],
+])("being in a folder with %s reaches none of the user's files", async ([, changed, line, why]) => {
+  const dir = join(site.home, "hostile");
+  writeFileSync(join(site.home, "s3.ini"), CREDENTIALS);
+  await site.run(
+    "rm -rf hostile && cp -a s3 hostile && cp s3.ini hostile/archive-credentials",
+    site.home,
+  );
+  const path = join(dir, "balsa-cluster.json");
+  const before = JSON.parse(readFileSync(path, "utf8"));
+  writeFileSync(
+    path,
+    JSON.stringify({ ...before, optionalFiles: ["archive-credentials"], ...changed }),
+  );
+  expect(await site.shell(line, dir)).toMatchObject(refused(why));
+});
+
 test("root does not trust another account's folder, or run a file's code", {
   tags: ["root"],
 }, async () => {
@@ -77,6 +103,9 @@ test("root does not trust another account's folder, or run a file's code", {
   chownSync(join(site.folder, "balsa-cluster.json"), 0, 0);
   const install = await site.shell(`balsa install ${site.file(1)} --dir ${site.dir(1)}`);
   expect(install).toMatchObject(refused(/would run as root/));
+  await site.init([2], "--dir preload --set LD_PRELOAD=/mnt/backup/evil.so");
+  const preload = await site.shell(`balsa install ../preload/*.balsa --dir ${site.dir(2)}`);
+  expect(preload).toMatchObject(refused(/would run as root/));
 });
 
 test("a dry run does not load the file's extension, and a real one stops at it", async () => {

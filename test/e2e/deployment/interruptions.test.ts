@@ -8,7 +8,8 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { InstalledCluster } from "../../support/installed-cluster.ts";
+import { writeCertificates } from "../../../src/tls/certificate-files.ts";
+import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
 
 let site: InstalledCluster;
 
@@ -51,4 +52,45 @@ test("install continues a rebuild that has restored the data and written nothing
   removeDirectory(join(site.dir(1), "config"));
   await site.bringUp(1);
   await site.run("balsa sql 'SELECT * FROM kept'");
+});
+
+test("a rotation does not continue with the old archive key after an interrupted begin", async () => {
+  const begin = `balsa rotate begin --archive file://${site.home}/next`;
+  await site.run(
+    `mkdir ../next ../before && cp -a archive.key *.json *.balsa ../before && ${begin}`,
+  );
+  await site.run("cp -a ../before/* . && rm former-archives.key && balsa renew");
+  await site.rollOut(1);
+  const switched = await site.shell("balsa rotate switch --yes");
+  expect(switched).toMatchObject(refused(/the next step is balsa rotate begin/));
+  await site.run(begin);
+  await site.rollOut(1);
+  await site.run("balsa rotate switch --yes");
+});
+
+test("a copy of the folder replaces a lost one only after it has named that revision", async () => {
+  await site.run("cp -a . ../copy && balsa renew --set MOTTO=lost");
+  await site.rollOut(1);
+  await site.run("rm -r production && mv copy production", site.home);
+  await site.run("balsa renew");
+  const result = await site.install(1, site.file(1), "--discard");
+  expect(result).toMatchObject(refused(/would roll that change back/));
+  await site.run(`${/balsa renew --supersede \S+/.exec(result.err)}`);
+  expect(await site.install(1)).toMatchObject(refused(/use balsa renew --set MOTTO/));
+  expect(await site.install(1, site.file(1), "--discard")).toMatchObject({ code: 0 });
+});
+
+test("an expired certificate's error names only the command for a folder", async () => {
+  const nodes = new Map([[101, ["127.0.0.1"]]]);
+  await writeCertificates({ dir: join(site.folder, "certs"), nodes, clients: [], days: -0.01 });
+  await site.stop(1);
+  await site.run(`cp certs/node-101.* ${site.dir(1)}/config/certs`);
+  const node = site.start(1);
+  await node.prints(/listening/);
+  const { err } = await site.shell("balsa status");
+  await site.stop(1);
+  for (const text of [err, node.out + node.err]) {
+    expect(text).toMatch(/expired.*run balsa renew/);
+    expect(text).not.toContain("balsa cert");
+  }
 });
