@@ -178,8 +178,8 @@ async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
   } catch (error) {
     if (!(error instanceof ArchiveKeyError)) throw error;
     const message =
-      `${store.name} has a backup that the folder's keys cannot read. If it is another cluster's, choose an empty ` +
-      `location with balsa renew --archive URL. If it is this cluster's, the folder's ${SAVED_FILES.archiveKey} lacks a key`;
+      `${store.name} has a backup that is not encrypted with the folder's keys. If it is another cluster's, ` +
+      `choose an empty location with balsa renew --archive URL. Otherwise, ${SAVED_FILES.archiveKey} lacks a key`;
     throw new CliError(EXIT.failed, message, error);
   }
   if ((await readMove(record.archive)) === null) return;

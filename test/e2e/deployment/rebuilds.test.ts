@@ -1,6 +1,6 @@
 /**
- * Checks which backup a rebuild restores, and that no other cluster uses its archive. The tests share a
- * cluster of one machine, and run in order.
+ * Checks which backup a rebuild restores, and that no other cluster uses its archive. The tests
+ * share a cluster of one machine, and run in order.
  */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
