@@ -20,6 +20,14 @@ export interface ExecuteJob extends WriteContext {
   readonly isEarly?: boolean;
 }
 
+/** The SQL that was involved in a deadlock, without its values. */
+interface DeadlockStatements {
+  /** The statement that went ahead, and the one that was waiting for its transaction. */
+  readonly waiting: readonly string[];
+  /** The statement of the aborted transaction whose result has changed. */
+  readonly changed: string;
+}
+
 /** Why a transaction that locks rows needs the lock of its database. */
 export type EscalationReason =
   /** It has too many steps, or they are too large. */
@@ -74,9 +82,13 @@ export type ExecuteOutcome =
   | { readonly kind: "blocked"; readonly by: number; readonly wake?: number | undefined }
   /**
    * The request was refused or failed without any effect. An SQLite error may depend on uncommitted
-   * data. After a deadlock, `statements` has the two that were waiting, without their values.
+   * data. `statements` is set after a deadlock.
    */
-  | { readonly kind: "failure"; readonly failure: Failure; readonly statements?: readonly string[] }
+  | {
+      readonly kind: "failure";
+      readonly failure: Failure;
+      readonly statements?: DeadlockStatements;
+    }
   /**
    * The request failed and rolled back its database's whole SQLite transaction (INSERT OR
    * ROLLBACK). With the scope `database`, the writer has restored the earlier writes. Otherwise it

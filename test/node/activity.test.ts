@@ -508,8 +508,9 @@ describe("with row locks", () => {
     onTestFinished(() => warn.mockRestore());
     openWithRows("ana").step("run");
     const error = failure("TRANSACTION_ABORTED", "deadlock", "not-applied", { table: "t" });
-    answerLast({ kind: "failure", failure: error, statements: ["one", "other"] });
-    const facts = { database: "main", table: "t", statements: ["one", "other"] };
+    const statements = { waiting: ["one", "other"], changed: "third" };
+    answerLast({ kind: "failure", failure: error, statements });
+    const facts = { database: "main", table: "t", ...statements };
     expect(warn.mock.calls).toEqual([[facts, expect.stringContaining("deadlock")]]);
   });
 

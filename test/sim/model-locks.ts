@@ -1,8 +1,8 @@
 /** Derives the row locks of the model's statements. */
 
-import { DATABASE, IN_DATABASE } from "../../src/engine/writer/locks/batch-locks.ts";
+import { IN_DATABASE } from "../../src/engine/writer/locks/batch-locks.ts";
 import { LockHistory } from "../../src/engine/writer/locks/lock-history.ts";
-import type { Lock } from "../../src/engine/writer/locks/lock-set.ts";
+import { DATABASE, type Lock } from "../../src/engine/writer/locks/lock-set.ts";
 import type { LockedConnection } from "../../src/engine/writer/locks/row-locks.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
 
@@ -20,7 +20,7 @@ export const MODEL_PLANNER: LockedConnection["planner"] = {
   },
 };
 
-/** It also falls back for a fifth of the time, which the few clients of a run would rarely cause. */
+/** It also falls back for a fifth of the time, which a run's few clients would rarely cause. */
 export class ModelHistory extends LockHistory {
   override isFallingBack(timeMs: number): boolean {
     return timeMs % 500 < 100 || super.isFallingBack(timeMs);

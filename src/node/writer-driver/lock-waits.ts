@@ -248,7 +248,7 @@ export class LockWaits {
     const facts = {
       database,
       table: outcome.failure.facts["table"],
-      statements: outcome.statements,
+      ...outcome.statements,
     };
     this.#parts.warn(facts, "a deadlock between two statements has aborted a transaction");
   }

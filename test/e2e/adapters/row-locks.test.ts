@@ -17,7 +17,7 @@ import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
-import { untilBlocked } from "../../support/blocked.ts";
+import { endFallback, untilBlocked } from "../../support/blocked.ts";
 import { cases } from "../../support/cases.ts";
 import { gate } from "../../support/gate.ts";
 import { randomOf } from "../../support/random.ts";
@@ -47,9 +47,10 @@ afterAll(async () => {
   await db?.close();
   await cluster?.stop();
 });
-beforeEach(() => {
+beforeEach(async () => {
   const accounts = Array.from({ length: ACCOUNTS }, (_, at) => `(${at + 1}, 0)`);
-  return db.exec(`DELETE FROM child; DELETE FROM parent; REPLACE INTO account VALUES ${accounts}`);
+  await db.exec(`DELETE FROM child; DELETE FROM parent; REPLACE INTO account VALUES ${accounts}`);
+  await endFallback(cluster, db);
 });
 
 const balances = () => db.prepare("SELECT balance FROM account").pluck<number>().all();
@@ -329,6 +330,7 @@ describe("a transaction that locks rows", () => {
   test.each([0, 1])("is aborted by a deadlock, unless it has retries (%i)", async (retries) => {
     const gates = [gate(), gate()];
     const cross = (at: number) => async (tx: Transaction) => {
+      await tx.prepare("SELECT * FROM account WHERE id = ?").get(1 + at);
       await add(tx, 1 + at);
       gates[at]?.open();
       await gates[1 - at]?.opened;
@@ -337,7 +339,9 @@ describe("a transaction that locks rows", () => {
     const ends = await Promise.allSettled(
       [0, 1].map((at) => db.transaction(cross(at), { retries })),
     );
-    const deadlock = { reason: { code: "TRANSACTION_ABORTED", facts: { reason: "deadlock" } } };
+    const deadlock = {
+      reason: { code: "TRANSACTION_ABORTED", facts: { reason: "deadlock", table: "account" } },
+    };
     expect(ends.filter(({ status }) => status === "rejected")).toMatchObject(
       retries ? [] : [deadlock],
     );

@@ -32,7 +32,7 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
-import { untilBlocked } from "../../support/blocked.ts";
+import { endFallback, untilBlocked } from "../../support/blocked.ts";
 import { gate } from "../../support/gate.ts";
 
 let cluster: TestCluster;
@@ -45,9 +45,10 @@ beforeAll(async () => {
   await other.exec("CREATE TABLE counter (n INTEGER); CREATE TABLE note (id INTEGER PRIMARY KEY)");
 });
 afterAll(() => cluster.stop());
-beforeEach(() =>
-  other.exec("DELETE FROM counter; DELETE FROM note; INSERT INTO counter VALUES (0)"),
-);
+beforeEach(async () => {
+  await other.exec("DELETE FROM counter; DELETE FROM note; INSERT INTO counter VALUES (0)");
+  await endFallback(cluster, other);
+});
 
 /** Executes a statement and returns its rows. */
 type Send = (text: string) => Promise<unknown>;
@@ -138,24 +139,25 @@ async function prisma(): Promise<Tool> {
 }
 
 const RETRIES = { retries: 3 };
-const LOCK_NOTE = "SELECT 1 FROM note WHERE id = 99";
+const LOCK_NOTE = "DELETE FROM note WHERE id = 99";
 const outside = AsyncLocalStorage.snapshot();
 const counter = async () => (await other.prepare("SELECT n FROM counter").get())?.["n"];
 
 /**
  * Adds 100 to the counter, and aborts the open transaction that has read it. A cancellation would
- * not be retried, so this causes a deadlock: it locks a note, and waits for the counter.
+ * not be retried, so this causes a deadlock: it locks a note, and takes the counter once
+ * that transaction waits for the note.
  */
 async function interfere(): Promise<{ readonly done: Promise<unknown> }> {
   const isLocked = gate();
   const run = async (tx: Transaction) => {
     await tx.exec(LOCK_NOTE);
     isLocked.open();
+    await untilBlocked(cluster);
     await tx.exec("UPDATE counter SET n = n + 100 WHERE rowid = 1");
   };
   const done = outside(() => other.transaction(run, { locking: "rows" }));
   await isLocked.opened;
-  await untilBlocked(cluster);
   return { done };
 }
 

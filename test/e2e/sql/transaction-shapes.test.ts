@@ -12,13 +12,18 @@ import { LOCKINGS, replay, runShape, type ShapeRunOptions } from "../../support/
 import { CONTENT, SCHEMA, SHAPES, type Shape } from "../../support/transaction-shapes.ts";
 
 const CALLERS = cases(64, 16);
+/** Hundreds of clients in one process are slow, which must not look like a failure of the node. */
+const PATIENT = { deadlineMs: 40_000, totalMs: 40_000, idleMs: 30_000, silenceMs: 30_000 };
+const ARGS = ["--write-deadline-ms", "--transaction-total-ms", "--transaction-idle-ms"].flatMap(
+  (flag) => [flag, "40000"],
+);
 
 let cluster: TestCluster;
 const clients: Database[] = [];
 let databases = 0;
 
 beforeAll(async () => {
-  cluster = await TestCluster.start({ nodes: 1, directConnections: true });
+  cluster = await TestCluster.start({ nodes: 1, directConnections: true, args: ARGS });
 });
 afterAll(() => cluster?.stop());
 
@@ -26,7 +31,7 @@ afterAll(() => cluster?.stop());
 async function runInNewDatabase(shape: Shape, locking: ShapeRunOptions["locking"]) {
   databases += 1;
   const name = `shape-${databases}`;
-  const client = (at: number) => (clients[at] ??= cluster.connect());
+  const client = (at: number) => (clients[at] ??= cluster.connect(PATIENT));
   await client(0).databases.create(name);
   const plain = client(0).database(name);
   await plain.exec(SCHEMA);

@@ -25,12 +25,10 @@ import {
   type ValueTerm,
 } from "./access-plan.ts";
 import { type InsertTemplate, insertTemplateOf } from "./insert-template.ts";
-import { combined, type Lock, type LockMode, type LockNeeds } from "./lock-set.ts";
+import { combined, DATABASE, type Lock, type LockMode, type LockNeeds } from "./lock-set.ts";
 import type { LockTable } from "./lock-table.ts";
 import { type LockedTable, TableKeys } from "./table-keys.ts";
 
-/** The key of the lock on the whole database. */
-export const DATABASE = "\0database";
 export const IN_DATABASE: Lock = { mode: "intent", table: DATABASE, writes: false };
 const ALL_OF_DATABASE: Lock = { mode: "whole", table: DATABASE, writes: true };
 export const WHOLE_DATABASE: LockNeeds = new Map([[DATABASE, ALL_OF_DATABASE]]);
@@ -197,8 +195,11 @@ export class LockPlanner {
     this.#limits = limits;
   }
 
-  /** @param locksReads whether statements that only read need locks too */
-  locksOf(encoded: Uint8Array, locksReads: boolean): BatchLocks {
+  /**
+   * @param locksReads whether statements that only read need locks too
+   * @param bytesMax a larger batch locks the database, and is not analyzed
+   */
+  locksOf(encoded: Uint8Array, locksReads: boolean, bytesMax = BATCH_BYTES_MAX): BatchLocks {
     const locks = new BatchLocks(encoded);
     let batch: BoundBatch | undefined;
     let steps: RequestStep[];
@@ -216,7 +217,7 @@ export class LockPlanner {
     }
     try {
       const changesSchema = steps.some(({ classified: { shape } }) => isSchemaChange(shape));
-      if (changesSchema || encoded.length > BATCH_BYTES_MAX) locks.lockDatabase();
+      if (changesSchema || encoded.length > bytesMax) locks.lockDatabase();
       for (const [at, step] of locks.needsDatabase ? [] : steps.entries()) {
         const plan = this.#planOf(step);
         if (plan === "schema" && locksReads) locks.lockDatabase();

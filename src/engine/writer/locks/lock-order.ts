@@ -1,6 +1,6 @@
 /** The two rules that decide which request gets a lock: in a queue, and in a deadlock. */
 
-import type { Lock } from "./lock-set.ts";
+import { DATABASE, type Lock } from "./lock-set.ts";
 
 export const PRIORITY = {
   /** A transaction that holds no lock yet. */
@@ -15,7 +15,7 @@ export const PRIORITY = {
 } as const;
 
 /** A request's place in the queues, which it keeps from its first wait until it runs. */
-export interface Place {
+export interface QueuePlace {
   /** Counts the requests in order of arrival. */
   readonly arrival: number;
   readonly sinceMs: number;
@@ -30,12 +30,15 @@ const OVERTAKE_MS = 500;
 /**
  * Whether one request gets a lock before another. It is first come, first served, except that a
  * request for rows overtakes recent ones with a lower priority.
+ *
+ * Only later arrivals of `OVERTAKE_MS` can pass a request, so none starves. The relation is not
+ * transitive, but a cycle in a queue is broken like any other, at no risk.
  */
-export function precedes(one: Place, other: Place): boolean {
+export function precedes(one: QueuePlace, other: QueuePlace): boolean {
   return one.arrival < other.arrival ? !overtakes(other, one) : overtakes(one, other);
 }
 
-function overtakes(later: Place, earlier: Place): boolean {
+function overtakes(later: QueuePlace, earlier: QueuePlace): boolean {
   if (later.needsWhole || earlier.needsWhole) return false;
   return later.priority > earlier.priority && later.sinceMs - earlier.sinceMs < OVERTAKE_MS;
 }
@@ -45,25 +48,26 @@ export const NO_RISK = 0;
 
 /**
  * Ranks how likely a request is to change the holder's results if it ignores the holder's lock.
- * Each line outweighs all later ones together.
  *
- * @param isUpdatedAfterRead whether transactions have written rows of this table after reading them
+ * @param mayBeWritten whether transactions tend to write this after reading it
  * @param hasLaterRowid whether the holder has reserved a rowid since the requester last did
  */
 export function riskOf(
   needed: Lock,
   held: Lock,
-  isUpdatedAfterRead: boolean,
+  mayBeWritten: boolean,
   hasLaterRowid: boolean,
 ): number {
-  let risk = NO_RISK + 1;
-  // A transaction that only reads commits first, and the holder notices nothing.
-  if (needed.writes || isUpdatedAfterRead) risk += 8;
+  // SQLite continues after the highest rowid that it sees, so that one's owner should insert first.
+  let risk = needed.writes && needed.mode === "whole" && hasLaterRowid ? 2 : 1;
+  // Those that wait for a transaction's locks should follow it, even if it has become long.
+  if (needed.table === DATABASE) return risk;
+  // Each further line outweighs those before it.
+  // If neither has written, the row may be one that no transaction writes.
+  risk += needed.writes || held.writes ? 4 : 2;
   // Statements on the same table may not concern the same rows.
   if (needed.mode === "row") risk += 4;
-  // If neither has written, the row may be one that no transaction writes.
-  if (needed.writes || held.writes) risk += 2;
-  // SQLite continues after the highest rowid that it sees, so that one's owner should insert first.
-  if (needed.writes && needed.mode === "whole" && hasLaterRowid) risk += 1;
+  // A transaction that only reads commits first, and the holder notices nothing.
+  if (needed.writes || mayBeWritten) risk += 8;
   return risk;
 }

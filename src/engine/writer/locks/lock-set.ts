@@ -6,6 +6,9 @@
  */
 export type LockMode = "row" | "whole" | "intent";
 
+/** The key of the lock on the whole database. */
+export const DATABASE = "\0database";
+
 export interface Lock {
   readonly mode: LockMode;
   /** The table that the lock belongs to, or its key if it is not that of a single table. */
@@ -33,6 +36,11 @@ export class LockSet<Owner> {
     const exclusive = this.#exclusive.get(key);
     if (intents === undefined && exclusive === undefined) return [];
     return [...(intents ?? []), ...(exclusive ?? [])].filter(([other]) => other !== owner);
+  }
+
+  /** Lists the owner's locks with their keys. */
+  *of(owner: Owner): Iterable<[string, Lock]> {
+    for (const key of this.#keys.get(owner) ?? []) yield [key, this.get(owner, key) as Lock];
   }
 
   hasAny(owner: Owner): boolean {

@@ -8,7 +8,8 @@
  */
 
 import type { ExecuteOutcome } from "../../../ports/engine.ts";
-import { NO_RISK, type Place, PRIORITY, precedes, riskOf } from "./lock-order.ts";
+import type { LockHistory } from "./lock-history.ts";
+import { NO_RISK, PRIORITY, precedes, type QueuePlace, riskOf } from "./lock-order.ts";
 import { combined, type LockNeeds, LockSet } from "./lock-set.ts";
 
 export type Blocked = Extract<ExecuteOutcome, { kind: "blocked" }>;
@@ -23,8 +24,7 @@ export interface Deadlock {
 }
 
 export interface LockTableParts {
-  /** The tables in which transactions have written what they had read. The table adds to it. */
-  readonly updatedAfterRead: Set<string>;
+  readonly history: Pick<LockHistory, "mayBeWritten" | "upgraded" | "released">;
   deadlocked(deadlock: Deadlock): void;
 }
 
@@ -54,7 +54,7 @@ interface Conflict {
   readonly table: string;
   readonly risk: number;
   /** The other owner's place if it is ahead in a queue, and otherwise null. */
-  readonly ahead: Place | null;
+  readonly ahead: QueuePlace | null;
 }
 
 export class LockTable {
@@ -64,7 +64,7 @@ export class LockTable {
   /** The locks that blocked requests need. Later requests queue behind these claims. */
   readonly #claimed = new LockSet<Owner>();
   /** The places of the owners that have claims. */
-  readonly #places = new Map<Owner, Place>();
+  readonly #places = new Map<Owner, QueuePlace>();
   #arrivals = 0;
   #reservations = 0;
   /** The leader's time, which the simulator controls. Set it before each job. */
@@ -99,7 +99,7 @@ export class LockTable {
     const owner = this.#ownerOf(id);
     for (const [key, { table, writes }] of needs) {
       const own = writes ? this.#held.get(owner, key) : undefined;
-      if (own?.writes === false && own.mode !== "intent") this.#parts.updatedAfterRead.add(table);
+      if (own?.writes === false && own.mode !== "intent") this.#parts.history.upgraded(table);
     }
     const priority = this.#held.hasAny(owner) ? PRIORITY.holder : PRIORITY.newcomer;
     const blocked = this.#request(owner, needs, priority);
@@ -134,13 +134,14 @@ export class LockTable {
     const owner = this.#owners.get(id);
     if (owner === undefined) return;
     this.#owners.delete(id);
+    for (const [key, lock] of this.#held.of(owner)) this.#parts.history.released(key, lock);
     this.#held.removeAll(owner);
     this.#leaveQueues(owner);
     for (const waiter of owner.waiters) waiter.waitFor(null);
   }
 
   /** Makes an owner wait, unless it may run now. */
-  #request(owner: Owner, needs: LockNeeds, priority: Place["priority"]): Blocked | null {
+  #request(owner: Owner, needs: LockNeeds, priority: QueuePlace["priority"]): Blocked | null {
     const place = this.#places.get(owner) ?? {
       arrival: ++this.#arrivals,
       sinceMs: this.timeMs,
@@ -164,7 +165,7 @@ export class LockTable {
   }
 
   /** Lists the other owners that a request conflicts with, each with its highest risk. */
-  #conflictsOf(owner: Owner, needs: LockNeeds, place: Place): Conflict[] {
+  #conflictsOf(owner: Owner, needs: LockNeeds, place: QueuePlace): Conflict[] {
     const found = new Map<Owner, Conflict>();
     const missing = [...needs].filter(([key, lock]) => {
       const own = this.#held.get(owner, key);
@@ -172,14 +173,14 @@ export class LockTable {
     });
     for (const [key, lock] of missing)
       for (const [other, held] of this.#held.conflicts(owner, key, lock.mode)) {
-        const isUpdated = this.#parts.updatedAfterRead.has(lock.table);
-        const risk = riskOf(lock, held, isUpdated, other.reservation > owner.reservation);
+        const mayBeWritten = this.#parts.history.mayBeWritten(key, lock.table);
+        const risk = riskOf(lock, held, mayBeWritten, other.reservation > owner.reservation);
         if (risk > (found.get(other)?.risk ?? NO_RISK))
           found.set(other, { other, table: lock.table, risk, ahead: null });
       }
     for (const [key, { mode, table }] of missing)
       for (const [other] of this.#claimed.conflicts(owner, key, mode)) {
-        const ahead = this.#places.get(other) as Place;
+        const ahead = this.#places.get(other) as QueuePlace;
         // The queue for a lock is waiting for its holders, so they do not join it.
         const queues = found.has(other) || this.#held.get(owner, key) === undefined;
         if (queues && precedes(ahead, place))
@@ -207,8 +208,8 @@ export class LockTable {
  * Chooses the conflict that an owner waits for, or none if it goes ahead.
  *
  * If each conflict would close a cycle, the wait with the lowest risk in that cycle ends. If that
- * is another owner's wait, that owner is `woken`, and asks again. Each such step replaces a wait by
- * one with a higher risk, so some owner eventually goes ahead.
+ * is another owner's wait, that owner is `woken`, and asks again. This cannot go on forever: each
+ * round replaces one wait in the tree by one with a higher risk, and the risks are bounded.
  */
 function chooseWait(owner: Owner, conflicts: Conflict[]): { conflict?: Conflict; woken?: Owner } {
   const behind = waitersOf(owner);

@@ -21,19 +21,19 @@ import type { StepOutcome } from "../transaction/step-recorder.ts";
 import { VIRTUAL_TABLES } from "./access-plan.ts";
 import {
   type BatchLocks,
-  DATABASE,
   type LockPlanner,
   type Reservation,
   WHOLE_DATABASE,
 } from "./batch-locks.ts";
 import type { LockHistory } from "./lock-history.ts";
+import { DATABASE } from "./lock-set.ts";
 import { type Blocked, type Deadlock, LockTable } from "./lock-table.ts";
 import { CONFLICT, RowTransaction, type StepRunner } from "./row-transaction.ts";
 
 /** What the locks need from the database's connection. */
 export interface LockedConnection {
   readonly planner: Pick<LockPlanner, "isTaken"> & {
-    locksOf(batch: Uint8Array, locksReads: boolean): Omit<BatchLocks, "add" | "lockDatabase">;
+    locksOf(...given: Parameters<LockPlanner["locksOf"]>): Omit<BatchLocks, "add" | "lockDatabase">;
   };
   readonly repeated: Pick<
     RepeatedTransactionExecutor,
@@ -69,7 +69,7 @@ export class RowLocks {
   constructor(history: LockHistory) {
     this.#history = history;
     this.#table = new LockTable({
-      updatedAfterRead: history.updatedAfterRead,
+      history,
       deadlocked: (deadlock) => this.#deadlocked(deadlock),
     });
   }
@@ -158,7 +158,7 @@ export class RowLocks {
    */
   avoidReserved({ planner }: LockedConnection, batch: Uint8Array): Uint8Array {
     if (!this.#table.isHeld(DATABASE)) return batch;
-    return planner.locksOf(batch, false).withRowids(this.#table, 0, null);
+    return planner.locksOf(batch, false, batch.length).withRowids(this.#table, 0, null);
   }
 
   // --- transactions that lock rows ---------------------------------------------------------------
@@ -173,8 +173,7 @@ export class RowLocks {
       return this.#extend(connection, job, transaction, { kind: step, batch });
     const { repeated } = connection;
     const context = { ...job, seed: transaction.seed };
-    const end = () =>
-      step === "commit" ? repeated.commitRepeated(context) : repeated.discard();
+    const end = () => (step === "commit" ? repeated.commitRepeated(context) : repeated.discard());
     return repeated.repeat(context, () => validate(connection, transaction) ?? end());
   }
 
@@ -281,17 +280,24 @@ function validate(connection: LockedConnection, transaction: RowTransaction): St
   connection.repeated.discard();
   const { deadlock } = transaction;
   if (invalid.failure !== CONFLICT || deadlock === null) return invalid;
-  const statements = deadlock.batches.map((bytes) => textOf({ kind: "batch", bytes }) ?? "");
-  return { ...invalid, failure: deadlockOn(deadlock.table), statements };
+  const sqlOf = (bytes: Uint8Array) => textOf({ kind: "batch", bytes }) ?? "";
+  const statements = {
+    waiting: deadlock.batches.map(sqlOf),
+    changed: sqlOf(transaction.validated),
+  };
+  // If the other transaction took the database's lock, the changed result shows the table.
+  const { needs } = connection.planner.locksOf(transaction.validated, true);
+  const tables = [deadlock.table, ...[...needs.values()].map(({ table }) => table)];
+  const table = tables.find((name) => name !== DATABASE && name !== VIRTUAL_TABLES);
+  return { ...invalid, failure: deadlockOn(table), statements };
 }
 
-function deadlockOn(table: string): Failure {
-  const unnamed = { [DATABASE]: "the whole database", [VIRTUAL_TABLES]: "a virtual table" };
-  const isNamed = !Object.hasOwn(unnamed, table);
-  const what = isNamed ? `the table ${quoteName(table)}` : unnamed[table as keyof typeof unnamed];
+function deadlockOn(table: string | undefined): Failure {
+  const what =
+    table === undefined ? "the database or a virtual table" : `the table ${quoteName(table)}`;
   const message =
     `the transaction was rolled back because of a deadlock on ${what}: it and another transaction were waiting for each other. ` +
     "It is safe to retry; to avoid deadlocks, access rows in the same order everywhere. The leader's log has both statements";
-  const facts = { reason: "deadlock", ...(isNamed && { table }) };
+  const facts = { reason: "deadlock", ...(table !== undefined && { table }) };
   return failure("TRANSACTION_ABORTED", message, "not-applied", facts);
 }

@@ -56,6 +56,8 @@ export class RowTransaction {
   requested: Uint8Array = new Uint8Array(0);
   /** The deadlock that is most likely to change its results, with the two blocked requests. */
   deadlock: (Deadlock & { readonly batches: readonly Uint8Array[] }) | null = null;
+  /** The batch of the step that `validate` has executed last, and so of the one that has failed. */
+  validated: Uint8Array = new Uint8Array(0);
   readonly #steps: AnsweredStep[] = [];
   readonly #replay: Replay | null;
   /** How long all steps took when they last ran. */
@@ -128,6 +130,7 @@ export class RowTransaction {
     const nowMs = this.#runMs < CPU_TIMED_MS_MIN ? () => performance.now() : cpuMs;
     const startMs = nowMs();
     for (const step of this.#steps) {
+      this.validated = step.batch;
       // An upsert or a REPLACE would overwrite the other row, and return the same result.
       if (step.reserved.some(runner.isTaken)) return { kind: "failure", failure: CONFLICT };
       const outcome = runner.run(step);

@@ -1,5 +1,6 @@
 import fc from "fast-check";
 import { beforeEach, expect, test } from "vitest";
+import { LockHistory } from "../../../../src/engine/writer/locks/lock-history.ts";
 import type { Lock, LockNeeds } from "../../../../src/engine/writer/locks/lock-set.ts";
 import { type Deadlock, LockTable } from "../../../../src/engine/writer/locks/lock-table.ts";
 import { cases } from "../../../support/cases.ts";
@@ -9,7 +10,7 @@ let deadlocks: Deadlock[];
 
 function reset(): void {
   deadlocks = [];
-  table = new LockTable({ updatedAfterRead: new Set(), deadlocked: (one) => deadlocks.push(one) });
+  table = new LockTable({ history: new LockHistory(), deadlocked: (one) => deadlocks.push(one) });
 }
 beforeEach(reset);
 
@@ -91,11 +92,19 @@ test.for<[string, string, Clash, Clash]>([
     [read(1), read(1)],
     [read(2, "updated"), read(2, "updated")],
   ],
+  [
+    "a read of a row that was last only read",
+    "one of another row in its table",
+    [read(8, "updated"), read(8, "updated")],
+    [read(2, "updated"), read(2, "updated")],
+  ],
 ])("in a deadlock, %s goes ahead rather than %s, whichever comes first", ([, , weak, strong]) => {
   for (const isWeakFirst of [true, false]) {
     reset();
     table.acquire(9, read(9, "updated"));
     table.acquire(9, row(9, true, "updated"));
+    table.acquire(9, read(8, "updated"));
+    table.release(9);
     table.acquire(1, strong[0]);
     table.acquire(2, weak[0]);
     if (isWeakFirst) expect(table.acquire(1, weak[1])).toEqual(blocked(2));

@@ -102,7 +102,10 @@ test("a deadlock aborts the transaction whose result changes, and names the tabl
       message,
       facts: { reason: "deadlock", table: "account" },
     },
-    statements: [ADD.replace("1", "?"), "UPDATE account SET balance = ? WHERE id = ?"],
+    statements: {
+      waiting: [ADD.replace("1", "?"), "UPDATE account SET balance = ? WHERE id = ?"],
+      changed: READ,
+    },
   });
 });
 
@@ -288,6 +291,38 @@ test("two transactions that both need the database's lock commit, and keep their
   const notes = leader.all("SELECT note FROM history").map(({ note }) => note);
   expect(notes).toEqual(["second", "first", "later"]);
   expectAgreement(leader);
+});
+
+test.each([true, false])(
+  "a transaction that escalates goes before those that wait for it, whichever asks first (%s)",
+  (isWaiterFirst) => {
+    const leader = leaderWith(ACCOUNTS);
+    const [long, waiter] = [new RowClient(leader), new RowClient(leader)];
+    const count = "SELECT count(*) AS count FROM history";
+    long.run(count);
+    waiter.run(NOTE.replace("history (note)", "account (balance)"), 0);
+    if (!isWaiterFirst) expect(long.escalate().kind).toBe("blocked");
+    expect([waiter.send(count).kind, long.escalate().kind]).toEqual(["blocked", "answer"]);
+    leader.step(NOTE, [1]);
+    // A batch of this size is otherwise not analyzed.
+    leader.step("INSERT INTO account (balance) VALUES (?)", ["x".repeat(300_000)]);
+    leader.transact("commit");
+    expect([waiter.run(count).rows, waiter.commit().kind]).toEqual([[{ count: 1 }], "proposal"]);
+  },
+);
+
+test("a deadlock over the database's lock names the table whose row has changed", () => {
+  const leader = leaderWith(ACCOUNTS);
+  const [first, second] = [new RowClient(leader), new RowClient(leader)];
+  first.run(READ, 1);
+  second.run(NOTE, 1);
+  expect([first.escalate().kind, second.escalate().kind]).toEqual(["blocked", "answer"]);
+  leader.step(ADD, [1]);
+  leader.transact("commit");
+  expect(first.escalate()).toMatchObject({
+    failure: { facts: { reason: "deadlock", table: "account" } },
+    statements: { changed: READ },
+  });
 });
 
 test("a step keeps its time and random values, also in a replay, and its entry has the commit's time", () => {
