@@ -471,6 +471,15 @@ describe("with row locks", () => {
     );
   });
 
+  test("a blocked transaction that has not opened falls back before a later one", () => {
+    const holder = openWithRows("ana");
+    begin("eva", 20_000, { locksRows: true });
+    answerLast(holder.blocked);
+    begin("rui", 20_000, { locksRows: true });
+    answerLast({ kind: "needsDatabase", reason: "fallback" });
+    expect(executed().slice(1, 4)).toEqual(["eva rows", "rui rows", "eva rows"]);
+  });
+
   /** Sends three writes of a session, of which the first is blocked. @returns their errors */
   function pipelineBehind(blocked: Parameters<FakeWriter["answer"]>[0]) {
     const errors: [number, string][] = [];

@@ -125,6 +125,7 @@ export class LockWaits {
       case "stepFailed":
       case "needsDatabase":
         this.#track(request);
+        if ("reason" in outcome && outcome.reason === "fallback") this.#wakeNew(request.database);
         rowOwner?.returned(request, outcome);
         return null;
       case "failure":
@@ -198,6 +199,16 @@ export class LockWaits {
       if (isEarlier && !owner.locksRows && isSameSession(request.call, call)) return owner;
     }
     return null;
+  }
+
+  /** Lets the blocked transactions that have not opened fall back too, ahead of later ones. */
+  #wakeNew(database: string): void {
+    if (!this.hasWaiters(database)) return;
+    for (const owner of this.#owners.values()) {
+      const { rowOwner, isRowStep } = owner.request;
+      const isNew = rowOwner !== null && !isRowStep && rowOwner.transaction.call.isReplay !== true;
+      if (isNew && owner.whole.database === database) this.#unblock(owner);
+    }
   }
 
   /** Ends an owner's wait, and requeues its requests unless they have been answered. */
