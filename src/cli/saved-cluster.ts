@@ -212,7 +212,9 @@ export function useSavedCluster(command: Command): SavedCluster | null {
     if (has(name) && !isGiven(name)) command.setOptionValueWithSource(name, value, "config");
   command.setOptionValue("saved", saved).setOptionValue("savedArchive", variable ?? record.archive);
   const bucketOf = (url: string) => /^s3:\/\/[^/?]*/.exec(url)?.[0];
-  if (bucketOf(archive) === bucketOf(record.archive)) useBucket(saved, context !== undefined);
+  // A command without a key, such as `renew --archive`, reads only the folder's own archive.
+  const readsAnother = has("archiveKey") && bucketOf(archive) !== bucketOf(record.archive);
+  if (!readsAnother) useBucket(saved, context !== undefined);
   return saved;
 }
 

@@ -1,6 +1,9 @@
 /** Checks what goes into a folder, and that folders and files from elsewhere are not trusted. */
 
+import { once } from "node:events";
 import { chownSync, existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:http";
+import type { AddressInfo } from "node:net";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import {
@@ -93,6 +96,21 @@ test.for<[string, object, string, RegExp]>([
     JSON.stringify({ ...before, optionalFiles: ["archive-credentials"], ...changed }),
   );
   expect(await site.shell(line, dir)).toMatchObject(refused(why));
+});
+
+test("a move to another bucket does not send the user's AWS credentials to the folder's", async () => {
+  const signers = new Set<string | undefined>();
+  await using store = createServer((request, response) => {
+    signers.add(/Credential=(\w+)/.exec(`${request.headers.authorization}`)?.[1]);
+    response.writeHead(403, { connection: "close" }).end();
+  });
+  await once(store.listen(0, "127.0.0.1"), "listening");
+  const archive = `s3://b/c?endpoint=http://127.0.0.1:${(store.address() as AddressInfo).port}`;
+  const flags = `--dir moving --archive '${archive}' --archive-credentials s3.ini`;
+  await site.run(`balsa init ${site.address(3)} ${flags}`, site.home);
+  const own = "AWS_ACCESS_KEY_ID=own AWS_SECRET_ACCESS_KEY=own";
+  await site.run(`${own} balsa renew --archive s3://other/c`, join(site.home, "moving"));
+  expect([...signers]).toEqual(["a"]);
 });
 
 test("root does not trust another account's folder, or run a file's code", {
