@@ -18,6 +18,8 @@ export interface FolderMark {
   readonly nextId: number;
   /** When `balsa rebuild` ran, if that installation was part of a rebuild. */
   readonly rebuiltAtMs: number | null;
+  /** The ids of the nodes that still use the archive's former location. */
+  readonly unmoved: readonly number[];
 }
 
 /** Returns the key of the object that an installed machine leaves. */
@@ -49,19 +51,29 @@ export async function readMove(from: string): Promise<{ to: string; address: str
 export async function readFolderMark(record: ClusterRecord): Promise<FolderMark | null> {
   const text = await readMark(record.archive, folderMarkKey(record));
   try {
-    const { revision, nextId, rebuiltAtMs } = JSON.parse(text ?? "");
-    return Number.isSafeInteger(nextId) ? { revision: `${revision}`, nextId, rebuiltAtMs } : null;
+    const { revision, nextId, rebuiltAtMs, unmoved = [] } = JSON.parse(text ?? "");
+    if (![nextId, ...unmoved].every(Number.isSafeInteger)) return null;
+    return { revision: `${revision}`, nextId, rebuiltAtMs, unmoved };
   } catch {
     return null;
   }
 }
 
-export async function markFolder(record: ClusterRecord, before: FolderMark | null): Promise<void> {
-  const { archive, revisions, founding, nextId } = record;
+/** @param isMove whether the machine has used another location so far */
+export async function markFolder(
+  { machine, record }: MachineSettings,
+  before: FolderMark | null,
+  isMove: boolean,
+): Promise<void> {
+  const { archive, revisions, founding, nextId, machines } = record;
+  const [revision, unmoved] = [`${revisions.at(-1)}`, before?.unmoved ?? []];
+  const movesFirst = isMove && before?.revision !== revision && !unmoved.includes(machine.id);
+  const others = machines.map(({ id }) => id).filter((id) => id !== machine.id);
   const mark: FolderMark = {
-    revision: `${revisions.at(-1)}`,
+    revision,
     nextId: Math.max(nextId, before?.nextId ?? 0),
     rebuiltAtMs: founding?.kind === "archive" ? founding.requestedAtMs : null,
+    unmoved: others.filter((id) => movesFirst || unmoved.includes(id)),
   };
   await openStore(archive).put(folderMarkKey(record), Buffer.from(JSON.stringify(mark)), true);
 }

@@ -145,10 +145,13 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   const left = hasData ? formerArchive : formerSourceOf(file.record);
   if (left !== null) {
     output.out(`${would}mark ${openStore(left).name} as a former archive\n`);
-    const warn = (error: unknown) => output.err(`warning: that has failed: ${messageOf(error)}\n`);
+    const risk =
+      "A rebuild from an old copy of the folder would restore that backup, so update all copies";
+    const warn = (error: unknown) =>
+      output.err(`warning: that has failed: ${messageOf(error)}. ${risk}\n`);
     if (!dryRun) await markMove(left, file).catch(warn);
   }
-  if (isReachable && !dryRun) await markFolder(file.record, mark);
+  if (isReachable && !dryRun) await markFolder(file, mark, hasData && left !== null);
   await new Promise((resolve) => process.send?.("prepared", undefined, {}, resolve));
   return status;
 }

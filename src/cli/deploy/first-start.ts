@@ -16,6 +16,7 @@ import { reportLost, reportRestore, restoreCluster } from "../commands/restore.t
 import { requireLocalSpace } from "../files.ts";
 import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
 import {
+  type ClusterRecord,
   type Founding,
   formerSourceOf,
   machinesText,
@@ -25,7 +26,13 @@ import {
   savedExtensions,
 } from "../saved-cluster.ts";
 import { seedDirectories } from "../seed-directories.ts";
-import { type FolderMark, installedAddresses } from "./archive-marks.ts";
+import {
+  type FolderMark,
+  installedAddresses,
+  MOVED,
+  readFolderMark,
+  readMove,
+} from "./archive-marks.ts";
 import { statusAs } from "./cluster-check.ts";
 import type { MachineFile } from "./machine-file.ts";
 import { nearestExisting, peersOf } from "./preflight.ts";
@@ -100,17 +107,20 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
 
   const source =
     founding.from === undefined ? current : await open(founding.from, SAVED_FILES.formerKeys);
-  const periods = await periodsOf(source.archives);
-  const all = source === current ? periods : [...periods, ...(await periodsOf(current.archives))];
+  const periods = await periodsOf(source);
+  const all = source === current ? periods : [...periods, ...(await periodsOf(current))];
   const newestMs = Math.max(...all.map(({ toMs }) => toMs));
   if (newestMs > founding.requestedAtMs)
     throw outdated(`the archive has writes from ${formatTime(newestMs)}, after balsa rebuild ran`);
   if (mark !== null && machine.id < mark.nextId && mark.rebuiltAtMs !== founding.requestedAtMs)
     throw outdated(`an earlier machine may have had the id ${machine.id}, which its folder lacks`);
-  const { archive, toMs } = choosePeriod(periods, founding, source.name);
+  const chosen = choosePeriod(periods, founding, source.name);
+  const { archive, toMs } = chosen;
+  const untilMs =
+    founding.target.kind === "time" ? founding.target.timeMs : Number.POSITIVE_INFINITY;
+  if (untilMs > toMs) await requireNothingLater(chosen, all, record, founding);
   // The cluster is gone, so nothing more will be archived.
-  const isAfterEnd = founding.target.kind === "time" && founding.target.timeMs > toMs;
-  const target = isAfterEnd ? ({ kind: "latest" } as const) : founding.target;
+  const target = untilMs >= toMs ? ({ kind: "latest" } as const) : founding.target;
   const seed = async () => {
     const task = { ...risks, archive, target, extensions: loadExtensions() };
     const restored = await restoreCluster(task, places, output);
@@ -155,20 +165,71 @@ async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster)
 
 /** The time for which one cluster's archive has data. */
 interface Period {
+  readonly location: string;
   readonly archive: Archive;
   readonly fromMs: number;
   readonly toMs: number;
 }
 
 /** Returns the periods in the order in which they end. */
-async function periodsOf(archives: readonly Archive[]): Promise<Period[]> {
+async function periodsOf({
+  name,
+  archives,
+}: {
+  name: string;
+  archives: Archive[];
+}): Promise<Period[]> {
   const periods: Period[] = [];
   for (const archive of archives) {
     const { ranges } = await readRanges(archive);
     const [first, last] = [ranges[0], ranges.at(-1)];
-    if (first && last) periods.push({ archive, fromMs: first.fromMs, toMs: last.toMs });
+    if (first && last)
+      periods.push({ location: name, archive, fromMs: first.fromMs, toMs: last.toMs });
   }
   return periods.sort((one, other) => one.toMs - other.toMs);
+}
+
+function periodText({ archive, fromMs, toMs }: Period): string {
+  return `cluster ${archive.cluster}: ${formatTime(fromMs)} to ${formatTime(toMs)}`;
+}
+
+/** Requires that the data did not live on in another location or cluster after the period's end. */
+async function requireNothingLater(
+  chosen: Period,
+  all: readonly Period[],
+  record: ClusterRecord,
+  { cluster, from = record.archive }: Founding & { kind: "archive" },
+): Promise<void> {
+  const end = formatTime(chosen.toMs);
+  const stale = (why: string) =>
+    new CliError(
+      EXIT.failed,
+      linesOf(
+        `the backup of cluster ${chosen.archive.cluster} in ${chosen.location} ends at ${end}, but ${why}\n` +
+          `To restore that backup anyway, repeat balsa rebuild with --at ${end}`,
+      ),
+    );
+  const later = all
+    .filter(({ archive, toMs }) => toMs > chosen.toMs && archive.cluster.startsWith(cluster ?? ""))
+    .map((period) => `\n  ${period.location}, ${periodText(period)}`);
+  if (later.length > 0)
+    throw stale(
+      `there are later ones:${later.join("")}\n` +
+        "Repeat balsa rebuild with --at and a time in one of those, and with --from only if it is in a former location",
+    );
+  const { unmoved = [] } = (await readFolderMark({ ...record, archive: from })) ?? {};
+  if (unmoved.length > 0)
+    throw stale(
+      `the move to that location was not installed on node ${unmoved.join(", ")}, ` +
+        "so the location before it may have later writes.\n" +
+        "Repeat balsa rebuild with --from and that former URL",
+    );
+  const { to = record.archive } = (await readMove(from)) ?? {};
+  if (to !== record.archive)
+    throw stale(
+      `the cluster then moved to a location that is not the folder's, which the object "${MOVED}" names.\n` +
+        "Repeat balsa rebuild with --from and the last location that has a backup",
+    );
 }
 
 /** Each rebuild adds a cluster to the archive, so the time decides which one had the data. */
@@ -185,10 +246,7 @@ function choosePeriod(
   const [chosen, previous] = [candidates.at(-1), candidates.at(-2)];
   // Old machines that return after a rebuild or a recovery continue their own cluster's archive.
   if (chosen !== undefined && (previous?.toMs ?? 0) <= chosen.fromMs) return chosen;
-  const found = periods.map(
-    ({ archive, fromMs, toMs }) =>
-      `\n  cluster ${archive.cluster}: ${formatTime(fromMs)} to ${formatTime(toMs)}`,
-  );
+  const found = periods.map((period) => `\n  ${periodText(period)}`);
   const what = found.length === 0 ? "no backup; is it mounted?" : `only:${found.join("")}`;
   const message =
     chosen === undefined

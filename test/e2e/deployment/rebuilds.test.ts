@@ -1,6 +1,6 @@
 /**
  * Checks which backup a rebuild restores, and that no other cluster uses its archive. The tests
- * share a cluster of one machine, and run in order.
+ * share a cluster, and run in order.
  */
 
 import { existsSync, readdirSync, readFileSync } from "node:fs";
@@ -12,6 +12,7 @@ import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
 
 let site: InstalledCluster;
 let url: string;
+let lostAt: string;
 
 /** Writes on a machine, and waits until the write is archived. */
 async function write(machine: number, sql: string): Promise<void> {
@@ -20,6 +21,12 @@ async function write(machine: number, sql: string): Promise<void> {
 }
 
 const names = () => site.run("balsa sql 'SELECT group_concat(name) FROM t' | tail -n 1");
+
+/** Returns what the first machine of such a rebuild would do. */
+async function tryRebuild(flags: string) {
+  await site.run(`balsa rebuild ${site.address(5)} --yes ${flags}`);
+  return site.install(5, site.file(5), "--dry-run");
+}
 
 beforeAll(async () => {
   site = await InstalledCluster.prepare();
@@ -74,6 +81,43 @@ test("a cluster that is lost during a rotation is rebuilt from its former archiv
 
   await write(4, "INSERT INTO t VALUES ('new')");
   await site.kill(4);
+  lostAt = new Date().toISOString();
   removeDirectory(site.dir(4));
   expect(await site.install(4)).toMatchObject(refused(/has writes from .* after balsa rebuild/));
+});
+
+test("a rebuild from a former location is refused if the current one has later writes", async () => {
+  const from = `--from file://${site.archive}`;
+  const result = await tryRebuild(from);
+  expect(result).toMatchObject(refused(/there are later ones:\n.*next, cluster/));
+  expect(await tryRebuild(`${from} ${/--at \S+Z/.exec(result.err)}`)).toMatchObject({ code: 0 });
+});
+
+test("a rebuild does not restore a location that only a dead machine had moved to", async () => {
+  for (const machine of [1, 2, 3]) removeDirectory(site.dir(machine));
+  await site.run(`balsa rebuild ${[1, 2, 3].map((one) => site.address(one)).join(" ")} --yes`);
+  await site.bringUp(1, 2, 3);
+  await site.run(`mkdir ../third && balsa renew --archive file://${site.home}/third`);
+  await site.rollOut(1);
+  const copies = async () => (await site.shell("find ../third -name manifest.json")).out;
+  await expect.poll(copies, { timeout: 90_000, interval: 500 }).not.toBe("");
+  await site.kill(1);
+  await write(2, "INSERT INTO t VALUES ('unmoved')");
+  await site.kill(2, 3);
+  expect(await tryRebuild("")).toMatchObject(refused(/not installed on node \d+, \d+,.*--from/s));
+  await site.run(`balsa rebuild ${site.address(4)} --yes --from file://${site.home}/next`);
+  await site.bringUp(4);
+  expect(await names()).toBe("first,rebuilt,last,new,unmoved\n");
+});
+
+test("a rebuild to a time that no cluster's archive has is refused if a later one exists", async () => {
+  await site.kill(4);
+  const result = await tryRebuild(`--from file://${site.home}/next --at ${lostAt}`);
+  expect(result).toMatchObject(refused(/there are later ones:\n.*next, cluster/));
+});
+
+test("a rebuild from a former location is refused if the archive has moved twice since", async () => {
+  await site.run(`mkdir ../fourth && balsa renew --archive file://${site.home}/fourth`);
+  const result = await tryRebuild(`--from file://${site.archive}`);
+  expect(result).toMatchObject(refused(/then moved to a location that is not the folder's/));
 });
