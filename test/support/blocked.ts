@@ -24,11 +24,11 @@ export async function endFallback(cluster: TestCluster, db: Database): Promise<v
   const read = (tx: Transaction) => tx.exec("SELECT 1");
   const overlaps = async (tx: Transaction) => {
     await read(tx);
-    const second = outside(() => db.with({ deadlineMs: 200 }).transaction(read, locking));
-    await Promise.all([second, ...Array.from({ length: 40 }, () => read(tx))]);
+    await outside(() => db.with({ deadlineMs: 200 }).transaction(read, locking));
     return true;
   };
   await cluster.until("transactions did not lock rows", 30_000, () =>
     db.transaction(overlaps, locking).catch(() => null),
   );
+  await Promise.all(Array.from({ length: 40 }, () => db.transaction(read, locking)));
 }

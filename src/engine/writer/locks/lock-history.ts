@@ -11,32 +11,41 @@ const FALLBACK_MS = 2_000;
 /** The bounds of the balance. The fallback begins at the lower one. */
 const BALANCE_MIN = -64;
 const BALANCE_MAX = 256;
-/** A set that reaches this size starts again. */
-const REMEMBERED_MAX = 1_000;
+/** The number of tables, and of keys, that are remembered. */
+const REMEMBERED_MAX = 2_000;
+/** The weight of the latest read in the moving average of its table. */
+const WEIGHT = 1 / 8;
 
 export class LockHistory {
-  /** The tables in which transactions have written what they had read. */
-  readonly #updatedAfterRead = new Set<string>();
-  /** The keys in those tables whose last holder only read them. */
+  /** For each table, the share of recent reads whose transaction then wrote what it had read. */
+  readonly #writeRates = new Map<string, number>();
+  /** The keys whose last holder only read them, oldest first. */
   readonly #onlyRead = new Set<string>();
   /** The recent requests that have gained from row locks, minus those that have not. */
   #balance = 0;
   #fallbackUntilMs = Number.NEGATIVE_INFINITY;
 
-  /** Whether a transaction that reads this key is likely to write it too. */
-  mayBeWritten(key: string, table: string): boolean {
-    return this.#updatedAfterRead.has(table) && !this.#onlyRead.has(key);
+  /** Estimates how likely a transaction that reads this key is to write it too, from 0 to 1. */
+  writeRate(key: string, table: string): number {
+    return this.#onlyRead.has(key) ? 0 : (this.#writeRates.get(table) ?? 0);
   }
 
   /** Records that a transaction writes something that it has read. */
-  upgraded(table: string): void {
-    remember(this.#updatedAfterRead, table);
+  upgraded(key: string, table: string): void {
+    const rate = this.#writeRates.get(table) ?? 0;
+    this.#writeRates.set(table, rate + (1 - rate) * WEIGHT);
+    this.#onlyRead.delete(key);
+    if (this.#writeRates.size > REMEMBERED_MAX) this.#writeRates.clear();
   }
 
   /** Records a lock that a transaction had at its end. */
   released(key: string, { mode, table, writes }: Lock): void {
-    if (writes) this.#onlyRead.delete(key);
-    else if (mode !== "intent" && this.#updatedAfterRead.has(table)) remember(this.#onlyRead, key);
+    if (mode === "intent" || writes) return;
+    const rate = this.#writeRates.get(table);
+    if (rate !== undefined) this.#writeRates.set(table, rate * (1 - WEIGHT));
+    this.#onlyRead.add(key);
+    if (this.#onlyRead.size <= REMEMBERED_MAX) return;
+    for (const old of [...this.#onlyRead].slice(0, REMEMBERED_MAX / 2)) this.#onlyRead.delete(old);
   }
 
   isFallingBack(timeMs: number): boolean {
@@ -55,9 +64,4 @@ export class LockHistory {
     this.#balance = 0;
     this.#fallbackUntilMs = timeMs + FALLBACK_MS;
   }
-}
-
-function remember(set: Set<string>, name: string): void {
-  if (set.size >= REMEMBERED_MAX) set.clear();
-  set.add(name);
 }

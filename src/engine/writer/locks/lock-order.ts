@@ -49,13 +49,13 @@ export const NO_RISK = 0;
 /**
  * Ranks how likely a request is to change the holder's results if it ignores the holder's lock.
  *
- * @param mayBeWritten whether transactions tend to write this after reading it
+ * @param writeRate see `LockHistory.writeRate`
  * @param hasLaterRowid whether the holder has reserved a rowid since the requester last did
  */
 export function riskOf(
   needed: Lock,
   held: Lock,
-  mayBeWritten: boolean,
+  writeRate: number,
   hasLaterRowid: boolean,
 ): number {
   // SQLite continues after the highest rowid that it sees, so that one's owner should insert first.
@@ -68,6 +68,6 @@ export function riskOf(
   // Statements on the same table may not concern the same rows.
   if (needed.mode === "row") risk += 4;
   // A transaction that only reads commits first, and the holder notices nothing.
-  if (needed.writes || mayBeWritten) risk += 8;
-  return risk;
+  const chance = needed.writes ? 1 : writeRate;
+  return chance === 0 ? risk : risk + 8 + chance;
 }

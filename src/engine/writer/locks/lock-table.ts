@@ -24,7 +24,7 @@ export interface Deadlock {
 }
 
 export interface LockTableParts {
-  readonly history: Pick<LockHistory, "mayBeWritten" | "upgraded" | "released">;
+  readonly history: Pick<LockHistory, "writeRate" | "upgraded" | "released">;
   deadlocked(deadlock: Deadlock): void;
 }
 
@@ -99,7 +99,7 @@ export class LockTable {
     const owner = this.#ownerOf(id);
     for (const [key, { table, writes }] of needs) {
       const own = writes ? this.#held.get(owner, key) : undefined;
-      if (own?.writes === false && own.mode !== "intent") this.#parts.history.upgraded(table);
+      if (own?.writes === false && own.mode !== "intent") this.#parts.history.upgraded(key, table);
     }
     const priority = this.#held.hasAny(owner) ? PRIORITY.holder : PRIORITY.newcomer;
     const blocked = this.#request(owner, needs, priority);
@@ -173,8 +173,8 @@ export class LockTable {
     });
     for (const [key, lock] of missing)
       for (const [other, held] of this.#held.conflicts(owner, key, lock.mode)) {
-        const mayBeWritten = this.#parts.history.mayBeWritten(key, lock.table);
-        const risk = riskOf(lock, held, mayBeWritten, other.reservation > owner.reservation);
+        const writeRate = this.#parts.history.writeRate(key, lock.table);
+        const risk = riskOf(lock, held, writeRate, other.reservation > owner.reservation);
         if (risk > (found.get(other)?.risk ?? NO_RISK))
           found.set(other, { other, table: lock.table, risk, ahead: null });
       }

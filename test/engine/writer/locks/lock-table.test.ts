@@ -98,12 +98,19 @@ test.for<[string, string, Clash, Clash]>([
     [read(8, "updated"), read(8, "updated")],
     [read(2, "updated"), read(2, "updated")],
   ],
+  [
+    "a read in a table that is rarely updated after a read",
+    "one in a table that often is",
+    [read(1, "updated"), read(1, "updated")],
+    [read(2, "often"), read(2, "often")],
+  ],
 ])("in a deadlock, %s goes ahead rather than %s, whichever comes first", ([, , weak, strong]) => {
   for (const isWeakFirst of [true, false]) {
     reset();
     table.acquire(9, read(9, "updated"));
     table.acquire(9, row(9, true, "updated"));
     table.acquire(9, read(8, "updated"));
+    for (const needs of [read(9, "often"), row(9, true, "often")]) table.acquire(9, needs);
     table.release(9);
     table.acquire(1, strong[0]);
     table.acquire(2, weak[0]);
