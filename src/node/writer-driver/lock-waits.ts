@@ -140,7 +140,7 @@ export class LockWaits {
     return outcome;
   }
 
-  /** Returns the request's owner. If that has ended meanwhile, it is unlocked instead. */
+  /** Returns the request's owner, or unlocks the owner and returns null if it has already ended. */
   #track(request: WriteRequest): Owner | null {
     const { whole, rowOwner } = request;
     const id = rowOwner?.id ?? request.id;

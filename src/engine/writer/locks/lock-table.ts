@@ -207,9 +207,9 @@ export class LockTable {
 /**
  * Chooses the conflict that an owner waits for, or none if it goes ahead.
  *
- * If each conflict would close a cycle, the wait with the lowest risk in that cycle ends. If that
- * is another owner's wait, that owner is `woken`, and asks again. This cannot go on forever: each
- * round replaces one wait in the tree by one with a higher risk, and the risks are bounded.
+ * If every conflict would close a cycle, the cycle is broken at its lowest-risk wait. If that wait
+ * belongs to another owner, that owner is returned as `woken` and retries its request. This
+ * terminates, because each round replaces a wait with a higher-risk one, and risks are bounded.
  */
 function chooseWait(owner: Owner, conflicts: Conflict[]): { conflict?: Conflict; woken?: Owner } {
   const behind = waitersOf(owner);
