@@ -17,7 +17,7 @@ import { BATCH_BYTES_MAX, type Reservation } from "./batch-locks.ts";
 import type { Deadlock } from "./lock-table.ts";
 
 /** Executing the steps again has a quadratic cost, so their number, size and time are limited. */
-const REPEAT_MS_MAX = { base: 10, perStep: 0.5 };
+const REPEAT_MS_MAX = { base: 10, perStep: 0.3 };
 /** Reading the CPU time can make a busy host switch processes, so shorter runs use the clock. */
 const CPU_TIMED_MS_MIN = 1;
 /** Later steps of a replay get a new time, so that a request cannot occupy much memory. */
