@@ -129,6 +129,7 @@ export class Node implements NodeService {
       idleStatus: () => idleStatus(id, this.#members.identity.members),
       diskFacts: () => this.#disk.facts,
       expectsEntry: () => this.#driver.leader.isBusy,
+      revealed: () => this.#driver.revealed,
     });
     this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
     const handleFailure = (why: Failure) => this.#integrity.databases.handleFailure(why);

@@ -19,6 +19,12 @@ export type Input =
     }
   /** The state machine has applied the entries up to `index`. */
   | { readonly kind: "applied"; readonly index: LogIndex }
+  /**
+   * The leader's state machine has revealed the effects of the entries up to `index`, which may not
+   * be committed yet. Reads that start from now on are answered only once they are. Pass 0 when
+   * nothing depends on them any more.
+   */
+  | { readonly kind: "revealed"; readonly index: LogIndex }
   /** Start an election now, with a pre-vote. */
   | { readonly kind: "campaign" }
   /**

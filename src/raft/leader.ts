@@ -9,7 +9,7 @@ import { NO_NODE } from "./entry.ts";
 import type { Leadership } from "./leadership.ts";
 import type { AppendEntriesResult, HeartbeatResult } from "./message.ts";
 import { isSingleton, quorumTally, quorumValue } from "./quorum.ts";
-import type { ReadRequest } from "./read-index.ts";
+import type { IndexedRead, ReadRequest } from "./read-index.ts";
 import { completeChange, onConfigurationChanged } from "./reconfiguration.ts";
 import { commitAppend } from "./replication.ts";
 import { becomeFollower } from "./roles.ts";
@@ -84,6 +84,7 @@ export function advanceCommit(core: Core, leadership: Leadership): boolean {
   if (index <= core.commitIndex || !core.log.matches(index, core.currentTerm)) return false;
   const hasChanged = core.commitTo(index);
   leadership.uncommitted.releaseThrough(index);
+  for (const read of leadership.reads.takeUncommitted()) answerRead(core, leadership, read);
   for (const read of leadership.reads.takeDeferred()) admitRead(core, leadership, read);
   for (const peer of leadership.peers) peer.requestAppend(commitAppend(core, peer));
   if (hasChanged) {
@@ -117,7 +118,7 @@ export function onHeartbeatResult(
     id === core.id ? reads.announced : (leadership.progressOf(id)?.readAck ?? 0),
   );
   for (const read of reads.confirm(Math.min(confirmed, reads.announced))) {
-    answerRead(core, read, read.index);
+    answerRead(core, leadership, read);
   }
 }
 
@@ -135,12 +136,16 @@ export function requestRead(
   return "accepted";
 }
 
-function admitRead(core: Core, leadership: Leadership, read: ReadRequest): void {
-  if (isSingleton(core.configuration, core.id)) answerRead(core, read, core.commitIndex);
-  else leadership.reads.register(read, core.commitIndex);
+function admitRead(core: Core, leadership: Leadership, { from, context }: ReadRequest): void {
+  const read = { from, context, index: Math.max(core.commitIndex, leadership.reads.revealed) };
+  if (isSingleton(core.configuration, core.id)) answerRead(core, leadership, read);
+  else leadership.reads.register(read);
 }
 
-function answerRead(core: Core, { from, context }: ReadRequest, index: number): void {
+function answerRead(core: Core, leadership: Leadership, read: IndexedRead): void {
+  const { from, context, index } = read;
+  // If the entry were lost with this leader, the read could wait for its index forever.
+  if (index > core.commitIndex) return leadership.reads.awaitCommit(read);
   if (from === core.id) {
     core.readStates.push({ context, index });
     return;

@@ -97,6 +97,9 @@ export class Raft {
       case "campaign":
         campaign(core, core.options.preVote ? "preVote" : "election");
         break;
+      case "revealed":
+        if (core.leadership !== null) core.leadership.reads.revealed = input.index;
+        break;
       case "eligible":
         setEligible(core, input.mayLead);
         break;

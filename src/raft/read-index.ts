@@ -17,18 +17,25 @@ export interface ReadRequest {
   readonly context: number;
 }
 
-interface PositionedRead extends ReadRequest {
-  readonly position: number;
-  /** The commit index when the read was registered. */
+/** A read with its read index. */
+export interface IndexedRead extends ReadRequest {
   readonly index: LogIndex;
+}
+
+interface PositionedRead extends IndexedRead {
+  readonly position: number;
 }
 
 /** The pending reads of a leader during one term. */
 export class LeaderReads {
+  /** The lowest read index of a new read. See the input `revealed`. */
+  revealed: LogIndex = 0;
   readonly #limit: number;
   /** Reads that arrived before this leader had committed an entry from its term (trap B1). */
   #deferred: ReadRequest[] = [];
   #waiting: PositionedRead[] = [];
+  /** Confirmed reads whose index is not committed yet. */
+  #uncommitted: IndexedRead[] = [];
   /** The last position assigned to a read. */
   #assigned = 0;
   /** The last position sent in heartbeats. */
@@ -39,7 +46,7 @@ export class LeaderReads {
   }
 
   get isFull(): boolean {
-    return this.#deferred.length + this.#waiting.length >= this.#limit;
+    return this.#deferred.length + this.#waiting.length + this.#uncommitted.length >= this.#limit;
   }
 
   get announced(): number {
@@ -64,9 +71,9 @@ export class LeaderReads {
   }
 
   /** Registers a read for the next round of heartbeats. */
-  register({ from, context }: ReadRequest, commitIndex: LogIndex): void {
+  register({ from, context, index }: IndexedRead): void {
     if (this.#assigned === this.#announced) this.#assigned++;
-    this.#waiting.push({ from, context, position: this.#assigned, index: commitIndex });
+    this.#waiting.push({ from, context, position: this.#assigned, index });
   }
 
   /**
@@ -87,8 +94,19 @@ export class LeaderReads {
     return count === 0 ? [] : this.#waiting.splice(0, count);
   }
 
+  /** Holds a confirmed read until its index is committed. */
+  awaitCommit(read: IndexedRead): void {
+    this.#uncommitted.push(read);
+  }
+
+  takeUncommitted(): readonly IndexedRead[] {
+    const uncommitted = this.#uncommitted;
+    this.#uncommitted = [];
+    return uncommitted;
+  }
+
   takeAll(): readonly ReadRequest[] {
-    const all = [...this.#deferred, ...this.#waiting];
+    const all = [...this.#deferred, ...this.#waiting, ...this.takeUncommitted()];
     this.#deferred = [];
     this.#waiting = [];
     return all;

@@ -172,9 +172,10 @@ test("a replay asks for the times and the seed that its steps have used", async 
   expect(replay).toMatchObject({ stepTimesMs: [0, 77], seed: Buffer.from(writeSeed(3)) });
 });
 
-test("only a transaction whose outer reads cannot be detected waits for earlier writes", async () => {
-  await db.transaction((tx) => run(tx, "INSERT 1"));
-  const held = new SqlConnection(db);
+test("a transaction waits for earlier writes only for session reads that cannot be detected", async () => {
+  const session = db.with({ consistency: "session" });
+  await session.transaction((tx) => run(tx, "INSERT 1"));
+  const held = new SqlConnection(session);
   for (const sql of ["BEGIN", "INSERT 2", "INSERT 3", "COMMIT"]) await held.query(sql);
   // The fake node does not run the step in a begin request, and the barrier is an empty step.
   expect(received.join()).toBe("begin,INSERT 1,commit,begin,,INSERT 2,INSERT 3,commit");
@@ -195,7 +196,7 @@ test("a connection that is released while BEGIN IMMEDIATE waits does not keep th
 
 test("a replay asks for no time for the step that waits for earlier writes", async () => {
   at("commit", failOver);
-  const held = new SqlConnection(db);
+  const held = new SqlConnection(db.with({ consistency: "session" }));
   for (const sql of ["BEGIN", "SELECT now", "COMMIT"]) await held.query(sql);
   expect(decodeReplay(begins()[1]?.batch ?? EMPTY).stepTimesMs).toEqual([77]);
 });

@@ -30,6 +30,7 @@ function aLeader(readLease = true) {
   const driver = {
     applied: 5,
     readable: 5,
+    revealed: 0,
     isApplyingLongWrite: false,
     demand() {},
     demandCommitted() {},
@@ -146,4 +147,14 @@ test("a leader whose lease is turned off neither grants nor accepts one", () => 
   const { read, acquire } = aLeader(false);
   expect(acquire()).toBeUndefined();
   expect(read(5)).toEqual({});
+});
+
+test("a lease is not used while an open transaction has seen an uncommitted entry", () => {
+  const { driver, status, rounds, read, acquire } = aLeader();
+  const lease = acquire();
+  driver.revealed = status.commitIndex;
+  expect(read(lease).served).toBeDefined();
+  driver.revealed += 1;
+  expect(read(lease).served).toBeUndefined();
+  expect(rounds).toHaveLength(1);
 });

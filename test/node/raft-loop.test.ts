@@ -62,6 +62,7 @@ function aLoop(expectsEntry = false, hasJustStarted = false) {
     idleStatus: () => raft.status(),
     diskFacts: () => ({ lowSpace: false }),
     expectsEntry: () => expectsEntry,
+    revealed: () => 0,
   });
   loop.start(raft, {
     applicable: (index) => applicable.push(index),

@@ -73,6 +73,7 @@ describe("the read gate", () => {
         get readable() {
           return applied;
         },
+        revealed: 0,
         isApplyingLongWrite: false,
         demand: (index) => demanded.push(index),
         demandCommitted: () => {},

@@ -135,6 +135,7 @@ export class RandomCluster {
   }
 
   #read(member: Member, raft: Raft): void {
+    raft.step({ kind: "revealed", index: this.#clock % 3 === 0 ? raft.status().lastIndex : 0 });
     if (raft.readIndex(this.#clock) === "accepted") member.reads.set(this.#clock, this.#committed);
   }
 

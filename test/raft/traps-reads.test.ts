@@ -236,3 +236,37 @@ test("a leader answers a follower's read with the follower's context", () => {
     { kind: "ReadIndexResult", from: 1, to: 3, term: 0, context: 42, index: 1 },
   ]);
 });
+
+/** Returns a leader with a confirmed read, which waits for the uncommitted entry 2. */
+function aLeaderThatRevealed(): Subject {
+  const subject = aSettledLeader();
+  subject.raft.propose([bytes("x")]);
+  subject.raft.step({ kind: "revealed", index: 2 });
+  subject.raft.readIndex(7);
+  const readPosition = lastPosition(subject.settle());
+  subject.receive(heartbeatResult({ term: 5, readPosition })).settle();
+  expect(subject.reads).toEqual([]);
+  return subject;
+}
+
+test("a read is answered once the entries that the leader has revealed are committed", () => {
+  const subject = aLeaderThatRevealed();
+  subject.receive(appended({ term: 5, index: 2 })).settle();
+  expect(subject.reads).toEqual([{ context: 7, index: 2 }]);
+});
+
+test("a read that waits for a revealed entry does not hold up one that does not need it", () => {
+  const subject = aLeaderThatRevealed();
+  subject.raft.step({ kind: "revealed", index: 0 });
+  subject.raft.readIndex(8);
+  const readPosition = lastPosition(subject.settle());
+  subject.receive(heartbeatResult({ term: 5, readPosition })).settle();
+  expect(subject.reads).toEqual([{ context: 8, index: 1 }]);
+});
+
+test("a read that waits for a revealed entry is dropped when the leader steps down", () => {
+  const subject = aLeaderThatRevealed();
+  subject.receive(heartbeat({ term: 6 })).settle();
+  expect(subject.reads).toEqual([]);
+  expect(subject.dropped).toEqual([7]);
+});

@@ -22,11 +22,6 @@ export interface OuterReadGuard {
    * NESTED_CALL if the transaction locks rows.
    */
   lock(): Promise<void>;
-  /**
-   * Returns a promise that resolves once reads outside the transaction see every write that the
-   * transaction has seen, or null if it has not seen any result yet.
-   */
-  exposeEarlierWrites(): Promise<void> | null;
 }
 
 interface Scope {
@@ -128,11 +123,7 @@ const warned = new WeakSet<object>();
 export function noteOuterRead(client: object, options: InnerCall): Promise<void> | null {
   const database = databaseNameOf(options);
   const scope = enclosing((one) => one.client === client && one.database === database);
-  if (scope?.guard === undefined) {
-    if (options.consistency === "stale") return null;
-    // Another client may belong to another cluster, so its read must not make the transaction fail.
-    return enclosing((one) => one.database === database)?.guard?.exposeEarlierWrites() ?? null;
-  }
+  if (scope?.guard === undefined) return null;
   scope.guard.preventReplay();
   if (options.consistency === "stale") return null;
   if (!warned.has(client)) warnOfOuterRead();

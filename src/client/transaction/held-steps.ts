@@ -152,8 +152,10 @@ export class HeldSteps implements OuterReadGuard {
 
   /** Steps take effect in call order. `batch` is an encoded balsa.v1.Batch for "run". */
   step(kind: StepKind, batch: Uint8Array = NOTHING): Promise<StepResponse> {
-    // Outside the function's async context, a read on another connection cannot be detected.
-    if (batch.length > 0 && !isInScopeOf(this)) void this.barrier();
+    // Outside the function's async context, a read on another connection cannot be detected. The
+    // leader makes it wait for the earlier writes only if it is linearizable.
+    const isSession = this.#parts.options.call.consistency === "session";
+    if (isSession && batch.length > 0 && !isInScopeOf(this)) void this.barrier();
     return answerOf((resolve, reject) => {
       if (this.#ended !== null) return reject(this.#ended);
       this.#steps.push({ kind, batch, resolve, reject, checksum: "", rowids: null, timeMs: 0 });
@@ -164,7 +166,7 @@ export class HeldSteps implements OuterReadGuard {
 
   /**
    * Resolves once the transaction has the database's lock and all earlier writes have committed, or
-   * once it has failed. Otherwise it runs ahead of those writes, which other connections cannot see
+   * once it has failed. Otherwise it runs ahead of those writes, which session reads cannot see
    * yet. It does nothing in a transaction that takes no such lock.
    */
   barrier(): Promise<void> {
@@ -175,10 +177,6 @@ export class HeldSteps implements OuterReadGuard {
       (error: StepError) => this.#end(error),
     );
     return this.#barrier;
-  }
-
-  exposeEarlierWrites(): Promise<void> | null {
-    return this.#seen === 0 ? null : this.barrier();
   }
 
   /** Resolves if all data that the steps have read is confirmed as committed. */

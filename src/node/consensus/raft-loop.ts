@@ -35,6 +35,8 @@ export interface RaftLoopParts {
   diskFacts(): DiskFacts;
   /** Whether a write or a transaction is in progress, whose entry can carry the commit index. */
   expectsEntry(): boolean;
+  /** Returns the last entry that a linearizable read must see even if it is not committed yet. */
+  revealed(): LogIndex;
 }
 
 export interface RaftEvents {
@@ -115,7 +117,10 @@ export class RaftLoop {
 
   step(input: Input): void {
     this.#ticks?.catchUp();
-    if (input.kind === "message") this.#voteDelay.received(input.message);
+    if (input.kind === "message") {
+      this.#voteDelay.received(input.message);
+      if (input.message.kind === "ReadIndex") this.#updateRevealed();
+    }
     this.#step(input);
   }
 
@@ -150,9 +155,14 @@ export class RaftLoop {
 
   readIndex(context: number): "accepted" | "refused" {
     this.#ticks?.catchUp();
+    this.#updateRevealed();
     const result = this.#raft?.readIndex(context) ?? "refused";
     this.#schedule();
     return result;
+  }
+
+  #updateRevealed(): void {
+    this.#step({ kind: "revealed", index: this.#parts.revealed() });
   }
 
   stop(): void {

@@ -25,6 +25,8 @@ export interface ReadGateParts {
   /** The writer driver. */
   readonly driver: {
     readonly readable: LogIndex;
+    /** The last entry that a linearizable read must see even if it is not committed yet. */
+    readonly revealed: LogIndex;
     /** Whether this follower's writer is applying a long write. */
     readonly isApplyingLongWrite: boolean;
     /** Requests that the entries up to `index` be applied promptly. */
@@ -136,6 +138,8 @@ export class ReadGate {
     const { environment, raft, driver } = this.#parts;
     const status = raft.status();
     if (!this.#lease.isValid(lease, status, environment.monotonicMs())) return false;
+    // A round waits for that commit, and starts again if this node loses its leadership.
+    if (driver.revealed > status.commitIndex) return false;
     driver.recordRead(false);
     // Only rounds bound the age of the data, so that stale reads do not depend on the lease.
     this.#awaitIndex(status.commitIndex, Number.NEGATIVE_INFINITY, [waiter]);

@@ -10,6 +10,7 @@ import { databaseOfUser } from "../../model/database-tokens.ts";
 import { CATALOG } from "../../model/databases.ts";
 import { type Failure, failure } from "../../model/errors.ts";
 import { batchBytes } from "../../model/write-action.ts";
+import type { LogIndex } from "../../raft/entry.ts";
 import { Deque } from "../../std/deque.ts";
 import { WaitingWrites } from "./waiting-writes.ts";
 import {
@@ -55,6 +56,8 @@ class DatabaseQueue {
    * databases need turns.
    */
   early: WriteRequest | null = null;
+  /** The last entry that was proposed for this database in this term, or 0. */
+  lastWritten: LogIndex = 0;
   /** Whether the next COMMIT has work to do for this database. */
   isDirty = false;
   /** Whether the database must be committed before its next write or transaction. */
@@ -123,6 +126,17 @@ export class WriteScheduler {
    */
   get isDirty(): boolean {
     return this.#dirty.length > 0;
+  }
+
+  /**
+   * The last entry that a transaction with a database's lock may have seen, or 0. Such a
+   * transaction starts while earlier writes are still replicating, and its application may rely on
+   * the lock to protect a read on another connection, which must therefore see those writes too.
+   */
+  get revealed(): LogIndex {
+    let index = 0;
+    for (const holder of this.#holders) index = Math.max(index, this.#queueOf(holder).lastWritten);
+    return index;
   }
 
   /** Whether a COMMIT would make the writer rerun an open transaction. */
@@ -281,6 +295,17 @@ export class WriteScheduler {
     for (const queue of this.#dirty) queue.isDirty = queue.mustCommit = false;
     this.#dirty = [];
     this.#hasSetting = false;
+    this.resume();
+  }
+
+  /** Call this when a request's entry has been proposed. */
+  proposed(request: WriteRequest, index: LogIndex): void {
+    this.#queueOf(request).lastWritten = index;
+  }
+
+  /** Forgets the entries of an earlier term, which may have been removed from the log. */
+  elected(): void {
+    for (const queue of this.#queues.values()) queue.lastWritten = 0;
     this.resume();
   }
 

@@ -139,6 +139,11 @@ export class WriterDriver {
     return this.#progress.state.kind === "leading" ? this.leader.readable : this.applied;
   }
 
+  /** See `WriteScheduler.revealed`. */
+  get revealed(): LogIndex {
+    return this.leader.revealed;
+  }
+
   get isApplyingLongWrite(): boolean {
     return this.#follower.isApplyingLongWrite;
   }

@@ -193,6 +193,11 @@ export class WriterLeader {
     return this.#lastWritten <= applied ? Math.max(applied, this.#lastProposed.index) : applied;
   }
 
+  /** See `WriteScheduler.revealed`. */
+  get revealed(): LogIndex {
+    return this.#scheduler.revealed;
+  }
+
   get #isLeading(): boolean {
     return this.#progress.state.kind === "leading";
   }
@@ -349,7 +354,7 @@ export class WriterLeader {
     this.#lastWritten = 0;
     this.#lastProposed = noop;
     this.#handover = { kind: "none" };
-    this.#scheduler.resume();
+    this.#scheduler.elected();
   }
 
   /**
@@ -575,11 +580,12 @@ export class WriterLeader {
     this.#driver.pump();
   }
 
-  #proposed({ database }: WriteRequest, { warning, followUp }: Proposal, entry: EntryId): void {
+  #proposed(request: WriteRequest, { warning, followUp }: Proposal, entry: EntryId): void {
+    this.#scheduler.proposed(request, entry.index);
     this.#lastProposed = entry;
     this.#lastWritten = entry.index;
     if (warning !== undefined) this.#parts.logger.warn({ index: entry.index }, warning);
-    if (followUp !== undefined) this.#parts.followUp?.(database, followUp);
+    if (followUp !== undefined) this.#parts.followUp?.(request.database, followUp);
   }
 
   /** Proposes more of a large transaction, if there is one, in any state of the writer. */

@@ -11,7 +11,7 @@ import { sql as drizzleSql } from "drizzle-orm";
 import knex from "knex";
 import { Kysely, sql } from "kysely";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
-import type { Database, Transaction } from "../../../src/client/index.ts";
+import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
@@ -20,7 +20,6 @@ import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { redirectBetterSqlite3 } from "../../../src/toolkit/register/knex.ts";
-import { gate } from "../../support/gate.ts";
 
 type Send = (text: string) => Promise<unknown>;
 type Body = (send: Send) => Promise<unknown>;
@@ -28,6 +27,7 @@ type Body = (send: Send) => Promise<unknown>;
 type Transact = (body: Body) => Promise<unknown>;
 
 const CALLERS = 3;
+const DEPOSITS = 8;
 const SCHEMA = `CREATE TABLE account (balance); INSERT INTO account VALUES (0);
   CREATE TABLE receipt (amount)`;
 /** Only a short statement that the writer has seen before runs ahead of earlier commits. */
@@ -43,61 +43,26 @@ beforeAll(async () => {
   admin = cluster.connect();
   await admin.exec(SCHEMA);
   await admin.prepare(TAKE_LOCK).run();
-  // A linearizable read without a lease waits for a round of heartbeats, which usually outlasts the
-  // earlier commit and hides the fault. A session read on the leader is as quick as a leased one.
-  const endpoints = [(await admin.status()).leader?.address ?? ""];
-  const onLeader = { endpoints, discover: false, consistency: "session" } as const;
-  other = cluster.connect(onLeader);
+  other = cluster.connect();
   new Sqlite(join(cluster.dir, "bank.db")).exec(`PRAGMA journal_mode = WAL; ${SCHEMA}`).close();
-  await cluster.slow({ delayMs: 100 });
-  sqlite3.useCluster("bank.db", onLeader);
+  sqlite3.useCluster("bank.db", { endpoints: cluster.endpoints, consistency: "session" });
 });
 afterAll(() => cluster.stop());
 
 /** Makes concurrent deposits that read the balance outside their transactions. */
-async function deposit(transact: Transact, read: () => Promise<unknown>, total: typeof read) {
+async function lostDeposits(
+  transact: Transact,
+  read: () => Promise<unknown>,
+  total = readOn(admin),
+): Promise<number> {
   const before = Number(await total());
   const body: Body = async (send) =>
     send(`UPDATE account SET balance = ${Number(await read()) + 1}`);
-  await Promise.all(Array.from({ length: CALLERS }, () => transact(body)));
-  return Number(await total()) - before;
-}
-
-/**
- * Queues a plain deposit and then the transaction behind a lock, so that the leader starts both at
- * once. Returns how many deposits the transaction's read has missed.
- */
-async function missedBy(transact: Transact, read: () => Promise<unknown>): Promise<number> {
-  // Otherwise the client would first have to open a session, which is itself a commit.
-  await transact((send) => send(TAKE_LOCK));
-  const before = Number(await readOn(admin)());
-  const [isLocked, mayEnd] = [gate(), gate()];
-  const hold = (tx: Transaction) =>
-    tx
-      .exec(TAKE_LOCK)
-      .then(isLocked.open)
-      .then(() => mayEnd.opened);
-  const calls: Promise<unknown>[] = [admin.transaction(hold, { idleMs: 30_000, totalMs: 30_000 })];
-  const untilQueued = (count: number) =>
-    cluster.until("a request was not queued", 30_000, async () => {
-      const { requests } = await cluster.admin.activity();
-      return requests.some(({ blocks }) => blocks === count) || null;
-    });
-  await isLocked.opened;
-  calls.push(admin.prepare("UPDATE account SET balance = balance + 1 WHERE rowid = 1").run());
-  await untilQueued(1);
-  let seen = 0;
-  calls.push(
-    transact(() =>
-      read().then((balance) => {
-        seen = Number(balance);
-      }),
-    ),
-  );
-  await untilQueued(2);
-  mayEnd.open();
-  await Promise.all(calls);
-  return before + 1 - seen;
+  const caller = async () => {
+    for (let count = 0; count < DEPOSITS; count += 1) await transact(body);
+  };
+  await Promise.all(Array.from({ length: CALLERS }, caller));
+  return before + CALLERS * DEPOSITS - Number(await total());
 }
 
 function readOn(db: Database): () => Promise<unknown> {
@@ -124,16 +89,16 @@ function openSqlite3(): Send {
 function openFile(): Send {
   const db = new Sqlite(join(cluster.dir, "bank.db"), { timeout: 0 });
   onTestFinished(() => void db.close());
-  const send: Send = async (text) => {
-    await null;
-    try {
-      return text === READ ? db.prepare(text).pluck().get() : db.exec(text);
-    } catch (error) {
-      if ((error as { code?: string }).code !== "SQLITE_BUSY") throw error;
-      return send(text);
+  return async (text) => {
+    for (let attempt = 0; ; attempt += 1) {
+      await null;
+      try {
+        return text === READ ? db.prepare(text).pluck().get() : db.exec(text);
+      } catch (error) {
+        if ((error as { code?: string }).code !== "SQLITE_BUSY" || attempt > 10_000) throw error;
+      }
     }
   };
-  return send;
 }
 
 function begunWith(begin: string, open: () => Send): Transact {
@@ -263,24 +228,32 @@ const WAYS: { readonly [name: string]: Transact } = {
 
 it.each(Object.entries(WAYS))(
   "a second client sees all earlier commits while %s holds the lock",
-  async (_, transact) => expect(await missedBy(transact, readOn(other))).toBe(0),
+  async (_, transact) => expect(await lostDeposits(transact, readOn(other))).toBe(0),
 );
 
-it("the outer client sees all earlier commits inside db.transaction", async () => {
+it.each([0, 1, 2])("another library sees all earlier commits on endpoint %i", async (at) => {
+  const client = createClient({ url: `http://${cluster.endpoints[at]}` });
+  onTestFinished(() => client.close());
+  const read = async () => (await client.execute(READ)).rows[0]?.[0];
+  expect(await lostDeposits(WAYS["db.transaction"] as Transact, read)).toBe(0);
+});
+
+it("the outer client's session reads see all earlier commits inside db.transaction", async () => {
+  const db = cluster.connect({ consistency: "session" });
   const transact: Transact = (body) =>
-    other.transaction((tx) => body((text) => tx.prepare(text).run()));
-  expect(await missedBy(afterWrite(transact), readOn(other))).toBe(0);
+    db.transaction((tx) => body((text) => tx.prepare(text).run()));
+  expect(await lostDeposits(afterWrite(transact), readOn(db))).toBe(0);
 });
 
 describe.each([
   ["a SQLite file", openFile, () => openFile()(READ)],
-  ["balsa/sqlite3", openSqlite3, () => readOn(admin)()],
+  ["session reads of balsa/sqlite3", openSqlite3, () => readOn(admin)()],
 ])("with %s", (_, open, total) => {
   it.each([
     ["BEGIN IMMEDIATE", begunWith("BEGIN IMMEDIATE", open)],
     ["a transaction's first write", afterWrite(begunWith("BEGIN", open))],
   ])("a second connection sees all earlier commits after %s", async (_, transact) => {
     const shared = open();
-    expect(await deposit(transact, () => shared(READ), total)).toBe(CALLERS);
+    expect(await lostDeposits(transact, () => shared(READ), total)).toBe(0);
   });
 });

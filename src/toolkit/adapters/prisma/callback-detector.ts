@@ -82,14 +82,14 @@ export class CallbackDetector {
    * @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling
    *   code
    */
-  async start<T extends Transaction>(begin: (isInteractive: boolean) => Promise<T>): Promise<T> {
+  async start<T extends Transaction>(begin: () => Promise<T>): Promise<T> {
     this.checkWrite();
     const isInteractive = hasCallback();
     const enclosing = openCallbacks();
     // As with Prisma's own adapter, reads from this turn do not wait for a callback queued behind
     // another transaction.
     if (isInteractive && this.#open.size > 0) await nextTurn();
-    const transaction = await begin(isInteractive);
+    const transaction = await begin();
     const callback = { isOpen: true, hasBlockedWrite: false };
     this.#open.set(transaction, callback);
     if (!isInteractive) return transaction;

@@ -142,13 +142,13 @@ class PrismaConnection extends Queryable {
    * Begins a transaction. Serializable is the only isolation level that Prisma offers for SQLite.
    */
   startTransaction(): Promise<PrismaTransaction> {
-    return this.#callbacks.start(async (isInteractive) => {
+    return this.#callbacks.start(async () => {
       const connection = new SqlConnection(this.#db, {
         isForOneTransaction: true,
         tracker: this.#tracker,
       });
       await mapErrors(connection.query("BEGIN"));
-      return new PrismaTransaction(connection, this.format, this.#callbacks, isInteractive);
+      return new PrismaTransaction(connection, this.format, this.#callbacks);
     });
   }
 
@@ -165,18 +165,10 @@ class PrismaTransaction extends Queryable {
   readonly #connection: SqlConnection;
   readonly #callbacks: CallbackDetector;
 
-  constructor(
-    connection: SqlConnection,
-    format: TimestampFormat,
-    callbacks: CallbackDetector,
-    isInteractive: boolean,
-  ) {
+  constructor(connection: SqlConnection, format: TimestampFormat, callbacks: CallbackDetector) {
     super((sql, args) => {
       this.idleSince = Infinity;
-      const send = () => connection.queryRaw(sql, args);
-      // Without a callback there is no outer read, so the transaction needs no barrier for one.
-      const sent = isInteractive ? send() : connection.enter(send);
-      return sent.finally(() => (this.idleSince = performance.now()));
+      return connection.queryRaw(sql, args).finally(() => (this.idleSince = performance.now()));
     }, format);
     this.#connection = connection;
     this.#callbacks = callbacks;
