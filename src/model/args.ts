@@ -71,6 +71,8 @@ export function mayBeNumbered(sql: string): boolean {
  */
 export function byNumber(sql: string, args: Args): Args {
   if (!Array.isArray(args) || !mayBeNumbered(sql) || args instanceof IndexedArgs) return args;
+  // The node decides whether values are missing, because EXPLAIN needs none.
+  if (args.length === 0) return args;
   const parameters = tokenize(sql)
     .filter(({ kind }) => kind === "parameter")
     .map(({ start, end }) => sql.slice(start, end));

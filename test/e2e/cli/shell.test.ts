@@ -347,6 +347,12 @@ test("a dump may contain statistics and sequences, but not virtual tables", asyn
   });
 });
 
+test("EXPLAIN needs no values for parameters, even in a transaction that writes", async () => {
+  const explain = "EXPLAIN QUERY PLAN UPDATE planned SET a = ? WHERE a = :a;\n";
+  const { out } = await shell(`BEGIN;\nCREATE TABLE planned (a);\n${explain}COMMIT;\n${explain}`);
+  expect(out).toBe("QUERY PLAN\n`--SCAN planned\n".repeat(2));
+});
+
 test("a query plan is printed as a tree", async () => {
   const { out } = await shell("EXPLAIN QUERY PLAN SELECT 1 UNION ALL SELECT 2;");
   expect(out).toBe(

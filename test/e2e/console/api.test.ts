@@ -67,6 +67,24 @@ describe("the console of a secured node", () => {
     await expect.poll(async () => (await as.read.call("cluster", {})).leader?.id).toBe(leader);
   });
 
+  test.for([
+    "SELECT * FROM t WHERE rowid = ? AND a LIKE ? LIMIT ?",
+    "UPDATE t SET a = ? WHERE rowid = ?",
+    "UPDATE t SET a = :a WHERE rowid = @id RETURNING a",
+    "DELETE FROM t WHERE rowid = $2 AND a = $1",
+    "INSERT INTO t SELECT ?3 FROM t WHERE rowid = ?",
+  ])("the read role can explain %s without values", async (sql) => {
+    const plan = [{ detail: "SEARCH t USING INTEGER PRIMARY KEY (rowid=?)" }];
+    expect((await as.read.call("plan", { sql })).steps).toMatchObject(plan);
+    const token = await cluster.admin.addToken("the-read");
+    const db = cluster.connect({ token, tls: { ca: join(cluster.dir, "certs/ca.pem") } });
+    expect(await db.prepare(`EXPLAIN QUERY PLAN ${sql}`).all()).toMatchObject(plan);
+    expect(await db.prepare(`EXPLAIN ${sql}`).get()).toMatchObject({ opcode: "Init" });
+    const invalid = { code: "INVALID_ARGUMENT" };
+    await expect(db.prepare(`EXPLAIN ${sql}`).all(1)).rejects.toMatchObject(invalid);
+    await expect(cluster.connect().prepare(sql).run()).rejects.toMatchObject(invalid);
+  });
+
   test("a write that is resent to another node takes effect once", async () => {
     const sql = "INSERT INTO t VALUES (random()) RETURNING a";
     const token = await cluster.admin.addToken("the-write");

@@ -325,15 +325,16 @@ export class SchemaWatch {
 }
 
 /**
- * Converts arguments for better-sqlite3.
+ * Converts arguments for better-sqlite3. An EXPLAIN without arguments binds NULL, as in sqlite3.
  * @throws BalsaError INVALID_ARGUMENT if there are too few or too many values
  */
 export function bindArguments(
-  { shape: { parameters } }: Pick<PreparedStatement, "shape">,
+  { shape: { parameters, explain } }: Pick<PreparedStatement, "shape">,
   args: BoundArgs,
 ): readonly unknown[] {
   if (args.kind === "named") return bindNamed(parameters, args.values);
-  const { values } = args;
+  const values =
+    explain && args.values.length === 0 ? parameters.names.map(() => null) : args.values;
   if (values.length !== parameters.count) throw wrongCount(parameters.count, values.length);
   if (values.length === 0) return [];
   if (parameters.plain) return [values];
