@@ -20,6 +20,7 @@ const SCALARS: { readonly [type: string]: string } = {
   bool: "boolean",
   bytes: "Uint8Array",
   fixed32: "number",
+  double: "number",
   int64: "number | bigint",
   string: "string",
   uint32: "number",

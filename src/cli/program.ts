@@ -69,6 +69,10 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
       "list running statements and open transactions",
       () => import("./commands/activity.ts"),
     ],
+    statements: [
+      "show what each statement has cost, and its plan",
+      () => import("./commands/statements.ts"),
+    ],
     cancel: ["cancel a statement or transaction", () => import("./commands/cancel.ts")],
     member: ["list, add, promote or remove nodes", () => import("./commands/member.ts")],
     user: ["add, list and remove users and their tokens", () => import("./commands/user.ts")],
@@ -106,6 +110,7 @@ const OTHER_NAMES: ReadonlyMap<string, string> = new Map([
     "balsa shell < FILE runs an SQL file or a dump. For a dump that is larger than a transaction, " +
       "run sqlite3 new.db < FILE, and then balsa database import NAME new.db",
   ],
+  ["slow", "balsa statements shows what each statement has cost"],
   ["start", "balsa serve starts one node, and balsa cluster starts three"],
   ["version", "balsa --version prints the version"],
 ]);

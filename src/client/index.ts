@@ -17,6 +17,7 @@ export {
 export type { ProcedureTransaction } from "../model/procedure.ts";
 export type { ColumnDefinition, ExecResult, RunResult, StatementResult } from "../model/result.ts";
 export type { Consistency, OnError, StatementInput } from "../model/statement.ts";
+export type { StatementOrder } from "../model/statement-columns.ts";
 export type { SyncQuery, SyncStatement } from "../model/sync-statement.ts";
 export type { TemplateValue } from "../model/template.ts";
 export type { Role } from "../model/users.ts";
@@ -33,7 +34,7 @@ export type {
   Activity,
   MemberStatus,
   Problem,
-  SlowStatement,
+  StatementTotals,
   UserToken,
 } from "../wire/generated/messages.ts";
 export type { OrmWatchOptions, OrmWatchResult } from "./adapter/orm-watch.ts";
@@ -49,6 +50,11 @@ export {
   type MemberChange,
   type UserStatus,
 } from "./admin/cluster-admin.ts";
+export type {
+  ClusterStatement,
+  ClusterStatements,
+  StatementsOptions,
+} from "./admin/statement-statistics.ts";
 export type { ClusterStatus, EndpointStatus, NodeStatus } from "./admin/status.ts";
 export { type BlobInfo, type BlobRef, BlobStore } from "./blob/blob.ts";
 export type {

@@ -1,10 +1,11 @@
 /** The console's endpoints that describe the cluster: its nodes, their activity and the backups. */
 
 import type { ClusterAdmin } from "../client/admin/cluster-admin.ts";
-import { slowestStatements } from "../client/admin/slowest-statements.ts";
+import type { StatementsOptions } from "../client/admin/statement-statistics.ts";
 import { type ClusterStatus, type NodeStatus, summarize } from "../client/admin/status.ts";
 import { MAIN } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
+import { mainBlocker } from "../model/statement-columns.ts";
 import { shellCommand } from "../std/shell-command.ts";
 import type { RequestTotals } from "../wire/generated/messages.ts";
 import { LAG_NEVER } from "../wire/sql-codec.ts";
@@ -14,6 +15,7 @@ import type {
   ConsoleCluster,
   ConsoleNode,
   ConsoleNodeState,
+  ConsoleStatements,
 } from "./protocol.ts";
 
 /**
@@ -92,10 +94,7 @@ function stateOf(status: NodeStatus): ConsoleNodeState {
 }
 
 export async function activityOf(admin: ClusterAdmin): Promise<ConsoleActivity> {
-  const [{ requests, omitted, missing }, slow] = await Promise.all([
-    admin.activity(),
-    slowestStatements(admin),
-  ]);
+  const { requests, omitted, missing } = await admin.activity();
   return {
     requests: requests.map(
       ({ kind, user = null, client = null, sql = null, blockedBy = null, ...others }) => {
@@ -110,7 +109,24 @@ export async function activityOf(admin: ClusterAdmin): Promise<ConsoleActivity> 
       },
     ),
     omitted,
-    slow: slow.statements.map((statement) => ({ ...statement, nodes: [...statement.nodes] })),
+    missing: missing.map(({ node, error }) => ({ node, message: error.message })),
+  };
+}
+
+const STATEMENTS_SHOWN = 50;
+
+export async function statementsOf(
+  admin: ClusterAdmin,
+  options: StatementsOptions,
+): Promise<ConsoleStatements> {
+  const { statements: all, periodMs, missing } = await admin.statements(options);
+  const blocker = mainBlocker(all, periodMs);
+  const statements = all.filter((row, at) => at < STATEMENTS_SHOWN || row === blocker);
+  return {
+    statements,
+    omitted: all.length - statements.length,
+    blocker: blocker?.id ?? null,
+    periodMs,
     missing: missing.map(({ node, error }) => ({ node, message: error.message })),
   };
 }

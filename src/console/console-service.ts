@@ -4,17 +4,25 @@
  */
 
 import * as v from "valibot";
+import { explainStatement } from "../client/admin/statement-plan.ts";
 import type { Database } from "../client/index.ts";
 import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError, failure, toError, toFailure } from "../model/errors.ts";
 import { CONSISTENCIES } from "../model/statement.ts";
+import { STATEMENT_ORDERS } from "../model/statement-columns.ts";
 import { ANONYMOUS, permissionDenied } from "../model/users.ts";
 import { BOOLEAN, integer, oneOf, parseStrictOptions, STRING } from "../model/validation.ts";
 import { packageVersion } from "../std/package-files.ts";
 import { Jobs } from "../toolkit/jobs/index.ts";
 import { JOB_STATES } from "../toolkit/jobs/job.ts";
 import type { CallerClients, ClientLease, ClientPool } from "./caller-clients.ts";
-import { activityOf, backupsOf, describeCluster, restoreCommand } from "./cluster-state.ts";
+import {
+  activityOf,
+  backupsOf,
+  describeCluster,
+  restoreCommand,
+  statementsOf,
+} from "./cluster-state.ts";
 import {
   type AnswerPiece,
   type ConsoleBackend,
@@ -144,6 +152,35 @@ export class ConsoleService implements ConsoleBackend {
   }
 }
 
+const ACTIVITY_CALLS: Calls<
+  "activity" | "cancel" | "statements" | "reset-statements" | "statement-plan"
+> = {
+  activity: ({ poller }) => activityOf(poller),
+  cancel: async ({ admin, fields }) => {
+    await admin.cancel(fields({ id: STRING }).id);
+    return {};
+  },
+  statements: ({ poller, db, fields }) => {
+    const { sort, allDatabases } = fields({
+      sort: oneOf(STATEMENT_ORDERS),
+      allDatabases: BOOLEAN,
+    });
+    return statementsOf(poller, { sort, database: allDatabases ? undefined : db.databaseName });
+  },
+  "reset-statements": async ({ admin }) => {
+    const [failed] = (await admin.resetStatements()).missing;
+    if (failed === undefined) return {};
+    throw new BalsaError(
+      "UNAVAILABLE",
+      `node ${failed.node} was not reset: ${failed.error.message}`,
+    );
+  },
+  "statement-plan": ({ db, signal, fields }) => {
+    const { text, inDatabase } = fields({ text: STRING, inDatabase: STRING });
+    return explainStatement(db.database(inDatabase).with({ signal }), text);
+  },
+};
+
 function commonCalls(
   { node, playground }: ConsoleHost,
   { endpoints }: ClientPool,
@@ -193,11 +230,7 @@ function commonCalls(
       const orderBy = v.exactOptional(v.object({ column: ID, descending: BOOLEAN }));
       return rowsOf(db, fields({ table: STRING, offset: ID, limit: ROWS, orderBy }));
     },
-    activity: ({ poller }) => activityOf(poller),
-    cancel: async ({ admin, fields }) => {
-      await admin.cancel(fields({ id: STRING }).id);
-      return {};
-    },
+    ...ACTIVITY_CALLS,
     jobs: ({ db, fields }) => {
       const state = v.exactOptional(oneOf(JOB_STATES));
       return jobsOf(

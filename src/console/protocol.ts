@@ -18,6 +18,8 @@
  * Unix milliseconds.
  */
 
+import type { StatementOrder } from "../model/statement-columns.ts";
+
 /** Endpoints that respond with one JSON value. */
 export interface ConsoleCalls {
   /**
@@ -73,6 +75,18 @@ export interface ConsoleCalls {
    * require the `admin` role.
    */
   cancel: { request: { id: string }; response: NoFields };
+  /** Returns the statement statistics of the request's database, or of all databases. */
+  statements: {
+    request: { sort: StatementOrder; allDatabases: boolean };
+    response: ConsoleStatements;
+  };
+  /** Requires the `admin` role. */
+  "reset-statements": { request: NoFields; response: NoFields };
+  /** Explains a statement from the statistics, and warns of scans of large tables. */
+  "statement-plan": {
+    request: { text: string; inDatabase: string };
+    response: { steps: PlanStep[]; warnings: string[] };
+  };
 
   jobs: { request: JobsRequest; response: ConsoleJobs };
   /** `changed` is false if the job's state does not allow the action. Requires the `write` role. */
@@ -360,19 +374,33 @@ export interface ConsoleActivity {
   requests: ConsoleRequest[];
   /** The number of requests that are not listed. */
   omitted: number;
-  /**
-   * The 100 slowest statements since the nodes started, slowest first. Values are replaced by `?`.
-   */
-  slow: {
-    text: string;
-    database: string;
-    count: number;
-    totalMs: number;
-    slowestMs: number;
-    nodes: number[];
-  }[];
   /** The nodes whose requests are not listed. */
   missing: { node: number; message: string }[];
+}
+
+export interface ConsoleStatements {
+  /** The first 50 in the requested order, and the `blocker`. */
+  statements: ConsoleStatement[];
+  omitted: number;
+  /** The id of the statement for which other writes have waited longest, if they have at all. */
+  blocker: string | null;
+  periodMs: number;
+  missing: ConsoleActivity["missing"];
+}
+
+/** See `StatementTotals` in cluster.proto. */
+export interface ConsoleStatement {
+  id: string;
+  text: string;
+  database: string;
+  calls: number;
+  errors: number;
+  rows: number;
+  totalMs: number;
+  maxMs: number;
+  waitMs: number;
+  blockingMs: number;
+  idleMs: number;
 }
 
 export interface ConsoleRequest {

@@ -69,7 +69,7 @@ switch (given.role) {
     runReader(() => {
       fileLimits.install(given);
       return new DatabaseReaders({ ...given, path, openLimit: given.openLimits?.reader });
-    });
+    }, given.measuresStatements);
     break;
   case "file-worker":
     await runFileWorker(given);

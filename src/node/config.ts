@@ -50,6 +50,8 @@ export interface NodeOptions {
    * Turn it off on all nodes if clients share a VM with a node. Default true.
    */
   readonly readLease?: boolean;
+  /** Whether to measure each statement for `balsa statements`. Default true. */
+  readonly statementStatistics?: boolean;
   readonly limits?: Partial<Limits>;
   /** Minimum number of reader processes. Default 1, range 1 to 64. */
   readonly readersMin?: number;
@@ -200,6 +202,7 @@ export const NODE_OPTIONS = {
   heartbeatMs: v.optional(integer(10, 10_000)),
   electionMs: v.optional(integer(30, 600_000)),
   readLease: v.optional(BOOLEAN, true),
+  statementStatistics: v.optional(BOOLEAN, true),
   limits: v.optional(
     v.strictObject(LIMITS, ({ expected }) =>
       expected === "never"

@@ -6,6 +6,7 @@
 import type { Failure } from "../model/errors.ts";
 import type { Quarantine, QuarantineRequest } from "../model/quarantine.ts";
 import type { ClusterSettings } from "../model/settings.ts";
+import type { StatementSample } from "../model/statement-sample.ts";
 import type { WriteAction } from "../model/write-action.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../raft/entry.ts";
 import type { CatalogChange, CatalogQuery, WriteContext } from "../wire/generated/messages.ts";
@@ -245,7 +246,7 @@ export interface WriterEvents {
   /** The process has locked and opened the file. */
   ready(state: EngineState): void;
   /** Reports the outcome of a job. Outcomes arrive in the order of the `execute` calls. */
-  executed(id: number, outcome: ExecuteOutcome): void;
+  executed(id: number, outcome: ExecuteOutcome, samples?: StatementSample[]): void;
   /**
    * SQLite has committed the entries from one `apply` call, up to `last`. After a mismatch, only
    * earlier entries are committed. Otherwise, any later ones are parts of a transaction, which the
@@ -352,6 +353,8 @@ export interface QuerySink {
    * rows come from.
    */
   chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void;
+  /** Receives the samples of the next chunk or failure. */
+  measured?(samples: StatementSample[]): void;
   failed(failure: Failure): void;
 }
 
@@ -365,6 +368,8 @@ export interface RunningQuery {
    * backpressure is applied.
    */
   hold?(isHeld: boolean): void;
+  /** Returns for how long a reader has been computing the query's next chunk, or 0. */
+  runningMs?(): number;
   /** Cancels the query. The sink is not called again. */
   cancel(): void;
 }

@@ -1,13 +1,13 @@
 /** The information that a node reports to operators in addition to its status. */
 
 import type { Failure } from "../model/errors.ts";
-import type { NodeUsage, SlowStatement } from "../wire/generated/messages.ts";
+import type { NodeUsage, StatementsResponse } from "../wire/generated/messages.ts";
 
 export interface Monitor {
   /** Returns the metrics in the Prometheus text format. */
   metrics(): Promise<string>;
-  /** Returns up to 100 slow statements, slowest first. */
-  slowStatements(): readonly SlowStatement[];
+  /** The statement statistics. `list` adds up all databases by default, and may throw REFUSED. */
+  readonly statements: { list(database?: string): StatementsResponse; reset(): void };
   /** Returns the request counters and the disk space, without waiting for the disk. */
   usage(withDatabases?: boolean): NodeUsage;
   /** Called for each failure that the node sends to a client. */

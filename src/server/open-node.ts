@@ -238,6 +238,7 @@ function createEngine(
     readersMin: config.readersMin,
     readersMax: config.readersMax,
     readersMemoryBytes: Math.max(memoryShare(), config.limits.memoryBytes),
+    measuresStatements: config.statementStatistics,
     snapshotMsMax: config.snapshotMsMax,
     snapshotBytesMax: config.snapshotBytesMax,
     limits: config.limits,

@@ -179,6 +179,8 @@ it("each MiB of steps starts totalMs again, up to the size limit of a transactio
       gate: { barrier() {} },
       metrics: new NodeMetrics(environment),
       ...{ idleMs: 1_000, totalMs: 700, bytesMax: 5_500_000, writeDeadlineMs: 1_000 },
+      record: () => null,
+      blockingMs: () => 0,
       nextId: () => 1,
     },
   );

@@ -221,7 +221,7 @@ test.each([
 test("a removed node reports its status but does not serve any of its data", () => {
   access.close();
   access = new Access({ node: { ...node, isRemoved: true }, tls: TLS, logger: SILENT });
-  const served = ["Status", "Export", "CheckResult", "Users", "SlowStatements", "Activity"].filter(
+  const served = ["Status", "Export", "CheckResult", "Users", "Statements", "Activity"].filter(
     (method) => {
       const call = begin(`/balsa.v1.Cluster/${method}`, "", "client/admin");
       return call.sendStatus.mock.calls.length === 0;
@@ -250,7 +250,7 @@ test("a token for one database is denied every other database", async () => {
     expect(access.databaseDenial(caller, database)?.code).toBe("PERMISSION_DENIED");
 });
 
-test.each(["SlowStatements", "Activity"])(
+test.each(["Statements", "Activity"])(
   "a token for one database cannot call %s, although its role would allow that",
   async (method) => {
     const { sendStatus } = await beginAsTenant(`/balsa.v1.Cluster/${method}`);

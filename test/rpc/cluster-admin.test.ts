@@ -6,7 +6,7 @@ import { pipeline } from "node:stream";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { BalsaError, ClusterAdmin } from "../../src/client/index.ts";
 import { formatAddress, parseAddress } from "../../src/rpc/addresses.ts";
-import { FakeNode, failure, MONITOR, serve } from "./fake-node.ts";
+import { FakeNode, failure, serve } from "./fake-node.ts";
 import { closeEverything, closeLater } from "./loopback.ts";
 
 let node: FakeNode;
@@ -155,13 +155,6 @@ test("an admin request succeeds even if the load balancer first picks an unrespo
   closeLater(async () => void balancer.close());
   // Unlike status(), this waits for a busy node.
   expect(await behind.activity()).toMatchObject({ missing: [] });
-});
-
-test("a node reports its slow statements", async () => {
-  const { address } = node.current;
-  const one = new ClusterAdmin({ endpoints: [address] });
-  closeLater(async () => one.close());
-  expect(await one.slowStatements(1)).toEqual(MONITOR.slowStatements());
 });
 
 test("an admin request that finds no leader reports each node's role or that no node responded", async () => {

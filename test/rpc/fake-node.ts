@@ -351,9 +351,7 @@ function rowChunk(number: number, bytes: number): Buffer {
 
 export const MONITOR: Monitor = {
   metrics: async () => "# no metrics\n",
-  slowStatements: () => [
-    { text: "SELECT ?", count: 2, totalMs: 50, slowestMs: 30, database: "main" },
-  ],
+  statements: { list: () => ({ statements: [], periodMs: 0 }), reset: () => {} },
   usage: () => ({ uptimeMs: 0, databases: [] }),
   sent: () => {},
 };

@@ -88,7 +88,6 @@ test("requests are counted by kind and code, and timed by consistency level", as
   requests.wrote(startedAtMs, null, "main");
   requests.read(startedAtMs, failure("OVERLOADED", "x"), {
     consistency: "stale",
-    statement: new Uint8Array(0),
   });
   expect(await valuesOf(sources, "balsa_requests_total")).toEqual({
     "kind=write code=OK": 1,

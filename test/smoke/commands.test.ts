@@ -257,10 +257,10 @@ describe("one cluster", () => {
     });
   });
 
-  test("balsa status --slow shows slow statements without their values", async () => {
+  test("balsa statements shows statements without their values", async () => {
     const numbers = "SELECT 1 AS n UNION ALL SELECT n + 1 FROM numbers WHERE n < 500000";
     await sql(`WITH RECURSIVE numbers AS (${numbers}) SELECT count(*) FROM numbers`);
-    await succeeds(/ numbers WHERE n < \?\) SELECT count\(\*\) FROM numbers\n/, "status", "--slow");
+    await succeeds(/ numbers WHERE n < \?\) SELECT count\(\*\) FROM numbers\n/, "statements");
   });
 
   test("balsa jobs lists, cancels and retries a job", async () => {

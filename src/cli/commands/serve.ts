@@ -142,6 +142,7 @@ interface ServeOptions
   readonly procedures?: string;
   readonly watchProcedures?: boolean;
   readonly readLease?: "on" | "off";
+  readonly statementStatistics?: "on" | "off";
 }
 
 export function define(command: Command, output: Output, finish: Finish): void {
@@ -168,6 +169,19 @@ export function checkSettings(variables: { readonly [name: string]: string }): v
   const node = nodeOptions({ ...DEVELOPMENT, join: true, ...Object.fromEntries(given) });
   checkNodeOptions({ ...node, advertise: DEVELOPMENT.listen });
 }
+
+const SWITCHES = [
+  [
+    "--read-lease",
+    "let the leader answer linearizable reads alone, relying on clocks",
+    "BALSA_READ_LEASE",
+  ],
+  [
+    "--statement-statistics",
+    "measure each statement, for balsa statements",
+    "BALSA_STATEMENT_STATISTICS",
+  ],
+] as const;
 
 function addOptions(command: Command): Command {
   const add = (
@@ -198,8 +212,8 @@ function addOptions(command: Command): Command {
   add("--allowed-hosts <list>", hosts, "BALSA_ALLOWED_HOSTS", (text) =>
     text.trim().split(/\s*,\s*/),
   );
-  const lease = "let the leader answer linearizable reads alone, relying on clocks (default: on)";
-  add("--read-lease <state>", lease, "BALSA_READ_LEASE").choices(["on", "off"]);
+  for (const [flag, what, variable] of SWITCHES)
+    add(`${flag} <state>`, `${what} (default: on)`, variable).choices(["on", "off"]);
   command.addOption(archiveOption()).addOption(archiveKeyOption());
   for (const option of tlsOptions()) command.addOption(option);
   command
@@ -395,6 +409,7 @@ function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
     peers: options.peers ?? new Map(),
     join: options.join === true || (joinsIfEmpty && !storedIdentity(options.dir)?.seed),
     readLease: options.readLease !== "off",
+    statementStatistics: options.statementStatistics !== "off",
     extensions: readExtensions(options.extension ?? []),
     limits: pick(Object.keys(LIMITS), limitOption),
     ...pick([...Object.keys(TIMES), ...Object.keys(RESOURCES), ...others]),

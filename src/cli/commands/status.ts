@@ -1,27 +1,17 @@
-/**
- * `balsa status`: shows a cluster's nodes and problems, or its slowest statements, as a table or
- * JSON.
- */
+/** `balsa status`: shows a cluster's nodes and problems, as a table or JSON. */
 
 import type { Command } from "commander";
-import { type ClusterStatement, slowestStatements } from "../../client/admin/slowest-statements.ts";
 import { summarize } from "../../client/admin/status.ts";
 import type { ClusterStatus, EndpointStatus, NodeStatus } from "../../client/index.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
-import {
-  type ConnectionOptions,
-  connectionOptions,
-  withAdmin,
-  withDatabase,
-} from "../connection-options.ts";
+import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { healthExitCode, healthText } from "../health-text.ts";
 import { indentedJson } from "../output.ts";
-import { CliError, EXIT, type ExitCode, type Finish, type Output, startHint } from "../result.ts";
+import { CliError, EXIT, type Finish, type Output, startHint } from "../result.ts";
 import { formatBytes, formatTable, right } from "../table.ts";
 
 interface StatusOptions extends ConnectionOptions {
   readonly json?: boolean;
-  readonly slow?: boolean;
 }
 
 const HELP_END = `
@@ -30,12 +20,10 @@ Exit status: 0 healthy, 4 only warnings, 1 a critical problem, 3 no leader or no
 export function define(command: Command, output: Output, finish: Finish): void {
   connectionOptions(command, "for DNS and the nodes, each of which has at most 2 s", 10_000);
   command
-    .option("--json", "print the problems and nodes, or the statements, as JSON")
-    .option("--slow", "show the slowest statements on all nodes since they started")
+    .option("--json", "print the problems and nodes as JSON")
     .addHelpText("after", HELP_END)
     .action(async (options: StatusOptions) => {
-      const show = options.slow === true ? showSlowStatements : showStatus;
-      finish(await show(options, output, command));
+      finish(await showStatus(options, output, command));
     });
 }
 
@@ -220,39 +208,4 @@ export function formatJson(cluster: ClusterStatus): string[] {
   const { problems, canLose, leader } = cluster;
   const healthy = problems.length === 0;
   return indentedJson({ healthy, problems, canLose, leader, nodes });
-}
-
-const SLOW_COLUMNS = [
-  right("SLOWEST"),
-  right("MEAN"),
-  right("COUNT"),
-  "NODES",
-  "DATABASE",
-  "STATEMENT",
-];
-
-async function showSlowStatements(options: StatusOptions, output: Output): Promise<ExitCode> {
-  return withAdmin(options, async (admin) => {
-    const { statements: shown, answers, missing } = await slowestStatements(admin);
-    for (const { endpoint, error } of missing) {
-      const message = `no slow statements from ${endpoint}: ${error.message}`;
-      output.error(new CliError(EXIT.failed, message, error));
-    }
-    if (options.json === true) output.out(indentedJson(shown));
-    else if (shown.length > 0) output.out(formatTable(SLOW_COLUMNS, shown.map(slowRowOf)));
-    else if (answers > 0) output.err("no statement has taken 10 ms or more\n");
-    return answers > 0 ? EXIT.ok : EXIT.noCluster;
-  });
-}
-
-function slowRowOf({
-  text,
-  count,
-  totalMs,
-  slowestMs,
-  nodes,
-  database,
-}: ClusterStatement): string[] {
-  const mean = Math.round(totalMs / count);
-  return [`${slowestMs} ms`, `${mean} ms`, `${count}`, nodes.join(","), database, text];
 }

@@ -6,9 +6,10 @@ import {
   type DatabaseToken,
   databaseUser,
 } from "../../model/database-tokens.ts";
-import { checkDatabaseName, databaseNameOf } from "../../model/databases.ts";
+import { checkDatabaseName, databaseNameOf, isMain } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { type Setting, settingNameIn } from "../../model/settings.ts";
+import { STATEMENT_ORDERS } from "../../model/statement-columns.ts";
 import {
   databaseTokenSetting,
   groupTokens,
@@ -29,7 +30,6 @@ import type {
   MemberStep,
   SearchArchiveRequest,
   SearchArchiveResponse,
-  SlowStatement,
   UserToken,
 } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
@@ -37,6 +37,11 @@ import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
 import { FATAL_CODES } from "../call/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../options/url.ts";
+import {
+  type ClusterStatements,
+  type StatementsOptions,
+  sumNodes,
+} from "./statement-statistics.ts";
 import {
   type ClusterStatus,
   type EndpointStatus,
@@ -470,16 +475,52 @@ export class ClusterAdmin {
   }
 
   /**
-   * Returns a node's slowest statements since it started, without their values.
+   * Returns what each statement has cost on all nodes in about the last hour, without its values.
+   * This works without a leader. Times are in milliseconds.
    *
-   * @throws BalsaError REFUSED if the node is not a member; UNAVAILABLE if it does not respond
+   * @throws BalsaError UNAVAILABLE if no node responds; REFUSED if the statistics are off on all
    * @example
-   * for (const { text, slowestMs } of await admin.slowStatements(1)) console.log(slowestMs, text);
+   * const { statements } = await admin.statements({ sort: "blocking" });
+   * for (const { text, calls, totalMs, blockingMs } of statements.slice(0, 5))
+   *   console.log(calls, totalMs, blockingMs, text);
    */
-  async slowStatements(id: number): Promise<readonly SlowStatement[]> {
-    const timeoutMs = Math.min(this.#deadlineMs, STATUS_MS_MAX);
-    const route = await this.#routeTo(id);
-    return (await this.#call(route, CLUSTER_METHODS.slowStatements, {}, timeoutMs)).statements;
+  async statements(options: StatementsOptions = {}): Promise<ClusterStatements> {
+    const { database = isMain(this.#database) ? undefined : this.#database, sort = "total" } =
+      options;
+    if (database !== undefined) checkDatabaseName(database);
+    if (!STATEMENT_ORDERS.includes(sort))
+      throw new BalsaError(
+        "INVALID_ARGUMENT",
+        `sort must be one of ${STATEMENT_ORDERS.join(", ")}`,
+      );
+    const { answers, missing } = await this.#askStatistics(CLUSTER_METHODS.statements, {
+      database,
+    });
+    return { ...sumNodes(answers, sort), missing };
+  }
+
+  /**
+   * Sets the statement statistics of all databases to zero on all nodes, apart from the `missing`
+   * ones. It requires the admin role.
+   *
+   * @throws BalsaError UNAVAILABLE if no node responds, PERMISSION_DENIED
+   * @example
+   * await admin.resetStatements();
+   */
+  async resetStatements(): Promise<Pick<ClusterStatements, "missing">> {
+    return { missing: (await this.#askStatistics(CLUSTER_METHODS.resetStatements, {})).missing };
+  }
+
+  /** Like `#askAll`, but fails if all members do, and explains the error of an older release. */
+  async #askStatistics<R, T>(method: Method<R, T>, request: R) {
+    const asked = await this.#askAll(method, request);
+    const older = new BalsaError("PROTOCOL", "statement statistics need Balsa 0.4.0 or later");
+    const missing = asked.missing.map(({ node, error }) => ({
+      node,
+      error: error.code === "PROTOCOL" ? older : error,
+    }));
+    if (asked.answers.length === 0 && missing[0] !== undefined) throw missing[0].error;
+    return { answers: asked.answers, missing };
   }
 
   /**
@@ -552,23 +593,27 @@ export class ClusterAdmin {
    * @throws BalsaError UNAVAILABLE if no node responds, WRONG_CLUSTER, UNAUTHENTICATED
    */
   async activity(): Promise<ClusterActivity> {
-    const requests: Activity[] = [];
+    const { answers, missing } = await this.#askAll(CLUSTER_METHODS.activity, {});
+    const requests = answers.flatMap((answer) => answer.requests);
+    requests.sort((one, other) => other.blocks - one.blocks || other.ageMs - one.ageMs);
+    return { requests, omitted: answers.reduce((sum, { omitted }) => sum + omitted, 0), missing };
+  }
+
+  /** Calls a method on every member. */
+  async #askAll<R, T>(method: Method<R, T>, request: R) {
+    const answers: T[] = [];
     const missing: { node: number; error: BalsaError }[] = [];
-    let omitted = 0;
     const ask = async ([node, route]: [number, NodeRoute | string]) => {
       try {
         if (typeof route === "string") throw silentNode(node);
-        const answer = await this.#call(route, CLUSTER_METHODS.activity, {}, this.#deadlineMs);
-        requests.push(...answer.requests);
-        omitted += answer.omitted;
+        answers.push(await this.#call(route, method, request, this.#deadlineMs));
       } catch (error) {
         if (!(error instanceof BalsaError)) throw error;
         missing.push({ node, error });
       }
     };
     await Promise.all([...(await this.#routesById())].map(ask));
-    requests.sort((one, other) => other.blocks - one.blocks || other.ageMs - one.ageMs);
-    return { requests, omitted, missing: missing.sort((one, other) => one.node - other.node) };
+    return { answers, missing: missing.sort((one, other) => one.node - other.node) };
   }
 
   /**

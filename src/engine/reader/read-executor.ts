@@ -26,6 +26,7 @@ import {
 } from "../shared/statement/prepared-statement.ts";
 import { SHOWN_SCHEMA } from "../shared/statement/read-only-statement.ts";
 import { checkStatement } from "../shared/statement/request-limits.ts";
+import { statementMeter } from "../shared/statement/statement-meter.ts";
 import { SEND_AS_WRITE } from "../shared/statement/statement-policy.ts";
 import { tablesOf } from "../shared/statement/statement-tables.ts";
 import { Catalog, type ServedRow } from "../shared/tables/catalog.ts";
@@ -156,7 +157,9 @@ export class ReadExecutor {
       this.#renewStatements();
       const bound = decodeStatement(statement);
       this.#functions.state = bound.connection;
+      statementMeter.start(bound.sql);
       const prepared = this.#prepare(bound, statement.length);
+      statementMeter.compiled();
       const args = bindArguments(prepared, bound.args);
       if (bound.wanted === "watched" && this.#isHeld) {
         const header = withTables(prepared.header, tablesOf(this.#database, prepared) ?? []);
@@ -249,6 +252,8 @@ export class ReadExecutor {
     this.#writer.start(prepared.header);
     if (row !== undefined) this.#writer.row(row);
     if (this.#writer.length >= this.#chunkBytes) this.#checkRow(this.#chunkBytes);
+    if (row !== undefined) statementMeter.addRows(1);
+    statementMeter.succeeded();
     return { bytes: this.#writer.finish(), done: true };
   }
 
@@ -264,6 +269,8 @@ export class ReadExecutor {
     const query = this.#query;
     invariant(query !== null, "a query is open");
     try {
+      statementMeter.start(query.prepared.shape.text);
+      statementMeter.compiled();
       this.#writer.start();
       this.#fullBytes = this.#chunkBytes;
       this.#dueAtMs = performance.now() + CHUNK_MS;
@@ -348,12 +355,14 @@ export class ReadExecutor {
     query.bytes += this.#writer.length;
     if (done) this.#endQuery(query.bytes);
     else this.#checkRow(this.#fullBytes);
+    statementMeter.succeeded();
     return { bytes: this.#writer.finish(), done };
   }
 
   /** Adds a row of the open query to the current chunk. @returns whether the chunk must end */
   #add(values: readonly SqliteValue[]): boolean {
     (this.#query as OpenQuery).rows += 1;
+    statementMeter.addRows(1);
     this.#writer.row(values);
     return this.#writer.length >= this.#fullBytes || performance.now() >= this.#dueAtMs;
   }

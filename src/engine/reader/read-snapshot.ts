@@ -19,6 +19,7 @@ import {
 } from "../shared/statement/prepared-statement.ts";
 import { checksIntegrity } from "../shared/statement/read-only-statement.ts";
 import { checkParameters, checkRequest } from "../shared/statement/request-limits.ts";
+import { statementMeter } from "../shared/statement/statement-meter.ts";
 import { DoesNotRead } from "../shared/statement/statement-policy.ts";
 import type { ConnectionFunctions } from "./connection-functions.ts";
 
@@ -90,12 +91,15 @@ export class ReadSnapshot {
   }
 
   #readOne({ sql, args }: BoundStatement): void {
+    statementMeter.start(sql);
     const prepared = this.#prepare(sql);
+    statementMeter.compiled();
     const rows = prepared.statement.iterate(...bindArguments(prepared, args));
     let next = rows.next();
     this.#writer.beginResult(prepared.header);
     for (; next.done !== true; next = rows.next()) {
       this.#writer.row(next.value);
+      statementMeter.addRows(1);
       if (this.#writer.length > this.#limits.resultBytes) {
         rows.return?.();
         const advice = "read with LIMIT, or outside of the transaction";
@@ -103,6 +107,7 @@ export class ReadSnapshot {
       }
     }
     this.#writer.endResult(null, null);
+    statementMeter.succeeded();
   }
 }
 

@@ -6,6 +6,7 @@
  * process.
  */
 
+import { performance } from "node:perf_hooks";
 import { MAIN } from "../../model/databases.ts";
 import { toFailure } from "../../model/errors.ts";
 import type { CatalogRead } from "../../ports/engine.ts";
@@ -22,6 +23,8 @@ import {
   FROM_READER,
   TO_READER,
 } from "../shared/ipc/pipe-messages.ts";
+import { SampleEncoder } from "../shared/ipc/sample-frames.ts";
+import { statementMeter } from "../shared/statement/statement-meter.ts";
 
 /**
  * After running queries for this long, the reader checks with the node before continuing, because
@@ -61,11 +64,11 @@ function mayContinue({ request, steps, credit }: Query): boolean {
   return request instanceof Uint8Array && request.length === 0 ? steps.length > 0 : credit > 0;
 }
 
-export function runReader(open: () => ReaderEngine): never {
+export function runReader(open: () => ReaderEngine, measuresStatements = false): never {
   let loop: ReaderLoop | null = null;
   const channel = new ChildChannel((type, id, payload) => loop?.take(type, id, payload));
   try {
-    loop = new ReaderLoop(channel, open());
+    loop = new ReaderLoop(channel, open(), measuresStatements ? new SampleEncoder() : null);
     channel.send(FROM_READER.ready, 0);
     for (;;) loop.turn();
   } catch (error) {
@@ -76,6 +79,8 @@ export function runReader(open: () => ReaderEngine): never {
 class ReaderLoop {
   readonly #channel: ChildChannel;
   readonly #engine: ReaderEngine;
+  /** Null if the statement statistics are off. */
+  readonly #samples: SampleEncoder | null;
   #queue: Query[] = [];
   #running: Query | null = null;
   #mayContinue = true;
@@ -86,7 +91,8 @@ class ReaderLoop {
   /** The applied index that was last sent to the node. */
   #appliedIndex = 0;
 
-  constructor(channel: ChildChannel, engine: ReaderEngine) {
+  constructor(channel: ChildChannel, engine: ReaderEngine, samples: SampleEncoder | null) {
+    this.#samples = samples;
     this.#channel = channel;
     this.#engine = engine;
   }
@@ -220,7 +226,7 @@ class ReaderLoop {
   #step(query: Query, verb: "start" | "next"): ResultChunk | null {
     const engine = this.#engine;
     try {
-      const chunk = verb === "start" ? this.#start(query) : engine.next(query.steps.shift());
+      const chunk = this.#measure(query, verb);
       if (engine.appliedIndex !== this.#appliedIndex) {
         this.#appliedIndex = engine.appliedIndex;
         this.#channel.send(
@@ -237,6 +243,16 @@ class ReaderLoop {
     } catch (error) {
       this.#channel.send(FROM_READER.failed, query.id, encodeJson(toFailure(error)));
       return null;
+    }
+  }
+
+  #measure(query: Query, verb: "start" | "next"): ResultChunk {
+    if (this.#samples !== null) statementMeter.begin(performance.now());
+    try {
+      return verb === "start" ? this.#start(query) : this.#engine.next(query.steps.shift());
+    } finally {
+      const samples = this.#samples?.encode(statementMeter.end(performance.now()));
+      if (samples?.length) this.#channel.send(FROM_READER.measured, query.id, samples);
     }
   }
 

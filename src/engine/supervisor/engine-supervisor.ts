@@ -84,6 +84,8 @@ export interface EngineSupervisorOptions {
    * 120,000.
    */
   readonly copyKeepMs?: number;
+  /** Whether the writer and the readers report each statement's samples. Defaults to false. */
+  readonly measuresStatements?: boolean;
   /** Whether to keep a spare process, so that a child can be replaced quickly. Defaults to true. */
   readonly reserve?: boolean;
   /** Extensions to load in every process that opens the database. None are loaded by default. */
@@ -274,7 +276,7 @@ export class EngineSupervisor implements Engine, Compactor {
         if (state.changed === undefined) this.#pool.start();
         events.ready(state);
       },
-      executed: (id, outcome) => events.executed(id, outcome),
+      executed: (id, outcome, samples) => events.executed(id, outcome, samples),
       applied: (last, mismatch) => events.applied(last, mismatch),
       committed: (last) => events.committed(last),
       recovered: (next) => events.recovered?.(next),
@@ -358,6 +360,7 @@ function supplyOptions(options: EngineSupervisorOptions): ChildSupplyOptions {
     minFreeBytes: options.minFreeBytes ?? 0,
     openLimits: openLimits(),
     readersMax: options.readersMax,
+    measuresStatements: options.measuresStatements,
     lockWaitMs: lockWaitMs ?? 10_000,
     walBytesMax: walBytesMax ?? 64 * MIB,
     extensions: options.extensions ?? [],

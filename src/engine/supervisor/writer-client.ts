@@ -8,6 +8,7 @@
 
 import type { TrustChanges } from "../../model/database-limits.ts";
 import type { QuarantineRequest } from "../../model/quarantine.ts";
+import type { StatementSample } from "../../model/statement-sample.ts";
 import type {
   EngineState,
   ExecuteJob,
@@ -37,6 +38,7 @@ import {
   TO_WRITER,
 } from "../shared/ipc/pipe-messages.ts";
 import { hostMonotonicMs } from "../shared/ipc/running-job.ts";
+import { SampleDecoder } from "../shared/ipc/sample-frames.ts";
 import type { ChildEvents, EngineProcess } from "./children/child-process.ts";
 import type { ChildSupply } from "./children/child-supply.ts";
 
@@ -96,6 +98,9 @@ export class WriterClient implements Writer {
   #answered = 0;
   /** The parts that have arrived for the next outcome. */
   readonly #parts: Uint8Array[] = [];
+  readonly #decoder = new SampleDecoder();
+  /** The samples that have arrived for the next outcome. */
+  #samples: StatementSample[] | undefined;
   /** The number of calls that are waiting for a response. */
   #awaited = 0;
   /** The number of consecutive intervals without a frame. */
@@ -269,8 +274,13 @@ export class WriterClient implements Writer {
         this.#countAnswer();
         const outcome = decodeOutcome(payload);
         if (this.#parts.length > 0) Object.assign(outcome, { parts: this.#parts.splice(0) });
-        return this.#events.executed(job, outcome);
+        const samples = this.#samples;
+        this.#samples = undefined;
+        return this.#events.executed(job, outcome, samples);
       }
+      case FROM_WRITER.measured:
+        this.#samples = this.#decoder.decode(payload);
+        return;
       case FROM_WRITER.part:
         return void this.#parts.push(payload);
       case FROM_WRITER.applied: {

@@ -38,7 +38,9 @@ import {
   TO_WRITER,
 } from "../shared/ipc/pipe-messages.ts";
 import { hostMonotonicMs } from "../shared/ipc/running-job.ts";
+import { SampleEncoder } from "../shared/ipc/sample-frames.ts";
 import { FileChanged } from "../shared/sqlite/engine-fault.ts";
+import { statementMeter } from "../shared/statement/statement-meter.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import { DatabaseTurns } from "./turns.ts";
@@ -191,6 +193,8 @@ class WriterLoop {
   readonly #seal: Seal;
   readonly #copier: Copier | null;
   readonly #checkpoints: Checkpoints;
+  /** Null if the statement statistics are off. */
+  readonly #samples: SampleEncoder | null;
   isClosing = false;
   jobStartMs = 0;
   /** The settings that were last sent to the node. */
@@ -212,11 +216,12 @@ class WriterLoop {
   #usedBytes: number | undefined;
 
   constructor(
-    { walBytesMax, openLimits }: ChildArguments,
+    { walBytesMax, openLimits, measuresStatements }: ChildArguments,
     channel: ChildChannel,
     { engine, seal, copier }: { engine: WriterEngine; seal: Seal; copier: Copier | null },
   ) {
     this.#turns = new DatabaseTurns(openLimits?.writer.count);
+    this.#samples = measuresStatements === true ? new SampleEncoder() : null;
     this.#seal = seal;
     this.#channel = channel;
     this.#engine = engine;
@@ -313,11 +318,14 @@ class WriterLoop {
     if (refusal !== null) return refusal;
     this.jobStartMs = startMs;
     const waitedMs = Math.max(0, this.#busyUntilMs - job.timeMs);
+    if (this.#samples !== null) statementMeter.begin(startMs);
     const outcome = this.#engine.execute(job, () => {
       const delayMs = waitedMs + performance.now() - startMs;
       return delayMs < LOGGED_DELAY_MS_MIN ? 0 : Math.floor(delayMs);
     });
     const tookMs = performance.now() - startMs;
+    const samples = this.#samples?.encode(statementMeter.end(startMs + tookMs));
+    if (samples?.length) this.#channel.send(FROM_WRITER.measured, 0, samples);
     this.#turns.record(job, outcome, tookMs);
     this.#busyUntilMs = job.timeMs + waitedMs + tookMs;
     return outcome;

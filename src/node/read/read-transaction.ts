@@ -8,6 +8,7 @@
 import { MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
+import type { StatementSample } from "../../model/statement-sample.ts";
 import type { QuerySink, Readers, RunningQuery } from "../../ports/engine.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
 import type {
@@ -20,6 +21,7 @@ import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
+import { RequestCost } from "../statements/statement-statistics.ts";
 import type { Waiter } from "./read-gate.ts";
 import { REPLACED } from "./reads.ts";
 
@@ -44,6 +46,7 @@ interface Step {
   readonly sink: ExecuteSink;
   readonly batch: Uint8Array;
   readonly startedAtMs: number;
+  readonly cost: RequestCost;
 }
 
 const EMPTY = new Uint8Array(0);
@@ -114,7 +117,8 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     }
     this.#idle?.cancel();
     this.#lastBatch = call.batch;
-    this.#steps.push({ sink, batch: call.batch, startedAtMs: metrics.nowMs() });
+    const cost = new RequestCost();
+    this.#steps.push({ sink, batch: call.batch, startedAtMs: metrics.nowMs(), cost });
     this.#snapshot?.step?.(call.batch);
     return { cancel: () => this.cancel() };
   }
@@ -147,21 +151,32 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
     if (this.#state === "waiting") return this.#opened(index);
     const step = this.#steps.shift();
     if (step === undefined) return;
-    const { admission, metrics, readers } = this.#parts;
+    const { admission, readers } = this.#parts;
     admission.leaveRead(bytesOf(step), this.#parts.user);
     if (this.#steps.length === 0) this.#startIdleTimer();
     const answer = readers.readStep?.(bytes) ?? { result: bytes };
-    metrics.stepped(
-      step.startedAtMs,
-      "failure" in answer ? answer.failure : null,
-      this.#parts.database ?? MAIN,
-      step.batch,
-    );
+    this.#record(step, "failure" in answer ? answer.failure : null);
     if ("result" in answer) step.sink.done(answer.result, index);
     else step.sink.failed(answer.failure);
   }
 
+  measured(samples: StatementSample[]): void {
+    this.#steps[0]?.cost.executed(samples);
+  }
+
+  #record({ batch: bytes, cost, startedAtMs }: Step, failure: Failure | null): void {
+    const { metrics, database = MAIN } = this.#parts;
+    const durationMs = metrics.nowMs() - startedAtMs;
+    metrics.statements.record({ kind: "batch", bytes, database, cost, durationMs, failure });
+  }
+
+  #measureRunning(): void {
+    const cost = this.#steps[0]?.cost;
+    if (cost !== undefined) cost.unmeasuredMs ||= this.#snapshot?.runningMs?.() ?? 0;
+  }
+
   failed(why: Failure): void {
+    this.#measureRunning();
     this.#snapshot = null;
     this.#abort(why);
   }
@@ -191,8 +206,10 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
   #abort(why: Failure): void {
     if (this.#state === "ended") return;
     this.#end = why;
+    this.#measureRunning();
     this.#close(why);
     for (const step of this.#steps.splice(0)) {
+      this.#record(step, why);
       this.#parts.admission.leaveRead(bytesOf(step), this.#parts.user);
       step.sink.failed(why);
     }

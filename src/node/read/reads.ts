@@ -3,9 +3,11 @@
  * runs in a reader process.
  */
 
+import { MAIN } from "../../model/databases.ts";
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import { querySize } from "../../model/statement.ts";
+import type { StatementSample } from "../../model/statement-sample.ts";
 import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports/engine.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type { QueryCall, QueryCallSink, ServedBy } from "../../ports/node-service.ts";
@@ -13,6 +15,7 @@ import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
+import { RequestCost } from "../statements/statement-statistics.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
 import { type LimitedRead, WaitLimits } from "./wait-limits.ts";
 
@@ -90,6 +93,10 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   #lease: number | undefined = undefined;
   #admittedIndex: LogIndex = 0;
   #ended = false;
+  /** Null if the read has been forwarded to the leader, which counts it. */
+  #cost: RequestCost | null = new RequestCost();
+  /** The time until the first chunk. A stream then waits mostly for its client. */
+  #firstChunkMs: number | null = null;
 
   constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
     const { readDeadlineMs, environment } = parts;
@@ -116,8 +123,8 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   cancel(): void {
     if (this.#ended) return;
     this.cancelled = true;
-    this.#running?.cancel();
     this.#end(CANCELLED);
+    this.#running?.cancel();
   }
 
   get hasWaitLimit(): boolean {
@@ -152,8 +159,8 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
       sql: { kind: "statement", bytes: this.#call.statement },
       cancel: (why) => {
         this.cancelled = true;
-        this.#running?.cancel();
         this.failed(why);
+        this.#running?.cancel();
       },
     };
   }
@@ -189,10 +196,19 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     };
     this.#running = call.forward?.(call, sink) ?? null;
     this.cancelled = this.#running !== null;
+    if (this.cancelled) this.#cost = null;
   }
 
   refuse(failure: Failure): void {
     this.failed(failure);
+  }
+
+  /** Adds up the chunks of a stream to one call. */
+  measured(samples: StatementSample[]): void {
+    const [first, next] = [this.#cost?.samples[0], samples[0]];
+    if (first === undefined || next === undefined) return this.#cost?.executed(samples);
+    first.rows += next.rows;
+    first.maxMs = first.totalMs += next.totalMs;
   }
 
   chunk(bytes: Uint8Array, done: boolean, index: LogIndex): void {
@@ -207,6 +223,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   #deliver(bytes: Uint8Array, done: boolean, served: ServedBy): void {
     if (this.#ended) return;
     if (done) this.#end(null);
+    else this.#firstChunkMs ??= this.#durationMs;
     this.#sink.chunk(bytes, done, served);
   }
 
@@ -226,5 +243,17 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     this.#leave();
     const { metrics } = this.#parts;
     metrics.read(this.deadlineAtMs - this.#deadlineMs, why, this.#call);
+    const cost = this.#cost;
+    if (cost === null) return;
+    if (why !== null) cost.unmeasuredMs = this.#running?.runningMs?.() ?? 0;
+    const { statement: bytes, database = MAIN } = this.#call;
+    const durationMs = this.#firstChunkMs ?? this.#durationMs;
+    // It is no error that a client leaves a stream early.
+    const failure = why === CANCELLED && this.#firstChunkMs !== null ? null : why;
+    metrics.statements.record({ kind: "statement", bytes, database, cost, durationMs, failure });
+  }
+
+  get #durationMs(): number {
+    return this.#parts.metrics.nowMs() - (this.deadlineAtMs - this.#deadlineMs);
   }
 }

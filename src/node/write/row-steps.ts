@@ -158,6 +158,8 @@ export class RowSteps {
       action.kind === "begin" ? owner.transaction : null,
     );
     request.rowOwner = owner;
+    request.startedAtMs = step.startedAtMs;
+    request.cost = step.cost;
     this.#sent = { request, step };
     this.#leader.submit(request);
   }

@@ -7,6 +7,7 @@
 
 import { databaseNameOf } from "../../model/databases.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
+import { totalMsOf } from "../../model/statement-sample.ts";
 import { TransactionSize, totalTimeout } from "../../model/transaction-ends.ts";
 import type { WriteAction } from "../../model/write-action.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
@@ -23,6 +24,7 @@ import type { AdmissionControl } from "../admission.ts";
 import type { RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate } from "../read/read-gate.ts";
+import type { TransactionCost } from "../statements/statement-statistics.ts";
 import {
   type HoldingTransaction,
   NO_OWNER,
@@ -45,6 +47,10 @@ export interface LeaderTransactionParts {
   /** The maximum duration of each step. */
   readonly writeDeadlineMs: number;
   nextId(): number;
+  /** Adds an answered request to the statistics. Returns the first statement that it has run. */
+  record(request: WriteRequest, error: Failure | null): string | null;
+  /** Returns how long other writes have waited for the transaction during the last `idleMs`. */
+  blockingMs(idleMs: number): number;
   /** Called once, when the transaction has ended. */
   ended?(): void;
 }
@@ -66,6 +72,11 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   #endError: Failure | null = null;
   #idleTimer: Timer | null = null;
   #totalTimer: Timer | null = null;
+  /** The statistics charge `#cost` to this statement. It is null until one has been counted. */
+  #firstStatement: string | null = null;
+  readonly #cost: TransactionCost = { waitMs: 0, idleMs: 0, blockingMs: 0 };
+  /** Null unless the transaction is open and waiting for its client's next step. */
+  #idleSinceMs: number | null = null;
 
   constructor(
     call: BeginCall,
@@ -82,7 +93,10 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.#startedAtMs = parts.metrics.nowMs();
     this.#begin = this.#request({ kind: "begin", batch: call.batch }, deadlineAtMs, {
       done: (result, index) => this.#opened(index, result),
-      failed: (error) => this.fail(error),
+      failed: (error) => {
+        this.#record(this.#begin, error);
+        this.fail(error);
+      },
     });
     // SQLite can disable foreign keys only outside a transaction.
     this.#begin.needsOwnTransaction = call.writeOptions?.foreignKeys === false;
@@ -119,6 +133,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
       });
       return { cancel: () => {} };
     }
+    this.#endIdleTime();
     this.#steps.add(request);
     if (step === "run") this.#lastBatch = batch;
     if (this.#size.add(batch) && this.#size.bytes <= bytesMax) this.#startTotalTimer();
@@ -209,8 +224,11 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
 
   #opened(index: number, result: Uint8Array): void {
     if (this.#state !== "waiting") return;
+    // Without a result, the client sends its first step again.
+    if (result.length === 0) this.#begin.cost.retried();
+    this.#record(this.#begin, null);
     this.#state = "open";
-    this.openedAtMs = this.#parts.metrics.nowMs();
+    this.openedAtMs = this.#idleSinceMs = this.#parts.metrics.nowMs();
     this.#startTotalTimer();
     this.#startIdleTimer();
     const admit = () => {
@@ -225,14 +243,33 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   }
 
   #answered(request: WriteRequest, error: Failure | null): void {
-    const { action } = request.call;
     const { admission, metrics } = this.#parts;
     admission.leaveWrite(request.bytes, this.call.user);
     if (!this.#steps.delete(request)) return;
-    if (action.kind === "run")
-      metrics.stepped(request.startedAtMs, error, this.database, action.batch);
+    this.#record(request, error);
     if (isFinalStep(request)) this.#close(error);
-    else if (this.#steps.size === 0) this.#startIdleTimer();
+    else if (this.#steps.size === 0 && !this.isOver) {
+      this.#idleSinceMs = metrics.nowMs();
+      this.#startIdleTimer();
+    }
+  }
+
+  #record(request: WriteRequest, error: Failure | null): void {
+    const { record, metrics } = this.#parts;
+    const statement = record(request, error);
+    this.#firstStatement ??= statement;
+    if (statement !== null) return;
+    const durationMs = metrics.nowMs() - request.startedAtMs;
+    this.#cost.waitMs += Math.max(0, durationMs - totalMsOf(request.cost.samples));
+  }
+
+  #endIdleTime(): void {
+    const { metrics, blockingMs } = this.#parts;
+    if (this.#idleSinceMs === null || !metrics.statements.isOn) return;
+    const idleMs = metrics.nowMs() - this.#idleSinceMs;
+    this.#idleSinceMs = null;
+    this.#cost.idleMs += idleMs;
+    this.#cost.blockingMs += blockingMs(idleMs);
   }
 
   #startTotalTimer(): void {
@@ -271,7 +308,11 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
 
   #close(error: Failure | null): void {
     const wasOver = this.isOver;
-    if (!wasOver) this.#parts.metrics.transactionEnded(this.#startedAtMs, error, this.database);
+    const { metrics } = this.#parts;
+    this.#endIdleTime();
+    if (!wasOver) metrics.transactionEnded(this.#startedAtMs, error, this.database);
+    if (!wasOver && this.openedAtMs !== null)
+      metrics.statements.recordTransaction(this.database, this.#firstStatement, this.#cost);
     this.#state = "ended";
     this.#idleTimer?.cancel();
     this.#totalTimer?.cancel();

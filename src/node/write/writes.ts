@@ -60,6 +60,7 @@ interface SettingChange extends SetCall {
 }
 
 const DAY_MS = 86_400_000;
+const NO_BYTES = new Uint8Array(0);
 
 type FailureSink = Pick<ExecuteSink, "failed">;
 
@@ -68,7 +69,9 @@ export class Writes {
   readonly #advice: LockingAdvice;
   readonly #parts: WritesParts;
   readonly #leader: WriterLeader;
-  readonly #owner: WriteOwner;
+  /** The statement statistics leave out the node's own writes. */
+  readonly #ownWrites: WriteOwner;
+  readonly #clientWrites: WriteOwner;
   #nextId = 0;
 
   constructor(parts: WritesParts) {
@@ -76,19 +79,24 @@ export class Writes {
     this.#parts = parts;
     this.#leader = driver.leader;
     this.#advice = new LockingAdvice(parts);
-    this.#owner = {
+    this.#ownWrites = {
       answered: ({ bytes, startedAtMs, call }, error) => {
-        const { action, user } = call;
-        admission.leaveWrite(bytes, user);
+        admission.leaveWrite(bytes, call.user);
         metrics.wrote(
           startedAtMs,
           error,
-          databaseNameOf(call),
-          action.kind === "batch" ? action.batch : undefined,
+          call.action.kind === "batch" ? databaseNameOf(call) : null,
         );
       },
       cancelled: (request, error) => this.#leader.cancel(request, error),
       disconnected: (request) => this.#leader.disconnected(request),
+    };
+    this.#clientWrites = {
+      ...this.#ownWrites,
+      answered: (request, error) => {
+        this.#ownWrites.answered(request, error);
+        if (request.call.action.kind === "batch") this.#record(request, error);
+      },
     };
     const write = (call: ExecuteCall) => this.#executeOwn(call);
     this.#periodic = new PeriodicWrite({ config, environment, write });
@@ -112,23 +120,34 @@ export class Writes {
 
   /** Executes a write of the node itself, and ignores its outcome. */
   #executeOwn(call: ExecuteCall): void {
-    if (this.#parts.refuseWrite() === null) this.execute(call, { done() {}, failed() {} });
+    if (this.#parts.refuseWrite() === null)
+      this.execute(call, { done() {}, failed() {} }, this.#ownWrites);
   }
 
-  execute(call: ExecuteCall, sink: ExecuteSink): RunningWrite {
+  execute(call: ExecuteCall, sink: ExecuteSink, owner = this.#clientWrites): RunningWrite {
     const deadlineAtMs = this.#deadlineAtMs(call.timeoutMs);
     const joined = this.#leader.joinable?.join(call, deadlineAtMs, sink) ?? null;
     if (joined !== null) return joined;
     const rejected = this.#rejectBlocked(call, sink);
     if (rejected !== null) return rejected;
     const { admission, environment, metrics, refuseWrite } = this.#parts;
-    const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, this.#owner);
+    const request = new WriteRequest(this.#newId(), call, deadlineAtMs, sink, owner);
     request.startedAtMs = metrics.nowMs();
     const overload = admission.enterWrite(request.bytes, call.user);
     const refusal = refuseWrite() ?? overload ?? this.#routeCatalogChange(request);
     if (refusal === null) this.#leader.submit(request);
     else environment.defer(() => request.fail(refusal));
     return request;
+  }
+
+  /** Adds an answered write or step to the statistics. See `StatementStatistics.record`. */
+  #record(request: WriteRequest, failure: Failure | null): string | null {
+    const { metrics } = this.#parts;
+    const { call, database, cost, startedAtMs } = request;
+    if (failure !== null) this.#leader.measureRunning(request);
+    const bytes = "batch" in call.action ? call.action.batch : NO_BYTES;
+    const durationMs = metrics.nowMs() - startedAtMs;
+    return metrics.statements.record({ kind: "batch", bytes, database, cost, durationMs, failure });
   }
 
   /**
@@ -203,20 +222,27 @@ export class Writes {
     const rows = locksRows ? new RowSteps(this.#leader, nextId, fellBack) : null;
     const database = databaseNameOf(call);
     if (rows === null && this.#leader.isLocked(database)) this.#advice.waited(database);
-    const transaction = new LeaderTransaction(call, this.#deadlineAtMs(call.timeoutMs), sink, {
-      id: config.id,
-      environment,
-      leader: rows ?? this.#leader,
-      admission,
-      gate,
-      metrics,
-      idleMs: capped(call.idleMs, config.transactionIdleMs),
-      totalMs: Math.max(capped(call.totalMs, config.transactionTotalMs), longMs),
-      bytesMax: config.limits.transactionBytes,
-      writeDeadlineMs: Math.max(config.writeDeadlineMs, longMs),
-      nextId,
-      ended: () => rows?.ended(),
-    });
+    const transaction: LeaderTransaction = new LeaderTransaction(
+      call,
+      this.#deadlineAtMs(call.timeoutMs),
+      sink,
+      {
+        id: config.id,
+        environment,
+        leader: rows ?? this.#leader,
+        admission,
+        gate,
+        metrics,
+        idleMs: capped(call.idleMs, config.transactionIdleMs),
+        totalMs: Math.max(capped(call.totalMs, config.transactionTotalMs), longMs),
+        bytesMax: config.limits.transactionBytes,
+        writeDeadlineMs: Math.max(config.writeDeadlineMs, longMs),
+        nextId,
+        record: (request, error) => this.#record(request, error),
+        blockingMs: (idleMs): number => this.#leader.blockingMs(transaction, idleMs, false),
+        ended: () => rows?.ended(),
+      },
+    );
     transaction.start(refuseWrite());
     return transaction;
   }

@@ -10,6 +10,7 @@ import type { Failure } from "../../model/errors.ts";
 import { rolledBackByStatement } from "../../model/transaction-ends.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
+import { Deque } from "../../std/deque.ts";
 import {
   type HoldingTransaction,
   isSameSession,
@@ -85,6 +86,18 @@ export class LockWaits {
     return [...this.#owners.values()].flatMap(({ whole, locksRows }) =>
       locksRows && "openedAtMs" in whole && whole.openedAtMs !== null ? whole : [],
     );
+  }
+
+  /** Returns the requests that wait for an owner, directly or behind others. */
+  waitersOf(whole: Whole): Deque<WriteRequest> {
+    const requests = new Deque<WriteRequest>();
+    const owners = new Set(this.#byWhole.get(whole)?.waiters);
+    for (const { request, followers, waiters } of owners) {
+      requests.push(request);
+      for (const follower of followers) requests.push(follower);
+      for (const waiter of waiters) owners.add(waiter);
+    }
+    return requests;
   }
 
   blockerOf(whole: Whole): Whole | null {

@@ -13,6 +13,7 @@ import type {
 } from "../../ports/node-service.ts";
 import type { Deque } from "../../std/deque.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
+import { RequestCost } from "../statements/statement-statistics.ts";
 
 type SessionCall = Pick<ExecuteCall, "session" | "sequence" | "user" | "writeOptions">;
 
@@ -103,6 +104,8 @@ export class WriteRequest implements Listable {
   stage: WriteStage = "waiting";
   /** The arrival time, for monitoring. */
   startedAtMs = 0;
+  /** The requests that are sent for one step of a transaction that locks rows share it. */
+  cost = new RequestCost();
   /** Whether the request must run in its own SQLite transaction. */
   needsOwnTransaction: boolean;
   /**

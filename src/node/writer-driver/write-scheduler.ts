@@ -166,6 +166,11 @@ export class WriteScheduler {
     return this.#queues.get(database)?.holder ?? null;
   }
 
+  /** Returns the requests that are waiting for a database, without the steps of transactions. */
+  waitingIn(database: string): Deque<WriteRequest> {
+    return this.#queueOf({ database }).waiting;
+  }
+
   /** Lists the waiting requests, without the steps of open transactions. */
   waiting(): WriteRequest[] {
     return [...this.#queues.values()].flatMap(({ waiting, rowSteps }) => [

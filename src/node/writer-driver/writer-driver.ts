@@ -381,7 +381,7 @@ export class WriterDriver {
         this.#using = id;
       }),
       recovered: ifCurrent((next) => this.#recover(opened as EngineState, next)),
-      executed: ifCurrent((id, outcome) => this.leader.executed(id, outcome)),
+      executed: ifCurrent((id, outcome, samples) => this.leader.executed(id, outcome, samples)),
       applied: ifCurrent((last, mismatch) => this.#batchApplied(last, mismatch)),
       committed: ifCurrent((last) => this.#advance(last.index)),
       tablesWritten: ifCurrent((tables) => {

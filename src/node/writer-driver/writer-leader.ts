@@ -11,6 +11,7 @@
 import { databaseOfUser, writeTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
+import { type StatementSample, totalMsOf } from "../../model/statement-sample.ts";
 import { aborted, rolledBackByStatement, WRITER_EXITED } from "../../model/transaction-ends.ts";
 import { TURN_MS } from "../../model/write-action.ts";
 import type { Engine, ExecuteOutcome } from "../../ports/engine.ts";
@@ -85,6 +86,9 @@ const DEADLINE_CHECK_INTERVAL_MS = 50;
  * to a long queue.
  */
 const LOG_HOLDER_AFTER_MS = 1_000;
+/** Below this duration, all waiting requests are assumed to have waited for the whole of it. */
+const EXACT_BLOCKING_MS = 5;
+const NONE = new Deque<WriteRequest>();
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const TOO_MUCH_MEMORY = "a write used too much memory";
 const MAY_APPLY = "The write may still be applied";
@@ -145,7 +149,7 @@ export class WriterLeader {
    */
   #large: { request: WriteRequest; outcome: Proposal; chain: Chain } | null = null;
   /** The outcomes that have arrived since. Their requests stay in `executing`. */
-  readonly #postponed = new Deque<[id: number, outcome: ExecuteOutcome]>();
+  readonly #postponed = new Deque<Parameters<WriterLeader["executed"]>>();
 
   constructor(parts: WriterLeaderParts, progress: WriterProgress, driver: Driver) {
     this.#parts = parts;
@@ -240,6 +244,34 @@ export class WriterLeader {
     const isBehind = holder !== null && holder !== request && holder.openedAtMs !== null;
     const blocker = this.rowLocks.blockerOf(request) ?? (isBehind ? holder : this.#running);
     return this.#isLeading && blocker !== request ? blocker : null;
+  }
+
+  /**
+   * Returns how long other writes have waited, in total, during the last `ms`, in which a request
+   * has occupied the writer, or a transaction has held its locks.
+   */
+  blockingMs(whole: WriteRequest | HoldingTransaction, ms: number, isRunning: boolean): number {
+    const { database } = whole;
+    const isHolder = this.#isHeld && this.#scheduler.holderOf(database) === whole;
+    // The requests in the pipe behind a holder's step are usually its own.
+    const piped = isRunning && !isHolder ? this.executing : NONE;
+    const queued = isRunning || isHolder ? this.#scheduler.waitingIn(database) : NONE;
+    const blocked = this.rowLocks.isEmpty ? NONE : this.rowLocks.waitersOf(whole);
+    if (ms < EXACT_BLOCKING_MS) return ms * (piped.length + queued.length + blocked.length);
+    const nowMs = this.#clock.nowMs();
+    let sumMs = 0;
+    for (const { whole: other, startedAtMs, isOver } of [piped, queued, blocked].flatMap((list) =>
+      list.toArray(),
+    ))
+      if (other !== whole && !isOver) sumMs += Math.min(ms, nowMs - startedAtMs);
+    return sumMs;
+  }
+
+  /** Adds the time of a request that has failed while the writer is still executing it. */
+  measureRunning({ cost, whole }: WriteRequest): void {
+    if (this.executing.first()?.cost !== cost) return;
+    cost.unmeasuredMs = this.#clock.nowMs() - this.#headSinceMs;
+    cost.blockingMs += this.blockingMs(whole, cost.unmeasuredMs, true);
   }
 
   get #running(): WriterHolder["request"] | null {
@@ -526,6 +558,7 @@ export class WriterLeader {
     this.#group.add();
     if (this.executing.length === 0) this.#headSinceMs = nowMs;
     request.stage = "executing";
+    request.cost.retried();
     this.executing.push(request);
     this.advanceTime(this.#parts.clock.timeMs(nowMs));
     const isEarly = request.isProvisional && this.#scheduler.isDirty;
@@ -535,12 +568,16 @@ export class WriterLeader {
   }
 
   /** Handles the writer's outcome for the oldest executing request. */
-  executed(id: number, received: ExecuteOutcome): void {
-    if (this.#large !== null) return this.#postponed.push([id, received]);
+  executed(id: number, received: ExecuteOutcome, samples?: StatementSample[]): void {
+    if (this.#large !== null) return this.#postponed.push([id, received, samples]);
     const { proposals, events } = this.#parts;
     const request = this.executing.shift();
     if (request === undefined || request.id !== id) {
       return events.broken(new Error(`the writer answered request ${id} out of order`));
+    }
+    if (samples !== undefined) {
+      request.cost.executed(samples);
+      request.cost.blockingMs += this.blockingMs(request.whole, totalMsOf(samples), true);
     }
     const stop = this.#stop;
     this.#stop = null;
@@ -601,7 +638,7 @@ export class WriterLeader {
     this.#headSinceMs = this.#clock.nowMs();
     this.#proposed(request, outcome, end);
     while (this.#large === null && this.#postponed.length > 0)
-      this.executed(...(this.#postponed.shift() as [number, ExecuteOutcome]));
+      this.executed(...(this.#postponed.shift() as Parameters<WriterLeader["executed"]>));
   }
 
   #broken(request: WriteRequest, outcome: Extract<ExecuteOutcome, { kind: "broken" }>): void {

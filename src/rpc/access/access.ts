@@ -47,7 +47,7 @@ const REQUIRED_ROLES: { readonly [path: string]: Role | null } = {
   [SQL_METHODS.execute.path]: "write",
   [SQL_METHODS.openSession.path]: "write",
   [CLUSTER_METHODS.status.path]: "read",
-  [CLUSTER_METHODS.slowStatements.path]: "read",
+  [CLUSTER_METHODS.statements.path]: "read",
   // Only administrators can see and cancel other users' requests.
   [CLUSTER_METHODS.activity.path]: "read",
   [CLUSTER_METHODS.cancelActivity.path]: "read",
@@ -82,7 +82,7 @@ const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.export.path,
   CLUSTER_METHODS.checkResult.path,
   CLUSTER_METHODS.users.path,
-  CLUSTER_METHODS.slowStatements.path,
+  CLUSTER_METHODS.statements.path,
   CLUSTER_METHODS.activity.path,
   CLUSTER_METHODS.cancelActivity.path,
   CLUSTER_METHODS.searchArchive.path,

@@ -9,11 +9,7 @@ import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import type { Method } from "../../wire/codec.ts";
-import {
-  ActivityResponseCodec,
-  SlowStatementsResponseCodec,
-  VacuumResponseCodec,
-} from "../../wire/generated/codecs.ts";
+import { ActivityResponseCodec, VacuumResponseCodec } from "../../wire/generated/codecs.ts";
 import type {
   ArchiveProgress,
   ArchiveRangesResponse,
@@ -54,7 +50,7 @@ export interface ServedArchiver {
 
 export interface ClusterServiceParts {
   readonly node: NodeService;
-  readonly monitor: Pick<Monitor, "slowStatements" | "usage">;
+  readonly monitor: Pick<Monitor, "statements" | "usage">;
   readonly access: Pick<Access, "callerOf" | "denialSince" | "audit">;
   readonly snapshots: Pick<SnapshotTransfer, "files" | "copying">;
   /** Null if the node has no archive. */
@@ -80,9 +76,13 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
         usage: request.usage === true ? monitor.usage(request.databases) : undefined,
       });
     }),
-    slowStatements: (_call: UnaryCall, callback: UnaryCallback) => {
-      callback(null, SlowStatementsResponseCodec.encode({ statements: monitor.slowStatements() }));
-    },
+    statements: unary(CLUSTER_METHODS.statements, ({ database }, _call, { done }) => {
+      done(monitor.statements.list(database && checkDatabaseName(database)));
+    }),
+    resetStatements: unary(CLUSTER_METHODS.resetStatements, (_request, _call, { done }) => {
+      monitor.statements.reset();
+      done({});
+    }),
     users: unary(CLUSTER_METHODS.users, ({ database }, _call, { done, failed }) => {
       if (database === undefined) return done(listUsers(node.users() ?? NO_USERS));
       const user = databaseUser(checkDatabaseName(database));

@@ -7,18 +7,12 @@ import type { Failure } from "../../model/errors.ts";
 import { NODE_OVERLOAD_LIMITS } from "../../model/overload.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import { EventCounter, type Histogram } from "../../std/metrics.ts";
-import type {
-  DiskSize,
-  NodeUsage,
-  RequestTotals,
-  SlowStatement,
-} from "../../wire/generated/messages.ts";
+import type { DiskSize, NodeUsage, RequestTotals } from "../../wire/generated/messages.ts";
 import { lagOnWire } from "../../wire/sql-codec.ts";
 import type { RunningNode } from "../open-node.ts";
 import { renderMetrics } from "./exposition.ts";
 import type { MetricSources } from "./metric-list.ts";
 import { ProcessUsageReader } from "./process-usage.ts";
-import { SlowStatements } from "./slow-statements.ts";
 
 const EVENT_LOOP_WINDOW_MS = 60_000;
 /** An older measurement of the disk is not reported. */
@@ -35,7 +29,6 @@ export interface NodeMonitorParts {
 export class NodeMonitor implements Monitor {
   readonly #parts: NodeMonitorParts;
   readonly #processes = new ProcessUsageReader();
-  readonly #slow = new SlowStatements();
   readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
   #previousWindow = { endMs: Number.NEGATIVE_INFINITY, delayMs: 0 };
   #leaderChanges = 0;
@@ -45,8 +38,6 @@ export class NodeMonitor implements Monitor {
 
   constructor(parts: NodeMonitorParts) {
     this.#parts = parts;
-    const { metrics } = parts.node;
-    metrics.onSlow = (request) => this.#slow.add(request, metrics.nowMs());
     parts.node.watch(({ leader, term }) => {
       const leadership = `${leader}/${term}`;
       if (leader === 0 || leadership === this.#leadership) return;
@@ -59,8 +50,8 @@ export class NodeMonitor implements Monitor {
     return renderMetrics(await this.#collect());
   }
 
-  slowStatements(): readonly SlowStatement[] {
-    return this.#slow.list();
+  get statements(): Monitor["statements"] {
+    return this.#parts.node.metrics.statements;
   }
 
   usage(withDatabases = false): NodeUsage {

@@ -2461,14 +2461,210 @@ function ExportResponse$decode(r,l,e,n){
   return m
 }
 
-export const SlowStatementsRequestCodec: Codec<messages.SlowStatementsRequest> = new Codec(SlowStatementsRequest$encode, SlowStatementsRequest$decode);
-function SlowStatementsRequest$encode(m,w,q){
+export const StatementsRequestCodec: Codec<messages.StatementsRequest> = new Codec(StatementsRequest$encode, StatementsRequest$decode);
+function StatementsRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.database!==undefined)
+    w.uint32(10).string(m.database)
+  return w
+}
+function StatementsRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={database:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.database=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const StatementsResponseCodec: Codec<messages.StatementsResponse> = new Codec(StatementsResponse$encode, StatementsResponse$decode);
+function StatementsResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.statements!=null&&m.statements.length){
+    for(var i=0;i<m.statements.length;++i)
+      StatementTotals$encode(m.statements[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  if(m.periodMs)
+    w.uint32(16).uint64(m.periodMs)
+  return w
+}
+function StatementsResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={statements:[],periodMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.statements&&m.statements.length))
+          m.statements=[]
+        m.statements.push(StatementTotals$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      case 16:{
+        m.periodMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const StatementTotalsCodec: Codec<messages.StatementTotals> = new Codec(StatementTotals$encode, StatementTotals$decode);
+function StatementTotals$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.text)
+    w.uint32(10).string(m.text)
+  if(m.database)
+    w.uint32(18).string(m.database)
+  if(m.calls)
+    w.uint32(24).uint64(m.calls)
+  if(m.errors)
+    w.uint32(32).uint64(m.errors)
+  if(m.rows)
+    w.uint32(40).uint64(m.rows)
+  if(m.totalMs)
+    w.uint32(49).double(m.totalMs)
+  if(m.maxMs)
+    w.uint32(57).double(m.maxMs)
+  if(m.waitMs)
+    w.uint32(65).double(m.waitMs)
+  if(m.blockingMs)
+    w.uint32(73).double(m.blockingMs)
+  if(m.idleMs)
+    w.uint32(81).double(m.idleMs)
+  return w
+}
+function StatementTotals$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={text:"",database:"",calls:0,errors:0,rows:0,totalMs:0,maxMs:0,waitMs:0,blockingMs:0,idleMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.text=r.string()
+        break
+      }
+      case 18:{
+        m.database=r.string()
+        break
+      }
+      case 24:{
+        m.calls=r.uint64()
+        break
+      }
+      case 32:{
+        m.errors=r.uint64()
+        break
+      }
+      case 40:{
+        m.rows=r.uint64()
+        break
+      }
+      case 49:{
+        m.totalMs=r.double()
+        break
+      }
+      case 57:{
+        m.maxMs=r.double()
+        break
+      }
+      case 65:{
+        m.waitMs=r.double()
+        break
+      }
+      case 73:{
+        m.blockingMs=r.double()
+        break
+      }
+      case 81:{
+        m.idleMs=r.double()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ResetStatementsRequestCodec: Codec<messages.ResetStatementsRequest> = new Codec(ResetStatementsRequest$encode, ResetStatementsRequest$decode);
+function ResetStatementsRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
   return w
 }
-function SlowStatementsRequest$decode(r,l,e,n){
+function ResetStatementsRequest$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -2499,18 +2695,14 @@ function SlowStatementsRequest$decode(r,l,e,n){
   return m
 }
 
-export const SlowStatementsResponseCodec: Codec<messages.SlowStatementsResponse> = new Codec(SlowStatementsResponse$encode, SlowStatementsResponse$decode);
-function SlowStatementsResponse$encode(m,w,q){
+export const ResetStatementsResponseCodec: Codec<messages.ResetStatementsResponse> = new Codec(ResetStatementsResponse$encode, ResetStatementsResponse$decode);
+function ResetStatementsResponse$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
-  if(m.statements!=null&&m.statements.length){
-    for(var i=0;i<m.statements.length;++i)
-      SlowStatement$encode(m.statements[i],w.uint32(10).fork(),q+1).ldelim()
-  }
   return w
 }
-function SlowStatementsResponse$decode(r,l,e,n){
+function ResetStatementsResponse$decode(r,l,e,n){
   if(n===undefined)n=0
   if(n>Reader.recursionLimit)
     throw Error("maximum nesting depth exceeded")
@@ -2524,84 +2716,10 @@ function SlowStatementsResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statements:[]}
+  m={}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
-      case 10:{
-        if(!(m.statements&&m.statements.length))
-          m.statements=[]
-        m.statements.push(SlowStatement$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const SlowStatementCodec: Codec<messages.SlowStatement> = new Codec(SlowStatement$encode, SlowStatement$decode);
-function SlowStatement$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.text)
-    w.uint32(10).string(m.text)
-  if(m.count)
-    w.uint32(16).uint64(m.count)
-  if(m.totalMs)
-    w.uint32(24).uint64(m.totalMs)
-  if(m.slowestMs)
-    w.uint32(32).uint64(m.slowestMs)
-  if(m.database)
-    w.uint32(42).string(m.database)
-  return w
-}
-function SlowStatement$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={text:"",count:0,totalMs:0,slowestMs:0,database:""}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.text=r.string()
-        break
-      }
-      case 16:{
-        m.count=r.uint64()
-        break
-      }
-      case 24:{
-        m.totalMs=r.uint64()
-        break
-      }
-      case 32:{
-        m.slowestMs=r.uint64()
-        break
-      }
-      case 42:{
-        m.database=r.string()
-        break
-      }
       default:
       r.skipType(t&7,n)
       break

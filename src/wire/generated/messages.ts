@@ -414,25 +414,43 @@ export interface ExportResponse {
   readonly offsets: readonly number[];
 }
 
-export interface SlowStatementsRequest {}
-
-export interface SlowStatementsResponse {
-  /** at most 100, slowest first */
-  readonly statements: readonly SlowStatement[];
+export interface StatementsRequest {
+  /** by default, all databases are added up */
+  readonly database?: string | undefined;
 }
 
-/** A statement that was slow at least once. */
-export interface SlowStatement {
-  /** with ? in place of all values */
+export interface StatementsResponse {
+  readonly statements: readonly StatementTotals[];
+  /** how long ago the totals begin */
+  readonly periodMs: number;
+}
+
+/** The totals of all calls of statements that differ only in their values. */
+export interface StatementTotals {
+  /** with ? in place of all values, and one item for each IN or VALUES list */
   readonly text: string;
-  /** number of slow executions */
-  readonly count: number;
-  /** total duration of the slow executions */
-  readonly totalMs: number;
-  readonly slowestMs: number;
-  /** the database of the slowest execution */
+  /** the database in which it has cost most; empty if that is no longer known */
   readonly database: string;
+  readonly calls: number;
+  /** the calls that failed */
+  readonly errors: number;
+  /** the rows that it returned, or else changed */
+  readonly rows: number;
+  /** the time of execution, without waiting */
+  readonly totalMs: number;
+  /** the longest execution */
+  readonly maxMs: number;
+  /** how long it waited in the node: for locks, the writer, a reader or the other nodes */
+  readonly waitMs: number;
+  /** how long other writes waited for it, and for the idle transactions that began with it */
+  readonly blockingMs: number;
+  /** how long the transactions that began with it held their locks between statements */
+  readonly idleMs: number;
 }
+
+export interface ResetStatementsRequest {}
+
+export interface ResetStatementsResponse {}
 
 export interface ActivityRequest {}
 

@@ -82,13 +82,21 @@ export const CLUSTER_METHODS = {
     request: codecs.CheckResultRequestCodec,
     response: codecs.CheckResultResponseCodec,
   },
-  /** Returns the slowest statements on this node since it started. */
-  slowStatements: {
-    path: "/balsa.v1.Cluster/SlowStatements",
+  /** Returns the totals of each statement that this node has executed recently. */
+  statements: {
+    path: "/balsa.v1.Cluster/Statements",
     requestStream: false,
     responseStream: false,
-    request: codecs.SlowStatementsRequestCodec,
-    response: codecs.SlowStatementsResponseCodec,
+    request: codecs.StatementsRequestCodec,
+    response: codecs.StatementsResponseCodec,
+  },
+  /** Sets those totals to zero. */
+  resetStatements: {
+    path: "/balsa.v1.Cluster/ResetStatements",
+    requestStream: false,
+    responseStream: false,
+    request: codecs.ResetStatementsRequestCodec,
+    response: codecs.ResetStatementsResponseCodec,
   },
   /** Lists the statements and transactions that this node is processing. */
   activity: {

@@ -133,9 +133,9 @@ test("a read cancelled by Ctrl-C is listed as slow, and NO_COLOR disables colors
   shell.type("\x03");
   await shell.shows(/interrupted\nbalsa> $/);
   expect(shell.screen).not.toMatch(/\[\d+m/);
-  const slow = () => Promise.all(cluster.nodes.map(({ id }) => cluster.admin.slowStatements(id)));
+  const listed = async () => (await cluster.admin.statements()).statements;
   await until(
-    async () => (await slow()).flat().some(({ text }) => text.startsWith("WITH RECURSIVE n")),
+    async () => (await listed()).some(({ text }) => text.startsWith("WITH RECURSIVE n")),
     () => "the read is not listed",
   );
 });

@@ -212,7 +212,7 @@ function testCommands(name: string): void {
     expect((await balsa("verify")).out).toMatch(/nodes 1, 2, 3 are the same/);
     expect(await balsa("user", "add", name)).toMatchObject({ code: 0 });
     expect((await balsa("user", "list")).out).toContain(name);
-    expect(await balsa("status", "--slow")).toMatchObject({ code: 0 });
+    expect(await balsa("statements")).toMatchObject({ code: 0 });
     const id = await nodeThat("follower");
     expect((await balsa("vacuum", "--node", `${id}`)).out).toMatch(`node ${id}: `);
     const exported = await balsa("export", join(dir, `${name}.db`), "--node", `${id}`);

@@ -202,4 +202,26 @@ describe("the console of a secured node", { tags: ["chromium-headless-shell"] },
     expect(await violations(page)).toEqual([]);
     await commit();
   });
+
+  test("the Activity page counts, sorts, explains and resets statements, in both themes and on a phone", async () => {
+    await db.exec(`CREATE TABLE visit AS WITH RECURSIVE n(i) AS
+      (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 50000) SELECT i FROM n`);
+    await cluster.admin.resetStatements();
+    await db.prepare("SELECT a.i FROM visit AS a, visit AS b WHERE a.i = b.i + 77777").all();
+    for (let count = 0; count < 3; count += 1) await db.prepare("SELECT 'secret'").get();
+    await signIn("admin", "tuner");
+    await visit(page, "Activity");
+    const first = page.getByRole("region", { name: "Statements" }).getByRole("row").nth(1);
+    await first.getByText("WHERE a.i = b.i + ?").waitFor();
+    expect(await violations(page)).toEqual([]);
+    await press(page, "Calls");
+    await first.getByText("SELECT ?").waitFor();
+    expect(await first.getByRole("cell").nth(2).textContent()).toBe("3");
+    await page.getByRole("row", { name: "visit" }).getByRole("button", { name: "Explain" }).click();
+    await page.getByRole("dialog").getByText("scans the table visit, which has 50,000").waitFor();
+    expect(await violations(page)).toEqual([]);
+    await press(page, "Close");
+    await press(page, "Reset the statistics");
+    await shows(page, "Statements", "No statements");
+  });
 });

@@ -139,8 +139,10 @@ const CALLS: readonly (readonly [string, () => unknown])[] = [
     "upgrade",
     "users",
     "activity",
+    "statements",
+    "resetStatements",
   ]),
-  ...callsOf("ClusterAdmin", () => admin, ["vacuum", "slowStatements", "archiveRanges"], 1),
+  ...callsOf("ClusterAdmin", () => admin, ["vacuum", "archiveRanges"], 1),
   ...callsOf(
     "ClusterAdmin",
     () => admin,

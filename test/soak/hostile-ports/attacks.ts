@@ -172,7 +172,7 @@ async function peer(target: Target): Promise<void> {
   await closed(socket, integer(random, 2_000));
 }
 
-const READING = ["Connect", "Query", "Status", "SlowStatements", "Activity"];
+const READING = ["Connect", "Query", "Status", "Statements", "Activity"];
 
 /** Statements that a read-only user may not run. */
 export const WRITES = [

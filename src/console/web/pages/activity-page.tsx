@@ -1,12 +1,13 @@
-/** The Activity page: the requests in progress, and the slowest statements. */
+/** The Activity page: the requests in progress, and the statement statistics. */
 
 import { useState } from "preact/hooks";
-import type { ConsoleActivity, ConsoleRequest } from "../../protocol.ts";
+import type { ConsoleRequest } from "../../protocol.ts";
 import { call } from "../api.ts";
 import { useCall } from "../hooks.ts";
 import { Action } from "../ui/action.tsx";
 import { formatCount, formatDuration, plural } from "../ui/format.ts";
 import { Await, Badge, Card, DataTable, Empty, Notice, PageTitle } from "../ui/layout.tsx";
+import { StatementsCard } from "./statements-card.tsx";
 
 const SHORT_CHARACTERS_MAX = 140;
 const TONES = { waiting: "warn", running: "accent", idle: "neutral", committing: "good" } as const;
@@ -17,7 +18,7 @@ export function ActivityPage() {
     <>
       <PageTitle title="Activity" />
       <Await of={activity}>
-        {({ requests, omitted, slow, missing }) => (
+        {({ requests, omitted, missing }) => (
           <>
             {missing.map(({ node, message }) => (
               <Notice tone="warn">
@@ -51,10 +52,10 @@ export function ActivityPage() {
                 <footer class="muted">Not listed: {plural(omitted, "more request")}</footer>
               )}
             </Card>
-            <SlowStatements slow={slow} />
           </>
         )}
       </Await>
+      <StatementsCard />
     </>
   );
 }
@@ -100,33 +101,6 @@ function RequestRow({ request, reload }: { request: ConsoleRequest; reload: () =
         />
       </td>
     </tr>
-  );
-}
-
-function SlowStatements({ slow }: Pick<ConsoleActivity, "slow">) {
-  return (
-    <Card title="Slowest statements" tools={<span class="muted">since the nodes started</span>}>
-      {slow.length === 0 ? (
-        <Empty icon="check" title="No slow statements">
-          Statements that take 10 ms or more appear here.
-        </Empty>
-      ) : (
-        <DataTable columns={["Statement", "Database", "#Slowest", "#Mean", "#Count", "Nodes"]}>
-          {slow.map(({ text, database, slowestMs, totalMs, count, nodes }) => (
-            <tr key={text}>
-              <td class="wide">
-                <SqlText text={text} />
-              </td>
-              <td>{database}</td>
-              <td class="number">{formatDuration(slowestMs)}</td>
-              <td class="number">{formatDuration(totalMs / count)}</td>
-              <td class="number">{formatCount(count)}</td>
-              <td>{nodes.join(", ")}</td>
-            </tr>
-          ))}
-        </DataTable>
-      )}
-    </Card>
   );
 }
 

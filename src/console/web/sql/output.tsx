@@ -57,7 +57,7 @@ export function SqlOutputCard(props: { output: SqlOutput; isLive: boolean; stop:
   }
 }
 
-function planTree(steps: PlanStep[], parent: number) {
+export function planTree(steps: PlanStep[], parent: number) {
   const items = steps
     .filter((step) => step.parent === parent && step.id > parent)
     .map(({ id, detail }) => (

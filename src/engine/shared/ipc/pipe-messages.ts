@@ -35,7 +35,8 @@ import type { ProcedureCode } from "./procedure-code.ts";
  *   `committed` if the tables are known.
  * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
  * - `health`, `trust` and `using` can precede any other frame.
- * - A `part` for each of a proposal's `parts` precedes its `executed`.
+ * - A `part` for each of a proposal's `parts` precedes its `executed`, and so does `measured`
+ *   (sample-frames.ts) if the job has run a statement.
  * - After `changed`, the writer responds only to `close`.
  * - `proceduresLoaded` is sent once, before the response to the first procedure call. It contains
  *   the error or null.
@@ -80,6 +81,7 @@ export const FROM_WRITER = {
   done: 20,
   trust: 21,
   part: 24,
+  measured: 25,
 } as const;
 
 /**
@@ -125,6 +127,8 @@ export const FROM_READER = {
   closed: 8,
   /** The chunks that follow come from a snapshot taken at this log entry. */
   snapshot: 9,
+  /** Precedes a `chunk`, `last` or `failed`. See sample-frames.ts. */
+  measured: 10,
 } as const;
 
 /** Frames between a file worker and its client. Each job ends with `done` or `failed`. */
@@ -154,6 +158,8 @@ export interface ChildArguments {
   readonly isAfterCrash?: boolean;
   readonly openLimits?: Record<"writer" | "reader", OpenLimit>;
   readonly readersMax?: number | undefined;
+  /** Whether to send `measured` frames. */
+  readonly measuresStatements?: boolean | undefined;
   /** How long to wait for the previous writer to exit. */
   readonly lockWaitMs: number;
   /** The WAL size that forces a checkpoint. */

@@ -11,6 +11,7 @@ export interface QueryOwner {
   /** Called when the client stops applying backpressure to the query. */
   released(query: PooledQuery): void;
   cancelled(query: PooledQuery): void;
+  runningMs(query: PooledQuery): number;
 }
 
 export class PooledQuery implements RunningQuery {
@@ -70,6 +71,10 @@ export class PooledQuery implements RunningQuery {
     if (this.ended || this.isHeld === isHeld) return;
     this.isHeld = isHeld;
     if (!isHeld) this.#owner.released(this);
+  }
+
+  runningMs(): number {
+    return this.#owner.runningMs(this);
   }
 
   cancel(): void {

@@ -18,6 +18,7 @@ import {
   FROM_READER,
   TO_READER,
 } from "../../shared/ipc/pipe-messages.ts";
+import { SampleDecoder } from "../../shared/ipc/sample-frames.ts";
 import type { EngineProcess } from "../children/child-process.ts";
 import type { ChildSupply } from "../children/child-supply.ts";
 import type { PooledQuery } from "./pooled-query.ts";
@@ -79,6 +80,7 @@ export class ReaderClient {
   #databaseToken = "";
   #isTenant = false;
   readonly #sent: SentQuery[] = [];
+  readonly #decoder = new SampleDecoder();
   isReady = false;
   #isClosing = false;
   /** True if the first query has delivered a chunk and is not done yet. */
@@ -265,6 +267,12 @@ export class ReaderClient {
     return this.#ranMs + (this.isPaused ? 0 : nowMs - this.#runningSinceMs);
   }
 
+  /** See `RunningQuery.runningMs`. */
+  runningMs(query: PooledQuery): number {
+    const isRunning = this.running === query && this.isCertain && !this.isPaused;
+    return isRunning ? performance.now() - this.#runningSinceMs : 0;
+  }
+
   /** Returns the age of the snapshot that a stream holds, or 0 if there is no stream. */
   snapshotMs(nowMs: number): number {
     return this.isStreaming ? nowMs - this.#streamSinceMs : 0;
@@ -329,6 +337,7 @@ export class ReaderClient {
 
   #receive(type: number, id: number, payload: Uint8Array): void {
     if (this.#isClosing && type !== FROM_READER.closed) return;
+    if (type === FROM_READER.measured) return this.#measured(id, payload);
     const nowMs = performance.now();
     this.#receivedAtMs = nowMs;
     this.#isFlushed = type === POKED;
@@ -365,6 +374,11 @@ export class ReaderClient {
       default:
         invariant(false, `a frame of unknown type ${type} from a reader`);
     }
+  }
+
+  #measured(id: number, payload: Uint8Array): void {
+    const samples = this.#decoder.decode(payload);
+    if (this.#sent[0]?.id === id) this.running?.sink.measured?.(samples);
   }
 
   #receiveChunk(id: number, payload: Uint8Array, nowMs: number): void {

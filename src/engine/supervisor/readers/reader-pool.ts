@@ -269,6 +269,10 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
     for (const reader of this.#readers) if (reader.cancel(query)) return;
   }
 
+  runningMs(query: PooledQuery): number {
+    return Math.max(0, ...[...this.#readers].map((reader) => reader.runningMs(query)));
+  }
+
   released(query: PooledQuery): void {
     this.#waiting.rejoin(query);
     this.#dispatch();

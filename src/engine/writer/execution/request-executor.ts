@@ -39,6 +39,7 @@ import {
 import { SHOWN_SCHEMA } from "../../shared/statement/read-only-statement.ts";
 import { checkRequest } from "../../shared/statement/request-limits.ts";
 import { type SchemaFacts, SchemaReader } from "../../shared/statement/schema-facts.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import {
   addsNoData,
   changesSchema,
@@ -284,6 +285,8 @@ export class RequestExecutor {
     const number = transaction?.statement ?? 0;
     if (number > 0) this.#functions.beginStatement(number);
     this.written.add(prepared);
+    statementMeter.start(prepared.shape.text);
+    statementMeter.compiled();
     try {
       let outcome: Done;
       // The two calls into the extension would add a tenth to the cost of a small insert.
@@ -301,6 +304,7 @@ export class RequestExecutor {
       this.#space.check(prepared.shape.verb === "delete");
       if (prepared.shape.verb !== "delete") this.quota.check(INSERTION, outcome.result.length);
       if (transaction !== null) transaction.statement += 1;
+      statementMeter.succeeded();
       this.#isOpen = true;
       return outcome;
     } catch (error) {
@@ -313,6 +317,7 @@ export class RequestExecutor {
       if (!this.#fastPath.hasWritten) {
         // Nothing has changed, so the full path can repeat the statement and report the error.
         this.#functions.beginStatement(number);
+        statementMeter.retryStatement();
         return null;
       }
       // Balsa rejected a row that SQLite had already written. Without a savepoint, only a new
@@ -507,7 +512,11 @@ export class RequestExecutor {
         progress.keys = step.keys ?? progress.connection?.keys ?? "default";
         const { length } = this.#writer;
         if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
-        else this.#runStep(step, progress);
+        else {
+          if (!isCleanup) statementMeter.start(step.text);
+          this.#runStep(step, progress);
+          statementMeter.succeeded();
+        }
         if (!this.#database.inTransaction) {
           throw new BalsaError("REFUSED", "the statement ended the enclosing transaction");
         }
@@ -652,6 +661,7 @@ export class RequestExecutor {
       !onlyDefines(step.classified) && this.#views.hasInvalidView(this.#schema.facts);
     if (hasInvalidView) this.#views.reload();
     const prepared = this.#cache.prepare(step.text, step.classified);
+    statementMeter.compiled();
     if (prepared.class === "replicated") this.quota.requireWritable();
     const args = bindArguments(prepared, step.args);
     const facts = this.#factsFor(prepared);

@@ -20,6 +20,7 @@ import type {
   StatementCache,
 } from "../../shared/statement/prepared-statement.ts";
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { isPlainWrite, rowidRule } from "../../shared/statement/statement-rules.ts";
 import { isPadded, SLACK_BYTES } from "../request/logged-batch.ts";
 import {
@@ -121,6 +122,7 @@ export class SingleWriteFastPath {
     const { statement } = write as PreparedStatement;
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
     this.hasWritten = true;
+    statementMeter.addRows(changes);
     // If a statement inserts nothing, SQLite still returns the rowid from an earlier request.
     const inserted = inserts && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;

@@ -5,6 +5,7 @@ import type { Limits } from "../../../model/limits.ts";
 import {
   type BoundArgs,
   type BoundBatch,
+  type BoundStatement,
   decodeBatch,
   encodeBoundBatch,
 } from "../../../wire/statement-codec.ts";
@@ -12,6 +13,7 @@ import type { SqliteValue } from "../../../wire/value-codec.ts";
 import { NEAR_END } from "../../shared/sqlite/max-rowid.ts";
 import { compile } from "../../shared/statement/bytecode.ts";
 import { type ClassifiedStatement, KEEP_TEXT } from "../../shared/statement/prepared-statement.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { isWithoutEffect } from "../../shared/statement/statement-rules.ts";
 import type { StatementShape } from "../../shared/statement/statement-shape.ts";
 import type { RequestExecutor } from "../execution/request-executor.ts";
@@ -164,7 +166,10 @@ export class BatchLocks {
         locks.reserve(owner, table.rowLock([rowid]), table.name);
         reserved?.push({ table: table.name, rowid });
       }
-      statements[at] = template.fill(statements[at]?.args as BoundArgs, rowids);
+      const { sql, args } = statements[at] as BoundStatement;
+      const filled = template.fill(args, rowids);
+      statementMeter.alias(filled.sql, sql);
+      statements[at] = filled;
     }
     return encodeBoundBatch({ ...this.#batch, statements });
   }

@@ -16,6 +16,7 @@ import type { InnerStepKind } from "../../../wire/generated/messages.ts";
 import { textOf } from "../../../wire/statement-text.ts";
 import { decodeReplay, isReplay } from "../../../wire/transaction-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import type { RepeatedTransactionExecutor } from "../transaction/repeated-transaction.ts";
 import type { StepOutcome } from "../transaction/step-recorder.ts";
 import { VIRTUAL_TABLES } from "./access-plan.ts";
@@ -275,7 +276,7 @@ function runnerOf({ planner, repeated }: LockedConnection): StepRunner {
 
 /** Executes the transaction's steps, and rolls back unless they have their earlier results. */
 function validate(connection: LockedConnection, transaction: RowTransaction): StepOutcome | null {
-  const invalid = transaction.validate(runnerOf(connection));
+  const invalid = statementMeter.repeat(() => transaction.validate(runnerOf(connection)));
   if (invalid?.kind !== "failure") return invalid;
   connection.repeated.discard();
   const { deadlock } = transaction;

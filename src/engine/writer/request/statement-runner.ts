@@ -12,6 +12,7 @@ import type { MaxRowidGuard } from "../../shared/sqlite/max-rowid.ts";
 import { connectionUseOf, givesOneRow } from "../../shared/statement/bytecode.ts";
 import type { PreparedStatement } from "../../shared/statement/prepared-statement.ts";
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import {
   countsChanges,
   type RowidRule,
@@ -89,6 +90,7 @@ export class StatementRunner {
     // A new virtual table inserts rows into its shadow tables, which SQLite counts.
     const isCounted = counts || (rule === "ask" && changes > 0);
     if (isCounted) progress.changes = changes;
+    if (counts && prepared.columns === null) statementMeter.addRows(changes);
     this.#writer.endResult(isCounted ? changes : null, progress.rowid);
     return changes;
   }
@@ -137,6 +139,7 @@ export class StatementRunner {
     this.#writer.beginResult(prepared.header);
     for (const row of this.#rowsOf(prepared, args)) {
       this.#writer.row(row);
+      statementMeter.addRows(1);
       if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
       if (transaction?.isOneRowEnough === true && prepared.class === "readonly") break;
     }

@@ -13,6 +13,7 @@ import { isStep } from "../../../model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
 import { catalogChangeOf, isCatalogChange } from "../../../wire/catalog-codec.ts";
 import { EngineFault, isSqliteError } from "../../shared/sqlite/engine-fault.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { activatesOwnDatabase, denialOf } from "../database/permission.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import { AHEAD } from "../files/file-faults.ts";
@@ -248,7 +249,7 @@ export class LeaderJobs {
     } catch (error) {
       return this.#failed(database, job, error);
     }
-    reopened.reexecute(database.proposals.slice(0, count));
+    statementMeter.ignore(() => reopened.reexecute(database.proposals.slice(0, count)));
     return outcome;
   }
 

@@ -12,6 +12,7 @@ import type { LoggedStep } from "../../../wire/generated/messages.ts";
 import { bulkChangesOf } from "../../../wire/result-codec.ts";
 import type { BoundBatch } from "../../../wire/statement-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import type { DeterministicFunctions } from "../determinism/deterministic-functions.ts";
 import { NeedsSavepoint, type RequestExecutor } from "../execution/request-executor.ts";
 import type {
@@ -136,6 +137,7 @@ export class OpenTransaction {
       if (!(error instanceof NeedsSavepoint)) throw error;
       this.rollback();
       this.#isFast = false;
+      statementMeter.retryRequest();
       return run();
     } finally {
       this.#isFast = false;

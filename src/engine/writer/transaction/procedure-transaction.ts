@@ -5,6 +5,7 @@
 
 import type { WriteContext } from "../../../wire/generated/messages.ts";
 import type { ProcedureCall } from "../../../wire/procedure-codec.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import {
   type ProcedureFunction,
   ProcedureRun,
@@ -20,7 +21,9 @@ export class ProcedureTransactionExecutor {
   readonly #steps: ProcedureSteps = {
     run: (batch, isOneRowEnough) => {
       this.#transaction.current().isOneRowEnough = isOneRowEnough;
-      return this.#recorder.run(batch);
+      const outcome = this.#recorder.run(batch);
+      statementMeter.resumeProcedure();
+      return outcome;
     },
     nest: (kind) => this.#recorder.nest(kind),
   };
@@ -45,6 +48,7 @@ export class ProcedureTransactionExecutor {
     const own = this.#steps;
     const steps: ProcedureSteps =
       admit === undefined ? own : { ...own, run: (batch, isOne) => own.run(admit(batch), isOne) };
+    statementMeter.startProcedure(call.name);
     return this.#transaction.runWhole(() => {
       functions.beginRequest(context.timeMs, context.seed);
       this.#transaction.begin("procedure");

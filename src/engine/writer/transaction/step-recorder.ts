@@ -17,6 +17,7 @@ import {
 import { withContext } from "../../../wire/transaction-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import { UNBOUNDED } from "../../shared/statement/request-limits.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { loggedBatch } from "../request/logged-batch.ts";
 import { dropsOf, withoutTemporary } from "../request/script.ts";
 import { refuseContinuing, valuesAfter } from "./failed-steps.ts";
@@ -111,7 +112,7 @@ export class StepRecorder {
   commit(context: WriteContext, result: Uint8Array = EMPTY, procedure?: string): StepOutcome {
     const { log, temporaries } = this.#transaction.current();
     for (const drop of dropsOf(temporaries)) {
-      const dropped = this.run(encodeScript(drop, UNBOUNDED));
+      const dropped = statementMeter.ignore(() => this.run(encodeScript(drop, UNBOUNDED)));
       if (dropped.kind !== "answer") return { kind: "broken", failure: dropped.failure };
     }
     const ending = this.#transaction.finish(result.length);

@@ -10,6 +10,7 @@ function queue() {
   const owner = {
     fetched: () => {},
     stepped: () => {},
+    runningMs: () => 0,
     cancelled: (query: PooledQuery) => waiting.remove(query),
     released: (query: PooledQuery) => waiting.rejoin(query),
   };

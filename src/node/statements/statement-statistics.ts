@@ -1,0 +1,160 @@
+/**
+ * Counts each call of each statement once, when its request is answered
+ * (docs/decisions/execution.md#statement-statistics).
+ */
+
+import { CATALOG } from "../../model/databases.ts";
+import { BalsaError, type Failure } from "../../model/errors.ts";
+import { INVALID_SQL, normalizeSql } from "../../model/normalize-sql.ts";
+import {
+  addSample,
+  type StatementSample,
+  totalMsOf,
+  uncount,
+} from "../../model/statement-sample.ts";
+import type { EncodedSql } from "../../ports/activity.ts";
+import type { StatementsResponse } from "../../wire/generated/messages.ts";
+import { decodeCall, isCall } from "../../wire/procedure-codec.ts";
+import { peekStatement } from "../../wire/statement-codec.ts";
+import { statementAt } from "../../wire/statement-text.ts";
+import { StatementTable } from "./statement-table.ts";
+
+/** The errors with which a statement is refused before it is compiled. */
+const INVALID = /^(SQLITE_ERROR|INVALID_ARGUMENT|REFUSED|NO_SUCH_PROCEDURE)$/;
+/**
+ * The other errors that count. The rest do not concern a statement, or make the client send it
+ * again.
+ */
+const COUNTED =
+  /^(SQLITE_|TRANSACTION_|LIMIT_EXCEEDED|DEADLINE_EXCEEDED|CANCELLED|SNAPSHOT_TOO_OLD|PROCEDURE_FAILED|PROCESS_CRASHED)/;
+/** The approximate limit of a response, and the size of a row without its text. */
+const RESPONSE_BYTES_MAX = 3 * 1024 * 1024;
+const ROW_BYTES = 150;
+
+/** What a request has cost so far. */
+export class RequestCost {
+  samples: StatementSample[] = [];
+  /** How long the request has been running if it ends before its process has measured it. */
+  unmeasuredMs = 0;
+  /** How long other writes have waited for it, in total. */
+  blockingMs = 0;
+
+  executed(samples: StatementSample[]): void {
+    this.samples = this.samples.length === 0 ? samples : this.samples.concat(samples);
+  }
+
+  /** Keeps only the time of the executions so far, because the request will run again. */
+  retried(): void {
+    for (const sample of this.samples) uncount(sample);
+  }
+}
+
+/** A request that has been answered. */
+export interface FinishedRequest extends EncodedSql {
+  readonly database: string;
+  readonly cost: RequestCost;
+  /** The time in the node. Whatever the request has not spent executing counts as waiting. */
+  readonly durationMs: number;
+  readonly failure: Failure | null;
+}
+
+/** What a transaction has cost apart from its statements. */
+export interface TransactionCost {
+  waitMs: number;
+  idleMs: number;
+  blockingMs: number;
+}
+
+export class StatementStatistics {
+  readonly isOn: boolean;
+  readonly #nowMs: () => number;
+  #table: StatementTable;
+
+  constructor(isOn: boolean, nowMs: () => number) {
+    this.isOn = isOn;
+    this.#nowMs = nowMs;
+    this.#table = new StatementTable(nowMs());
+  }
+
+  /** @returns the text of the first statement that has been counted, or null if there is none */
+  record(request: FinishedRequest): string | null {
+    const { database, cost, failure } = request;
+    if (!this.isOn) return null;
+    if (failure !== null) addFailure(request, failure);
+    const nowMs = this.#nowMs();
+    const totalMs = totalMsOf(cost.samples);
+    let first: string | null = null;
+    for (const sample of cost.samples) {
+      const row = this.#table.rowOf(sample.text, database, nowMs);
+      addSample(row, sample);
+      if (totalMs > 0) row.blockingMs += (cost.blockingMs * sample.totalMs) / totalMs;
+      if (first !== null || sample.calls === 0) continue;
+      first = sample.text;
+      row.waitMs += Math.max(0, request.durationMs - totalMs);
+    }
+    return first;
+  }
+
+  /** Charges a transaction to its first statement, which is null if it has had none. */
+  recordTransaction(database: string, first: string | null, cost: TransactionCost): void {
+    if (!this.isOn || database === CATALOG) return;
+    const row = this.#table.rowOf(first ?? "BEGIN", database, this.#nowMs());
+    if (first === null) row.calls += 1;
+    row.waitMs += cost.waitMs;
+    row.idleMs += cost.idleMs;
+    row.blockingMs += cost.blockingMs;
+  }
+
+  /**
+   * Returns the statements of one database, or of all, costliest first.
+   * @throws BalsaError REFUSED if the statistics are off
+   */
+  list(database?: string): StatementsResponse {
+    if (!this.isOn)
+      throw new BalsaError("REFUSED", "the node was started with --statement-statistics off");
+    const nowMs = this.#nowMs();
+    const { rows, sinceMs } = this.#table.list(database, nowMs);
+    let bytes = 0;
+    const statements = rows.filter(({ text }) => {
+      bytes += ROW_BYTES + Buffer.byteLength(text);
+      return bytes <= RESPONSE_BYTES_MAX;
+    });
+    return { statements, periodMs: Math.round(nowMs - sinceMs) };
+  }
+
+  reset(): void {
+    this.#table = new StatementTable(this.#nowMs());
+  }
+}
+
+/** Makes the samples of a failed request show the error once. */
+function addFailure(request: FinishedRequest, { code, statementIndex = 0 }: Failure): void {
+  const { cost } = request;
+  const isInvalid = INVALID.test(code);
+  if (!isInvalid && !COUNTED.test(code)) return cost.retried();
+  const last = cost.samples.at(-1);
+  if (last !== undefined && last.calls > 0) {
+    last.errors = 1;
+    last.maxMs = last.totalMs += cost.unmeasuredMs;
+    return;
+  }
+  const text = textAt(request, isInvalid ? 0 : statementIndex);
+  if (text === null) return;
+  const { unmeasuredMs: totalMs } = cost;
+  const shown = isInvalid ? INVALID_SQL : text;
+  cost.samples.push({ text: shown, calls: 1, errors: 1, rows: 0, totalMs, maxMs: totalMs });
+}
+
+/** Returns the normalized text of a statement that no process has measured, if there is one. */
+function textAt({ kind, bytes }: EncodedSql, index: number): string | null {
+  if (bytes.length === 0) return null;
+  try {
+    if (kind === "batch" && isCall(bytes)) return normalizeSql(`CALL ${decodeCall(bytes).name}`);
+    const sql = kind === "batch" ? statementAt(bytes, index) : peekStatement(bytes);
+    if (sql === undefined) return null;
+    return normalizeSql(sql) || null;
+  } catch (error) {
+    if (error instanceof BalsaError) return null;
+    throw error;
+  }
+}
