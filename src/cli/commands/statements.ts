@@ -119,10 +119,11 @@ async function showPlan(all: readonly ClusterStatement[], flags: StatementsFlags
       EXIT.usage,
       "the statement's database is no longer known: use balsa sql to explain it",
     );
-  if (flags.json !== true) output.out(`${cellText(text)}\nin the database ${database}\n\n`);
+  if (flags.json !== true)
+    output.out([`${cellText(text)}\n`, `in the database ${database}\n`, "\n"]);
   const plan = await withDatabase({ ...flags, database }, (db) => explainStatement(db, text));
   if (flags.json === true) return output.out(indentedJson({ text, database, ...plan }));
   const rows = plan.steps.map(({ id, parent, detail }) => [id, parent, 0, detail]);
   output.out(rows.length === 0 ? "The statement searches no table.\n" : queryPlanText(rows));
-  for (const warning of plan.warnings) output.out(`\n${cellText(warning)}\n`);
+  for (const warning of plan.warnings) output.out(["\n", `${cellText(warning)}\n`]);
 }

@@ -1,6 +1,6 @@
 /**
  * Counts each call of each statement once, when its request is answered
- * (docs/decisions/execution.md#statement-statistics).
+ * (docs/decisions/operations.md#statement-statistics).
  */
 
 import { CATALOG } from "../../model/databases.ts";

@@ -246,7 +246,7 @@ test("--explain shows a plan, and points out the scan of a large table until it 
   ];
   for (const sql of [query, write])
     expect(await explain(sql)).toMatch(
-      /SCAN a.*scans the table account, which has 20,000 rows\. An index/s,
+      /SCAN a\w*\n\nIt scans the table account, which has 20,000 rows\. An index/,
     );
   expect(await explain("SELECT 1 FROM entry WHERE note = ''")).not.toContain("scans");
   await db.exec("CREATE INDEX negative ON account (n) WHERE n = -1");

@@ -1,6 +1,6 @@
 /**
  * Measures the statements of the request that this process is executing, for the node's statistics
- * (docs/decisions/execution.md#statement-statistics).
+ * (docs/decisions/operations.md#statement-statistics).
  *
  * It works like a lap timer: a statement's time ends when the next one starts, or with the request.
  * Outside `begin` and `end`, such as while the log is applied, it does nothing.
