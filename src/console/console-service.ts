@@ -5,6 +5,7 @@
 
 import * as v from "valibot";
 import { explainStatement } from "../client/admin/statement-plan.ts";
+import { measureTables } from "../client/database/table-sizes.ts";
 import type { Database } from "../client/index.ts";
 import { checkDatabaseName, MAIN } from "../model/databases.ts";
 import { BalsaError, failure, toError, toFailure } from "../model/errors.ts";
@@ -226,6 +227,7 @@ function commonCalls(
       });
       return { counts: await countsOf(db, tables, max) };
     },
+    sizes: ({ db }) => measureTables(db.with({ consistency: "session" })),
     rows: ({ db, fields }) => {
       const orderBy = v.exactOptional(v.object({ column: ID, descending: BOOLEAN }));
       return rowsOf(db, fields({ table: STRING, offset: ID, limit: ROWS, orderBy }));

@@ -63,6 +63,8 @@ export interface ConsoleCalls {
    * or time has run out.
    */
   counts: { request: { tables: string[]; max: number }; response: { counts: (number | null)[] } };
+  /** Measures all tables and indexes, which reads the whole database. */
+  sizes: { request: NoFields; response: ConsoleSizes };
   /**
    * Returns a page of a table or view as one result, whose `truncated` says that there is a next
    * page.
@@ -320,6 +322,21 @@ export type WatchEvent =
   | { kind: "result"; response: SqlResponse }
   | { kind: "alive" }
   | { kind: "error"; error: ConsoleError };
+
+/** See `DatabaseSize`. */
+export interface ConsoleSizes {
+  bytes: number;
+  tables: (SizedObject & { totalBytes: number; parts: SizedObject[] })[];
+  internalBytes: number;
+  freeBytes: number;
+}
+
+interface SizedObject {
+  name: string;
+  kind: string;
+  rows: number | null;
+  bytes: number;
+}
 
 /** A row of EXPLAIN QUERY PLAN. `parent` is 0 at the top level. */
 export interface PlanStep {

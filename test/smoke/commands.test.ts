@@ -196,6 +196,7 @@ describe("one cluster", () => {
   test("balsa database creates, lists and drops a database", async () => {
     await succeeds("created database acme\n", "database", "create", "acme");
     await succeeds(/^acme\n$/, "database", "list");
+    await succeeds("(free pages)", "database", "size", "acme");
     await succeeds("max-bytes  1048576\n", "database", "limit", "acme", "--max-bytes", "1MiB");
     await succeeds("database acme is in service", "database", "repair", "acme");
     await succeeds(/^balsa_[\w-]{43}\n$/, "database", "token", "acme", "--role", "read");

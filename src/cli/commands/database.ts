@@ -17,6 +17,7 @@ import { formatBytes, formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
 import { defineImport, fork } from "./database-load.ts";
 import { defineRewind } from "./database-rewind.ts";
+import { defineSize } from "./database-size.ts";
 import { defineToken } from "./database-token.ts";
 import { defineUndo } from "./database-undo.ts";
 
@@ -37,7 +38,7 @@ interface DropOptions extends ConnectionOptions {
 
 export function define(databases: Command, output: Output): void {
   databases.description(
-    "create, import, list, limit, drop, repair and rewind databases, and undo mistakes (docs/guides/databases.md)",
+    "create, import, list, measure, limit, drop, repair and rewind databases, and undo mistakes (docs/guides/databases.md)",
   );
   const add = (name: string, description: string): Command =>
     connectionOptions(databases.command(name).description(description), "for each request", 10_000);
@@ -56,6 +57,7 @@ export function define(databases: Command, output: Output): void {
     .option("--long", "show state, size and recent load; this is the default in a terminal")
     .option("--json", "print one JSON object for each database")
     .action((options) => list(options, output));
+  defineSize(add("size", "show the size and row count of each table and index"), output);
   add("drop", "delete a database with all its data, after asking")
     .argument("<name>", "database to delete")
     .option("--yes", "do not ask")

@@ -4,7 +4,9 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import type { DatabaseSize } from "../../../src/client/database/table-sizes.ts";
 import type { Database } from "../../../src/client/index.ts";
+import { quoteName } from "../../../src/model/tokenizer.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import { killAll, MAIN, RunningCommand } from "../../cli/command.ts";
@@ -56,6 +58,49 @@ test("each command acts on the database in --database or in the URL, and not on 
   expect(await inAcme("jobs", "list")).toContain("mail");
   expect(await acme.sql`SELECT n FROM t`.raw()).toEqual([[1], [2], [3]]);
   expect(await db.sql`SELECT name FROM sqlite_schema`).toEqual([]);
+});
+
+test("balsa database size counts all rows, and attributes every page to its table", async () => {
+  const acme = db.database("acme");
+  const odd = 'É "x"\n\'%';
+  await acme.exec(`
+    CREATE TABLE big (id INTEGER PRIMARY KEY AUTOINCREMENT, code TEXT UNIQUE, body);
+    CREATE INDEX even ON BIG (code) WHERE id % 2 = 0;
+    WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 3000)
+    INSERT INTO big SELECT i, printf('%050d', i), zeroblob(iif(i % 100, 10, 50000)) FROM n;
+    CREATE TABLE ${quoteName(odd)} (code PRIMARY KEY) WITHOUT ROWID;
+    INSERT INTO ${quoteName(odd)} SELECT code FROM big LIMIT 2000;
+    CREATE VIRTUAL TABLE f USING fts5(a); INSERT INTO f SELECT code FROM big LIMIT 10;
+    CREATE VIRTUAL TABLE f_x USING rtree(id, a, b);
+    CREATE TABLE f_notes (a);
+    CREATE TABLE gone AS SELECT zeroblob(100000) AS a; CREATE VIEW broken AS SELECT * FROM gone;
+    ANALYZE; DROP TABLE gone`);
+  const size: DatabaseSize = JSON.parse((await run("database", "size", "acme", "--json")).out);
+  const found = size.tables.map(({ name, kind, rows, parts }) => {
+    return [name, kind, rows, parts.map((part) => part.name).sort()];
+  });
+  expect(found).toEqual([
+    ["big", "table", 3_000, ["even", "sqlite_autoindex_big_1"]],
+    [odd, "table", 2_000, []],
+    ["f", "virtual", null, ["f_config", "f_content", "f_data", "f_docsize", "f_idx"]],
+    ["f_x", "virtual", null, ["f_x_node", "f_x_parent", "f_x_rowid"]],
+    ["f_notes", "table", 0, []],
+  ]);
+  expect(size.tables[0]?.parts.map(({ rows }) => rows)).toEqual([3_000, 1_500]);
+  const pages = acme.prepare("SELECT sum(pgsize) FROM dbstat WHERE name = ?").pluck();
+  for (const { name, bytes } of size.tables.flatMap((table) => [table, ...table.parts]))
+    expect(bytes, name).toBe((await pages.get(name)) ?? 0);
+  expect(size.freeBytes).toBeGreaterThan(90_000);
+  expect(size.internalBytes).toBeGreaterThan(0);
+  expect(size.internalBytes).toBeLessThan(64 * 1024);
+
+  const { out } = await run("database", "size", "acme");
+  expect(out).toMatch(
+    /^NAME +KIND +ROWS +SIZE +TOTAL +SHARE\nbig +table +3,000 .* \d+%\n {2}sqlite_/,
+  );
+  expect(out.trimEnd().split("\n")).toHaveLength(19);
+  expect((await run("database", "size")).out).toMatch(/^NAME.*\n\(Balsa and SQLite\)/);
+  expect((await run("database", "size", "missing")).code).not.toBe(0);
 });
 
 test("balsa setting changes and shows the setting of one database", async () => {

@@ -56,6 +56,7 @@ describe("the console of a secured node", () => {
       role: "read",
       node: 1,
     });
+    expect((await as.read.call("sizes", {})).tables).toMatchObject([{ name: "t", rows: 0 }]);
     const write = { sql: "INSERT INTO t VALUES (1)" };
     await expect(as.read.call("sql", write)).rejects.toMatchObject(DENIED);
     await expect(as.read.call("job", { id: 1, action: "retry" })).rejects.toMatchObject(DENIED);

@@ -257,6 +257,17 @@ describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, 
     await expect.poll(() => page.getByRole("cell").nth(1).textContent()).toBe("150");
   });
 
+  test("the Tables page shows the sizes of tables and indexes on request", async () => {
+    await db.exec(`CREATE TABLE sized AS ${numbers(1_500)}; CREATE INDEX sized_i ON sized (i)`);
+    await visit(page, "Tables");
+    await press(page, "Show sizes");
+    await page.getByRole("row", { name: /^sized table 1,500 \d+ KiB \d+ KiB \d+%$/ }).waitFor();
+    await page.getByRole("row", { name: /^sized_i index 1,500 \d+ KiB$/ }).waitFor();
+    expect(await violations(page)).toEqual([]);
+    await press(page, "Hide sizes");
+    await page.getByText("(free pages)").waitFor({ state: "detached" });
+  });
+
   test("markup in names, values and errors is shown as text, and injected scripts do not run", async () => {
     const markup = "<img id=injected src=x onerror=alert(1)>";
     page.on("dialog", () => faults.push("a script has run"));

@@ -9,6 +9,7 @@ import { Await, Badge, Card, Empty, PageTitle } from "../ui/layout.tsx";
 import { CsvButton } from "./csv-button.tsx";
 import { DatabaseChoice } from "./database-choice.tsx";
 import { Grid, Pager, rangeText, rowsPerPage, usePages } from "./grid.tsx";
+import { TableSizes } from "./table-sizes.tsx";
 
 /** Counting takes a scan, so it is limited to this many tables, and to this many rows in each. */
 const COUNTED_TABLES_MAX = 200;
@@ -16,11 +17,16 @@ const COUNTED_ROWS_MAX = 1_000_000;
 
 export function TablesPage() {
   const schema = useCall("schema", {});
+  const [hasSizes, showSizes] = useState(false);
   return (
     <>
       <PageTitle title="Tables">
+        <button type="button" class="button" onClick={() => showSizes(!hasSizes)}>
+          {hasSizes ? "Hide sizes" : "Show sizes"}
+        </button>
         <DatabaseChoice />
       </PageTitle>
+      {hasSizes && <TableSizes />}
       <Await of={schema}>{({ tables }) => <Browser tables={tables} />}</Await>
     </>
   );
