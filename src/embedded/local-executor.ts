@@ -11,6 +11,7 @@ import {
   type PreparedStatement,
 } from "../engine/shared/statement/prepared-statement.ts";
 import { BalsaError, SqlError, withSql } from "../model/errors.ts";
+import { withRecipe } from "../model/missing-functions.ts";
 import type { ColumnDefinition, RowShape, StatementResult } from "../model/result.ts";
 import type { SyncExecutor } from "../model/sync-statement.ts";
 import type { Args, Value } from "../model/value.ts";
@@ -174,7 +175,7 @@ function narrow(value: Value): Value {
 
 /** Converts a better-sqlite3 error to a `SqlError` or `BalsaError`. */
 function toLocalError(error: unknown): unknown {
-  if (isSqliteError(error)) return new SqlError(error.code, error.message);
+  if (isSqliteError(error)) return new SqlError(error.code, withRecipe(error.message));
   // This compares names, because under Jest, errors from native modules belong to another realm.
   if (!isError(error) || (error.name !== "TypeError" && error.name !== "RangeError")) return error;
   return new BalsaError("INVALID_ARGUMENT", error.message, { cause: error });

@@ -8,6 +8,7 @@ import {
   toError,
   withSql,
 } from "../../model/errors.ts";
+import { withRecipe } from "../../model/missing-functions.ts";
 import type { Call } from "./call.ts";
 import { FATAL_CODES } from "./retry.ts";
 
@@ -17,8 +18,10 @@ import { FATAL_CODES } from "./retry.ts";
 export function refusalError(call: Call, failure: Failure): BalsaError | SqlError {
   // SQLite errors occur after deduplication, and the client has ensured that no earlier attempt can
   // still be applied.
-  if (!isBalsaCode(failure.code))
-    return withSql(toError(failure), call.sqlAt(failure.statementIndex));
+  if (!isBalsaCode(failure.code)) {
+    const error = toError({ ...failure, message: withRecipe(failure.message) });
+    return withSql(error, call.sqlAt(failure.statementIndex));
+  }
   if (failure.outcome === "applied") return toError(failure);
   return toError({ ...failure, outcome: isOpen(call) ? "unknown" : failure.outcome });
 }

@@ -3,6 +3,7 @@
 import { traceCallers } from "../../model/caller-stack.ts";
 import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, type SqlError, toError, withSql } from "../../model/errors.ts";
+import { withRecipe } from "../../model/missing-functions.ts";
 import type { ExecResult, StatementResult } from "../../model/result.ts";
 import type { OnError, StatementInput } from "../../model/statement.ts";
 import type { IntegerMode, Row } from "../../model/value.ts";
@@ -187,10 +188,8 @@ export class Database {
       // The caller declares the type of the rows; it is not checked.
       const result = { ...each, rows: each.rows as readonly object[] as readonly R[], index };
       if (failure === undefined) return result;
-      return {
-        ...result,
-        error: withSql(toError({ ...failure, statementIndex }), statements[statementIndex]?.sql),
-      };
+      const error = toError({ ...failure, message: withRecipe(failure.message), statementIndex });
+      return { ...result, error: withSql(error, statements[statementIndex]?.sql) };
     });
   }
 

@@ -1,3 +1,4 @@
+import { readFileSync } from "node:fs";
 import { createServer } from "node:http";
 import type { AddressInfo } from "node:net";
 import { Client, credentials } from "@grpc/grpc-js";
@@ -51,6 +52,38 @@ describe("bad input", () => {
     const unknown = await failure(db.prepare("SELECT * FROM missing").all());
     expect(unknown).toMatchObject({ name: "SqlError", code: "SQLITE_ERROR" });
     expect(unknown.message).toContain("no such table: missing");
+  });
+
+  it.for([
+    ["SELECT 'a' REGEXP 'b'", "no such function: REGEXP", "regular-expressions"],
+    ["SELECT regexp_like('a', 'b')", "no such function: regexp_like", "regular-expressions"],
+    ["INSERT INTO t (name) VALUES (uuid())", "no such function: uuid", "uuids"],
+    ["UPDATE t SET name = gen_random_uuid()", "no such function: gen_random_uuid", "uuids"],
+    [
+      "SELECT * FROM generate_series(1, 2)",
+      "no such table: generate_series",
+      "a-series-of-numbers",
+    ],
+  ] as const)("the error for %s links to a recipe", async ([sql, message, section]) => {
+    const errors = [
+      await failure(db.prepare(sql).query()),
+      await failure(db.exec(sql)),
+      await failure(db.transaction((tx) => tx.prepare(sql).run())),
+      (await db.batch([{ sql }], { onError: "continue" }))[0]?.error,
+    ];
+    const link = `docs/guides/recipes.md#${section}`;
+    const advice = `it is not built into SQLite: see ${link} in the balsa package`;
+    for (const error of errors)
+      expect(error).toMatchObject({ code: "SQLITE_ERROR", message: `${message}; ${advice}` });
+    const page = readFileSync(new URL("../../../docs/guides/recipes.md", import.meta.url), "utf8");
+    expect(page.toLowerCase()).toContain(`\n## ${section.replaceAll("-", " ")}\n`);
+  });
+
+  it("the error for a missing function in a default links to a recipe, unlike others", async () => {
+    const script = "CREATE TABLE u (id DEFAULT (uuid())); INSERT INTO u DEFAULT VALUES";
+    expect((await failure(db.exec(script))).message).toContain("recipes.md#uuids");
+    expect((await failure(db.exec("SELECT * FROM uuid"))).message).toBe("no such table: uuid");
+    expect((await failure(db.exec("SELECT other()"))).message).toBe("no such function: other");
   });
 
   it("an empty query from a third-party client is rejected immediately", async () => {
