@@ -27,6 +27,7 @@ import { type Settings, settingsOf, USAGE } from "./settings.ts";
 import { shapes } from "./shapes-metric.ts";
 import { shards } from "./shards-metric.ts";
 import { growthOfNodes, growthOfRows, load, memory } from "./size-metrics.ts";
+import { statistics } from "./statistics-metric.ts";
 import { tenants } from "./tenants-metric.ts";
 import { watch, writeWatched } from "./watch-metrics.ts";
 import { unaryWrite, write, writeBatch, writeInstances } from "./write-metrics.ts";
@@ -66,6 +67,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   },
   overload: alone(overload),
   archive,
+  statistics,
   restore,
   reset,
   footprint,
