@@ -5,7 +5,7 @@ import type { ResultChunk, WriterEngine } from "../../src/engine/shared/ipc/chil
 import { FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/writer/database/wal-state.ts";
 import { type LockedConnection, RowLocks } from "../../src/engine/writer/locks/row-locks.ts";
-import { CATALOG_ID } from "../../src/model/databases.ts";
+import { CATALOG, CATALOG_ID, databaseNameOf } from "../../src/model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
 import {
   type ClusterSettings,
@@ -251,6 +251,9 @@ export class ModelWriter implements WriterEngine {
 
   #execute(job: ExecuteJob): ExecuteOutcome {
     const { action } = job;
+    // A content check locks only the catalog, so it can overlap a client's transaction.
+    if (databaseNameOf(job) === CATALOG && (isStep(action) || action.kind === "begin"))
+      return { kind: "answer", result: NOTHING, index: 0 };
     if (isStep(action)) return this.#step(job, action);
     const refusal = action.kind === "setting" ? null : this.#refusal(job);
     if (refusal?.kind === "answer" && (action.kind === "rows" || action.kind === "begin"))
