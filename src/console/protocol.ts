@@ -413,6 +413,7 @@ export interface ConsoleStatement {
   calls: number;
   errors: number;
   rows: number;
+  bytes: number;
   totalMs: number;
   maxMs: number;
   waitMs: number;

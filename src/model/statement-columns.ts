@@ -1,5 +1,7 @@
 /** The columns of the statement statistics, which the command line and the console share. */
 
+import type { StatementSample } from "./statement-sample.ts";
+
 /** The name of a column, by which the statements can be sorted. */
 export type StatementOrder =
   | "total"
@@ -7,80 +9,81 @@ export type StatementOrder =
   | "mean"
   | "max"
   | "rows"
+  | "bytes"
   | "errors"
   | "waited"
   | "blocking"
   | "idle";
 
-type Figures = {
-  readonly [Name in
-    | "calls"
-    | "errors"
-    | "rows"
-    | `${"total" | "max" | "wait" | "blocking" | "idle"}Ms`]: number;
+type Figures = Omit<StatementSample, "text"> & {
+  readonly [Name in "waitMs" | "blockingMs" | "idleMs"]: number;
 };
 
-interface StatementColumn {
-  readonly meaning: string;
-  readonly isTime: boolean;
-  figureOf(row: Figures): number;
+type StatementColumn = readonly [
+  format: (figure: number) => string,
+  figureOf: (row: Figures) => number,
+  meaning: string,
+];
+
+const count = (figure: number) => figure.toLocaleString("en");
+
+function time(ms: number): string {
+  if (ms >= 999.5) return `${(ms / 1_000).toFixed(ms < 100_000 ? 1 : 0)} s`;
+  return `${ms.toFixed(ms < 1 ? 2 : ms < 10 ? 1 : 0)} ms`;
 }
 
-const time = (meaning: string, figureOf: StatementColumn["figureOf"]) => ({
-  meaning,
-  isTime: true,
-  figureOf,
-});
-const count = (meaning: string, figureOf: StatementColumn["figureOf"]) => ({
-  meaning,
-  isTime: false,
-  figureOf,
-});
+function size(bytes: number): string {
+  const power = Math.min(3, Math.floor(Math.log2(bytes) / 10));
+  const figure = bytes / 1024 ** power;
+  return `${figure.toFixed(power > 0 && figure < 10 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB"][power]}`;
+}
 
-export const STATEMENT_COLUMNS: { readonly [Name in StatementOrder]: StatementColumn } = {
-  total: time("the time of all executions, without waiting", (row) => row.totalMs),
-  calls: count("how often the statement was sent", (row) => row.calls),
-  mean: time("the mean time of an execution", (row) => row.totalMs / Math.max(1, row.calls)),
-  max: time("the longest execution", (row) => row.maxMs),
-  rows: count("the rows that it returned or changed", (row) => row.rows),
-  errors: count("the calls that failed", (row) => row.errors),
-  waited: time("how long its calls waited for locks, queues and other nodes", (row) => row.waitMs),
-  blocking: time(
-    "how long other writes waited for it, or for its idle transactions",
-    (row) => row.blockingMs,
-  ),
-  idle: time(
-    "how long transactions that began with it held locks between statements",
+const COLUMNS: { readonly [Name in StatementOrder]: StatementColumn } = {
+  total: [time, (row) => row.totalMs, "the time of all executions, without waiting"],
+  calls: [count, (row) => row.calls, "how often the statement was sent"],
+  mean: [time, (row) => row.totalMs / Math.max(1, row.calls), "the mean time of an execution"],
+  max: [time, (row) => row.maxMs, "the longest execution"],
+  rows: [count, (row) => row.rows, "the rows that it returned or changed"],
+  bytes: [size, (row) => row.bytes, "the size of all its results"],
+  errors: [count, (row) => row.errors, "the calls that failed"],
+  waited: [time, (row) => row.waitMs, "its total wait for locks, queues and other nodes"],
+  blocking: [time, (row) => row.blockingMs, "other writes' total wait for it or its transactions"],
+  idle: [
+    time,
     (row) => row.idleMs,
-  ),
+    "how long the transactions that it began held locks while idle",
+  ],
 };
 
-export const STATEMENT_ORDERS = Object.keys(STATEMENT_COLUMNS) as StatementOrder[];
+export function meaningOf(column: StatementOrder): string {
+  return COLUMNS[column][2];
+}
+
+export const STATEMENT_ORDERS = Object.keys(COLUMNS) as StatementOrder[];
 
 /** Returns the rows with the largest figure first. */
 export function sortStatements<Row extends Figures>(
   rows: readonly Row[],
   order: StatementOrder,
 ): Row[] {
-  const { figureOf } = STATEMENT_COLUMNS[order];
+  const [, figureOf] = COLUMNS[order];
   return rows.toSorted((one, other) => figureOf(other) - figureOf(one));
 }
 
 /** Formats a column's figure, such as "0.04 ms", "12.5 s" or "3,000". Zero is a dash. */
 export function figureText(row: Figures, order: StatementOrder): string {
-  const { isTime, figureOf } = STATEMENT_COLUMNS[order];
+  const [format, figureOf] = COLUMNS[order];
   const figure = figureOf(row);
-  if (figure === 0) return "-";
-  if (!isTime) return figure.toLocaleString("en");
-  if (figure >= 999.5) return `${(figure / 1_000).toFixed(figure < 100_000 ? 1 : 0)} s`;
-  return `${figure.toFixed(figure < 1 ? 2 : figure < 10 ? 1 : 0)} ms`;
+  return figure === 0 ? "-" : format(figure);
 }
 
-/** Shortens a statement to `length`, first by omitting its result columns. */
+/** Shortens a statement to `length`, by omitting its result columns, and then its middle. */
 export function shortStatement(text: string, length: number): string {
   if (text.length <= length) return text;
-  const short = text.replace(/\b(select) .{40,}? (from)\b/is, "$1 … $2");
-  return short.length <= length ? short : `${short.slice(0, length - 1)}…`;
+  const short = text.replace(/^(select) .{40,}? (from)\b/is, "$1 … $2");
+  if (short.length <= length) return short;
+  const tail = Math.floor(length / 2);
+  return `${short.slice(0, length - tail - 3)} … ${short.slice(-tail)}`;
 }
 
 /** Below this share of the period, other writes have not waited long enough to point it out. */

@@ -12,6 +12,7 @@ export function emptyRow(text: string, database: string): StatementRow {
     calls: 0,
     errors: 0,
     rows: 0,
+    bytes: 0,
     totalMs: 0,
     maxMs: 0,
     waitMs: 0,

@@ -6,7 +6,7 @@ import type { ClusterStatement, ClusterStatements } from "../../client/index.ts"
 import {
   figureText,
   mainBlocker,
-  STATEMENT_COLUMNS,
+  meaningOf,
   STATEMENT_ORDERS,
   type StatementOrder,
   shortStatement,
@@ -37,7 +37,7 @@ const STATEMENT_LENGTH = 120;
 const COLUMNS = ["ID", ...STATEMENT_ORDERS.map((name) => right(name.toUpperCase())), "STATEMENT"];
 const HELP_END = `
 Columns:
-${STATEMENT_ORDERS.map((name) => `  ${name.padEnd(10)}${STATEMENT_COLUMNS[name].meaning}`).join("\n")}`;
+${STATEMENT_ORDERS.map((name) => `  ${name.padEnd(10)}${meaningOf(name)}`).join("\n")}`;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   databaseOptions(

@@ -55,10 +55,20 @@ function scanWarning(table: string, count: number, text: string, indexes: string
   const size = `${count === ROWS.counted ? "at least " : ""}${count.toLocaleString("en")} rows`;
   const end = /\blimit\b/i.test(text) ? ", unless its LIMIT stops it early" : "";
   const scan = `It scans the table ${table}, which has ${size}${end}.`;
-  const index = indexes === "" && /\b(like|glob)\b/i.test(text) ? "an index" : indexes;
-  return index === ""
-    ? `${scan} An index on the columns that it filters, joins or sorts by may avoid that.`
-    : `${scan} With its real values it may use ${index}: check with EXPLAIN QUERY PLAN.`;
+  return `${scan} ${adviceFor(table, text, indexes)}`;
+}
+
+function adviceFor(table: string, text: string, indexes: string): string {
+  const isNamed = tokenize(text).some((token) => nameAt(text, token) === foldCase(table));
+  if (!isNamed && !/^(select|with)\b/i.test(text))
+    return "If its foreign key refers to the changed rows, create an index on that key's columns.";
+  if (indexes !== "")
+    return `With its real values it may use ${indexes}: check with EXPLAIN QUERY PLAN.`;
+  if (/\b(like|glob)\b/i.test(text))
+    return "A pattern can use an index only if it starts with fixed text; otherwise use full-text search.";
+  if (/\bwhere\b.*\w\(/is.test(text))
+    return "A filter such as lower(name) = ? needs an index on that expression, and any other one on its columns.";
+  return "An index on the columns that it filters, joins or sorts by may avoid that.";
 }
 
 /** Returns the table that a plan's name stands for. It may be an alias, also inside a view. */

@@ -253,6 +253,7 @@ export class ReadExecutor {
     if (row !== undefined) this.#writer.row(row);
     if (this.#writer.length >= this.#chunkBytes) this.#checkRow(this.#chunkBytes);
     if (row !== undefined) statementMeter.addRows(1);
+    statementMeter.addBytes(this.#writer.length);
     statementMeter.succeeded();
     return { bytes: this.#writer.finish(), done: true };
   }
@@ -353,6 +354,7 @@ export class ReadExecutor {
     }
     const done = step.done === true;
     query.bytes += this.#writer.length;
+    statementMeter.addBytes(this.#writer.length);
     if (done) this.#endQuery(query.bytes);
     else this.#checkRow(this.#fullBytes);
     statementMeter.succeeded();

@@ -96,6 +96,7 @@ export class ReadSnapshot {
     statementMeter.compiled();
     const rows = prepared.statement.iterate(...bindArguments(prepared, args));
     let next = rows.next();
+    const { length } = this.#writer;
     this.#writer.beginResult(prepared.header);
     for (; next.done !== true; next = rows.next()) {
       this.#writer.row(next.value);
@@ -107,6 +108,7 @@ export class ReadSnapshot {
       }
     }
     this.#writer.endResult(null, null);
+    statementMeter.addBytes(this.#writer.length - length);
     statementMeter.succeeded();
   }
 }

@@ -208,6 +208,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     const [first, next] = [this.#cost?.samples[0], samples[0]];
     if (first === undefined || next === undefined) return this.#cost?.executed(samples);
     first.rows += next.rows;
+    first.bytes += next.bytes;
     first.maxMs = first.totalMs += next.totalMs;
   }
 

@@ -8,6 +8,7 @@ import { BalsaError, type Failure } from "../../model/errors.ts";
 import { INVALID_SQL, normalizeSql } from "../../model/normalize-sql.ts";
 import {
   addSample,
+  newSample,
   type StatementSample,
   totalMsOf,
   uncount,
@@ -142,7 +143,7 @@ function addFailure(request: FinishedRequest, { code, statementIndex = 0 }: Fail
   if (text === null) return;
   const { unmeasuredMs: totalMs } = cost;
   const shown = isInvalid ? INVALID_SQL : text;
-  cost.samples.push({ text: shown, calls: 1, errors: 1, rows: 0, totalMs, maxMs: totalMs });
+  cost.samples.push({ ...newSample(shown, 1, 1), totalMs, maxMs: totalMs });
 }
 
 /** Returns the normalized text of a statement that no process has measured, if there is one. */

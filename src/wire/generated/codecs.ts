@@ -2584,6 +2584,8 @@ function StatementTotals$encode(m,w,q){
     w.uint32(73).double(m.blockingMs)
   if(m.idleMs)
     w.uint32(81).double(m.idleMs)
+  if(m.bytes)
+    w.uint32(88).uint64(m.bytes)
   return w
 }
 function StatementTotals$decode(r,l,e,n){
@@ -2600,7 +2602,7 @@ function StatementTotals$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={text:"",database:"",calls:0,errors:0,rows:0,totalMs:0,maxMs:0,waitMs:0,blockingMs:0,idleMs:0}
+  m={text:"",database:"",calls:0,errors:0,rows:0,totalMs:0,maxMs:0,waitMs:0,blockingMs:0,idleMs:0,bytes:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2642,6 +2644,10 @@ function StatementTotals$decode(r,l,e,n){
       }
       case 81:{
         m.idleMs=r.double()
+        break
+      }
+      case 88:{
+        m.bytes=r.uint64()
         break
       }
       default:

@@ -446,6 +446,8 @@ export interface StatementTotals {
   readonly blockingMs: number;
   /** how long the transactions that began with it held their locks between statements */
   readonly idleMs: number;
+  /** the encoded size of the results that had columns */
+  readonly bytes: number;
 }
 
 export interface ResetStatementsRequest {}

@@ -203,6 +203,14 @@ test.each(["database", "rows"] as const)(
   },
 );
 
+test("the size of results is counted, in reads and in transactions", async () => {
+  const query = "SELECT zeroblob(100000) FROM account LIMIT 5";
+  await db.prepare(query).all();
+  await db.transaction((tx) => tx.prepare(query).all());
+  await db.transaction((tx) => tx.prepare(query).all(), { readOnly: true });
+  expect(Math.floor(((await listed({ sort: "bytes" }))[0]?.bytes ?? 0) / 1_000)).toBe(1_500);
+});
+
 test("a batch's time goes to its slow statement", async () => {
   await db.exec("DELETE FROM entry WHERE id = 0; UPDATE account SET n = n + 0; SELECT 1");
   expect((await listed())[0]).toMatchObject({ text: "UPDATE account SET n = n + ?", rows: 20_000 });
@@ -249,6 +257,11 @@ test("--explain shows a plan, and points out the scan of a large table until it 
       /SCAN a\w*\n\nIt scans the table account, which has 20,000 rows\. An index/,
     );
   expect(await explain("SELECT 1 FROM entry WHERE note = ''")).not.toContain("scans");
+  expect(await explain("SELECT 1 FROM account WHERE abs(n) = 9")).toContain("that expression");
+  await db.exec(
+    "CREATE TABLE tag AS SELECT id FROM account; ALTER TABLE tag ADD entry REFERENCES entry",
+  );
+  expect(await explain("DELETE FROM entry WHERE id = 0")).toMatch(/table tag.*foreign key/);
   await db.exec("CREATE INDEX negative ON account (n) WHERE n = -1");
   expect(await explain(query)).toContain("With its real values it may use negative");
   await db.exec("CREATE INDEX by_n ON account (n)");

@@ -3,7 +3,7 @@
 import { useState } from "preact/hooks";
 import {
   figureText,
-  STATEMENT_COLUMNS,
+  meaningOf,
   STATEMENT_ORDERS,
   type StatementOrder,
   shortStatement,
@@ -52,11 +52,7 @@ export function StatementsCard() {
   );
   const header = STATEMENT_ORDERS.map((name) => (
     <th key={name} class="number" aria-sort={name === sort ? "descending" : undefined}>
-      <button
-        type="button"
-        title={capitalize(STATEMENT_COLUMNS[name].meaning)}
-        onClick={() => setSort(name)}
-      >
+      <button type="button" title={capitalize(meaningOf(name))} onClick={() => setSort(name)}>
         {capitalize(name)}
         {name === sort && <span aria-hidden="true"> ↓</span>}
       </button>

@@ -17,10 +17,10 @@ export class SampleEncoder {
   /** The result is valid only until the next call. */
   encode(samples: readonly StatementSample[]): Uint8Array {
     const writer = this.#writer.start();
-    for (const { text, calls, errors, rows, totalMs, maxMs } of samples) {
+    for (const { text, calls, errors, rows, bytes, totalMs, maxMs } of samples) {
       writer.string(text === this.#text ? "" : text);
       this.#text = text;
-      writer.uint32(calls).uint32(errors).uint64(rows);
+      writer.uint32(calls).uint32(errors).uint64(rows).uint64(bytes);
       writer.uint64(Math.round(totalMs * NS_PER_MS)).uint64(Math.round(maxMs * NS_PER_MS));
     }
     return writer.detach();
@@ -41,6 +41,7 @@ export class SampleDecoder {
         calls: reader.uint32(),
         errors: reader.uint32(),
         rows: reader.uint64(),
+        bytes: reader.uint64(),
         totalMs: reader.uint64() / NS_PER_MS,
         maxMs: reader.uint64() / NS_PER_MS,
       });

@@ -8,7 +8,12 @@
 
 import { performance } from "node:perf_hooks";
 import { INVALID_SQL, normalizeSql } from "../../../model/normalize-sql.ts";
-import { addSample, type StatementSample, uncount } from "../../../model/statement-sample.ts";
+import {
+  addSample,
+  newSample,
+  type StatementSample,
+  uncount,
+} from "../../../model/statement-sample.ts";
 import { KEEP_TEXT } from "./prepared-statement.ts";
 
 const TEXTS_MAX = 1_000;
@@ -51,7 +56,7 @@ class StatementMeter {
     if (!this.#isActive) return;
     if (this.#current !== null || this.#procedure !== null) this.#lap(performance.now());
     const calls = this.#isRepeating ? 0 : 1;
-    this.#current = { text: INVALID_SQL, calls, errors: calls, rows: 0, totalMs: 0, maxMs: 0 };
+    this.#current = newSample(INVALID_SQL, calls, calls);
     this.#sql = sql;
   }
 
@@ -62,6 +67,11 @@ class StatementMeter {
   /** Counts rows that the statement has returned, or else changed. */
   addRows(count: number): void {
     if (this.#isActive && this.#current?.calls === 1) this.#current.rows += count;
+  }
+
+  /** Counts the size of returned rows. */
+  addBytes(bytes: number): void {
+    if (this.#isActive && this.#current?.calls === 1) this.#current.bytes += bytes;
   }
 
   succeeded(): void {
@@ -81,9 +91,7 @@ class StatementMeter {
 
   /** Counts a call of a procedure, which gets the time outside its statements. */
   startProcedure(name: string): void {
-    if (!this.#isActive) return;
-    const text = `CALL ${name}`;
-    this.#procedure = { text, calls: 1, errors: 0, rows: 0, totalMs: 0, maxMs: 0 };
+    if (this.#isActive) this.#procedure = newSample(`CALL ${name}`, 1, 0);
   }
 
   /** Call this when a statement returns to its procedure. */

@@ -145,6 +145,7 @@ export class SingleWriteFastPath {
             lastRowid,
           );
     if (result.length > resultBytesMax) throw resultTooLarge(resultBytesMax);
+    if (readBack !== null) statementMeter.addBytes(result.length);
     const digest = digestOfEffects(result, changes, 1);
     return { kind: "done", result, digest, wrote: true, localRows: null, guarded: false };
   }

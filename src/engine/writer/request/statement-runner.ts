@@ -136,6 +136,7 @@ export class StatementRunner {
     args: readonly unknown[],
     { resultBytes, transaction }: RequestProgress,
   ): { readonly changes: number } {
+    const { length } = this.#writer;
     this.#writer.beginResult(prepared.header);
     for (const row of this.#rowsOf(prepared, args)) {
       this.#writer.row(row);
@@ -143,6 +144,7 @@ export class StatementRunner {
       if (this.#writer.length > resultBytes) throw resultTooLarge(resultBytes);
       if (transaction?.isOneRowEnough === true && prepared.class === "readonly") break;
     }
+    statementMeter.addBytes(this.#writer.length - length);
     return { changes: countsChanges(prepared) ? this.#values.changes : 0 };
   }
 
