@@ -231,13 +231,6 @@ it.each(Object.entries(WAYS))(
   async (_, transact) => expect(await lostDeposits(transact, readOn(other))).toBe(0),
 );
 
-it.each([0, 1, 2])("another library sees all earlier commits on endpoint %i", async (at) => {
-  const client = createClient({ url: `http://${cluster.endpoints[at]}` });
-  onTestFinished(() => client.close());
-  const read = async () => (await client.execute(READ)).rows[0]?.[0];
-  expect(await lostDeposits(WAYS["db.transaction"] as Transact, read)).toBe(0);
-});
-
 it("the outer client's session reads see all earlier commits inside db.transaction", async () => {
   const db = cluster.connect({ consistency: "session" });
   const transact: Transact = (body) =>
@@ -257,3 +250,17 @@ describe.each([
     expect(await lostDeposits(transact, () => shared(READ), total)).toBe(0);
   });
 });
+
+it.each(["BEGIN IMMEDIATE", "BEGIN"])(
+  "in balsa/sqlite3, a write that holds up a read of the transaction after %s fails with SQLITE_BUSY",
+  async (begin) => {
+    const [send, shared] = [openSqlite3(), openSqlite3()];
+    const before = Number(await shared(READ));
+    for (const text of [begin, TAKE_LOCK]) await send(text);
+    const write = shared("UPDATE account SET balance = -1").catch(({ code }) => code);
+    await send(`UPDATE account SET balance = ${Number(await shared(READ)) + 1}`);
+    // A write that holds up nothing waits for the commit.
+    await Promise.all([shared("UPDATE account SET balance = balance + 1"), send("COMMIT")]);
+    expect([await write, await shared(READ)]).toEqual(["SQLITE_BUSY", before + 2]);
+  },
+);

@@ -22,13 +22,15 @@ import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
 import { driverError } from "./errors.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
-import { callUserCode } from "./scheduler.ts";
+import { callUserCode, type Scheduler } from "./scheduler.ts";
+import { type LockHolder, WriteLock } from "./write-lock.ts";
 
 interface Cluster {
   readonly options: ConnectOptions;
   /** Shared by the open connections, because Sequelize opens one for each transaction. */
   client: Database | null;
   connections: number;
+  readonly lock: WriteLock;
   /** Runs before each connection opens. */
   readonly prepare?: (client: Database, mayCreate: boolean) => Promise<void>;
   /** Wraps each statement. */
@@ -56,7 +58,7 @@ const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 export function useCluster(filename: string, cluster: ConnectTarget): void {
   const options = toConnectOptions(cluster);
   resolveConnectOptions(options);
-  clusters.set(resolve(filename), { options, client: null, connections: 0 });
+  clusters.set(resolve(filename), { options, ...unused() });
 }
 
 /** Like `useCluster`, for the preload. It keeps an existing registration. */
@@ -64,7 +66,11 @@ export function redirectFile(
   path: string,
   target: Pick<Cluster, "options" | "prepare" | "checked">,
 ): void {
-  if (!clusters.has(path)) clusters.set(path, { ...target, client: null, connections: 0 });
+  if (!clusters.has(path)) clusters.set(path, { ...target, ...unused() });
+}
+
+function unused() {
+  return { client: null, connections: 0, lock: new WriteLock() };
 }
 
 export class Sqlite3Connection {
@@ -79,12 +85,20 @@ export class Sqlite3Connection {
   readonly sql: SqlConnection;
   readonly #isReadOnly: boolean;
   readonly #events: EventEmitter;
+  readonly #scheduler: Pick<Scheduler, "busyMs" | "hasQueued">;
+  /** Null unless the open transaction has asked for the database's lock. */
+  #holder: LockHolder | null = null;
 
   /**
    * @param events emits the `trace` and `profile` events.
    * @throws Error SQLITE_CANTOPEN if the file name is not registered
    */
-  constructor(filename: string, isReadOnly: boolean, events: EventEmitter) {
+  constructor(
+    filename: string,
+    isReadOnly: boolean,
+    events: EventEmitter,
+    scheduler: Pick<Scheduler, "busyMs" | "hasQueued">,
+  ) {
     const cluster = clusters.get(resolve(filename));
     if (cluster === undefined) {
       const call = `useCluster(${JSON.stringify(hideSecrets(filename))}, url)`;
@@ -100,6 +114,7 @@ export class Sqlite3Connection {
     this.sql = new SqlConnection(cluster.client, { tracker });
     this.#isReadOnly = isReadOnly;
     this.#events = events;
+    this.#scheduler = scheduler;
   }
 
   /** Call this before the first statement. If it fails, the connection is closed. */
@@ -194,13 +209,43 @@ export class Sqlite3Connection {
     await this.#executeAll(texts.slice(end));
   }
 
-  #run<T>(
+  async #run<T>(
     sql: string,
     values: readonly unknown[],
     send: (text: string, strings: readonly string[]) => Promise<T>,
   ): Promise<T> {
     const run = () => withQuotedStrings(sql, send);
-    return this.#cluster.checked?.(sql, values, run) ?? run();
+    const turn = this.#takeTurn(sql);
+    if (turn !== null) await turn;
+    try {
+      return await (this.#cluster.checked?.(sql, values, run) ?? run());
+    } finally {
+      if (!this.sql.isOpen) this.#releaseLock();
+      else if (this.#holder !== null) this.#holder.idleSinceMs = performance.now();
+    }
+  }
+
+  /** Returns what a statement must wait for before it is sent, or null. See `WriteLock`. */
+  #takeTurn(sql: string): Promise<unknown> | null {
+    const { lock, options } = this.#cluster;
+    if (this.#holder !== null) {
+      this.#holder.idleSinceMs = Infinity;
+      return null;
+    }
+    const control = controlOf(sql);
+    if (control.kind === "none" && !this.sql.isOpen) {
+      const { busyMs, hasQueued } = this.#scheduler;
+      return routeOf(sql) === "read" ? null : lock.beforeWrite(busyMs, hasQueued);
+    }
+    const isFirst = control.kind === "none" && (this.sql.locking ?? options.locking) !== "rows";
+    if (!isFirst && !(control.kind === "begin" && control.isImmediate)) return null;
+    this.#holder = lock.hold();
+    return this.#holder.ready;
+  }
+
+  #releaseLock(): void {
+    this.#holder?.end();
+    this.#holder = null;
   }
 
   async #executeAll(texts: readonly string[]): Promise<void> {
@@ -220,6 +265,7 @@ export class Sqlite3Connection {
     try {
       await this.sql.release();
     } finally {
+      this.#releaseLock();
       const cluster = this.#cluster;
       cluster.connections -= 1;
       if (cluster.connections === 0) {

@@ -79,6 +79,7 @@ export class Database extends EventEmitter {
           filename,
           (this.mode & OPEN_FLAGS.OPEN_READONLY) !== 0,
           this,
+          this.#scheduler,
         ).open((this.mode & OPEN_FLAGS.OPEN_CREATE) !== 0);
       } catch (error) {
         this.#connection = toDriverError(error);
@@ -264,14 +265,16 @@ export class Database extends EventEmitter {
   }
 
   /**
-   * Accepts and ignores `busyTimeout`, `trace` and `profile`. A write waits for other writes until
-   * its `deadlineMs` expires.
+   * Sets `busyTimeout` in milliseconds (default 1,000), and ignores `trace` and `profile`. A write
+   * fails with SQLITE_BUSY only if it holds up other calls while an idle transaction of this process
+   * has the lock for that long. Otherwise it waits until its `deadlineMs` expires.
    *
    * @throws BalsaError REFUSED for any other option
    * @example
    * new Database("app.db").configure("busyTimeout", 5_000);
    */
-  configure(option: string, ..._values: unknown[]): this {
+  configure(option: string, ...values: unknown[]): this {
+    if (option === "busyTimeout") this.#scheduler.busyMs = Number(values[0]);
     if (["busyTimeout", "trace", "profile"].includes(option)) return this;
     throw unsupported(`configure("${option}")`, "pass the options of connect() to useCluster()");
   }
