@@ -323,7 +323,7 @@ export type WatchEvent =
   | { kind: "alive" }
   | { kind: "error"; error: ConsoleError };
 
-/** See `DatabaseSize`. */
+/** See `SpaceUsage`. */
 export interface ConsoleSizes {
   bytes: number;
   tables: (SizedObject & { totalBytes: number; parts: SizedObject[] })[];

@@ -1,7 +1,7 @@
 /** `balsa database size`: shows the size and row count of each table and index. */
 
 import type { Command } from "commander";
-import { type DatabaseSize, measureTables } from "../../client/database/table-sizes.ts";
+import { measureTables, type SpaceUsage } from "../../client/database/table-sizes.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
 import { type ConnectionOptions, withDatabase } from "../connection-options.ts";
 import type { Output } from "../result.ts";
@@ -23,7 +23,7 @@ export function defineSize(command: Command, output: Output): void {
     });
 }
 
-function sizeTable({ bytes, tables, internalBytes, freeBytes }: DatabaseSize): string[] {
+function sizeTable({ bytes, tables, internalBytes, freeBytes }: SpaceUsage): string[] {
   const total = (part: number) => [formatBytes(part), `${Math.round((100 * part) / bytes)}%`];
   const rows = tables.flatMap((table) =>
     [table, ...table.parts].map((one) => [

@@ -4,7 +4,7 @@ import { invariant } from "../../std/invariant.ts";
 import type { Database } from "./database.ts";
 
 /** `internalBytes`, `freeBytes` and the `totalBytes` of all tables add up to `bytes`. */
-export interface DatabaseSize {
+export interface SpaceUsage {
   readonly bytes: number;
   /** Largest first. */
   readonly tables: TableSize[];
@@ -58,7 +58,7 @@ UNION ALL SELECT iif(path = '/', name, NULL), iif(payload = 0, 0, ncell) FROM db
 type PageRow = [layout: string, rows: null] | [root: string | null, rows: number];
 
 /** Reads every used page of one node's copy. */
-export async function measureTables(db: Database): Promise<DatabaseSize> {
+export async function measureTables(db: Database): Promise<SpaceUsage> {
   const trees = new Map<string, { pages: number; rows: number }>();
   let tree = { pages: 0, rows: 0 };
   let layout: Layout | null = null;

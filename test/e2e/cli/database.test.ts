@@ -4,7 +4,7 @@ import { mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import type { DatabaseSize } from "../../../src/client/database/table-sizes.ts";
+import type { SpaceUsage } from "../../../src/client/database/table-sizes.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { quoteName } from "../../../src/model/tokenizer.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -75,7 +75,7 @@ test("balsa database size counts all rows, and attributes every page to its tabl
     CREATE TABLE f_notes (a);
     CREATE TABLE gone AS SELECT zeroblob(100000) AS a; CREATE VIEW broken AS SELECT * FROM gone;
     ANALYZE; DROP TABLE gone`);
-  const size: DatabaseSize = JSON.parse((await run("database", "size", "acme", "--json")).out);
+  const size: SpaceUsage = JSON.parse((await run("database", "size", "acme", "--json")).out);
   const found = size.tables.map(({ name, kind, rows, parts }) => {
     return [name, kind, rows, parts.map((part) => part.name).sort()];
   });
