@@ -119,7 +119,7 @@ export async function statementsOf(
   admin: ClusterAdmin,
   options: StatementsOptions,
 ): Promise<ConsoleStatements> {
-  const { statements: all, periodMs, missing } = await admin.statements(options);
+  const { statements: all, periodMs, isIncomplete, missing } = await admin.statements(options);
   const blocker = mainBlocker(all, periodMs);
   const statements = all.filter((row, at) => at < STATEMENTS_SHOWN || row === blocker);
   return {
@@ -127,6 +127,7 @@ export async function statementsOf(
     omitted: all.length - statements.length,
     blocker: blocker?.id ?? null,
     periodMs,
+    isIncomplete,
     missing: missing.map(({ node, error }) => ({ node, message: error.message })),
   };
 }

@@ -402,6 +402,7 @@ export interface ConsoleStatements {
   /** The id of the statement for which other writes have waited longest, if they have at all. */
   blocker: string | null;
   periodMs: number;
+  isIncomplete: boolean;
   missing: ConsoleActivity["missing"];
 }
 

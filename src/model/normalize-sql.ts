@@ -15,6 +15,7 @@ const CONSTANTS = new Set(["null", "true", "false"]);
 const BEFORE_SIGN = new Set("select and or not is between when then else limit offset".split(" "));
 /** The words that end a GROUP BY or ORDER BY clause. */
 const AFTER_ORDER = new Set("limit having select rows range groups".split(" "));
+const SIZED_TYPE = /^(decimal|numeric|n?(var)?char)$/;
 /** Knex writes an insert of several rows as a compound query. */
 const REPEATED_SELECT = /(select (?:\? as [^ ,]+(?:, )?)+)(?: union all \1)+/gi;
 
@@ -22,6 +23,8 @@ const REPEATED_SELECT = /(select (?:\? as [^ ,]+(?:, )?)+)(?: union all \1)+/gi;
 class Group {
   /** Whether a number here can be the position of a result column. */
   isInOrder = false;
+  /** Whether the group has the size of a type, as in CAST(x AS DECIMAL(10, 2)). */
+  isSize = false;
   /** The kind of the list that is being read, or null. */
   list: "in" | "values" | null = null;
   #text = "";
@@ -62,7 +65,7 @@ export function normalizeSql(sql: string): string {
   let group = new Group();
   /** The previous token, in lower case. */
   let previous = "";
-  let isAfterOperand = false;
+  let [isAfterOperand, isAfterAs] = [false, false];
   /** What precedes the next token: a space, a sign or a semicolon. */
   let held = "";
   let sign = "";
@@ -80,7 +83,8 @@ export function normalizeSql(sql: string): string {
     else if ((token === "-" || token === "+") && !isAfterOperand && sign === "") sign = token;
     else {
       const isTerm = group.isInOrder && (previous === "by" || previous === ",");
-      if (kind === "number" && isTerm && end - start <= 2) text = sql.slice(start, end);
+      if (kind === "number" && (group.isSize || (isTerm && end - start <= 2)))
+        text = sql.slice(start, end);
       if (CONSTANTS.has(token) && previous !== "is" && previous !== "not") text = "?";
       if (kind === "word") enterClause(group, token);
       text = held + sign + text;
@@ -90,6 +94,7 @@ export function normalizeSql(sql: string): string {
         outer.push(group);
         group = new Group();
         if (previous === "in") group.list = "in";
+        group.isSize = isAfterAs && SIZED_TYPE.test(previous);
       } else if (token === ")" && outer.length > 0) {
         const inner = group.endList();
         group = outer.pop() as Group;
@@ -98,6 +103,7 @@ export function normalizeSql(sql: string): string {
       else group.add(text);
       if (token === "values") group.list = "values";
     }
+    isAfterAs = previous === "as";
     previous = token;
     isAfterOperand = kind === "operator" ? token === ")" : !BEFORE_SIGN.has(token);
   }

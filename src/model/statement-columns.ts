@@ -47,7 +47,11 @@ const COLUMNS: { readonly [Name in StatementOrder]: StatementColumn } = {
   bytes: [size, (row) => row.bytes, "the size of all its results"],
   errors: [count, (row) => row.errors, "the calls that failed"],
   waited: [time, (row) => row.waitMs, "its total wait for locks, queues and other nodes"],
-  blocking: [time, (row) => row.blockingMs, "other writes' total wait for it or its transactions"],
+  blocking: [
+    time,
+    (row) => row.blockingMs,
+    "the part of total and idle in which another write waited",
+  ],
   idle: [
     time,
     (row) => row.idleMs,

@@ -39,6 +39,7 @@ const GROUPS: { readonly [text: string]: readonly string[] } = {
   "SELECT a FROM t WHERE (a, b) IN (SELECT a, a FROM t) OR ? IN (a, b)": [
     "SELECT a FROM t WHERE (a, b) IN (SELECT a, a FROM t) OR 1 IN (a, b)",
   ],
+  "SELECT CAST(? AS DECIMAL(10,2)), char(?)": ["SELECT CAST(1 AS DECIMAL(10,2)), char(65)"],
   "INSERT INTO t DEFAULT VALUES RETURNING a, a": ["INSERT INTO t DEFAULT VALUES RETURNING a, a"],
 };
 

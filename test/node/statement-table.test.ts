@@ -19,7 +19,7 @@ test("a flood of rare statements displaces neither a slow one nor a new frequent
     if (at >= 25_000 && at % 5 === 0) add(table, "frequent", 0.05);
   }
   const { rows } = table.list(undefined, 0);
-  expect(rows.length).toBeLessThan(8_000);
+  expect(rows.length).toBeLessThan(16_000);
   expect(rows[0]).toMatchObject({ text: "slow", calls: 1 });
   expect(rows[1]?.text).toBe("frequent");
   expect(rows[1]?.calls).toBeGreaterThan(4_900);
@@ -31,7 +31,8 @@ test("with too many databases, a statement's total stays exact and its costly da
   for (let at = 0; at < 30_000; at += 1) add(table, "query", 1, `tenant-${at}`);
   expect(table.list(undefined, 0).rows).toMatchObject([{ calls: 30_001, totalMs: 30_500 }]);
   expect(table.list("large", 0).rows).toMatchObject([{ calls: 1, database: "large" }]);
-  expect(table.list("tenant-9000", 0).rows).toEqual([]);
+  expect(table.list("tenant-9000", 0)).toMatchObject({ rows: [], isIncomplete: true });
+  expect(table.list(undefined, 0).isIncomplete).toBe(false);
 });
 
 test("the totals cover the last 45 to 60 minutes, also after a long pause", () => {

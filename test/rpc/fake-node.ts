@@ -351,7 +351,10 @@ function rowChunk(number: number, bytes: number): Buffer {
 
 export const MONITOR: Monitor = {
   metrics: async () => "# no metrics\n",
-  statements: { list: () => ({ statements: [], periodMs: 0 }), reset: () => {} },
+  statements: {
+    list: () => ({ statements: [], periodMs: 0, isIncomplete: false }),
+    reset: () => {},
+  },
   usage: () => ({ uptimeMs: 0, databases: [] }),
   sent: () => {},
 };

@@ -85,6 +85,7 @@ async function show(flags: StatementsFlags, output: Output) {
   if (flags.explain !== undefined) await showPlan(found.statements, flags, output);
   else if (flags.json === true) output.out(indentedJson(found.statements.slice(0, limit)));
   else showTable(found, limit ?? LIMIT, output);
+  if (found.isIncomplete) output.err("some cheap calls were dropped to save memory\n");
   return found.missing;
 }
 

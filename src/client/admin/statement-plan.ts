@@ -1,34 +1,41 @@
 /** The query plan of a statement from the statistics, with warnings about large scans. */
 
-import { BalsaError } from "../../model/errors.ts";
+import { BalsaError, SqlError } from "../../model/errors.ts";
+import { normalizeSql } from "../../model/normalize-sql.ts";
 import { foldCase, nameAt, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { Database } from "../database/database.ts";
 
 export interface StatementPlan {
   /** The rows of EXPLAIN QUERY PLAN. */
   readonly steps: { id: number; parent: number; detail: string }[];
-  /** One or two sentences for each large table that the statement scans. */
+  /** One for each large table that it scans, and one if the plan may depend on the values. */
   readonly warnings: string[];
 }
 
 interface SchemaEntry {
   readonly type: string;
   readonly name: string;
+  /** The table of an index. */
+  readonly owner: string;
   readonly sql: string;
 }
 
 /** A table is large from the first number of rows on, and is counted up to the second. */
 const ROWS = { large: 1_000, counted: 1_000_000 };
 const HAS_PLAN = /^(select|with|values|insert|replace|update|delete)\b/i;
-/** SQLite builds an automatic index by scanning the table, in every execution. */
-const SCAN = /^SCAN (.+?)(?: USING .*| LEFT-JOIN)?$|^SEARCH (.+?) USING AUTOMATIC /s;
-const SCHEMA = "SELECT type, name, sql FROM sqlite_schema WHERE type IN ('table', 'view')";
-const VALUE_DEPENDENT_INDEXES = `SELECT name FROM pragma_index_list(?) AS list
-  WHERE partial OR EXISTS (SELECT 1 FROM pragma_index_xinfo(list.name) WHERE cid = -2)`;
+/**
+ * The steps that read a whole table: SCAN, SEARCH without an index as for max(), and an automatic
+ * index, which SQLite builds in every execution.
+ */
+const SCAN =
+  /^SCAN (.+?)(?: USING .*| LEFT-JOIN| VIRTUAL TABLE INDEX 0:)?$|^SEARCH ((?:(?! USING ).)+)(?: USING AUTOMATIC .*)?$/s;
+const SCHEMA = "SELECT type, name, tbl_name AS owner, sql FROM sqlite_schema WHERE sql IS NOT NULL";
+const INDEX_WORDS = new Set("where and or not is in null like asc desc collate nocase".split(" "));
+const WITH_VALUES = "run EXPLAIN QUERY PLAN with its real values in balsa sql";
 
 /**
  * Explains a normalized statement without running it.
- * @throws BalsaError REFUSED if it is not a query, INSERT, UPDATE or DELETE; SqlError
+ * @throws BalsaError REFUSED if it has no plan, or none without its values
  */
 export async function explainStatement(given: Database, text: string): Promise<StatementPlan> {
   if (!HAS_PLAN.test(text))
@@ -36,52 +43,78 @@ export async function explainStatement(given: Database, text: string): Promise<S
   if (text.endsWith("…"))
     throw new BalsaError("REFUSED", "the statement is too long to be kept, so it has no plan");
   const db = given.with({ integers: "number" });
-  const rows = await db.prepare<StatementPlan["steps"][0]>(`EXPLAIN QUERY PLAN ${text}`).all();
-  const steps = rows.map(({ id, parent, detail }) => ({ id, parent, detail }));
+  const steps = await stepsOf(db, text);
+  const schema = await db.prepare<SchemaEntry>(SCHEMA).all();
   const names = steps.flatMap(({ detail }) => SCAN.exec(detail)?.slice(1).find(Boolean) ?? []);
-  const schema = names.length === 0 ? [] : await db.prepare<SchemaEntry>(SCHEMA).all();
+  const isSorted = steps.some(({ detail }) => detail.includes("TEMP B-TREE"));
+  const end = /\blimit\b/i.test(text) && !isSorted ? ", unless its LIMIT stops it early" : "";
   const warnings: string[] = [];
-  for (const table of new Set(names.flatMap((name) => tableOf(name, text, schema) ?? []))) {
+  for (const table of new Set(names.flatMap((name) => tablesOf(name, text, schema)))) {
     const limited = `SELECT 1 FROM ${quoteName(table)} LIMIT ${ROWS.counted}`;
     const count = Number(await db.prepare(`SELECT count(*) FROM (${limited})`).pluck().get());
-    if (count < ROWS.large) continue;
-    const indexes = await db.prepare(VALUE_DEPENDENT_INDEXES).pluck().all(table);
-    warnings.push(scanWarning(table, count, text, indexes.join(" or ")));
+    const size = `${count === ROWS.counted ? "at least " : ""}${count.toLocaleString("en")} rows`;
+    if (count >= ROWS.large)
+      warnings.push(
+        `It scans the table ${table}, which has ${size}${end}. ${adviceFor(table, text)}`,
+      );
   }
+  const indexes = valueDependentIndexes(text, schema).join(" or ");
+  if (indexes !== "")
+    warnings.push(
+      `This plan is for unknown values, but some values can use ${indexes}: ${WITH_VALUES}.`,
+    );
   return { steps, warnings };
 }
 
-function scanWarning(table: string, count: number, text: string, indexes: string): string {
-  const size = `${count === ROWS.counted ? "at least " : ""}${count.toLocaleString("en")} rows`;
-  const end = /\blimit\b/i.test(text) ? ", unless its LIMIT stops it early" : "";
-  const scan = `It scans the table ${table}, which has ${size}${end}.`;
-  return `${scan} ${adviceFor(table, text, indexes)}`;
+async function stepsOf(db: Database, text: string): Promise<StatementPlan["steps"]> {
+  // SQLite would plan a list of one item like "=".
+  const sql = `EXPLAIN QUERY PLAN ${text.replace(/\b(in ?)\(\?\)/gi, "$1(?, ?)")}`;
+  try {
+    const rows = await db.prepare<StatementPlan["steps"][0]>(sql).all();
+    return rows.map(({ id, parent, detail }) => ({ id, parent, detail }));
+  } catch (error) {
+    if (!(error instanceof SqlError) || error.message.startsWith("no such")) throw error;
+    const message = `the statement has no plan without its values (${error.message}): ${WITH_VALUES}`;
+    throw new BalsaError("REFUSED", message);
+  }
 }
 
-function adviceFor(table: string, text: string, indexes: string): string {
-  const isNamed = tokenize(text).some((token) => nameAt(text, token) === foldCase(table));
-  if (!isNamed && !/^(select|with)\b/i.test(text))
+function adviceFor(table: string, text: string): string {
+  if (!namesIn(text).includes(foldCase(table)) && !/^(select|with)\b/i.test(text))
     return "If its foreign key refers to the changed rows, create an index on that key's columns.";
-  if (indexes !== "")
-    return `With its real values it may use ${indexes}: check with EXPLAIN QUERY PLAN.`;
+  const advice = "An index on the columns that it filters, joins or sorts by may avoid that.";
   if (/\b(like|glob)\b/i.test(text))
-    return "A pattern can use an index only if it starts with fixed text; otherwise use full-text search.";
+    return `${advice} A pattern can use one only if it starts with fixed text, which this plan cannot show.`;
   if (/\bwhere\b.*\w\(/is.test(text))
-    return "A filter such as lower(name) = ? needs an index on that expression, and any other one on its columns.";
-  return "An index on the columns that it filters, joins or sorts by may avoid that.";
+    return `${advice} A filter such as lower(name) = ? needs an index on that expression.`;
+  return advice;
 }
 
-/** Returns the table that a plan's name stands for. It may be an alias, also inside a view. */
-function tableOf(shown: string, text: string, schema: readonly SchemaEntry[]): string | undefined {
+/** Returns the name of each token, or "" if it is not a name. AS is left out. */
+function namesIn(sql: string): string[] {
+  const tokens = tokenize(sql).filter((token) => wordOf(sql, token) !== "as");
+  return tokens.map((token) => (token.kind === "string" ? "" : (nameAt(sql, token) ?? "")));
+}
+
+/** Lists the indexes that contain a value, and that concern a table and a column of the statement. */
+function valueDependentIndexes(text: string, schema: readonly SchemaEntry[]): string[] {
+  const used = new Set(namesIn(text));
+  return schema.flatMap(({ type, name, owner, sql }) => {
+    if (type !== "index" || !used.has(foldCase(owner))) return [];
+    const body = sql.slice(sql.indexOf("("));
+    const columns = namesIn(body).filter((each) => each !== "" && !INDEX_WORDS.has(each));
+    return normalizeSql(body).includes("?") && columns.some((each) => used.has(each)) ? name : [];
+  });
+}
+
+/** Returns the tables that a plan's name can stand for. It may be an alias, also inside a view. */
+function tablesOf(shown: string, text: string, schema: readonly SchemaEntry[]): string[] {
   const tables = schema.filter(({ type }) => type === "table");
   const byName = new Map(tables.map(({ name }) => [foldCase(name), name]));
   const alias = foldCase(shown).replace(/^main\./, "");
-  const aliased = (sql: string) => {
-    const tokens = tokenize(sql).filter((token) => wordOf(sql, token) !== "as");
-    const names = tokens.map((token) => nameAt(sql, token) ?? "");
-    return names.find((name, at) => names[at + 1] === alias && byName.has(name));
-  };
-  const views = schema.filter(({ type }) => type === "view");
-  const inView = () => views.map(({ sql }) => aliased(sql)).find(Boolean) ?? "";
-  return byName.get(aliased(text) ?? alias) ?? byName.get(inView());
+  const aliased = (sql: string) =>
+    namesIn(sql).flatMap((name, at, all) => (all[at + 1] === alias && byName.get(name)) || []);
+  const own = [...aliased(text), byName.get(alias) ?? []].flat();
+  if (own.length > 0) return own;
+  return schema.flatMap(({ type, sql }) => (type === "view" ? aliased(sql) : []));
 }

@@ -17,6 +17,8 @@ export interface ClusterStatements {
   readonly statements: readonly ClusterStatement[];
   /** How long ago the totals begin: at most an hour, and less after a reset or a restart. */
   readonly periodMs: number;
+  /** Whether a node has dropped cheap calls to save memory, so that figures may be too low. */
+  readonly isIncomplete: boolean;
   /** Members that did not respond, and whose calls are therefore not counted. */
   readonly missing: readonly { readonly node: number; readonly error: BalsaError }[];
 }
@@ -38,5 +40,6 @@ export function sumNodes(
   return {
     statements: sortStatements(sums, order).map((row) => ({ id: idOf(row.text), ...row })),
     periodMs: Math.max(0, ...answers.map(({ periodMs }) => periodMs)),
+    isIncomplete: answers.some(({ isIncomplete }) => isIncomplete),
   };
 }

@@ -28,6 +28,9 @@ const INVALID = /^(SQLITE_ERROR|INVALID_ARGUMENT|REFUSED|NO_SUCH_PROCEDURE)$/;
  */
 const COUNTED =
   /^(SQLITE_|TRANSACTION_|LIMIT_EXCEEDED|DEADLINE_EXCEEDED|CANCELLED|SNAPSHOT_TOO_OLD|PROCEDURE_FAILED|PROCESS_CRASHED)/;
+const NOT_EXECUTED = "(statements that were never executed)";
+/** A statement that has been running for this long has been compiled. */
+const COMPILED_MS = 50;
 /** The approximate limit of a response, and the size of a row without its text. */
 const RESPONSE_BYTES_MAX = 3 * 1024 * 1024;
 const ROW_BYTES = 150;
@@ -37,7 +40,7 @@ export class RequestCost {
   samples: StatementSample[] = [];
   /** How long the request has been running if it ends before its process has measured it. */
   unmeasuredMs = 0;
-  /** How long other writes have waited for it, in total. */
+  /** For how long another write has been waiting for it. */
   blockingMs = 0;
 
   executed(samples: StatementSample[]): void {
@@ -61,6 +64,7 @@ export interface FinishedRequest extends EncodedSql {
 
 /** What a transaction has cost apart from its statements. */
 export interface TransactionCost {
+  errors: number;
   waitMs: number;
   idleMs: number;
   blockingMs: number;
@@ -81,7 +85,7 @@ export class StatementStatistics {
   record(request: FinishedRequest): string | null {
     const { database, cost, failure } = request;
     if (!this.isOn) return null;
-    if (failure !== null) addFailure(request, failure);
+    if (failure !== null) this.#addFailure(request, failure);
     const nowMs = this.#nowMs();
     const totalMs = totalMsOf(cost.samples);
     let first: string | null = null;
@@ -96,11 +100,35 @@ export class StatementStatistics {
     return first;
   }
 
+  /** Makes the samples of a failed request show the error once. */
+  #addFailure(request: FinishedRequest, { code, statementIndex = 0 }: Failure): void {
+    const { cost } = request;
+    const { unmeasuredMs } = cost;
+    const isInvalid = INVALID.test(code);
+    if (!isInvalid && !COUNTED.test(code)) return cost.retried();
+    let last = cost.samples.at(-1);
+    if (last === undefined || last.calls === 0) {
+      const statement = statementOf(request, isInvalid ? 0 : statementIndex);
+      if (statement === null) return;
+      last = newSample(isInvalid ? INVALID_SQL : this.#safeText(statement, unmeasuredMs), 1, 1);
+      cost.samples.push(last);
+    }
+    last.errors = 1;
+    last.maxMs = last.totalMs += unmeasuredMs;
+  }
+
+  /** Only a text that SQLite has compiled is known to contain no value. See `INVALID_SQL`. */
+  #safeText({ text, isAlone }: { text: string; isAlone: boolean }, ranMs: number): string {
+    if (ranMs < COMPILED_MS) return this.#table.has(text) ? text : NOT_EXECUTED;
+    return isAlone ? text : `(a stopped batch that began with) ${text}`;
+  }
+
   /** Charges a transaction to its first statement, which is null if it has had none. */
   recordTransaction(database: string, first: string | null, cost: TransactionCost): void {
     if (!this.isOn || database === CATALOG) return;
     const row = this.#table.rowOf(first ?? "BEGIN", database, this.#nowMs());
     if (first === null) row.calls += 1;
+    row.errors += cost.errors;
     row.waitMs += cost.waitMs;
     row.idleMs += cost.idleMs;
     row.blockingMs += cost.blockingMs;
@@ -114,13 +142,14 @@ export class StatementStatistics {
     if (!this.isOn)
       throw new BalsaError("REFUSED", "the node was started with --statement-statistics off");
     const nowMs = this.#nowMs();
-    const { rows, sinceMs } = this.#table.list(database, nowMs);
+    const { rows, sinceMs, isIncomplete } = this.#table.list(database, nowMs);
     let bytes = 0;
     const statements = rows.filter(({ text }) => {
       bytes += ROW_BYTES + Buffer.byteLength(text);
       return bytes <= RESPONSE_BYTES_MAX;
     });
-    return { statements, periodMs: Math.round(nowMs - sinceMs) };
+    const periodMs = Math.round(nowMs - sinceMs);
+    return { statements, periodMs, isIncomplete: isIncomplete || bytes > RESPONSE_BYTES_MAX };
   }
 
   reset(): void {
@@ -128,32 +157,16 @@ export class StatementStatistics {
   }
 }
 
-/** Makes the samples of a failed request show the error once. */
-function addFailure(request: FinishedRequest, { code, statementIndex = 0 }: Failure): void {
-  const { cost } = request;
-  const isInvalid = INVALID.test(code);
-  if (!isInvalid && !COUNTED.test(code)) return cost.retried();
-  const last = cost.samples.at(-1);
-  if (last !== undefined && last.calls > 0) {
-    last.errors = 1;
-    last.maxMs = last.totalMs += cost.unmeasuredMs;
-    return;
-  }
-  const text = textAt(request, isInvalid ? 0 : statementIndex);
-  if (text === null) return;
-  const { unmeasuredMs: totalMs } = cost;
-  const shown = isInvalid ? INVALID_SQL : text;
-  cost.samples.push({ ...newSample(shown, 1, 1), totalMs, maxMs: totalMs });
-}
-
-/** Returns the normalized text of a statement that no process has measured, if there is one. */
-function textAt({ kind, bytes }: EncodedSql, index: number): string | null {
+/** Returns the statement of a request that no process has measured, or null if it has none. */
+function statementOf({ kind, bytes }: EncodedSql, index: number) {
   if (bytes.length === 0) return null;
   try {
-    if (kind === "batch" && isCall(bytes)) return normalizeSql(`CALL ${decodeCall(bytes).name}`);
-    const sql = kind === "batch" ? statementAt(bytes, index) : peekStatement(bytes);
+    if (kind === "statement") return { text: normalizeSql(peekStatement(bytes)), isAlone: true };
+    if (isCall(bytes))
+      return { text: normalizeSql(`CALL ${decodeCall(bytes).name}`), isAlone: true };
+    const sql = statementAt(bytes, index);
     if (sql === undefined) return null;
-    return normalizeSql(sql) || null;
+    return { text: normalizeSql(sql), isAlone: statementAt(bytes, 1) === undefined };
   } catch (error) {
     if (error instanceof BalsaError) return null;
     throw error;

@@ -12,7 +12,7 @@ import {
 const PERIOD_MS = 15 * 60_000;
 const PERIODS = 4;
 /** The approximate memory of one period, and of a row without its text. */
-const PERIOD_BYTES_MAX = 2 * 1024 * 1024;
+const PERIOD_BYTES_MAX = 4 * 1024 * 1024;
 const ROW_BYTES = 300;
 /** The database of a row that adds up evicted rows. */
 const OTHERS = "";
@@ -21,6 +21,9 @@ class Period {
   readonly startMs: number;
   /** By text, and then by database. */
   readonly rows = new Map<string, Map<string, StatementRow>>();
+  /** Whether statements have been dropped, and whether the rows of databases have been merged. */
+  hasDropped = false;
+  hasMerged = false;
   #bytes = 0;
 
   constructor(startMs: number) {
@@ -56,11 +59,12 @@ class Period {
     let textBytes = 0;
     for (const { rows } of statements.sort((one, other) => other.cost - one.cost)) {
       textBytes += ROW_BYTES + (rows[0] as StatementRow).text.length;
-      if (textBytes > PERIOD_BYTES_MAX / 4) break;
-      kept.push(...rows);
+      if (textBytes <= PERIOD_BYTES_MAX / 4) kept.push(...rows);
+      else this.hasDropped = true;
     }
     for (const row of kept.sort((one, other) => costOf(other) - costOf(one))) {
       const hasRoom = this.#bytes < PERIOD_BYTES_MAX / 2;
+      this.hasMerged ||= !hasRoom;
       const database = hasRoom ? row.database : OTHERS;
       const known = this.rows.get(row.text)?.get(database);
       addTotals(known ?? this.#insert(emptyRow(row.text, database)), row);
@@ -88,14 +92,21 @@ export class StatementTable {
    * Adds up the rows of one database, or of all, and returns them with the start of the time that
    * they cover. Each names the database in which it has cost most.
    */
-  list(database: string | undefined, nowMs: number): { rows: StatementRow[]; sinceMs: number } {
+  list(database: string | undefined, nowMs: number) {
     this.#advance(nowMs);
     const periods = [...this.#past, this.#current];
     const all = periods.flatMap(({ rows }) => [...rows.values()]);
     const rows = all.flatMap((byDatabase) =>
       database === undefined ? [...byDatabase.values()] : (byDatabase.get(database) ?? []),
     );
-    return { rows: sumByText(rows), sinceMs: (periods[0] as Period).startMs };
+    const isIncomplete = periods.some(
+      ({ hasDropped, hasMerged }) => hasDropped || (hasMerged && database !== undefined),
+    );
+    return { rows: sumByText(rows), sinceMs: (periods[0] as Period).startMs, isIncomplete };
+  }
+
+  has(text: string): boolean {
+    return [this.#current, ...this.#past].some(({ rows }) => rows.has(text));
   }
 
   #advance(nowMs: number): void {

@@ -49,7 +49,7 @@ export interface LeaderTransactionParts {
   nextId(): number;
   /** Adds an answered request to the statistics. Returns the first statement that it has run. */
   record(request: WriteRequest, error: Failure | null): string | null;
-  /** Returns how long other writes have waited for the transaction during the last `idleMs`. */
+  /** Returns for how much of the last `idleMs` another write has waited for the transaction. */
   blockingMs(idleMs: number): number;
   /** Called once, when the transaction has ended. */
   ended?(): void;
@@ -74,7 +74,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
   #totalTimer: Timer | null = null;
   /** The statistics charge `#cost` to this statement. It is null until one has been counted. */
   #firstStatement: string | null = null;
-  readonly #cost: TransactionCost = { waitMs: 0, idleMs: 0, blockingMs: 0 };
+  readonly #cost: TransactionCost = { errors: 0, waitMs: 0, idleMs: 0, blockingMs: 0 };
   /** Null unless the transaction is open and waiting for its client's next step. */
   #idleSinceMs: number | null = null;
 
@@ -310,6 +310,8 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     const wasOver = this.isOver;
     const { metrics } = this.#parts;
     this.#endIdleTime();
+    // A pending step would count the error itself.
+    if (this.#steps.size === 0 && OWN_ERROR.test(error?.code ?? "")) this.#cost.errors = 1;
     if (!wasOver) metrics.transactionEnded(this.#startedAtMs, error, this.database);
     if (!wasOver && this.openedAtMs !== null)
       metrics.statements.recordTransaction(this.database, this.#firstStatement, this.#cost);
@@ -320,6 +322,9 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     if (!wasOver) this.#parts.ended?.();
   }
 }
+
+/** The errors of a COMMIT or a timeout, as opposed to those after which the client replays. */
+const OWN_ERROR = /^(SQLITE_|TRANSACTION_TIMEOUT)/;
 
 function isFinalStep({ call }: WriteRequest): boolean {
   return call.action.kind === "commit" || call.action.kind === "rollback";

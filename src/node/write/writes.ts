@@ -239,7 +239,8 @@ export class Writes {
         writeDeadlineMs: Math.max(config.writeDeadlineMs, longMs),
         nextId,
         record: (request, error) => this.#record(request, error),
-        blockingMs: (idleMs): number => this.#leader.blockingMs(transaction, idleMs, false),
+        blockingMs: (idleMs): number =>
+          this.#leader.blocking.blockingMs(transaction, idleMs, false),
         ended: () => rows?.ended(),
       },
     );

@@ -10,7 +10,6 @@ import type { Failure } from "../../model/errors.ts";
 import { rolledBackByStatement } from "../../model/transaction-ends.ts";
 import type { ExecuteOutcome } from "../../ports/engine.ts";
 import type { Logger } from "../../ports/environment.ts";
-import { Deque } from "../../std/deque.ts";
 import {
   type HoldingTransaction,
   isSameSession,
@@ -88,16 +87,11 @@ export class LockWaits {
     );
   }
 
-  /** Returns the requests that wait for an owner, directly or behind others. */
-  waitersOf(whole: Whole): Deque<WriteRequest> {
-    const requests = new Deque<WriteRequest>();
-    const owners = new Set(this.#byWhole.get(whole)?.waiters);
-    for (const { request, followers, waiters } of owners) {
-      requests.push(request);
-      for (const follower of followers) requests.push(follower);
-      for (const waiter of waiters) owners.add(waiter);
-    }
-    return requests;
+  /** Returns since when a request has waited for an owner, or Infinity if none does. */
+  waitedSinceMs(whole: Whole): number {
+    if (this.#blocked.size === 0) return Infinity;
+    const [first] = this.#byWhole.get(whole)?.waiters ?? [];
+    return first?.wait?.sinceMs ?? Infinity;
   }
 
   blockerOf(whole: Whole): Whole | null {
@@ -111,8 +105,7 @@ export class LockWaits {
   holders(busy: ReadonlySet<Whole>, described: ReadonlySet<Whole | null>): WriterHolder[] {
     const nowMs = this.#parts.nowMs();
     return this.transactions().flatMap((request) => {
-      const [first] = this.#byWhole.get(request)?.waiters ?? [];
-      const heldMs = nowMs - (first?.wait?.sinceMs ?? nowMs);
+      const heldMs = Math.max(0, nowMs - this.waitedSinceMs(request));
       const state = busy.has(request) ? "waiting" : "idle";
       return described.has(request) ? [] : { request, heldMs, state, locksRows: true };
     });

@@ -166,9 +166,14 @@ export class WriteScheduler {
     return this.#queues.get(database)?.holder ?? null;
   }
 
-  /** Returns the requests that are waiting for a database, without the steps of transactions. */
-  waitingIn(database: string): Deque<WriteRequest> {
-    return this.#queueOf({ database }).waiting;
+  /** Returns the first request that waits for a database, apart from the steps of transactions. */
+  firstWaitingIn(database: string): WriteRequest | undefined {
+    return this.#queues.get(database)?.waiting.first();
+  }
+
+  /** Lists the next request of each database that waits only for the writer. */
+  fronts(): WriteRequest[] {
+    return [...this.#queues.values()].flatMap((queue) => queue.first() ?? []);
   }
 
   /** Lists the waiting requests, without the steps of open transactions. */

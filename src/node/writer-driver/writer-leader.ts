@@ -25,6 +25,7 @@ import { CachedClock } from "../time/cached-clock.ts";
 import type { LogClock } from "../time/log-clock.ts";
 import type { Chain } from "../write/chain.ts";
 import { type Proposals, UNCOMMITTED } from "../write/proposals.ts";
+import { BlockingMeter } from "./blocking-meter.ts";
 import { GroupCommit } from "./group-commit.ts";
 import { LockWaits } from "./lock-waits.ts";
 import {
@@ -86,9 +87,6 @@ const DEADLINE_CHECK_INTERVAL_MS = 50;
  * to a long queue.
  */
 const LOG_HOLDER_AFTER_MS = 1_000;
-/** Below this duration, all waiting requests are assumed to have waited for the whole of it. */
-const EXACT_BLOCKING_MS = 5;
-const NONE = new Deque<WriteRequest>();
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const TOO_MUCH_MEMORY = "a write used too much memory";
 const MAY_APPLY = "The write may still be applied";
@@ -109,6 +107,12 @@ export class WriterLeader {
       this.#parts.environment.defer(() => this.#driver.pump());
     },
     warn: (facts, message) => this.#parts.logger.warn(facts, message),
+  });
+  readonly blocking = new BlockingMeter({
+    scheduler: this.#scheduler,
+    rowLocks: this.rowLocks,
+    executing: this.executing,
+    nowMs: () => this.#clock.nowMs(),
   });
   readonly #group: GroupCommit;
   readonly #parts: WriterLeaderParts;
@@ -246,32 +250,11 @@ export class WriterLeader {
     return this.#isLeading && blocker !== request ? blocker : null;
   }
 
-  /**
-   * Returns how long other writes have waited, in total, during the last `ms`, in which a request
-   * has occupied the writer, or a transaction has held its locks.
-   */
-  blockingMs(whole: WriteRequest | HoldingTransaction, ms: number, isRunning: boolean): number {
-    const { database } = whole;
-    const isHolder = this.#isHeld && this.#scheduler.holderOf(database) === whole;
-    // The requests in the pipe behind a holder's step are usually its own.
-    const piped = isRunning && !isHolder ? this.executing : NONE;
-    const queued = isRunning || isHolder ? this.#scheduler.waitingIn(database) : NONE;
-    const blocked = this.rowLocks.isEmpty ? NONE : this.rowLocks.waitersOf(whole);
-    if (ms < EXACT_BLOCKING_MS) return ms * (piped.length + queued.length + blocked.length);
-    const nowMs = this.#clock.nowMs();
-    let sumMs = 0;
-    for (const { whole: other, startedAtMs, isOver } of [piped, queued, blocked].flatMap((list) =>
-      list.toArray(),
-    ))
-      if (other !== whole && !isOver) sumMs += Math.min(ms, nowMs - startedAtMs);
-    return sumMs;
-  }
-
   /** Adds the time of a request that has failed while the writer is still executing it. */
   measureRunning({ cost, whole }: WriteRequest): void {
     if (this.executing.first()?.cost !== cost) return;
     cost.unmeasuredMs = this.#clock.nowMs() - this.#headSinceMs;
-    cost.blockingMs += this.blockingMs(whole, cost.unmeasuredMs, true);
+    cost.blockingMs += this.blocking.blockingMs(whole, cost.unmeasuredMs, true);
   }
 
   get #running(): WriterHolder["request"] | null {
@@ -577,7 +560,7 @@ export class WriterLeader {
     }
     if (samples !== undefined) {
       request.cost.executed(samples);
-      request.cost.blockingMs += this.blockingMs(request.whole, totalMsOf(samples), true);
+      request.cost.blockingMs += this.blocking.blockingMs(request.whole, totalMsOf(samples), true);
     }
     const stop = this.#stop;
     this.#stop = null;
@@ -671,6 +654,9 @@ export class WriterLeader {
     this.#deadlineCheck = this.#parts.environment.after(DEADLINE_CHECK_INTERVAL_MS, () => {
       this.#deadlineCheck = null;
       const nowMs = this.#parts.environment.monotonicMs();
+      for (const holder of [...this.#scheduler.holders, ...this.rowLocks.transactions()])
+        this.blocking.observe(holder, false);
+      if (this.#running !== null) this.blocking.observe(this.#running, true);
       const explain = (request: WriteRequest) => this.#explainTimeout(request);
       const isBlocked = this.rowLocks.sweep(nowMs, explain);
       const isWaiting = this.#scheduler.sweep(nowMs, explain) || isBlocked;

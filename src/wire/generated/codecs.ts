@@ -2516,6 +2516,8 @@ function StatementsResponse$encode(m,w,q){
   }
   if(m.periodMs)
     w.uint32(16).uint64(m.periodMs)
+  if(m.isIncomplete)
+    w.uint32(24).bool(m.isIncomplete)
   return w
 }
 function StatementsResponse$decode(r,l,e,n){
@@ -2532,7 +2534,7 @@ function StatementsResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statements:[],periodMs:0}
+  m={statements:[],periodMs:0,isIncomplete:false}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2544,6 +2546,10 @@ function StatementsResponse$decode(r,l,e,n){
       }
       case 16:{
         m.periodMs=r.uint64()
+        break
+      }
+      case 24:{
+        m.isIncomplete=r.bool()
         break
       }
       default:

@@ -423,6 +423,8 @@ export interface StatementsResponse {
   readonly statements: readonly StatementTotals[];
   /** how long ago the totals begin */
   readonly periodMs: number;
+  /** whether cheap calls have been dropped to save memory */
+  readonly isIncomplete: boolean;
 }
 
 /** The totals of all calls of statements that differ only in their values. */
@@ -442,7 +444,7 @@ export interface StatementTotals {
   readonly maxMs: number;
   /** how long it waited in the node: for locks, the writer, a reader or the other nodes */
   readonly waitMs: number;
-  /** how long other writes waited for it, and for the idle transactions that began with it */
+  /** the part of total_ms and idle_ms in which another write was waiting */
   readonly blockingMs: number;
   /** how long the transactions that began with it held their locks between statements */
   readonly idleMs: number;

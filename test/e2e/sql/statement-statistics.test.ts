@@ -203,6 +203,57 @@ test.each(["database", "rows"] as const)(
   },
 );
 
+test("writes that time out count as waiting, and their text is kept only if it is known", async () => {
+  const other = cluster.connect({ deadlineMs: 500 });
+  await other.with({ deadlineMs: 30_000 }).exec("INSERT INTO entry (note) VALUES ('known')");
+  const [isLocked, mayEnd] = [gate(), gate()];
+  const holding = db.transaction(
+    (tx) =>
+      tx
+        .exec("SELECT 1")
+        .then(isLocked.open)
+        .then(() => mayEnd.opened),
+    { idleMs: 30_000 },
+  );
+  await isLocked.opened;
+  for (const value of ["'other'", '"secret"'])
+    await expect(other.exec(`INSERT INTO entry (note) VALUES (${value})`)).rejects.toThrow();
+  await cluster.until(
+    "the writes are still queued",
+    30_000,
+    async () => (await cluster.admin.activity()).requests.length === 1 || null,
+  );
+  mayEnd.open();
+  await holding;
+  expect(await countsOf()).toMatchObject({
+    "INSERT INTO entry (note) VALUES (?)": [2, 1, 1],
+    "(statements that were never executed)": [1, 1, 0],
+  });
+  const [first] = await listed({ sort: "blocking" });
+  expect(first?.idleMs).toBeGreaterThan(0);
+  expect(first?.blockingMs).toBeGreaterThan(0);
+});
+
+test("a slow write blocks other databases, and a burst blocks for no longer than it runs", async () => {
+  await db.databases.create("noisy");
+  const noisy = cluster.connect({ database: "noisy" });
+  await noisy.exec("CREATE TABLE t (n)");
+  await Promise.all(Array.from({ length: 300 }, () => db.exec("INSERT INTO entry DEFAULT VALUES")));
+  const slow = noisy
+    .with({ deadlineMs: 2_000 })
+    .exec(`INSERT INTO t ${SLOW}`)
+    .catch(() => {});
+  await cluster.until("the write is not running", 30_000, async () => {
+    const { requests } = await cluster.admin.activity();
+    return requests.some(({ state }) => state === "running") || null;
+  });
+  await Promise.all([slow, db.exec("DELETE FROM entry WHERE id = 0")]);
+  const rows = await listed({ sort: "blocking" });
+  expect(rows.find(({ database }) => database === "noisy")).toMatchObject({ errors: 1 });
+  for (const { blockingMs, totalMs } of rows)
+    expect(blockingMs).toBeLessThanOrEqual(totalMs + 1e-6);
+});
+
 test("the size of results is counted, in reads and in transactions", async () => {
   const query = "SELECT zeroblob(100000) FROM account LIMIT 5";
   await db.prepare(query).all();
@@ -263,9 +314,10 @@ test("--explain shows a plan, and points out the scan of a large table until it 
   );
   expect(await explain("DELETE FROM entry WHERE id = 0")).toMatch(/table tag.*foreign key/);
   await db.exec("CREATE INDEX negative ON account (n) WHERE n = -1");
-  expect(await explain(query)).toContain("With its real values it may use negative");
-  await db.exec("CREATE INDEX by_n ON account (n)");
+  expect(await explain(query)).toContain("some values can use negative");
+  await db.exec("DROP INDEX negative; CREATE INDEX by_n ON account (n)");
   expect(await explain(query)).toMatch(/SEARCH a USING COVERING INDEX by_n \(n=\?\)\n$/);
+  expect(await explain("SELECT name FROM sqlite_schema")).toContain("QUERY PLAN");
   expect(await command("--explain", "000000")).toMatchObject({ code: 1 });
 });
 

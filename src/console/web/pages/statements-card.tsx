@@ -61,9 +61,12 @@ export function StatementsCard() {
   return (
     <Card title="Statements" tools={tools}>
       <Await of={loaded}>
-        {({ statements, omitted, blocker, missing }) => (
+        {({ statements, omitted, blocker, isIncomplete, missing }) => (
           <>
             <MissingNodes missing={missing} />
+            {isIncomplete && (
+              <Notice tone="neutral">Some cheap calls were dropped to save memory.</Notice>
+            )}
             {statements.length === 0 ? (
               <Empty icon="activity" title="No statements">
                 Every statement that a client sends is counted here.

@@ -67,9 +67,12 @@ function schemaText(shape: StatementShape): string {
   const { text, lists } = unqualify(shape);
   if (lists.size === 0) return text;
   const tables = [...lists].map((name) => `${name} AS (${shownRows(name, shape)})`).join();
-  if (shape.verb === "select") return `WITH ${tables} ${text}`;
   const tokens = tokenize(text);
-  const end = tokens[wordOf(text, tokens[1]) === "recursive" ? 1 : 0]?.end;
+  // EXPLAIN may precede the verb.
+  const at = tokens.findIndex((token) => wordOf(text, token) === shape.verb);
+  const start = tokens[at]?.start;
+  if (shape.verb === "select") return `${text.slice(0, start)}WITH ${tables} ${text.slice(start)}`;
+  const end = tokens[wordOf(text, tokens[at + 1]) === "recursive" ? at + 1 : at]?.end;
   return `${text.slice(0, end)} ${tables},${text.slice(end)}`;
 }
 

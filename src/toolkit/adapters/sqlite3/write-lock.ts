@@ -6,16 +6,20 @@
  * writes and the transactions of one file's connections take their turns here.
  */
 
-import { clearTimeout, nextTurn, performance, setTimeout } from "../../../std/timers.ts";
+import { clearTimeout, nextTurn, performance, setTimeout, sleep } from "../../../std/timers.ts";
 import { withResolvers } from "../../../std/with-resolvers.ts";
 import { driverError } from "./errors.ts";
 
 /** After this wait a write is sent anyway, because the node may have ended the transaction. */
 const WAIT_MS_MAX = 5_000;
 const CHECK_MS = 100;
+/** After SQLITE_BUSY, new transactions wait this long, so that a retry does not meet them too. */
+const RETRY_MS = 300;
 
 /** A transaction that has the database's lock, or has asked for it. */
 export interface LockHolder {
+  /** False while it is waiting for `ready`. */
+  hasAsked: boolean;
   /** When its last statement ended, or Infinity while one is running. */
   idleSinceMs: number;
   /** Resolves when its first statement may be sent. */
@@ -36,7 +40,8 @@ export class WriteLock {
       this.#holders.delete(holder);
       resolve();
     };
-    const holder = { idleSinceMs: Infinity, ready: Promise.all(this.#writes), ended, end };
+    const ready = Promise.all(this.#writes).then(() => (holder.hasAsked = true));
+    const holder: LockHolder = { hasAsked: false, idleSinceMs: Infinity, ready, ended, end };
     this.#holders.add(holder);
     return holder;
   }
@@ -50,15 +55,15 @@ export class WriteLock {
   beforeWrite(busyMs: number, isBlocking: () => boolean): Promise<void> | null {
     if (this.#holders.size === 0) return null;
     const turn = this.#wait(busyMs, isBlocking);
-    const sent = turn.then(nextTurn, () => {}).then(() => this.#writes.delete(sent));
+    const sent = turn.then(nextTurn, () => sleep(RETRY_MS)).then(() => this.#writes.delete(sent));
     this.#writes.add(sent);
     return turn;
   }
 
   async #wait(busyMs: number, isBlocking: () => boolean): Promise<void> {
     const startMs = performance.now();
-    for (const holder of [...this.#holders]) {
-      while (this.#holders.has(holder)) {
+    for (const holder of this.#holders) {
+      while (holder.hasAsked && this.#holders.has(holder)) {
         const nowMs = performance.now();
         if (nowMs - startMs > WAIT_MS_MAX) return;
         const idleMs = nowMs - Math.max(startMs, holder.idleSinceMs);
