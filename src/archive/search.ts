@@ -4,6 +4,7 @@
  */
 
 import { databaseNameOf, isStagingName } from "../model/databases.ts";
+import { OPTIMIZE_PROCEDURE } from "../model/pragma.ts";
 import { foldCase, nameAt, splitStatements, tokenize } from "../model/tokenizer.ts";
 import type { Entry, LogIndex } from "../raft/entry.ts";
 import { nextTurn, performance } from "../std/timers.ts";
@@ -232,6 +233,8 @@ class StatementMatcher {
   /** Returns null unless the command changes the data of a database that is searched. */
   begin(index: LogIndex, command: Command): WriteMatch | null {
     const { action, user } = command;
+    // New statistics often follow a mistaken DELETE, and would be listed before it.
+    if (action.kind === "transaction" && action.procedure === OPTIMIZE_PROCEDURE) return null;
     const change = action.kind === "catalog" ? action.change : undefined;
     const database = change?.name ?? databaseNameOf(command);
     if (isStagingName(database) || database !== (this.#query.database ?? database)) return null;

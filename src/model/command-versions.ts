@@ -4,3 +4,5 @@
 export const COMMAND_VERSION_MAX = 8;
 /** The version of a setting with `isDated`. */
 export const COMMAND_VERSION_DATED = 8;
+/** The first version of the nodes that know the setting `auto_analyze`. */
+export const COMMAND_VERSION_AUTO_ANALYZE = 8;

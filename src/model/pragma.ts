@@ -84,3 +84,6 @@ export function switchValueOf({ value }: Pragma): "on" | "off" | undefined {
  * its last use. A dry run needs it, because it never reaches the check before the commit.
  */
 export const CHECK_ORPHANS = "check_new_orphans";
+
+/** The procedure that the log entry of `PRAGMA optimize` names. */
+export const OPTIMIZE_PROCEDURE = "PRAGMA optimize";

@@ -13,6 +13,8 @@ export interface ClusterSettings {
   readonly recursiveTriggers: boolean;
   /** Whether writers may turn on `PRAGMA writable_schema`. It is absent until it has been set. */
   readonly allowWritableSchema?: boolean;
+  /** Whether the leader refreshes stale planner statistics. It is on while it is absent. */
+  readonly autoAnalyze?: boolean;
   /**
    * The engine version that a node must be running to become leader. If null, none has been set and
    * any node may lead.
@@ -39,15 +41,17 @@ export const AUTO_VACUUM = ["none", "full", "incremental"] as const;
 export type AutoVacuum = (typeof AUTO_VACUUM)[number];
 
 export const ALLOW_WRITABLE_SCHEMA = "allow_writable_schema";
+export const AUTO_ANALYZE = "auto_analyze";
 
 /**
- * The on/off settings of a database. Each can be read as a pragma, and all but the last are pragmas
- * of SQLite.
+ * The on/off settings of a database. Each can be read as a pragma, and the first two are pragmas of
+ * SQLite.
  */
 export const SWITCHES = {
   foreign_keys: "foreignKeys",
   recursive_triggers: "recursiveTriggers",
   [ALLOW_WRITABLE_SCHEMA]: "allowWritableSchema",
+  [AUTO_ANALYZE]: "autoAnalyze",
 } as const;
 
 export type SwitchName = keyof typeof SWITCHES;
@@ -76,9 +80,13 @@ export function parseSettingName(text: string): {
 /** Lists the on/off settings that differ from their defaults, such as "foreign_keys off". */
 export function changedSwitches(settings: ClusterSettings): string[] {
   return (Object.keys(SWITCHES) as SwitchName[]).flatMap((name) => {
-    const isOn = settings[SWITCHES[name]];
-    return !isOn === !DEFAULT_SETTINGS[SWITCHES[name]] ? [] : [`${name} ${isOn ? "on" : "off"}`];
+    const isOn = isSwitchOn(settings, name);
+    return isOn === isSwitchOn(DEFAULT_SETTINGS, name) ? [] : [`${name} ${isOn ? "on" : "off"}`];
   });
+}
+
+export function isSwitchOn(settings: ClusterSettings, name: SwitchName): boolean {
+  return settings[SWITCHES[name]] ?? name === AUTO_ANALYZE;
 }
 
 export function isSwitch(name: string): name is SwitchName {

@@ -208,6 +208,7 @@ export class Node implements NodeService {
       memoryBytes: () => this.#peers.leastMemoryBytes(this.#config.limits.memoryBytes),
       idOf: (request) => this.activity.idOf(request),
       followUp: (database, batch) => this.#writes.followUp(database, batch),
+      checkStatistics: (database, batch) => this.#writes.statisticsChecks.add(database, batch),
       events: {
         applied: (index, tables) => {
           this.#lag.applied(index);
@@ -480,7 +481,7 @@ export class Node implements NodeService {
     this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);
     this.#watches.sweep();
     this.#storage.sweep();
-    this.#writes.sweep();
+    this.#writes.sweep(() => this.#admin.allKnowAutoAnalyze());
     this.#members.membership.sweep();
     this.#members.trust.sweep();
     this.#members.revocations.sweep();

@@ -60,6 +60,8 @@ export type ExecuteOutcome =
        * or fail.
        */
       readonly followUp?: Uint8Array;
+      /** Like `followUp`, for a batch that checks the planner statistics, and is queued later. */
+      readonly statisticsCheck?: Uint8Array;
     }
   /**
    * There is nothing to log, because the request was read-only or was a duplicate write that

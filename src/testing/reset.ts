@@ -7,7 +7,7 @@ import { Client } from "../client/core/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
 import { REMOVE_LIMITS } from "../model/database-limits.ts";
 import { CATALOG, MAIN } from "../model/databases.ts";
-import { DEFAULT_SETTINGS, isSwitch, LIBSQL_KEYS, SWITCHES } from "../model/settings.ts";
+import { DEFAULT_SETTINGS, isSwitch, isSwitchOn, LIBSQL_KEYS } from "../model/settings.ts";
 import { quoteName } from "../model/tokenizer.ts";
 import { ANONYMOUS, FIRST_ADMIN } from "../model/users.ts";
 
@@ -71,7 +71,7 @@ export async function resetSettings(
   // Without TLS, requests have no user.
   const names = [ANONYMOUS, ...(hasTls ? users.map(({ name }) => name) : [])];
   await Promise.all([
-    ...switches.map((name) => admin.set(name, DEFAULT_SETTINGS[SWITCHES[name]] ? "on" : "off")),
+    ...switches.map((name) => admin.set(name, isSwitchOn(DEFAULT_SETTINGS, name) ? "on" : "off")),
     ...added.map(({ name }) => admin.removeUser(name)),
     ...names.map((name) => admin.set(LIBSQL_KEYS + name, "on")),
   ]);

@@ -37,6 +37,8 @@ const ROUTES: [string, StatementRoute][] = [
   ["WITH replace AS (SELECT 1) SELECT * FROM replace", "read"],
   ["EXPLAIN INSERT INTO t VALUES (1)", "read"],
   ["'unterminated INSERT", "read"],
+  ["pragma main.optimize(0x10002)", "returning"],
+  ["PRAGMA table_info = optimize", "read"],
   ["WITH", "read"],
   ["WITH a AS", "read"],
 ];

@@ -18,7 +18,7 @@ export function define(command: Command, output: Output): void {
     .description("change an SQLite setting on all nodes, permanently, or show it")
     .argument(
       "<name>",
-      "foreign_keys (on in a new database), recursive_triggers (off) or allow_writable_schema (off)",
+      "foreign_keys (on in a new database), recursive_triggers (off), allow_writable_schema (off) or auto_analyze (on)",
     )
     .argument("[value]", "on or off; without it, the current value is shown", (value) => {
       if (value === "on" || value === "off") return value;

@@ -339,9 +339,9 @@ export class ClusterAdmin {
   }
 
   /**
-   * Sets `foreign_keys`, `recursive_triggers` or `allow_writable_schema` on all nodes, and resolves
-   * when it has taken effect. It applies to the database in the URL or the `database` option, which
-   * is main by default.
+   * Sets `foreign_keys`, `recursive_triggers`, `allow_writable_schema` or `auto_analyze` on all
+   * nodes, and resolves when it has taken effect. It applies to the database in the URL or the
+   * `database` option, which is main by default.
    *
    * @throws BalsaError REFUSED for an unknown setting or value; NO_SUCH_DATABASE; DEADLINE_EXCEEDED
    *   if the change does not commit in time

@@ -25,6 +25,8 @@ const WRITING_PRAGMAS: ReadonlySet<string> = new Set([
 /** Pragmas that only the writer can turn on. */
 const WRITER_SWITCHES = ["writable_schema", LEGACY_ALTER];
 
+const OPTIMIZE = /^PRAGMA (MAIN )?OPTIMIZE\b/;
+
 /** Fast path, because most statements are queries. */
 const SELECT = /^\s*select\b/i;
 
@@ -33,6 +35,8 @@ export function routeOf(sql: string): StatementRoute {
   const tokens = topLevelTokens(sql);
   let verb = tokens[0];
   if (verb === "PRAGMA") {
+    // As in SQLite, it can be run as a query, although it returns no rows.
+    if (OPTIMIZE.test(tokens.join(" "))) return "returning";
     const isWrite = WRITER_SWITCHES.some((name) => pragmaSwitchOf(sql, name) === true);
     return isWrite || isWritingPragma(tokens) ? "write" : "read";
   }

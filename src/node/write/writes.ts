@@ -30,6 +30,7 @@ import type { WriterLeader } from "../writer-driver/writer-leader.ts";
 import { LockingAdvice } from "./locking-advice.ts";
 import { PeriodicWrite } from "./periodic-write.ts";
 import { RowSteps } from "./row-steps.ts";
+import { StatisticsChecks } from "./statistics-checks.ts";
 import { LeaderTransaction } from "./transaction.ts";
 
 export interface WritesParts {
@@ -65,6 +66,7 @@ const NO_BYTES = new Uint8Array(0);
 type FailureSink = Pick<ExecuteSink, "failed">;
 
 export class Writes {
+  readonly statisticsChecks: StatisticsChecks;
   readonly #periodic: PeriodicWrite;
   readonly #advice: LockingAdvice;
   readonly #parts: WritesParts;
@@ -100,10 +102,15 @@ export class Writes {
     };
     const write = (call: ExecuteCall) => this.#executeOwn(call);
     this.#periodic = new PeriodicWrite({ config, environment, write });
+    this.statisticsChecks = new StatisticsChecks(environment, (...args) => this.followUp(...args));
   }
 
-  /** Makes the leader's own writes. Must be called periodically. */
-  sweep(): void {
+  /**
+   * Makes the leader's own writes. Must be called periodically.
+   * @param mayAnalyze whether every member knows the setting that turns automatic statistics off
+   */
+  sweep(mayAnalyze: () => boolean): void {
+    this.statisticsChecks.sweep(() => this.#parts.refuseWrite() === null && mayAnalyze());
     this.#periodic.sweep();
     for (const batch of this.#parts.engine.takeUploadDrops?.() ?? []) this.followUp(CATALOG, batch);
   }

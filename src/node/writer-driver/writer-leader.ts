@@ -66,6 +66,8 @@ export interface WriterLeaderParts {
   idOf(request: Listable): string;
   /** Queues a write that the writer has asked for. */
   followUp?(database: string, batch: Uint8Array): void;
+  /** Schedules a check of the database's planner statistics. */
+  checkStatistics?(database: string, batch: Uint8Array): void;
   readonly events: { broken(error: Error): void };
 }
 
@@ -600,12 +602,14 @@ export class WriterLeader {
     this.#driver.pump();
   }
 
-  #proposed(request: WriteRequest, { warning, followUp }: Proposal, entry: EntryId): void {
+  #proposed(request: WriteRequest, outcome: Proposal, entry: EntryId): void {
+    const { warning, followUp, statisticsCheck: check } = outcome;
     this.#scheduler.proposed(request, entry.index);
     this.#lastProposed = entry;
     this.#lastWritten = entry.index;
     if (warning !== undefined) this.#parts.logger.warn({ index: entry.index }, warning);
     if (followUp !== undefined) this.#parts.followUp?.(request.database, followUp);
+    if (check !== undefined) this.#parts.checkStatistics?.(request.database, check);
   }
 
   /** Proposes more of a large transaction, if there is one, in any state of the writer. */

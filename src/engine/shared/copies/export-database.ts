@@ -128,7 +128,7 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
   const find = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'";
   if (database.prepare(find).get() === undefined) return null;
   const stored = database.prepare<[], string | null>("SELECT settings FROM main.balsa_meta");
-  const { foreignKeys, recursiveTriggers, allowWritableSchema } = decodeSettings(
+  const { foreignKeys, recursiveTriggers, allowWritableSchema, autoAnalyze } = decodeSettings(
     stored.pluck().get() ?? "{}",
   );
   return {
@@ -136,6 +136,7 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
     foreignKeys,
     recursiveTriggers,
     ...(allowWritableSchema && { allowWritableSchema }),
+    ...(autoAnalyze === false && { autoAnalyze }),
   };
 }
 

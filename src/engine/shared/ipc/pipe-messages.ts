@@ -284,6 +284,7 @@ const OUTCOME = {
   needsCommit: 6,
   interrupted: 7,
   turnOver: 8,
+  statisticsCheck: 13,
   followUp: 14,
   warning: 15,
 } as const;
@@ -299,7 +300,7 @@ function withPrefix(kind: number, bytes: Uint8Array, outcome: ExecuteOutcome): U
 
 /**
  * Encodes an `executed` frame, whose first part is valid only until the next call. A proposal is
- * its kind, a u32 payload length, the payload and the result. A warning and a follow-up may precede
+ * its kind, a u32 payload length, the payload and the result. A warning and follow-ups may precede
  * it, each as a kind, a u32 length and its bytes.
  */
 export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
@@ -312,6 +313,10 @@ export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
       if (outcome.followUp !== undefined) {
         const { followUp, ...proposal } = outcome;
         return withPrefix(OUTCOME.followUp, followUp, proposal);
+      }
+      if (outcome.statisticsCheck !== undefined) {
+        const { statisticsCheck, ...proposal } = outcome;
+        return withPrefix(OUTCOME.statisticsCheck, statisticsCheck, proposal);
       }
       proposalHead[0] = OUTCOME.proposal;
       putU32(proposalHead, 1, outcome.payload.length);
@@ -345,10 +350,11 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
     const end = 5 + getU32(bytes, 1);
     return { kind: "proposal", payload: bytes.subarray(5, end), result: bytes.subarray(end) };
   }
-  if (kind === OUTCOME.warning || kind === OUTCOME.followUp) {
+  if (kind === OUTCOME.warning || kind === OUTCOME.followUp || kind === OUTCOME.statisticsCheck) {
     const end = 5 + getU32(bytes, 1);
     const prefix = Buffer.from(bytes.subarray(5, end));
-    const field = kind === OUTCOME.warning ? { warning: prefix.toString() } : { followUp: prefix };
+    const batch = kind === OUTCOME.followUp ? { followUp: prefix } : { statisticsCheck: prefix };
+    const field = kind === OUTCOME.warning ? { warning: prefix.toString() } : batch;
     return Object.assign(decodeOutcome(bytes.subarray(end)), field);
   }
   if (kind === OUTCOME.answer) {

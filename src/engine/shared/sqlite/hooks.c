@@ -18,6 +18,8 @@ SQLITE_EXTENSION_INIT1
 #define UNIX_EPOCH_MS 210866760000000LL
 /* A value for balsa_set_clock() that only sets the time zone. */
 #define REAL_TIME (-1)
+/* SQLITE_Stat4 in sqliteInt.h, whose value SQLite has fixed for its own tests. */
+#define OPTIMIZATION_STAT4 0x800
 
 /* The bits that balsa_take_events() returns. hooks.ts has the same list. */
 enum { READ_CLOCK = 1, WROTE_LARGEST_ROWID = 2 };
@@ -294,6 +296,16 @@ static void set_rowid(sqlite3_context *context, int count, sqlite3_value **args)
   sqlite3_set_last_insert_rowid(sqlite3_context_db_handle(context), sqlite3_value_int64(args[1]));
 }
 
+/*
+ * balsa_use_stat4(key, is_on) switches the use of sqlite_stat4. While it is off, a bounded ANALYZE
+ * estimates the size of an index instead of counting its entries.
+ */
+static void use_stat4(sqlite3_context *context, int count, sqlite3_value **args) {
+  if (unlock(context, args[0]) == NULL) return;
+  unsigned disabled = sqlite3_value_int(args[1]) ? 0 : OPTIMIZATION_STAT4;
+  sqlite3_test_control(SQLITE_TESTCTRL_OPTIMIZATIONS, sqlite3_context_db_handle(context), disabled);
+}
+
 /* balsa_handle(key) returns the connection's address, for balsa_interrupt(). */
 static void get_handle(sqlite3_context *context, int count, sqlite3_value **args) {
   if (unlock(context, args[0]) != NULL) sqlite3_result_int64(context, (intptr_t)sqlite3_context_db_handle(context));
@@ -343,6 +355,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_clock", 2, flags, connection, set_clock, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_rowid", 2, flags, connection, set_rowid, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_handle", 1, flags, connection, get_handle, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_use_stat4", 2, flags, connection, use_stat4, NULL, NULL);
   if (status == SQLITE_OK) sqlite3_update_hook(db, on_row, connection);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }

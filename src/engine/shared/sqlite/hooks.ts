@@ -85,6 +85,23 @@ export class Hooks {
     return hasHappened;
   }
 
+  /**
+   * Runs code in which ANALYZE reads only a part of each index. The caller must reload the schema
+   * afterward, because SQLite does not load sqlite_stat4 meanwhile.
+   */
+  withAnalysisLimit<T>(rows: number, run: () => T): T {
+    const { database } = this.#setRowid;
+    const useStat4 = database.prepare("SELECT balsa_use_stat4(?, ?)");
+    try {
+      useStat4.get(this.#key, 0);
+      database.pragma(`analysis_limit = ${rows}`);
+      return run();
+    } finally {
+      useStat4.get(this.#key, 1);
+      database.pragma("analysis_limit = 0");
+    }
+  }
+
   /** Sets last_insert_rowid(). */
   setRowid(rowid: bigint): void {
     this.#setRowid.get(this.#key, rowid);

@@ -9,8 +9,10 @@ import { BalsaError } from "../../../model/errors.ts";
 import { CHECK_ORPHANS, LEGACY_ALTER, type Pragma, switchValueOf } from "../../../model/pragma.ts";
 import {
   ALLOW_WRITABLE_SCHEMA,
+  AUTO_ANALYZE,
   DEFAULT_SETTINGS,
   isSwitch,
+  isSwitchOn,
   type Setting,
   SWITCHES,
 } from "../../../model/settings.ts";
@@ -61,7 +63,7 @@ const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = 
   ...accepting(
     null,
     `analysis_limit auto_vacuum automatic_index busy_timeout cache_size cache_spill cell_size_check checkpoint_fullfsync fullfsync
-    journal_mode journal_size_limit mmap_size optimize page_size read_uncommitted shrink_memory soft_heap_limit synchronous
+    journal_mode journal_size_limit mmap_size page_size read_uncommitted shrink_memory soft_heap_limit synchronous
     temp_store threads wal_autocheckpoint wal_checkpoint`,
   ),
   ...accepting(
@@ -75,6 +77,8 @@ const ACCEPTED_PRAGMAS: { readonly [name: string]: readonly string[] | null } = 
   [LEGACY_ALTER]: ["off", "0", "false", "no", "on", "1", "true", "yes"],
   ...accepting(["on", "1", "true", "yes"], "short_column_names trusted_schema"),
   [CHECK_ORPHANS]: null,
+  // statistics-demand.ts tracks this pragma.
+  optimize: null,
   locking_mode: ["normal"],
   encoding: ["utf-8", "utf8"],
 };
@@ -108,7 +112,7 @@ export function classifyPragma(pragma: Pragma): PragmaClass {
   const { schema, name, value } = pragma;
   // The schema `temp` belongs to one connection.
   const isMain = schema === null || schema === "main";
-  if (name === ALLOW_WRITABLE_SCHEMA) {
+  if (name === ALLOW_WRITABLE_SCHEMA || name === AUTO_ANALYZE) {
     if (value === null) return "inspection";
     throw new BalsaError(
       "REFUSED",
@@ -180,7 +184,7 @@ export function readerPragmaText(pragma: Pragma): string {
     return `SELECT 0 AS ${name} WHERE 0`;
   if (!isSwitch(name)) return text;
   const field = SWITCHES[name];
-  const otherwise = DEFAULT_SETTINGS[field] ? 1 : 0;
+  const otherwise = isSwitchOn(DEFAULT_SETTINGS, name) ? 1 : 0;
   const own = name === "foreign_keys" ? " AND NOT balsa_keys_off()" : "";
   return `SELECT coalesce(settings ->> '${field}', ${otherwise})${own} AS ${name} FROM main.balsa_meta`;
 }

@@ -11,6 +11,7 @@ import type { Database } from "better-sqlite3";
 import { BalsaError, type Failure } from "../../../model/errors.ts";
 import {
   ALLOW_WRITABLE_SCHEMA,
+  AUTO_ANALYZE,
   type ClusterSettings,
   DEFAULT_SETTINGS,
   isSwitch,
@@ -139,7 +140,7 @@ export class ActiveSettings {
   }
 
   #applyPragma(name: SwitchName): void {
-    if (name === ALLOW_WRITABLE_SCHEMA) return;
+    if (name === ALLOW_WRITABLE_SCHEMA || name === AUTO_ANALYZE) return;
     // Inside a transaction, SQLite ignores `PRAGMA foreign_keys` without an error.
     invariant(!this.#database.inTransaction, "settings cannot change in a transaction");
     this.#epoch += 1;

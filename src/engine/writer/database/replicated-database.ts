@@ -10,8 +10,10 @@ import { CATALOG } from "../../../model/databases.ts";
 import { BalsaError, failure, toFailure } from "../../../model/errors.ts";
 import { ENTRY_BYTES_MAX, entryTooLarge, type Limits } from "../../../model/limits.ts";
 import {
+  AUTO_ANALYZE,
   type ClusterSettings,
   isOfDatabase,
+  isSwitchOn,
   LIBSQL_KEYS,
   type Setting,
 } from "../../../model/settings.ts";
@@ -63,6 +65,7 @@ import type { RowLocks } from "../locks/row-locks.ts";
 import { findProcedure, type LoadedProcedures } from "../procedure/procedure-module.ts";
 import { loggedBatch } from "../request/logged-batch.ts";
 import { type Done, describe, type RequestOutcome } from "../request/request-outcome.ts";
+import { AUTOMATIC_OPTIMIZE, OPTIMIZE, optimizeKindOf } from "../request/statistics-demand.ts";
 import type { InterruptedTransaction, UncommittedWrites } from "../transaction/held-transaction.ts";
 import type { StepOutcome } from "../transaction/step-recorder.ts";
 import { ChainJoiner, indexBefore, stepsOf, type WholeEntry } from "./chain-joiner.ts";
@@ -116,6 +119,8 @@ type Effect = Pick<Done, "digest" | "wrote"> & { readonly result: Uint8Array };
 
 /** Maximum length of a mismatch's `detail`, which nodes compare. */
 const DETAIL_MAX = 500;
+/** A refresh of the statistics logs the result of its request, which must therefore be small. */
+const OPTIMIZE_RESULT_BYTES_MAX = 1024;
 const NONE_FAILED: readonly FailedStatement[] = [];
 /**
  * The response to a request that begins a transaction with a sequence number that has already been
@@ -198,6 +203,7 @@ export class ReplicatedDatabase {
     functions.latestNowMs = stored.timeMs;
     this.#nextSession = stored.nextSession;
     sessions.load(stored.applied.index);
+    this.connection.requests.statistics.opened(stored.applied.index);
     this.#isBegun = false;
     return stored;
   }
@@ -409,11 +415,22 @@ export class ReplicatedDatabase {
     if (libsqlKeys !== undefined) {
       return this.#set(context, { name: LIBSQL_KEYS + context.user, value: libsqlKeys });
     }
-    if (!wrote) return { kind: "answer", result, index: 0 };
+    if (!wrote) return this.#optimize(context, outcome) ?? { kind: "answer", result, index: 0 };
     if (this.connection.sessions.isOvertaken(context)) return this.#discardOvertaken();
     const [logged, changes] = [loggedBatch(batch, executed), bulkChangesOf(result)];
     const action: LoggedAction = { kind: "batch", batch: logged, failed, changes };
     return this.#propose(this.#executedCommand(context, digest, action), result);
+  }
+
+  /** Completes a batch that has not written. Returns null unless it has statistics to refresh. */
+  #optimize(context: ExecuteJob, { result, executed }: Done): ExecuteOutcome | null {
+    const kinds = executed?.steps.map((step) => step && optimizeKindOf(step.classified)) ?? [];
+    const isAutomatic = !kinds.includes("explicit");
+    const isOn = kinds.includes("automatic") && isSwitchOn(this.settings, AUTO_ANALYZE);
+    if ((isAutomatic && !isOn) || result.length > OPTIMIZE_RESULT_BYTES_MAX) return null;
+    this.connection.requests.statistics.isRequested = false;
+    const outcome = this.connection.refresher.run(context, Buffer.from(result), isAutomatic);
+    return outcome && this.#finishStep(outcome);
   }
 
   #executeCall(context: ExecuteJob, batch: Uint8Array, locks?: RowLocks): ExecuteOutcome {
@@ -508,10 +525,13 @@ export class ReplicatedDatabase {
     if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
     const warning = this.connection.requests.keys.takeWarning();
-    const followUp = this.connection.requests.merges.takeDue();
+    const { merges, statistics } = this.connection.requests;
+    const followUp = merges.takeDue() ?? (statistics.takeRequest() ? OPTIMIZE : null);
     const proposal = { kind: "proposal", payload, result } as const;
     if (warning !== null) Object.assign(proposal, { warning });
     if (followUp !== null) Object.assign(proposal, { followUp });
+    if (statistics.takeDue() && isSwitchOn(this.settings, AUTO_ANALYZE))
+      Object.assign(proposal, { statisticsCheck: AUTOMATIC_OPTIMIZE });
     return proposal;
   }
 

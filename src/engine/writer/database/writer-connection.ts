@@ -28,6 +28,7 @@ import { AppliedTransactionExecutor } from "../transaction/applied-transaction.t
 import { ContinuingBatchExecutor } from "../transaction/continuing-batch.ts";
 import { HeldTransactionExecutor } from "../transaction/held-transaction.ts";
 import { OpenTransaction } from "../transaction/open-transaction.ts";
+import { StatisticsRefresher } from "../transaction/planner-statistics.ts";
 import { ProcedureTransactionExecutor } from "../transaction/procedure-transaction.ts";
 import { RepeatedTransactionExecutor } from "../transaction/repeated-transaction.ts";
 import { StepRecorder } from "../transaction/step-recorder.ts";
@@ -90,6 +91,7 @@ export class WriterConnection {
   readonly procedure: ProcedureTransactionExecutor;
   readonly continuingBatch: ContinuingBatchExecutor;
   readonly applied: AppliedTransactionExecutor;
+  readonly refresher: StatisticsRefresher;
   readonly planner: LockPlanner;
   readonly wal: WalState;
   readonly space: SpaceGuard;
@@ -124,6 +126,7 @@ export class WriterConnection {
     this.procedure = new ProcedureTransactionExecutor(parts, transaction, recorder);
     this.continuingBatch = new ContinuingBatchExecutor(parts, transaction);
     this.applied = new AppliedTransactionExecutor(parts, transaction);
+    this.refresher = new StatisticsRefresher(this.database, parts, transaction, recorder);
     this.planner = new LockPlanner(this.database, requests, limits);
     this.wal = new WalState(this.database, options.path);
   }

@@ -77,6 +77,7 @@ import {
 import { NO_ARGS, type RequestStep, stepsOf } from "../request/request-steps.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
 import { StatementRunner } from "../request/statement-runner.ts";
+import { optimizeKindOf, StatisticsDemand } from "../request/statistics-demand.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
 import {
   clusterWide,
@@ -94,6 +95,7 @@ import { isLegacyRename, markLegacyAlters, withLegacyAlter } from "./legacy-alte
 import {
   editsSchema,
   InvalidSchemaEdit,
+  rewriteSchema,
   SchemaEditor,
   schemaNotWritable,
 } from "./schema-editor.ts";
@@ -140,6 +142,7 @@ export class RequestExecutor {
   readonly written: WrittenTables;
   readonly quota: Quota;
   readonly merges: Fts5Merges;
+  readonly statistics = new StatisticsDemand();
   readonly #dropped: DroppedTables;
   readonly #fts5: Fts5Counter;
   readonly #database: Database;
@@ -226,6 +229,11 @@ export class RequestExecutor {
     this.#cache.setMode("apply");
   }
 
+  /** Lets Balsa's own statements write to sqlite_stat1, until the next `validateFor`. */
+  allowStatisticsWrites(): void {
+    this.#cache.setMode("apply");
+  }
+
   get statements(): Pick<StatementCache, "count" | "compileMs"> {
     return this.#cache;
   }
@@ -305,6 +313,7 @@ export class RequestExecutor {
       if (prepared.shape.verb !== "delete") this.quota.check(INSERTION, outcome.result.length);
       if (transaction !== null) transaction.statement += 1;
       statementMeter.succeeded();
+      this.statistics.changedRows += this.#fastPath.changes;
       this.#isOpen = true;
       return outcome;
     } catch (error) {
@@ -546,6 +555,8 @@ export class RequestExecutor {
     if (guarded) this.#release.run();
     this.#fts5.afterRequest(this.#schema.facts);
     if (progress.changedSchema) this.#database.exec(RELOAD_SCHEMA);
+    this.statistics.changedRows += changes;
+    if (progress.changedSchema) this.statistics.schemaChanged(this.#space.usedBytes());
     this.#isOpen = true;
     const result = this.#writer.finish();
     const digest = digestOfEffects(result, changes, steps.length);
@@ -585,6 +596,7 @@ export class RequestExecutor {
     if (this.#validator !== null) {
       this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
       if (classified.shape.pragma?.name === CHECK_ORPHANS) this.keys.checkStage();
+      if (optimizeKindOf(classified) === "explicit") this.statistics.isRequested = true;
     }
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
@@ -698,9 +710,11 @@ export class RequestExecutor {
     // SQLite tells a new virtual table of a rollback only if it has seen a savepoint. FTS5 would
     // otherwise keep its buffer.
     if (shape.names.has("virtual")) this.touchSavepoint();
+    if (shape.verb !== "analyze") return this.#views.forgetColumns();
     // An R*Tree reads its statistics only when it is connected.
-    if (shape.verb === "analyze") this.#database.exec(RELOAD_SCHEMA);
-    else this.#views.forgetColumns();
+    this.#database.exec(RELOAD_SCHEMA);
+    // Other connections load statistics only with a new version of the schema.
+    rewriteSchema(this.#database, [], true);
   }
 
   /** Reading the schema after each definition would make a long script take quadratic time. */

@@ -46,6 +46,8 @@ export class SingleWriteFastPath {
   hasWritten = false;
   /** Whether the row that it inserted may be near the largest rowid. */
   hasLargeRowid = false;
+  /** The number of rows that it changed. */
+  changes = 0;
 
   constructor(database: Database, cache: StatementCache, keys: ForeignKeys) {
     this.#database = database;
@@ -123,6 +125,7 @@ export class SingleWriteFastPath {
     const { changes, lastInsertRowid } = runWith(statement, this.#batch.values);
     this.hasWritten = true;
     statementMeter.addRows(changes);
+    this.changes = changes;
     // If a statement inserts nothing, SQLite still returns the rowid from an earlier request.
     const inserted = inserts && changes > 0;
     const found = inserted ? (lastInsertRowid as number) : 0;

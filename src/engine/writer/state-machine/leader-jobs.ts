@@ -7,7 +7,7 @@ import { CATALOG, databaseNameOf, isMain, MAIN } from "../../../model/databases.
 import { BalsaError, type Failure, toFailure } from "../../../model/errors.ts";
 import type { Limits } from "../../../model/limits.ts";
 import { databaseRepairing } from "../../../model/quarantine.ts";
-import { isOfDatabase } from "../../../model/settings.ts";
+import { ENGINE_VERSION, isOfDatabase } from "../../../model/settings.ts";
 import { aborted } from "../../../model/transaction-ends.ts";
 import { isStep } from "../../../model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
@@ -19,6 +19,7 @@ import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import { AHEAD } from "../files/file-faults.ts";
 import { LockHistory } from "../locks/lock-history.ts";
 import { RowLocks } from "../locks/row-locks.ts";
+import { AUTOMATIC_OPTIMIZE, CHECKED_BYTES_MIN } from "../request/statistics-demand.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 import type { WriterFiles } from "./writer-files.ts";
 
@@ -107,7 +108,21 @@ export class LeaderJobs {
     }
     if (job.isEarly === true && this.#files.databases.mustClose(database))
       return { kind: "needsCommit" };
-    return this.#run(database, job);
+    const outcome = this.#run(database, job);
+    if (outcome.kind !== "proposal" || database !== this.#files.catalog) return outcome;
+    const isLarge = this.#importedBytes(job) >= CHECKED_BYTES_MIN;
+    return isLarge ? { ...outcome, statisticsCheck: AUTOMATIC_OPTIMIZE } : outcome;
+  }
+
+  /**
+   * Returns the size of the database that a job of the catalog has imported, or 0. The first engine
+   * version stands for the import of main, because a cluster may begin with a file.
+   */
+  #importedBytes({ action }: ExecuteJob): number {
+    if (action.kind === "setting" && action.setting.name === ENGINE_VERSION)
+      return this.#files.databases.main?.connection.size().fileBytes ?? 0;
+    const change = action.kind === "batch" ? catalogChangeOf(action.batch) : null;
+    return change?.move === undefined ? (change?.bytes ?? 0) : 0;
   }
 
   #refusal(job: ExecuteJob): Failure | null {

@@ -62,7 +62,7 @@ test("the pragmas that applications typically set at startup are accepted, even 
   expect(readAll(reader, "PRAGMA busy_timeout = 5000")).toHaveLength(1);
 });
 
-test("PRAGMA optimize is accepted as a read, although SQLite would write statistics", () => {
+test("PRAGMA optimize is accepted as a read, which is how clients of 0.3.0 send it", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a); CREATE INDEX i ON t (a); INSERT INTO t VALUES (1)");
   leader.commit();

@@ -444,6 +444,18 @@ test("a token's ANALYZE cannot store huge samples", () => {
   expect(resultOf(leader.script("ANALYZE", TOKEN))).toBe("schemaBytes");
 });
 
+test("a token's PRAGMA optimize obeys the limits, and does not make its database untrusted", () => {
+  const leader = tenants();
+  const rows = "WITH RECURSIVE n(i) AS (VALUES (1) UNION ALL SELECT i + 1 FROM n WHERE i < 3000)";
+  leader.script(`CREATE INDEX i ON big (data); ${rows} INSERT INTO big SELECT i FROM n`, on("a"));
+  limit(leader, "a", { readOnly: true });
+  expect(resultOf(leader.script("PRAGMA optimize", TOKEN))).toBe("readOnly");
+  limit(leader, "a", { readOnly: null });
+  expect(leader.script("PRAGMA optimize", TOKEN).kind).toBe("proposal");
+  expectReplicated(leader);
+  expect(untrustedIn(leader.path)).toEqual([]);
+});
+
 test("the writer reports a pinned WAL, and stops a token before its checkpoint would take long", () => {
   const leader = tenants();
   const { readers, read } = readersOf(leader.path);
