@@ -57,6 +57,7 @@ import { bulkChangesOf, NOT_APPLIED, SETTING_DONE } from "../../../wire/result-c
 import { type BoundBatch, decodeBatch } from "../../../wire/statement-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import { checkRequest, UNBOUNDED } from "../../shared/statement/request-limits.ts";
+import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { digestOfSetting } from "../../shared/tables/cluster-settings.ts";
 import type { StoredMeta } from "../../shared/tables/meta-table.ts";
 import { TokenTable } from "../../shared/tables/token-table.ts";
@@ -429,7 +430,9 @@ export class ReplicatedDatabase {
     const isOn = kinds.includes("automatic") && isSwitchOn(this.settings, AUTO_ANALYZE);
     if ((isAutomatic && !isOn) || result.length > OPTIMIZE_RESULT_BYTES_MAX) return null;
     this.connection.requests.statistics.isRequested = false;
-    const outcome = this.connection.refresher.run(context, Buffer.from(result), isAutomatic);
+    const outcome = statementMeter.ignore(() =>
+      this.connection.refresher.run(context, Buffer.from(result), isAutomatic),
+    );
     return outcome && this.#finishStep(outcome);
   }
 

@@ -596,7 +596,7 @@ export class RequestExecutor {
     if (this.#validator !== null) {
       this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
       if (classified.shape.pragma?.name === CHECK_ORPHANS) this.keys.checkStage();
-      if (optimizeKindOf(classified) === "explicit") this.statistics.isRequested = true;
+      if (optimizeKindOf(classified) === "explicit") this.#requestOptimize(classified);
     }
     const isDeferring = deferralOf(classified);
     if (isDeferring !== null) {
@@ -607,6 +607,14 @@ export class RequestExecutor {
     }
     this.#writer.beginResult();
     this.#writer.endResult(null, progress.rowid);
+  }
+
+  /** It runs after the request, and is the only skipped statement that counts as a call. */
+  #requestOptimize({ shape }: ClassifiedStatement): void {
+    this.statistics.isRequested = true;
+    statementMeter.start(shape.text);
+    statementMeter.compiled();
+    statementMeter.succeeded();
   }
 
   #runStep(step: RequestStep, progress: RequestProgress): void {
