@@ -120,7 +120,7 @@ export class LeaderJobs {
    */
   #importedBytes({ action }: ExecuteJob): number {
     if (action.kind === "setting" && action.setting.name === ENGINE_VERSION)
-      return this.#files.databases.main?.connection.size().fileBytes ?? 0;
+      return this.#files.databases.inMain(({ space }) => space.usedBytes()) ?? 0;
     const change = action.kind === "batch" ? catalogChangeOf(action.batch) : null;
     return change?.move === undefined ? (change?.bytes ?? 0) : 0;
   }
