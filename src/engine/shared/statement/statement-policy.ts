@@ -222,7 +222,12 @@ function refuseNodeNames(shape: StatementShape): void {
       NODE_FUNCTIONS[name] ?? "it is not known to be deterministic; pass the value as a parameter";
     throw refused(`${name}() is not allowed in a write: ${why}`);
   }
-  if (isQuery) return;
+  // Tools that drop all tables include the statistics. Every writer then reloads its schema.
+  if (
+    isQuery ||
+    (shape.verb === "drop" && [...names, ...strings].some((name) => STATISTICS.test(name)))
+  )
+    return;
   for (const name of names) {
     if (isNodeTable(name)) {
       throw refused(

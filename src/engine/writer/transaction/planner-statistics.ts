@@ -14,7 +14,7 @@ import { encodeBatch, encodeScript } from "../../../wire/statement-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import { UNBOUNDED } from "../../shared/statement/request-limits.ts";
 import type { OpenTransaction, TransactionParts } from "./open-transaction.ts";
-import { type StaleTable, staleTables } from "./stale-tables.ts";
+import { type StaleTable, StaleTables } from "./stale-tables.ts";
 import type { RunOutcome, StepOutcome, StepRecorder } from "./step-recorder.ts";
 
 type StatisticsRow = [table: string, index: string | null, stat: string];
@@ -31,6 +31,7 @@ export class StatisticsRefresher {
   readonly #parts: TransactionParts;
   readonly #transaction: OpenTransaction;
   readonly #recorder: StepRecorder;
+  readonly #stale: StaleTables;
 
   constructor(
     database: Database,
@@ -42,6 +43,7 @@ export class StatisticsRefresher {
     this.#parts = parts;
     this.#transaction = transaction;
     this.#recorder = recorder;
+    this.#stale = new StaleTables(database);
   }
 
   /**
@@ -52,8 +54,9 @@ export class StatisticsRefresher {
     const { requests, functions, flush } = this.#parts;
     const limit = isAutomatic ? AUTOMATIC_TABLES_MAX : Number.POSITIVE_INFINITY;
     let tables: StaleTable[];
+    let isComplete: boolean;
     try {
-      tables = staleTables(this.#database, limit);
+      ({ tables, isComplete } = this.#stale.find(limit));
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, 0) };
     }
@@ -61,7 +64,7 @@ export class StatisticsRefresher {
     requests.allowStatisticsWrites();
     // The rollback would otherwise undo the changes to the sessions that ANALYZE flushes.
     flush();
-    const rows = this.#sample(tables.filter(({ rows }) => rows !== null));
+    const rows = this.#sample(tables);
     if (!Array.isArray(rows)) return rows;
     const deletions = tables.flatMap(({ name }) => [
       { sql: "DELETE FROM main.sqlite_stat1 WHERE tbl = ? COLLATE NOCASE", args: [name] },
@@ -74,13 +77,12 @@ export class StatisticsRefresher {
     const stored = this.#recorder.run(encodeBatch(statements, UNBOUNDED));
     if (stored.kind === "failure") this.#transaction.rollback();
     if (stored.kind !== "answer") return stored;
-    requests.statistics.refreshed(tables.length < limit);
+    requests.statistics.refreshed(isComplete);
     return this.#recorder.commit(context, result, OPTIMIZE_PROCEDURE);
   }
 
   /** Returns the new rows of sqlite_stat1, or the outcome of a failed ANALYZE. */
   #sample(tables: readonly StaleTable[]): StatisticsRow[] | RunOutcome {
-    if (tables.length === 0) return [];
     const { hooks } = this.#parts.functions;
     // ANALYZE counts all rows of a table that has no complete index.
     const targets = tables.flatMap(({ name, indexes }) =>
@@ -98,20 +100,19 @@ export class StatisticsRefresher {
     return rows;
   }
 
-  /** Stores the estimate that `staleTables` compares with, because SQLite's may be far from it. */
+  /** Stores the estimate that `StaleTables` compares with, because SQLite's may be far from it. */
   #rowsOf({ name, rows, indexes }: StaleTable): StatisticsRow[] {
     const select = this.#database
       .prepare<[string, string], string>(
         "SELECT stat FROM main.sqlite_stat1 WHERE tbl = ? AND idx = ?",
       )
       .pluck();
-    const total = rows ?? 0;
     const found = indexes.map((index): StatisticsRow => {
-      const numbers = (select.get(name, index.name) ?? "0").split(" ").map(Number);
-      if (!index.isPartial) numbers[0] = total;
-      return [name, index.name, numbers.map((number) => Math.min(number, total)).join(" ")];
+      const [, ...perKey] = (select.get(name, index.name) ?? "0").split(" ").map(Number);
+      const numbers = [index.rows, ...perKey.map((number) => Math.min(number, index.rows))];
+      return [name, index.name, numbers.join(" ")];
     });
     const hasTotal = indexes.some(({ isPartial }) => !isPartial);
-    return hasTotal ? found : [...found, [name, null, `${total}`]];
+    return hasTotal ? found : [...found, [name, null, `${rows}`]];
   }
 }

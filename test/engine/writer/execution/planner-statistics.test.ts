@@ -96,7 +96,7 @@ test("a refresh replaces the samples of its table, and the writer keeps using th
   expectSameOnFollowers(leader);
 });
 
-test("every kind of large table gets statistics once, and small and virtual tables get none", () => {
+test("every kind of large table gets statistics once, a small one a fixed size, and a virtual one none", () => {
   const leader = leaderWithSchema(`
     CREATE TABLE plain (a);
     CREATE TABLE "odd ""name""; --" (k PRIMARY KEY, v UNIQUE) WITHOUT ROWID;
@@ -112,18 +112,20 @@ test("every kind of large table gets statistics once, and small and virtual tabl
   const [odd, rows] = ['odd "name"; --', expect.toSatisfy((n) => n > 15_000 && n < 27_000)];
   expect(statisticsOf(leader)).toEqual([
     { tbl: "Partial", idx: null, rows },
-    { tbl: "Partial", idx: "none", rows: 0 },
+    { tbl: "Partial", idx: "none", rows: 2_000 },
     { tbl: "keyed", idx: "computed", rows },
     { tbl: odd, idx: odd, rows },
     { tbl: odd, idx: `sqlite_autoindex_${odd}_2`, rows },
     { tbl: "plain", idx: null, rows },
+    { tbl: "small", idx: null, rows: 2_000 },
   ]);
   expect(leader.script("PRAGMA optimize").kind).toBe("answer");
   expectSameOnFollowers(leader);
 });
 
 test("statistics are refreshed only after a tenfold change in size, or for a new index", () => {
-  const leader = leaderWithSchema(`${SCHEMA}; ${fill(2_500)}; ANALYZE event`);
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(2_500)}; ANALYZE`);
+  leader.exec("PRAGMA optimize");
   const refreshesAfter = (sql: string) => {
     leader.exec(sql);
     return leader.script("PRAGMA optimize").kind === "proposal";
@@ -134,7 +136,60 @@ test("statistics are refreshed only after a tenfold change in size, or for a new
   expect(refreshesAfter("DELETE FROM event WHERE id > 20000")).toBe(false);
   expect(refreshesAfter("DELETE FROM event WHERE id > 2100")).toBe(true);
   expect(refreshesAfter("DELETE FROM event WHERE id > 10")).toBe(true);
-  expect(statisticsOf(leader)).toEqual([]);
+  expect(statisticsOf(leader)).toEqual(
+    ["copy", "event"].map((tbl) => ({ tbl, idx: null, rows: 2_000 })),
+  );
+  expectSameOnFollowers(leader);
+});
+
+function planOf(leader: TestLeader, sql: string): string {
+  return leader
+    .all(`EXPLAIN QUERY PLAN ${sql}`)
+    .map(({ detail }) => detail)
+    .join();
+}
+
+test("a database with only small tables gets no statistics", () => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(1_999)}`);
+  expect(leader.script("PRAGMA optimize").kind).toBe("answer");
+});
+
+test("after a refresh, a join still starts with its small table, even one that is created later", () => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(50_000)}`);
+  leader.exec(AUTOMATIC);
+  leader.exec("CREATE TABLE later (id INTEGER PRIMARY KEY)");
+  leader.exec(AUTOMATIC);
+  for (const small of ["copy", "later"])
+    expect(planOf(leader, `SELECT note FROM event JOIN ${small} USING (id)`)).toMatch(/^SCAN [cl]/);
+});
+
+test("a large partial index does not replace a lookup by key, even if it was empty at first", () => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(50_000)};
+    CREATE INDEX live ON event (at) WHERE note = ''; CREATE INDEX late ON event (at) WHERE note IS NULL`);
+  leader.exec(AUTOMATIC);
+  const query = "SELECT at FROM event WHERE id IN (7, 8, 9) AND note";
+  expect(planOf(leader, `${query} = ''`)).toContain("INTEGER PRIMARY KEY");
+  leader.exec("UPDATE event SET note = NULL");
+  leader.exec("PRAGMA optimize");
+  expect(statisticsOf(leader).find(({ idx }) => idx === "late")?.["rows"]).toBeGreaterThan(30_000);
+});
+
+test("the results of ANALYZE stay, although the first pages of an index suggest far more rows", () => {
+  const leader = leaderWithSchema(`CREATE TABLE t (a); CREATE INDEX by_a ON t (a);
+    ${numbers(30_000)} INSERT INTO t (rowid, a) SELECT i * 1000, iif(i % 2, NULL, printf('%200d', i)) FROM n;
+    ANALYZE`);
+  expect(leader.script("PRAGMA optimize").kind).toBe("answer");
+});
+
+test("a tool can drop the tables of statistics, and all writers then plan without them", () => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(5_000)}`);
+  const copy = () => indexOf(leader.all(`INSERT INTO copy ${QUERY} RETURNING id`));
+  leader.exec(AUTOMATIC);
+  expect(copy()).toBe("by_account");
+  leader.exec('DROP TABLE "sqlite_stat1"; DROP TABLE IF EXISTS sqlite_stat4');
+  expect(copy()).toBe("by_archived");
+  leader.exec(AUTOMATIC);
+  expect(copy()).toBe("by_account");
   expectSameOnFollowers(leader);
 });
 
