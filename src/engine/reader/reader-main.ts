@@ -225,35 +225,37 @@ class ReaderLoop {
   /** Computes one chunk and sends it. @returns null if the query failed */
   #step(query: Query, verb: "start" | "next"): ResultChunk | null {
     const engine = this.#engine;
+    if (this.#samples !== null) statementMeter.begin(performance.now());
+    let chunk: ResultChunk;
     try {
-      const chunk = this.#measure(query, verb);
-      if (engine.appliedIndex !== this.#appliedIndex) {
-        this.#appliedIndex = engine.appliedIndex;
-        this.#channel.send(
-          FROM_READER.snapshot,
-          0,
-          encodeEntryId({ index: engine.appliedIndex, term: 0 }),
-        );
-      }
-      const type = chunk.done ? FROM_READER.last : FROM_READER.chunk;
-      query.credit = Math.max(0, query.credit - 1);
-      this.#channel.send(type, query.id, chunk.bytes);
-      if (!chunk.done) this.#channel.flush();
-      return chunk;
+      chunk = verb === "start" ? this.#start(query) : engine.next(query.steps.shift());
     } catch (error) {
+      this.#sendSamples(query, false);
       this.#channel.send(FROM_READER.failed, query.id, encodeJson(toFailure(error)));
       return null;
     }
+    if (engine.appliedIndex !== this.#appliedIndex) {
+      this.#appliedIndex = engine.appliedIndex;
+      const entry = encodeEntryId({ index: engine.appliedIndex, term: 0 });
+      this.#channel.send(FROM_READER.snapshot, 0, entry);
+    }
+    query.credit = Math.max(0, query.credit - 1);
+    const packed = this.#sendSamples(query, chunk.done);
+    const type = chunk.done ? FROM_READER.last : FROM_READER.chunk;
+    if (packed === null) this.#channel.send(type, query.id, chunk.bytes);
+    else this.#channel.send(FROM_READER.lastMeasured, packed, chunk.bytes);
+    if (!chunk.done) this.#channel.flush();
+    return chunk;
   }
 
-  #measure(query: Query, verb: "start" | "next"): ResultChunk {
-    if (this.#samples !== null) statementMeter.begin(performance.now());
-    try {
-      return verb === "start" ? this.#start(query) : this.#engine.next(query.steps.shift());
-    } finally {
-      const samples = this.#samples?.encode(statementMeter.end(performance.now()));
-      if (samples?.length) this.#channel.send(FROM_READER.measured, query.id, samples);
-    }
+  /** Sends the samples of the last step, or returns them packed, for its response. */
+  #sendSamples({ id }: Query, isLast: boolean): number | null {
+    if (this.#samples === null) return null;
+    const samples = statementMeter.end(performance.now());
+    const packed = isLast ? this.#samples.pack(samples[0]) : null;
+    if (packed === null && samples.length > 0)
+      this.#channel.send(FROM_READER.measured, id, this.#samples.encode(samples));
+    return packed;
   }
 
   #waitForGo(): void {

@@ -205,7 +205,8 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
 
   /** Adds up the chunks of a stream to one call. */
   measured(samples: StatementSample[]): void {
-    const [first, next] = [this.#cost?.samples[0], samples[0]];
+    const first = this.#cost?.samples[0];
+    const next = samples[0];
     if (first === undefined || next === undefined) return this.#cost?.executed(samples);
     first.rows += next.rows;
     first.bytes += next.bytes;

@@ -35,15 +35,17 @@ const COMPILED_MS = 50;
 const RESPONSE_BYTES_MAX = 3 * 1024 * 1024;
 const ROW_BYTES = 150;
 
+const NO_SAMPLES: readonly StatementSample[] = [];
+
 /** What a request has cost so far. */
 export class RequestCost {
-  samples: StatementSample[] = [];
+  samples = NO_SAMPLES;
   /** How long the request has been running if it ends before its process has measured it. */
   unmeasuredMs = 0;
   /** For how long another write has been waiting for it. */
   blockingMs = 0;
 
-  executed(samples: StatementSample[]): void {
+  executed(samples: readonly StatementSample[]): void {
     this.samples = this.samples.length === 0 ? samples : this.samples.concat(samples);
   }
 
@@ -111,7 +113,7 @@ export class StatementStatistics {
       const statement = statementOf(request, isInvalid ? 0 : statementIndex);
       if (statement === null) return;
       last = newSample(isInvalid ? INVALID_SQL : this.#safeText(statement, unmeasuredMs), 1, 1);
-      cost.samples.push(last);
+      cost.executed([last]);
     }
     last.errors = 1;
     last.maxMs = last.totalMs += unmeasuredMs;

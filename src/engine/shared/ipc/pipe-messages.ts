@@ -129,6 +129,8 @@ export const FROM_READER = {
   snapshot: 9,
   /** Precedes a `chunk`, `last` or `failed`. See sample-frames.ts. */
   measured: 10,
+  /** The `last` frame of the oldest query, with its sample in place of its id. */
+  lastMeasured: 11,
 } as const;
 
 /** Frames between a file worker and its client. Each job ends with `done` or `failed`. */

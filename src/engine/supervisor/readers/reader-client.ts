@@ -7,6 +7,7 @@
 
 import { databaseOfUser } from "../../../model/database-tokens.ts";
 import { MAIN } from "../../../model/databases.ts";
+import type { StatementSample } from "../../../model/statement-sample.ts";
 import { invariant } from "../../../std/invariant.ts";
 import { POKED } from "../../shared/ipc/frames.ts";
 import {
@@ -337,7 +338,7 @@ export class ReaderClient {
 
   #receive(type: number, id: number, payload: Uint8Array): void {
     if (this.#isClosing && type !== FROM_READER.closed) return;
-    if (type === FROM_READER.measured) return this.#measured(id, payload);
+    if (type === FROM_READER.measured) return this.#measured(id, this.#decoder.decode(payload));
     const nowMs = performance.now();
     this.#receivedAtMs = nowMs;
     this.#isFlushed = type === POKED;
@@ -356,9 +357,10 @@ export class ReaderClient {
       case FROM_READER.chunk:
         return this.#receiveChunk(id, payload, nowMs);
       case FROM_READER.last:
-        this.warmUp.answered(this.running?.database ?? MAIN, this.isOccupied, nowMs);
-        this.#end(id, nowMs)?.deliver(payload, true, this.#appliedIndex);
-        return this.#events.progressed();
+        return this.#receiveLast(id, payload, nowMs);
+      case FROM_READER.lastMeasured:
+        this.running?.sink.measured?.(this.#decoder.unpack(id, payload.length));
+        return this.#receiveLast(this.#sent[0]?.id ?? 0, payload, nowMs);
       case FROM_READER.failed:
         this.#end(id, nowMs)?.fail(decodeJson(payload));
         return this.#events.progressed();
@@ -376,8 +378,13 @@ export class ReaderClient {
     }
   }
 
-  #measured(id: number, payload: Uint8Array): void {
-    const samples = this.#decoder.decode(payload);
+  #receiveLast(id: number, rows: Uint8Array, nowMs: number): void {
+    this.warmUp.answered(this.running?.database ?? MAIN, this.isOccupied, nowMs);
+    this.#end(id, nowMs)?.deliver(rows, true, this.#appliedIndex);
+    this.#events.progressed();
+  }
+
+  #measured(id: number, samples: StatementSample[]): void {
     if (this.#sent[0]?.id === id) this.running?.sink.measured?.(samples);
   }
 

@@ -124,7 +124,7 @@ test("every kind of large table gets statistics once, a small one a fixed size, 
 });
 
 test("statistics are refreshed only after a tenfold change in size, or for a new index", () => {
-  const leader = leaderWithSchema(`${SCHEMA}; ${fill(2_500)}; ANALYZE`);
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(2_500)}; ANALYZE event`);
   leader.exec("PRAGMA optimize");
   const refreshesAfter = (sql: string) => {
     leader.exec(sql);
