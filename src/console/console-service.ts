@@ -4,7 +4,7 @@
  */
 
 import * as v from "valibot";
-import { explainStatement } from "../client/admin/statement-plan.ts";
+import { explainStatement } from "../client/database/statement-plan.ts";
 import { measureTables } from "../client/database/table-sizes.ts";
 import type { Database } from "../client/index.ts";
 import { checkDatabaseName, MAIN } from "../model/databases.ts";

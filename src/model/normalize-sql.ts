@@ -54,11 +54,9 @@ class Group {
 }
 
 /**
- * Replaces each value and parameter of one statement with `?`, and removes comments and the repeated
- * items of `IN` and `VALUES` lists. The result is still SQL, unless it is cut at 10,000 characters.
- *
- * @example
- * normalizeSql("SELECT * FROM t WHERE a IN (1, -2, :c)"); // SELECT * FROM t WHERE a IN (?)
+ * Replaces each value and parameter of one statement with `?`, and removes comments and the
+ * repeated items of lists, so that `a IN (1, -2, :c)` becomes `a IN (?)`. The result is still SQL,
+ * unless it is cut at 10,000 characters.
  */
 export function normalizeSql(sql: string): string {
   const outer: Group[] = [];

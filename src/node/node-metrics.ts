@@ -11,7 +11,7 @@ import { EventCounter, Histogram } from "../std/metrics.ts";
 import type { QueryRequest } from "../wire/generated/messages.ts";
 import type { AdmissionControl } from "./admission.ts";
 import { DatabaseLoads } from "./database-loads.ts";
-import { StatementStatistics } from "./statements/statement-statistics.ts";
+import type { StatementRecorder } from "./request-cost.ts";
 import { CachedClock } from "./time/cached-clock.ts";
 
 export type RequestKind = "write" | "read" | "transaction";
@@ -52,7 +52,8 @@ export class NodeMetrics {
   readonly commits = new Histogram();
   readonly writerRestarts = new EventCounter(WRITER_RESTARTS);
   readonly loads = new DatabaseLoads();
-  readonly statements: StatementStatistics;
+  /** Null if the statement statistics are off. */
+  statements: StatementRecorder | null = null;
   digestMismatches = 0;
   /**
    * The longest delay of Raft's timer since the monitor reset this. A separate timer would wake an
@@ -67,9 +68,8 @@ export class NodeMetrics {
   readsLeased = 0;
   readonly #clock: CachedClock;
 
-  constructor(environment: Environment, hasStatementStatistics = true) {
+  constructor(environment: Environment) {
     this.#clock = new CachedClock(environment);
-    this.statements = new StatementStatistics(hasStatementStatistics, () => this.nowMs());
   }
 
   /** Returns the monotonic time, cached for the current turn of the event loop. */

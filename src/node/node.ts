@@ -118,7 +118,7 @@ export class Node implements NodeService {
     const { id } = config;
     this.#config = config;
     this.#parts = parts;
-    this.metrics = new NodeMetrics(environment, config.statementStatistics);
+    this.metrics = new NodeMetrics(environment);
     this.#availability = new Availability(logger, () => this.#notify());
     this.#admission = new AdmissionControl(config.limits);
     this.#peers = new PeerDirectory(config, (peers) => transport.setPeers(peers));

@@ -6,8 +6,8 @@ import type { NodeUsage, StatementsResponse } from "../wire/generated/messages.t
 export interface Monitor {
   /** Returns the metrics in the Prometheus text format. */
   metrics(): Promise<string>;
-  /** The statement statistics. `list` adds up all databases by default, and may throw REFUSED. */
-  readonly statements: { list(database?: string): StatementsResponse; reset(): void };
+  /** Null if the statement statistics are off. By default, `list` adds up all databases. */
+  readonly statements: { list(database?: string): StatementsResponse; reset(): void } | null;
   /** Returns the request counters and the disk space, without waiting for the disk. */
   usage(withDatabases?: boolean): NodeUsage;
   /** Called for each failure that the node sends to a client. */

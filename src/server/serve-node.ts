@@ -124,6 +124,7 @@ export async function serveNode(
   const monitor = new NodeMonitor({
     dir,
     node,
+    hasStatementStatistics: options.statementStatistics !== false,
     roundTrips: () => transport.roundTrips(),
     measureDisk: () =>
       statfs(dir)

@@ -33,7 +33,7 @@ export function costOf({ totalMs, idleMs }: StatementTotals): number {
   return totalMs + idleMs;
 }
 
-/** Returns one row for each text, costliest first. Each names the database of its costliest part. */
+/** Returns one row for each text, costliest first, with the database of its costliest part. */
 export function sumByText(rows: readonly StatementTotals[]): StatementRow[] {
   const byCost = (one: StatementTotals, other: StatementTotals) => costOf(other) - costOf(one);
   const sums = new Map<string, StatementRow>();

@@ -1,7 +1,7 @@
 /** `balsa statements`: shows what each statement has cost on all nodes, or the plan of one. */
 
 import { type Command, Option } from "commander";
-import { explainStatement } from "../../client/admin/statement-plan.ts";
+import { explainStatement } from "../../client/database/statement-plan.ts";
 import type { ClusterStatement, ClusterStatements } from "../../client/index.ts";
 import {
   figureText,

@@ -21,7 +21,7 @@ import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
-import { RequestCost } from "../statements/statement-statistics.ts";
+import { RequestCost } from "../request-cost.ts";
 import type { Waiter } from "./read-gate.ts";
 import { REPLACED } from "./reads.ts";
 
@@ -167,7 +167,7 @@ export class ReadTransaction implements RunningTransaction, Waiter, QuerySink, L
   #record({ batch: bytes, cost, startedAtMs }: Step, failure: Failure | null): void {
     const { metrics, database = MAIN } = this.#parts;
     const durationMs = metrics.nowMs() - startedAtMs;
-    metrics.statements.record({ kind: "batch", bytes, database, cost, durationMs, failure });
+    metrics.statements?.record({ kind: "batch", bytes, database, cost, durationMs, failure });
   }
 
   #measureRunning(): void {

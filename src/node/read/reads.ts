@@ -15,7 +15,7 @@ import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
-import { RequestCost } from "../statements/statement-statistics.ts";
+import { RequestCost } from "../request-cost.ts";
 import type { ReadGate, Waiter } from "./read-gate.ts";
 import { type LimitedRead, WaitLimits } from "./wait-limits.ts";
 
@@ -252,7 +252,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     const durationMs = this.#firstChunkMs ?? this.#durationMs;
     // It is no error that a client leaves a stream early.
     const failure = why === CANCELLED && this.#firstChunkMs !== null ? null : why;
-    metrics.statements.record({ kind: "statement", bytes, database, cost, durationMs, failure });
+    metrics.statements?.record({ kind: "statement", bytes, database, cost, durationMs, failure });
   }
 
   get #durationMs(): number {

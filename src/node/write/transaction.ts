@@ -24,7 +24,7 @@ import type { AdmissionControl } from "../admission.ts";
 import type { RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import type { ReadGate } from "../read/read-gate.ts";
-import type { TransactionCost } from "../statements/statement-statistics.ts";
+import type { TransactionCost } from "../request-cost.ts";
 import {
   type HoldingTransaction,
   NO_OWNER,
@@ -265,7 +265,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
 
   #endIdleTime(): void {
     const { metrics, blockingMs } = this.#parts;
-    if (this.#idleSinceMs === null || !metrics.statements.isOn) return;
+    if (this.#idleSinceMs === null || metrics.statements === null) return;
     const idleMs = metrics.nowMs() - this.#idleSinceMs;
     this.#idleSinceMs = null;
     this.#cost.idleMs += idleMs;
@@ -314,7 +314,7 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     if (this.#steps.size === 0 && OWN_ERROR.test(error?.code ?? "")) this.#cost.errors = 1;
     if (!wasOver) metrics.transactionEnded(this.#startedAtMs, error, this.database);
     if (!wasOver && this.openedAtMs !== null)
-      metrics.statements.recordTransaction(this.database, this.#firstStatement, this.#cost);
+      metrics.statements?.recordTransaction(this.database, this.#firstStatement, this.#cost);
     this.#state = "ended";
     this.#idleTimer?.cancel();
     this.#totalTimer?.cancel();

@@ -147,14 +147,15 @@ export class Writes {
     return request;
   }
 
-  /** Adds an answered write or step to the statistics. See `StatementStatistics.record`. */
+  /** Adds an answered write or step to the statistics. See `StatementRecorder.record`. */
   #record(request: WriteRequest, failure: Failure | null): string | null {
     const { metrics } = this.#parts;
     const { call, database, cost, startedAtMs } = request;
     if (failure !== null) this.#leader.measureRunning(request);
     const bytes = "batch" in call.action ? call.action.batch : NO_BYTES;
     const durationMs = metrics.nowMs() - startedAtMs;
-    return metrics.statements.record({ kind: "batch", bytes, database, cost, durationMs, failure });
+    const finished = { kind: "batch", bytes, database, cost, durationMs, failure } as const;
+    return metrics.statements?.record(finished) ?? null;
   }
 
   /**

@@ -38,7 +38,7 @@ export class BlockingMeter {
     this.#observed.set(whole, seen);
   }
 
-  /** Returns the part of the last `ms`, in which it has run or been idle, that others have waited. */
+  /** Returns for how much of the last `ms`, in which it has run or been idle, others waited. */
   blockingMs(whole: Whole, ms: number, isRunning: boolean): number {
     const nowMs = this.#parts.nowMs();
     const isLong = ms >= SHORT_MS;

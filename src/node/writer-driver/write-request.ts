@@ -13,7 +13,7 @@ import type {
 } from "../../ports/node-service.ts";
 import type { Deque } from "../../std/deque.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
-import { RequestCost } from "../statements/statement-statistics.ts";
+import { RequestCost } from "../request-cost.ts";
 
 type SessionCall = Pick<ExecuteCall, "session" | "sequence" | "user" | "writeOptions">;
 

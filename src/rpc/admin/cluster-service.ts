@@ -77,10 +77,12 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
       });
     }),
     statements: unary(CLUSTER_METHODS.statements, ({ database }, _call, { done }) => {
+      if (monitor.statements === null)
+        throw new BalsaError("REFUSED", "the node was started with --statement-statistics off");
       done(monitor.statements.list(database && checkDatabaseName(database)));
     }),
     resetStatements: unary(CLUSTER_METHODS.resetStatements, (_request, _call, { done }) => {
-      monitor.statements.reset();
+      monitor.statements?.reset();
       done({});
     }),
     users: unary(CLUSTER_METHODS.users, ({ database }, _call, { done, failed }) => {

@@ -13,6 +13,7 @@ import type { RunningNode } from "../open-node.ts";
 import { renderMetrics } from "./exposition.ts";
 import type { MetricSources } from "./metric-list.ts";
 import { ProcessUsageReader } from "./process-usage.ts";
+import { StatementStatistics } from "./statement-statistics.ts";
 
 const EVENT_LOOP_WINDOW_MS = 60_000;
 /** An older measurement of the disk is not reported. */
@@ -21,12 +22,14 @@ const DISK_AGE_MS_MAX = 10_000;
 export interface NodeMonitorParts {
   readonly dir: string;
   readonly node: RunningNode;
+  readonly hasStatementStatistics: boolean;
   roundTrips(): MetricSources["roundTrips"];
   measureDisk(): Promise<DiskSize | null>;
   certificateExpiresMs(): number | null;
 }
 
 export class NodeMonitor implements Monitor {
+  readonly statements: StatementStatistics | null;
   readonly #parts: NodeMonitorParts;
   readonly #processes = new ProcessUsageReader();
   readonly #overloads = new EventCounter(NODE_OVERLOAD_LIMITS);
@@ -38,6 +41,10 @@ export class NodeMonitor implements Monitor {
 
   constructor(parts: NodeMonitorParts) {
     this.#parts = parts;
+    const { metrics } = parts.node;
+    const nowMs = () => metrics.nowMs();
+    this.statements = parts.hasStatementStatistics ? new StatementStatistics(nowMs) : null;
+    metrics.statements = this.statements;
     parts.node.watch(({ leader, term }) => {
       const leadership = `${leader}/${term}`;
       if (leader === 0 || leadership === this.#leadership) return;
@@ -48,10 +55,6 @@ export class NodeMonitor implements Monitor {
 
   async metrics(): Promise<string> {
     return renderMetrics(await this.#collect());
-  }
-
-  get statements(): Monitor["statements"] {
-    return this.#parts.node.metrics.statements;
   }
 
   usage(withDatabases = false): NodeUsage {

@@ -55,7 +55,9 @@ export class WriteLock {
   beforeWrite(busyMs: number, isBlocking: () => boolean): Promise<void> | null {
     if (this.#holders.size === 0) return null;
     const turn = this.#wait(busyMs, isBlocking);
-    const sent = turn.then(nextTurn, () => sleep(RETRY_MS)).then(() => this.#writes.delete(sent));
+    const sent: Promise<unknown> = turn
+      .then(nextTurn, () => sleep(RETRY_MS))
+      .then(() => this.#writes.delete(sent));
     this.#writes.add(sent);
     return turn;
   }

@@ -6,13 +6,12 @@
 import { CATALOG } from "../../model/databases.ts";
 import { BalsaError, type Failure } from "../../model/errors.ts";
 import { INVALID_SQL, normalizeSql } from "../../model/normalize-sql.ts";
-import {
-  addSample,
-  newSample,
-  type StatementSample,
-  totalMsOf,
-  uncount,
-} from "../../model/statement-sample.ts";
+import { addSample, newSample, totalMsOf } from "../../model/statement-sample.ts";
+import type {
+  FinishedRequest,
+  StatementRecorder,
+  TransactionCost,
+} from "../../node/request-cost.ts";
 import type { EncodedSql } from "../../ports/activity.ts";
 import type { StatementsResponse } from "../../wire/generated/messages.ts";
 import { decodeCall, isCall } from "../../wire/procedure-codec.ts";
@@ -35,58 +34,17 @@ const COMPILED_MS = 50;
 const RESPONSE_BYTES_MAX = 3 * 1024 * 1024;
 const ROW_BYTES = 150;
 
-const NO_SAMPLES: readonly StatementSample[] = [];
-
-/** What a request has cost so far. */
-export class RequestCost {
-  samples = NO_SAMPLES;
-  /** How long the request has been running if it ends before its process has measured it. */
-  unmeasuredMs = 0;
-  /** For how long another write has been waiting for it. */
-  blockingMs = 0;
-
-  executed(samples: readonly StatementSample[]): void {
-    this.samples = this.samples.length === 0 ? samples : this.samples.concat(samples);
-  }
-
-  /** Keeps only the time of the executions so far, because the request will run again. */
-  retried(): void {
-    for (const sample of this.samples) uncount(sample);
-  }
-}
-
-/** A request that has been answered. */
-export interface FinishedRequest extends EncodedSql {
-  readonly database: string;
-  readonly cost: RequestCost;
-  /** The time in the node. Whatever the request has not spent executing counts as waiting. */
-  readonly durationMs: number;
-  readonly failure: Failure | null;
-}
-
-/** What a transaction has cost apart from its statements. */
-export interface TransactionCost {
-  errors: number;
-  waitMs: number;
-  idleMs: number;
-  blockingMs: number;
-}
-
-export class StatementStatistics {
-  readonly isOn: boolean;
+export class StatementStatistics implements StatementRecorder {
   readonly #nowMs: () => number;
   #table: StatementTable;
 
-  constructor(isOn: boolean, nowMs: () => number) {
-    this.isOn = isOn;
+  constructor(nowMs: () => number) {
     this.#nowMs = nowMs;
     this.#table = new StatementTable(nowMs());
   }
 
-  /** @returns the text of the first statement that has been counted, or null if there is none */
   record(request: FinishedRequest): string | null {
     const { database, cost, failure } = request;
-    if (!this.isOn) return null;
     if (failure !== null) this.#addFailure(request, failure);
     const nowMs = this.#nowMs();
     const totalMs = totalMsOf(cost.samples);
@@ -125,9 +83,8 @@ export class StatementStatistics {
     return isAlone ? text : `(a stopped batch that began with) ${text}`;
   }
 
-  /** Charges a transaction to its first statement, which is null if it has had none. */
   recordTransaction(database: string, first: string | null, cost: TransactionCost): void {
-    if (!this.isOn || database === CATALOG) return;
+    if (database === CATALOG) return;
     const row = this.#table.rowOf(first ?? "BEGIN", database, this.#nowMs());
     if (first === null) row.calls += 1;
     row.errors += cost.errors;
@@ -136,13 +93,8 @@ export class StatementStatistics {
     row.blockingMs += cost.blockingMs;
   }
 
-  /**
-   * Returns the statements of one database, or of all, costliest first.
-   * @throws BalsaError REFUSED if the statistics are off
-   */
+  /** Returns the statements of one database, or of all, costliest first. */
   list(database?: string): StatementsResponse {
-    if (!this.isOn)
-      throw new BalsaError("REFUSED", "the node was started with --statement-statistics off");
     const nowMs = this.#nowMs();
     const { rows, sinceMs, isIncomplete } = this.#table.list(database, nowMs);
     let bytes = 0;

@@ -1,7 +1,7 @@
 /** Tests how the statement statistics age, and what they keep when their memory is full. */
 
 import { expect, test } from "vitest";
-import { StatementTable } from "../../src/node/statements/statement-table.ts";
+import { StatementTable } from "../../src/server/metrics/statement-table.ts";
 
 const MINUTE_MS = 60_000;
 

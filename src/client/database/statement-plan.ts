@@ -3,7 +3,7 @@
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { normalizeSql } from "../../model/normalize-sql.ts";
 import { foldCase, nameAt, quoteName, tokenize, wordOf } from "../../model/tokenizer.ts";
-import type { Database } from "../database/database.ts";
+import type { Database } from "./database.ts";
 
 export interface StatementPlan {
   /** The rows of EXPLAIN QUERY PLAN. */
@@ -96,7 +96,7 @@ function namesIn(sql: string): string[] {
   return tokens.map((token) => (token.kind === "string" ? "" : (nameAt(sql, token) ?? "")));
 }
 
-/** Lists the indexes that contain a value, and that concern a table and a column of the statement. */
+/** Lists the indexes that contain a value, and share a table and a column with the statement. */
 function valueDependentIndexes(text: string, schema: readonly SchemaEntry[]): string[] {
   const used = new Set(namesIn(text));
   return schema.flatMap(({ type, name, owner, sql }) => {
