@@ -494,6 +494,25 @@ describe("with row locks", () => {
     return errors;
   }
 
+  test("a write gives up its place in a lock's queue to an earlier one of its session", () => {
+    const holder = openWithRows("ana");
+    const send = (sequence: number) => {
+      const action = { kind: "batch", batch: NOTHING } as const;
+      const call = { ...NUMBERS, action, user: "eva", session: 9, sequence, follows: sequence - 1 };
+      writes.execute({ ...call, timeoutMs: 9_000 }, { done() {}, failed() {} });
+      return engine.writer.jobs.at(-1)?.id ?? 0;
+    };
+    const [first, second] = [send(1), send(2)];
+    const at = engine.writer.jobs.length - 2;
+    for (const each of [at, at + 1]) engine.writer.answer(holder.blocked, each);
+    holder.step("commit");
+    answerLast(ANSWER);
+    engine.writer.answer({ kind: "blocked", by: second }, at + 3);
+    answerLast({ kind: "failure", failure: { ...CANCELLED, code: "OUT_OF_ORDER" } });
+    clock.advance(0);
+    expect(engine.writer.jobs.slice(at + 5).map(({ id }) => id)).toEqual([first, second]);
+  });
+
   test("the later writes of a session wait behind its blocked one, and run together with it", () => {
     const holder = openWithRows("ana");
     const errors = pipelineBehind(holder.blocked);

@@ -189,6 +189,8 @@ export class LockWaits {
     const head = this.#headOf(request);
     if (head === null || request.isOver) return false;
     if (request.transaction !== null) this.#parts.scheduler.release(request.transaction);
+    // It may have queued for a lock before, and the earlier write may be waiting behind it.
+    this.unlock(request.id);
     if (head.wait === null) this.#parts.scheduler.push(request);
     else {
       request.stage = "blocked";
