@@ -264,3 +264,10 @@ it.each(["BEGIN IMMEDIATE", "BEGIN"])(
     expect([await write, await shared(READ)]).toEqual(["SQLITE_BUSY", before + 2]);
   },
 );
+
+it("in balsa/sqlite3, writes and reads go on after the node has ended a forgotten transaction", async () => {
+  const [forgotten, shared] = [openSqlite3(), openSqlite3()];
+  for (const text of ["BEGIN", TAKE_LOCK]) await forgotten(text);
+  await Promise.all([shared(TAKE_LOCK), shared(TAKE_LOCK)]);
+  await expect(Promise.all([shared(TAKE_LOCK), shared(READ)])).resolves.toHaveLength(2);
+});

@@ -85,7 +85,7 @@ export class Sqlite3Connection {
   readonly sql: SqlConnection;
   readonly #isReadOnly: boolean;
   readonly #events: EventEmitter;
-  readonly #scheduler: Pick<Scheduler, "busyMs" | "hasQueued">;
+  readonly #scheduler: Pick<Scheduler, "busyMs" | "queuedReads">;
   /** Null unless the open transaction has asked for the database's lock. */
   #holder: LockHolder | null = null;
 
@@ -97,7 +97,7 @@ export class Sqlite3Connection {
     filename: string,
     isReadOnly: boolean,
     events: EventEmitter,
-    scheduler: Pick<Scheduler, "busyMs" | "hasQueued">,
+    scheduler: Pick<Scheduler, "busyMs" | "queuedReads">,
   ) {
     const cluster = clusters.get(resolve(filename));
     if (cluster === undefined) {
@@ -234,8 +234,8 @@ export class Sqlite3Connection {
     }
     const control = controlOf(sql);
     if (control.kind === "none" && !this.sql.isOpen) {
-      const { busyMs, hasQueued } = this.#scheduler;
-      return routeOf(sql) === "read" ? null : lock.beforeWrite(busyMs, hasQueued);
+      const isBlocking = () => this.#scheduler.queuedReads > 0;
+      return routeOf(sql) === "read" ? null : lock.beforeWrite(this.#scheduler.busyMs, isBlocking);
     }
     const isFirst = control.kind === "none" && (this.sql.locking ?? options.locking) !== "rows";
     if (!isFirst && !(control.kind === "begin" && control.isImmediate)) return null;

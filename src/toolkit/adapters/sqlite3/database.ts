@@ -266,7 +266,7 @@ export class Database extends EventEmitter {
 
   /**
    * Sets `busyTimeout` in milliseconds (default 1,000), and ignores `trace` and `profile`. A write
-   * fails with SQLITE_BUSY only if it holds up other calls while an idle transaction of this
+   * fails with SQLITE_BUSY only if it holds up a read while an idle transaction of this
    * process has the lock for that long. Otherwise it waits until its `deadlineMs` expires.
    *
    * @throws BalsaError REFUSED for any other option

@@ -27,14 +27,13 @@ export class Scheduler {
   isSerialized = false;
   /** The connection's `busyTimeout`. See `WriteLock`. */
   busyMs = 1_000;
+  /** The calls of statements that read, and have not started. */
+  queuedReads = 0;
   readonly #waiting = new Deque<{ readonly admit: () => void; readonly isExclusive: boolean }>();
   /** Whether the most recently admitted call is exclusive. */
   #isLocked = false;
   #pending = 0;
   #last = Promise.resolve();
-
-  /** Whether any call is waiting for the one that is executing. */
-  readonly hasQueued = (): boolean => this.#pending > 1 || this.#waiting.length > 0;
 
   /** Queues a call, and invokes `admit` once the call may start. */
   schedule(admit: () => void, isExclusive = false): void {

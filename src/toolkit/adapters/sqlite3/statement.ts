@@ -1,6 +1,7 @@
 /** A replacement for the `Statement` class of the `sqlite3` package. */
 
 import { EventEmitter } from "node:events";
+import { routeOf } from "../../../client/statement/sql-text.ts";
 import type { Row } from "../../../model/value.ts";
 import type { Sqlite3Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
@@ -245,7 +246,11 @@ export class Statement extends EventEmitter {
     work: (connection: Sqlite3Connection) => Promise<unknown[]>,
   ): this {
     const issued = this.#owner.lostCommits();
+    const { scheduler } = this.#owner;
+    const reads = Number(routeOf(this.sql) === "read");
+    scheduler.queuedReads += reads;
     this.#enqueue(async () => {
+      scheduler.queuedReads -= reads;
       try {
         // Do not emit the error from `prepare` again for every later call.
         if (this.#isInvalid && callback === undefined) return () => {};

@@ -10,7 +10,7 @@ import { clearTimeout, nextTurn, performance, setTimeout, sleep } from "../../..
 import { withResolvers } from "../../../std/with-resolvers.ts";
 import { driverError } from "./errors.ts";
 
-/** After this wait a write is sent anyway, because the node may have ended the transaction. */
+/** No write waits for longer, and none for a transaction that the node has probably ended. */
 const WAIT_MS_MAX = 5_000;
 const CHECK_MS = 100;
 /** After SQLITE_BUSY, new transactions wait this long, so that a retry does not meet them too. */
@@ -49,7 +49,7 @@ export class WriteLock {
   /**
    * Returns what a write outside a transaction must wait for, or null.
    *
-   * @param isBlocking whether other calls are queued behind the write
+   * @param isBlocking whether a read is queued behind the write
    * @throws Error SQLITE_BUSY if so, and the lock's holder has been idle for `busyMs` of the wait
    */
   beforeWrite(busyMs: number, isBlocking: () => boolean): Promise<void> | null {
@@ -67,9 +67,11 @@ export class WriteLock {
     for (const holder of this.#holders) {
       while (holder.hasAsked && this.#holders.has(holder)) {
         const nowMs = performance.now();
+        if (nowMs - holder.idleSinceMs > WAIT_MS_MAX) holder.end();
         if (nowMs - startMs > WAIT_MS_MAX) return;
         const idleMs = nowMs - Math.max(startMs, holder.idleSinceMs);
-        if (idleMs >= busyMs && isBlocking()) throw driverError("BUSY", "database is locked");
+        if (idleMs >= busyMs && this.#holders.has(holder) && isBlocking())
+          throw driverError("BUSY", "database is locked");
         const { promise: due, resolve } = withResolvers<void>();
         const timer = setTimeout(resolve, CHECK_MS);
         await Promise.race([holder.ended, due]);
