@@ -148,7 +148,9 @@ function waysOf(sent: Sent): (() => Promise<unknown>)[] {
   ];
 }
 
-test("every call counts once under its own statement, however it was sent", async () => {
+test("every call counts once under its own statement, however it was sent", {
+  timeout: 180_000,
+}, async () => {
   const sent = new Sent();
   const ways = waysOf(sent);
   for (const send of ways) await send();

@@ -109,7 +109,10 @@ export class StatisticsRefresher {
       .pluck();
     const found = indexes.map((index): StatisticsRow => {
       const [, ...perKey] = (select.get(name, index.name) ?? "0").split(" ").map(Number);
-      const numbers = [index.rows, ...perKey.map((number) => Math.min(number, index.rows))];
+      perKey[0] = Math.max(perKey[0] ?? 0, index.rowsOfTypicalKey);
+      // An empty index has zeros, for which SQLite's defaults are safer.
+      const known = perKey.filter((number) => number > 0);
+      const numbers = [index.rows, ...known.map((number) => Math.min(number, index.rows))];
       return [name, index.name, numbers.join(" ")];
     });
     const hasTotal = indexes.some(({ isPartial }) => !isPartial);

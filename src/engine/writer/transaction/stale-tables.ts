@@ -2,6 +2,7 @@
 
 import type { Database } from "better-sqlite3";
 import { foldCase, quoteName } from "../../../model/tokenizer.ts";
+import { rowsOfTypicalKey } from "./typical-key.ts";
 
 export interface StaleTable {
   readonly name: string;
@@ -16,6 +17,8 @@ interface StaleIndex {
   readonly isPartial: boolean;
   /** The estimated number of entries, and at least `ROWS_MIN`. */
   readonly rows: number;
+  /** See `rowsOfTypicalKey`. It is 0 if it is not known. */
+  readonly rowsOfTypicalKey: number;
 }
 
 /** The rows that sqlite_stat1 states for a table, and for each of its indexes by lowercase name. */
@@ -81,8 +84,10 @@ export class StaleTables {
         else this.#spans.set(name, span);
       } else if (large.length < limit) {
         const stale = this.#check(name, withoutRowid === 1n, Math.max(span, ROWS_MIN), known);
-        if (stale === null) this.#spans.set(name, span);
-        else large.push(stale);
+        if (stale !== null) large.push(stale);
+        // An UPDATE can fill a partial index.
+        else if (![...(known?.indexes.values() ?? [])].some((rows) => rows <= ROWS_MIN))
+          this.#spans.set(name, span);
       }
     }
     const hasLarge = large.length > 0 || [...stored.values()].some(({ rows }) => rows >= ROWS_MIN);
@@ -108,14 +113,19 @@ export class StaleTables {
         const entries = known?.indexes.get(foldCase(index.name));
         if (entries === undefined) return true;
         // Its estimate has no second opinion, so it counts only once the index was small.
-        return index.isPartial && entries <= ROWS_MIN && isResized(entries, estimate(index.name));
+        return index.isPartial && entries <= ROWS_MIN && isResized(ROWS_MIN, estimate(index.name));
       });
     if (known !== undefined && !isStale(known.rows)) return null;
     const sorted = trees.map(estimate).sort((one, other) => one - other);
     const rows = sorted[sorted.length >> 1] as number;
-    const entriesOf = ({ name: index, isPartial }: (typeof indexes)[0]) =>
-      isPartial ? Math.min(rows, estimate(index)) : rows;
-    return { name, rows, indexes: indexes.map((index) => ({ ...index, rows: entriesOf(index) })) };
+    const measured = indexes.map(({ name: index, isPartial }) => ({
+      name: index,
+      isPartial,
+      rows: isPartial ? Math.min(rows, estimate(index)) : rows,
+      rowsOfTypicalKey:
+        isPartial || withoutRowid ? 0 : rowsOfTypicalKey(this.#database, name, index, ROWS_MIN / 2),
+    }));
+    return { name, rows, indexes: measured };
   }
 
   #estimate(tree: string): number {

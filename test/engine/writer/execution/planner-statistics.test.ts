@@ -181,6 +181,29 @@ test("the results of ANALYZE stay, although the first pages of an index suggest 
   expect(leader.script("PRAGMA optimize").kind).toBe("answer");
 });
 
+test("a key that most rows share does not make its index look selective", () => {
+  const leader = leaderWithSchema(`CREATE TABLE t (usr, deleted_at, org COLLATE NOCASE, parent_id);
+    CREATE INDEX by_usr ON t (usr); CREATE INDEX by_deleted ON t (deleted_at);
+    CREATE INDEX by_org ON t (org); CREATE INDEX by_parent ON t (parent_id);
+    ${numbers(60_000)} INSERT INTO t
+    SELECT i % 1000, iif(i % 30, NULL, i), min(i / 5, 600), iif(i % 30, NULL, i) FROM n`);
+  leader.exec(AUTOMATIC);
+  for (const other of ["deleted_at IS NULL", "org = 600"])
+    expect(planOf(leader, `SELECT * FROM t WHERE usr = 7 AND ${other}`)).toContain("by_usr");
+  expect(planOf(leader, "SELECT * FROM t WHERE usr = 7 AND parent_id = 30")).toContain("by_parent");
+});
+
+test("a small partial index makes no table stale, and an empty one does not look unique", () => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(10_000)}; INSERT INTO copy VALUES (1);
+    CREATE INDEX few ON event (at) WHERE id < 50; ANALYZE`);
+  expect(leader.script("PRAGMA optimize").kind).toBe("answer");
+  leader.exec("CREATE INDEX empty ON event (at) WHERE note IS NULL");
+  leader.exec("PRAGMA optimize");
+  expect(leader.all("SELECT stat FROM sqlite_stat1 WHERE idx = 'empty'")).toEqual([
+    { stat: "2000" },
+  ]);
+});
+
 test("a tool can drop the tables of statistics, and all writers then plan without them", () => {
   const leader = leaderWithSchema(`${SCHEMA}; ${fill(5_000)}`);
   const copy = () => indexOf(leader.all(`INSERT INTO copy ${QUERY} RETURNING id`));
