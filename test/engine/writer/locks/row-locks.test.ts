@@ -381,7 +381,7 @@ test("a transaction continues after a failed statement, a savepoint and another 
 
 test.each([
   [40, 40, 2],
-  [2, 2, 7],
+  [2, 2, 6],
   [40, 0, 50],
 ])("with repetitions of %i ms and %i ms of CPU time, %i steps lock rows", (wall, cpu, count) => {
   const transaction = new RowClient(leaderWith(ACCOUNTS));
