@@ -227,7 +227,7 @@ function commonCalls(
       });
       return { counts: await countsOf(db, tables, max) };
     },
-    sizes: ({ db }) => measureTables(db.with({ consistency: "session" })),
+    sizes: ({ db }) => measureTables(db),
     rows: ({ db, fields }) => {
       const orderBy = v.exactOptional(v.object({ column: ID, descending: BOOLEAN }));
       return rowsOf(db, fields({ table: STRING, offset: ID, limit: ROWS, orderBy }));

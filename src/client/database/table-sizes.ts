@@ -48,10 +48,10 @@ SELECT json_object(
   'pageBytes', (SELECT page_size FROM pragma_page_size),
   'pages', (SELECT page_count FROM pragma_page_count),
   'freePages', (SELECT freelist_count FROM pragma_freelist_count),
-  'tables', (SELECT json_group_array(json_object('name', name, 'kind', type)) FROM pragma_table_list
-    WHERE schema = 'main' AND type <> 'view' AND name NOT GLOB 'sqlite_*'),
-  'indexes', (SELECT json_group_array(json_object('name', name, 'table', tbl_name)) FROM sqlite_schema
-    WHERE type = 'index')
+  'tables', json((SELECT json_group_array(json_object('name', name, 'kind', type)) FROM pragma_table_list
+    WHERE schema = 'main' AND type <> 'view' AND name NOT GLOB 'sqlite_*')),
+  'indexes', json((SELECT json_group_array(json_object('name', name, 'table', tbl_name)) FROM sqlite_schema
+    WHERE type = 'index'))
 ), NULL
 UNION ALL SELECT iif(path = '/', name, NULL), iif(payload = 0, 0, ncell) FROM dbstat`;
 
