@@ -218,7 +218,7 @@ test.each<[string[], string, RegExp]>([
 });
 
 test.each<[string[], string[]]>([
-  [["s"], ["serve", "shell", "sql", "status", "shards", "setting"]],
+  [["s"], ["serve", "shell", "sql", "status", "statements", "shards", "setting"]],
   [["help", "va"], ["vacuum"]],
   [["archive", "d"], ["drill"]],
   [["member", "add", "--le"], ["--learner"]],

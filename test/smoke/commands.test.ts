@@ -510,7 +510,9 @@ async function commandsBelow(parent: string[]): Promise<string[][]> {
     help += text;
   };
   await runProgram([...parent, "--help"], { out: print, err: print });
-  const lists = help.replace(/^Arguments:\n(.+\n)+/m, "");
+  // A word that is no subcommand prints its parent's help, which would recurse without end.
+  expect(help).toContain(`Usage: ${["balsa", ...parent].join(" ")}`);
+  const lists = help.replace(/^(Arguments|Columns):\n(.+\n)+/gm, "");
   const names = [...lists.matchAll(/^ {2}([a-z-]+) {2}/gm)].map(([, name = ""]) => name);
   const commands = names
     .filter((name) => !/^(help$|-)/.test(name))
