@@ -265,7 +265,7 @@ it.each(["BEGIN IMMEDIATE", "BEGIN"])(
   },
 );
 
-it("in balsa/sqlite3, writes and reads go on after the node has ended a forgotten transaction", async () => {
+it("in balsa/sqlite3, writes and reads continue after the node ends a forgotten transaction", async () => {
   const [forgotten, shared] = [openSqlite3(), openSqlite3()];
   for (const text of ["BEGIN", TAKE_LOCK]) await forgotten(text);
   await Promise.all([shared(TAKE_LOCK), shared(TAKE_LOCK)]);

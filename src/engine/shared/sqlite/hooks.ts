@@ -87,7 +87,7 @@ export class Hooks {
 
   /**
    * Runs code in which ANALYZE reads only a part of each index. The caller must reload the schema
-   * afterward, because SQLite does not load sqlite_stat4 meanwhile.
+   * afterward, because SQLite does not load sqlite_stat4 while STAT4 is disabled.
    */
   withAnalysisLimit<T>(rows: number, run: () => T): T {
     const { database } = this.#setRowid;
