@@ -265,8 +265,11 @@ test("the size of results is counted, in reads and in transactions", async () =>
 });
 
 test("a batch's time goes to its slow statement", async () => {
-  await db.exec("DELETE FROM entry WHERE id = 0; UPDATE account SET n = n + 0; SELECT 1");
-  expect((await listed())[0]).toMatchObject({ text: "UPDATE account SET n = n + ?", rows: 20_000 });
+  // It encodes 1 GB, so that no pause of a busy machine makes another statement slower.
+  const slow = (bytes: unknown) =>
+    `UPDATE account SET n = n WHERE hex(zeroblob(id + ${bytes})) > id`;
+  await db.exec(`DELETE FROM entry WHERE id = 0; ${slow(15_000)}; SELECT 1`);
+  expect((await listed())[0]).toMatchObject({ text: slow("?"), calls: 1 });
 });
 
 test.each([

@@ -2,7 +2,9 @@
  * Measures the statements of the request that this process is executing, for the node's statistics
  * (docs/decisions/operations.md#statement-statistics).
  *
- * It works like a lap timer: a statement's time ends when the next one starts, or with the request.
+ * It works like a lap timer: a statement's time ends when the next one starts. The time after the
+ * last one, such as for releasing a savepoint, goes to the request's procedure or its costliest
+ * statement, so that a cheap statement is never blamed for it.
  * Outside `begin` and `end`, such as while the log is applied, it does nothing.
  */
 
@@ -24,6 +26,8 @@ class StatementMeter {
   #isActive = false;
   #isRepeating = false;
   #lapStartMs = 0;
+  /** When the running statement has succeeded, if it is not the request's first. */
+  #succeededMs: number | null = null;
   /** The running statement, which counts as invalid and failed until it is known not to be. */
   #current: StatementSample | null = null;
   #sql = "";
@@ -43,18 +47,22 @@ class StatementMeter {
     if (this.#procedure !== null) this.#lap(nowMs);
     const last = this.#procedure ?? this.#current;
     if (last === null) return [];
-    last.totalMs += nowMs - this.#lapStartMs;
-    last.maxMs = last.totalMs;
-    this.#current = this.#procedure = null;
+    const endMs = this.#succeededMs ?? nowMs;
+    last.maxMs = last.totalMs += endMs - this.#lapStartMs;
+    this.#current = this.#procedure = this.#succeededMs = null;
     if (this.#finished.size === 0) return [last];
     const samples = [...this.#finished.values(), last];
     this.#finished.clear();
+    const costliest = samples.reduce((one, other) => (other.totalMs > one.totalMs ? other : one));
+    costliest.totalMs += nowMs - endMs;
+    if (costliest.calls === 1) costliest.maxMs += nowMs - endMs;
     return samples;
   }
 
   start(sql: string): void {
     if (!this.#isActive) return;
-    if (this.#current !== null || this.#procedure !== null) this.#lap(performance.now());
+    if (this.#current !== null || this.#procedure !== null)
+      this.#lap(this.#succeededMs ?? performance.now());
     const calls = this.#isRepeating ? 0 : 1;
     this.#current = newSample(INVALID_SQL, calls, calls);
     this.#sql = sql;
@@ -75,7 +83,9 @@ class StatementMeter {
   }
 
   succeeded(): void {
-    if (this.#isActive && this.#current !== null) this.#current.errors = 0;
+    if (!this.#isActive || this.#current === null) return;
+    this.#current.errors = 0;
+    if (this.#finished.size > 0 && this.#procedure === null) this.#succeededMs = performance.now();
   }
 
   /** Keeps only the time of the running statement, because it is about to run again. */
@@ -130,7 +140,7 @@ class StatementMeter {
   #lap(nowMs: number): void {
     const [sample, lapMs] = [this.#current, nowMs - this.#lapStartMs];
     this.#lapStartMs = nowMs;
-    this.#current = null;
+    this.#current = this.#succeededMs = null;
     if (sample === null) {
       if (this.#procedure !== null) this.#procedure.totalMs += lapMs;
       return;
