@@ -76,8 +76,8 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
   --against DIR    another built checkout: compares reads, writes and transactions of both builds, instead of --metric
-  --pairs 5        pairs of new clusters (--against, statistics)
-  --rounds 40      turns of each cluster (--against, statistics)
+  --pairs 5        pairs of new clusters (--against); new clusters (statistics)
+  --rounds 40      turns of each cluster (--against); rounds of four turns (statistics)
 
 Options of --metric shapes:
   --shapes LIST      default all in test/support/transaction-shapes.ts

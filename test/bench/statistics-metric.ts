@@ -1,83 +1,137 @@
 /**
- * Measures what the statement statistics cost: the CPU time of all processes for each read by key
- * and each insert, on pairs of clusters that have them on and off and take turns.
+ * Measures what the statement statistics add to the CPU time of all processes, for each read by key
+ * and each insert.
+ *
+ * Two clusters of one build differ by more than the statistics cost. This metric therefore patches
+ * a copy of the build, so that each process turns its statistics on and off by the clock, and
+ * compares neighboring turns of one cluster.
  */
 
-import { Bed, INSERT, SELECT, TEXT } from "./bed.ts";
-import { closedLoop, median, rounded } from "./measure.ts";
+import { cpSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { setTimeout as sleep } from "node:timers/promises";
+import { packageFile } from "../../src/std/package-files.ts";
+import type { TestCluster } from "../../src/testing/cluster.ts";
+import { INSERT, SELECT, TEXT } from "./bed.ts";
+import { closedLoop, rounded } from "./measure.ts";
 import { exactCpuMs, processesOf } from "./processes.ts";
 import type { Settings } from "./settings.ts";
 
 const CALLERS = 64;
 const ROWS = 10_000;
-const TURN_SECONDS = 0.25;
+const COPY = "build/statistics/";
+/** The load pauses at both ends of a turn, so that no request is under way during a switch. */
+const TURN_MS = 125;
+const PAUSE_MS = 12;
+/** A round is four turns: off, on, on, off. */
+const IS_ON = `((Math.floor(Date.now() / ${TURN_MS}) + 1) & 2) !== 0`;
+
+/** The start of a chunk's name, a line in it, and the line's replacement. */
+const PATCHES = [
+  [
+    "child-roles",
+    "  #samples;",
+    `#encoder; set #samples(given) { this.#encoder = given; }
+    get #samples() { return globalThis.isOn ? this.#encoder : null; }`,
+  ],
+  ["child-roles", "channel.receive();", `channel.receive(), globalThis.isOn = ${IS_ON};`],
+  [
+    "serve",
+    "metrics.statements = this.statements;",
+    `const change = () => {
+      metrics.statements = ${IS_ON} ? this.statements : null;
+      setTimeout(change, ${TURN_MS} + 1 - (Date.now() % ${TURN_MS})).unref();
+    };
+    change();`,
+  ],
+] as const;
 
 type Call = (caller: number, turn: number) => Promise<unknown>;
-
-const WORKLOADS: { readonly [name: string]: (bed: Bed) => Call } = {
-  read(bed) {
-    const select = bed.db.prepare(SELECT);
-    return (caller, turn) => select.get(((caller * 7919 + turn) % ROWS) + 1);
-  },
-  insert(bed) {
-    const insert = bed.db.prepare(INSERT);
-    return () => insert.run(bed.key(), TEXT);
-  },
-};
+type Round = { readonly [state in "on" | "off"]: { cpuUs: number; calls: number } };
 
 export async function statistics(
   settings: Settings,
   print: (figure: object) => void,
 ): Promise<void> {
-  const pairs: Map<string, { on: number; off: number }>[] = [];
-  for (let pair = 0; pair < settings.pairs; pair += 1)
-    pairs.push(await measurePair(settings, pair % 2 === 0 ? ["on", "off"] : ["off", "on"]));
-  for (const name of Object.keys(WORKLOADS)) {
-    const figures = pairs.flatMap((pair) => pair.get(name) ?? []);
-    const ratios = figures.map(({ on, off }) => on / off);
-    print({
-      metric: "statistics",
-      name,
-      clients: CALLERS,
-      cpuUsOn: rounded(median(figures.map(({ on }) => on))),
-      cpuUsOff: rounded(median(figures.map(({ off }) => off))),
-      ratio: median(ratios).toFixed(3),
-      ratios: ratios.map((ratio) => ratio.toFixed(3)).join(" "),
-    });
-  }
-}
-
-async function measurePair(settings: Settings, states: readonly ("on" | "off")[]) {
-  const beds: Bed[] = [];
-  const figures = new Map<string, { on: number; off: number }>();
-  try {
-    for (const state of states)
-      beds.push(await Bed.make(settings, () => {}, 3, ["--statement-statistics", state]));
-    for (const bed of beds) await bed.fill(ROWS);
-    for (const [name, workload] of Object.entries(WORKLOADS)) {
-      const series = beds.map((bed) => ({ bed, call: workload(bed), cpuUs: [] as number[] }));
-      for (const { call } of series) await closedLoop(CALLERS, settings.warmup, call);
-      for (let round = 0; round < settings.rounds; round += 1)
-        for (const { bed, call, cpuUs } of round % 2 === 0 ? series : series.toReversed())
-          cpuUs.push(await cpuUsOfTurn(bed, call));
-      const of = (state: "on" | "off") => median(series[states.indexOf(state)]?.cpuUs ?? []);
-      figures.set(name, { on: of("on"), off: of("off") });
+  const { TestCluster }: typeof import("../../src/testing/index.ts") = await import(patchedBuild());
+  const rounds = { read: [] as Round[], insert: [] as Round[] };
+  for (let count = 0; count < settings.pairs; count += 1) {
+    const cluster = await TestCluster.start({ nodes: 3, directConnections: true });
+    try {
+      for (const [name, call] of await workloadsOf(cluster)) {
+        await closedLoop(CALLERS, settings.warmup, call);
+        for (let round = 0; round < settings.rounds; round += 1)
+          rounds[name].push(await measureRound(cluster, call));
+      }
+    } finally {
+      await cluster.stop();
     }
-    return figures;
-  } finally {
-    for (const { cluster } of beds) await cluster.stop();
   }
+  for (const [name, all] of Object.entries(rounds))
+    print({ metric: "statistics", name, clients: CALLERS, ...summarize(all) });
 }
 
-async function cpuUsOfTurn({ cluster }: Bed, call: Call): Promise<number> {
+/** @returns the URL of the copy's `balsa/testing` */
+function patchedBuild(): string {
+  rmSync(packageFile(COPY), { recursive: true, force: true });
+  for (const name of ["package.json", "dist", "proto"])
+    cpSync(packageFile(name), packageFile(COPY + name), { recursive: true });
+  const chunks = packageFile(`${COPY}dist/chunks/`);
+  for (const [prefix, line, replacement] of PATCHES) {
+    const file = readdirSync(chunks)
+      .filter((name) => name.startsWith(prefix) && name.endsWith(".js"))
+      .map((name) => new URL(name, chunks))
+      .find((each) => readFileSync(each, "utf8").includes(line));
+    if (file === undefined) throw new Error(`the build no longer contains "${line}"`);
+    writeFileSync(file, readFileSync(file, "utf8").replaceAll(line, replacement));
+  }
+  return packageFile(`${COPY}dist/testing/index.js`).href;
+}
+
+async function workloadsOf(cluster: TestCluster): Promise<["read" | "insert", Call][]> {
+  const db = cluster.connect();
+  await db.exec("CREATE TABLE bench (id INTEGER PRIMARY KEY, value TEXT)");
+  let key = 0;
+  await db.batch(Array.from({ length: ROWS }, () => ({ sql: INSERT, args: [++key, TEXT] })));
+  const [select, insert] = [db.prepare(SELECT), db.prepare(INSERT)];
+  return [
+    ["read", (caller, turn) => select.get(((caller * 7919 + turn) % ROWS) + 1)],
+    ["insert", () => insert.run(++key, TEXT)],
+  ];
+}
+
+async function measureRound(cluster: TestCluster, call: Call): Promise<Round> {
   const children = cluster.nodes.flatMap(({ pid }) => processesOf(pid ?? 0));
   const pids = [process.pid, ...children.map(({ pid }) => pid)];
   const cpuMs = () => pids.reduce((sum, pid) => sum + exactCpuMs(pid), 0);
-  const beforeMs = cpuMs();
-  let calls = 0;
-  await closedLoop(CALLERS, TURN_SECONDS, (caller, turn) => {
-    calls += 1;
-    return call(caller, turn);
-  });
-  return ((cpuMs() - beforeMs) * 1_000) / calls;
+  const round = { on: { cpuUs: 0, calls: 0 }, off: { cpuUs: 0, calls: 0 } };
+  const first = Math.ceil(Date.now() / TURN_MS / 4) * 4;
+  for (const [at, sum] of [round.off, round.on, round.on, round.off].entries()) {
+    const startMs = (first + at) * TURN_MS;
+    await sleep(startMs + PAUSE_MS - Date.now());
+    const beforeMs = cpuMs();
+    await closedLoop(CALLERS, (startMs + TURN_MS - PAUSE_MS - Date.now()) / 1_000, (...args) => {
+      sum.calls += 1;
+      return call(...args);
+    });
+    sum.cpuUs += (cpuMs() - beforeMs) * 1_000;
+  }
+  return round;
+}
+
+/** The ratio is the geometric mean of the rounds' ratios, and `error` is two standard errors. */
+function summarize(all: readonly Round[]) {
+  const mean = (values: number[]) => values.reduce((sum, each) => sum + each, 0) / values.length;
+  const rounds = all.filter(({ on, off }) => on.calls > 0 && off.calls > 0);
+  const [on = [], off = []] = (["on", "off"] as const).map((state) =>
+    rounds.map((round) => Math.log(round[state].cpuUs / round[state].calls)),
+  );
+  const ratios = on.map((each, at) => each - (off[at] ?? 0));
+  const ratio = mean(ratios);
+  const variance = mean(ratios.map((each) => (each - ratio) ** 2));
+  return {
+    cpuUsOn: rounded(Math.exp(mean(on))),
+    cpuUsOff: rounded(Math.exp(mean(off))),
+    ratio: Math.exp(ratio).toFixed(3),
+    error: (2 * Math.sqrt(variance / ratios.length)).toFixed(3),
+  };
 }
