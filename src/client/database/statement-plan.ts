@@ -8,7 +8,7 @@ import type { Database } from "./database.ts";
 export interface StatementPlan {
   /** The rows of EXPLAIN QUERY PLAN. */
   readonly steps: { id: number; parent: number; detail: string }[];
-  /** One for each large table that it scans, and one if the plan may depend on the values. */
+  /** One for each scan of a large table and each skip-scan, and one if values may change the plan. */
   readonly warnings: string[];
 }
 
@@ -29,6 +29,9 @@ const HAS_PLAN = /^(select|with|values|insert|replace|update|delete)\b/i;
  */
 const SCAN =
   /^SCAN (.+?)(?: USING .*| LEFT-JOIN| VIRTUAL TABLE INDEX 0:)?$|^SEARCH ((?:(?! USING ).)+)(?: USING AUTOMATIC .*)?$/s;
+/** A skip-scan, with its table, index, first skipped column and first searched column. */
+const SKIP_SCAN =
+  /^SEARCH (.+?) USING .*INDEX (.+) \(ANY\((.+?)\)(?: AND ANY\(.+?\))* AND (.+?)[=<>]/s;
 const SCHEMA = "SELECT type, name, tbl_name AS owner, sql FROM sqlite_schema WHERE sql IS NOT NULL";
 const INDEX_WORDS = new Set("where and or not is in null like asc desc collate nocase".split(" "));
 const WITH_VALUES = "run EXPLAIN QUERY PLAN with its real values in balsa sql";
@@ -58,6 +61,14 @@ export async function explainStatement(given: Database, text: string): Promise<S
         `It scans the table ${table}, which has ${size}${end}. ${adviceFor(table, text)}`,
       );
   }
+  for (const { detail } of steps) {
+    const [, table, index, skipped, column] = SKIP_SCAN.exec(detail) ?? [];
+    if (table === undefined) continue;
+    const purpose = isForForeignKey(table, text) ? `For the foreign key of ${table}, it` : "It";
+    warnings.push(
+      `${purpose} searches the index ${index} once for each value of ${skipped} (a skip-scan). An index that begins with ${column} avoids that.`,
+    );
+  }
   const indexes = valueDependentIndexes(text, schema).join(" or ");
   if (indexes !== "")
     warnings.push(
@@ -79,8 +90,13 @@ async function stepsOf(db: Database, text: string): Promise<StatementPlan["steps
   }
 }
 
+/** Whether a write reads a table that it does not name. */
+function isForForeignKey(table: string, text: string): boolean {
+  return !namesIn(text).includes(foldCase(table)) && !/^(select|with)\b/i.test(text);
+}
+
 function adviceFor(table: string, text: string): string {
-  if (!namesIn(text).includes(foldCase(table)) && !/^(select|with)\b/i.test(text))
+  if (isForForeignKey(table, text))
     return "If its foreign key refers to the changed rows, create an index on that key's columns.";
   const advice = "An index on the columns that it filters, joins or sorts by may avoid that.";
   if (/\b(like|glob)\b/i.test(text))

@@ -318,6 +318,13 @@ test("--explain shows a plan, and points out the scan of a large table until it 
     "CREATE TABLE tag AS SELECT id FROM account; ALTER TABLE tag ADD entry REFERENCES entry",
   );
   expect(await explain("DELETE FROM entry WHERE id = 0")).toMatch(/table tag.*foreign key/);
+  await db.exec(`CREATE TABLE label (kind, account REFERENCES account);
+    CREATE INDEX by_kind ON label (kind, account);
+    INSERT INTO label SELECT id % 3, id FROM account WHERE id <= 1500; ANALYZE label`);
+  expect(await explain("DELETE FROM account WHERE id = 0")).toMatch(
+    /foreign key of label.* by_kind once for each value of kind .* begins with account/,
+  );
+  await db.exec("DROP TABLE label");
   await db.exec("CREATE INDEX negative ON account (n) WHERE n = -1");
   expect(await explain(query)).toContain("some values can use negative");
   await db.exec("DROP INDEX negative; CREATE INDEX by_n ON account (n)");
