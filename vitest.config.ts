@@ -43,7 +43,7 @@ const SLOW_UNIT = [
   "test/engine/writer/{files,state-machine}/*.test.ts",
   "test/engine/writer/{execution/transactions,request/database-limits}.test.ts",
   "test/engine/writer/determinism/{generated-sql,same-everywhere}.test.ts",
-  "test/engine/shared/{content/content-digest,data-dir/snapshot-directory}.test.ts",
+  "test/engine/shared/{content/content-digest,content/row-hash,data-dir/snapshot-directory}.test.ts",
   "test/support/*.test.ts",
 ];
 

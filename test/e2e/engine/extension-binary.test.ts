@@ -8,6 +8,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, test } from "vitest";
 import { compileHooks } from "../../../src/engine/shared/sqlite/hooks-binary.ts";
+import { DIGEST_CASES } from "../../engine/support/digest-cases.ts";
 import { HOOKS_CHECKS } from "../../engine/support/hooks-checks.ts";
 import { bundled } from "../../support/bundle.ts";
 import { compileExtension } from "../../support/extension.ts";
@@ -17,6 +18,7 @@ afterAll(() => rmSync(dir, { recursive: true }));
 
 test("the extension passes its checks under the address and undefined behavior sanitizers", {
   tags: ["linux"],
+  timeout: 300_000,
 }, () => {
   const binary = join(dir, "hooks.so");
   const warnings = ["-Wall", "-Wextra", "-Wno-unused-parameter", "-Werror"];
@@ -28,7 +30,14 @@ test("the extension passes its checks under the address and undefined behavior s
   ]);
   const code = `
     const { HOOKS_CHECKS, runHooksCheck } = await import("${bundled("test/engine/support/hooks-checks.ts")}");
-    for (const title of Object.keys(HOOKS_CHECKS)) await runHooksCheck(title, process.argv[1]).then(() => console.log(title))`;
+    for (const title of Object.keys(HOOKS_CHECKS)) await runHooksCheck(title, process.argv[1]).then(() => console.log(title));
+    const { default: Database } = await import("better-sqlite3");
+    const { loadExtension } = Database.prototype;
+    Database.prototype.loadExtension = function (_, entry) { return loadExtension.call(this, process.argv[1], entry) };
+    const { readContent } = await import("${bundled("src/engine/shared/content/content-digest.ts")}");
+    const { DIGEST_CASES, digestOfScripts } = await import("${bundled("test/engine/support/digest-cases.ts")}");
+    for (const [, ...scripts] of Object.values(DIGEST_CASES))
+      console.log(digestOfScripts(scripts, (database) => readContent(database).digest))`;
   const env = {
     TZ: "Asia/Kolkata",
     LD_PRELOAD: execFileSync("cc", ["-print-file-name=libasan.so"], { encoding: "utf8" }).trim(),
@@ -39,7 +48,8 @@ test("the extension passes its checks under the address and undefined behavior s
     env,
     encoding: "utf8",
   });
-  expect(passed.trim().split("\n")).toEqual(Object.keys(HOOKS_CHECKS));
+  const digests = Object.values(DIGEST_CASES).map(([digest]) => digest);
+  expect(passed.trim().split("\n")).toEqual([...Object.keys(HOOKS_CHECKS), ...digests]);
 });
 
 test("the clock is fixed even if another extension registers a default VFS", () => {

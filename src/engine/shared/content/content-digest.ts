@@ -15,7 +15,7 @@
  * its rows, and any other module by its shadow tables.
  */
 
-import { createHash, type Hash } from "node:crypto";
+import { createHash } from "node:crypto";
 import Database from "better-sqlite3";
 import type { Extension } from "../../../model/extension.ts";
 import { isFault } from "../../../model/sqlite-codes.ts";
@@ -24,16 +24,9 @@ import type { ContentDigests } from "../../../ports/snapshot.ts";
 import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { isSqliteError } from "../sqlite/engine-fault.ts";
 import { OWN_TABLES_SQL } from "../sqlite/own-tables.ts";
-import {
-  describeTable,
-  moduleOf,
-  ROWID_NAMES,
-  type StoredTable,
-  storedNames,
-} from "../sqlite/table-reader.ts";
+import { describeTable, moduleOf, ROWID_NAMES, storedNames } from "../sqlite/table-reader.ts";
 import { SCHEMA_NAME } from "./round-file.ts";
-import { RowBytes } from "./row-encoder.ts";
-import { readRows, visitRows } from "./row-reader.ts";
+import { RowHash, Scanner } from "./row-hash.ts";
 
 export interface TableContent {
   readonly name: string;
@@ -80,7 +73,6 @@ const DAMAGE = /^SQLITE_(CORRUPT|NOTADB|IOERR_(READ|SHORT_READ|CORRUPTFS|DATA)$)
 const SPATIAL = ["rtree", "rtree_i32", "geopoly"];
 const SPATIAL_SHADOWS = ["node", "parent", "rowid"];
 const FTS5_SHADOWS = ["config", "content", "data", "docsize", "idx"];
-const PROGRESS_ROWS = 4_096;
 
 /** Reads the content in the open transaction, or in a new one if none is open. */
 export function readContent(database: Database.Database): Content {
@@ -119,7 +111,8 @@ export function* readTables(
   database: Database.Database,
   { beneath = false, progress }: ReadTablesOptions = {},
 ): Generator<TableContent> {
-  yield hashSchema(database);
+  const scanner = new Scanner(database);
+  yield hashSchema(database, new RowHash(scanner));
   const listed = listTables(database);
   const names = new Set(listed.map(({ name }) => name));
   const allStored = storedNames(database);
@@ -129,25 +122,23 @@ export function* readTables(
   }
   listed.sort((a, b) => (a.name < b.name ? -1 : 1));
   for (const { name, module, isBeneath } of listed) {
-    const report = (rows: number) => progress?.(name, rows);
+    const newHash = () => new RowHash(scanner, (rows) => progress?.(name, rows));
     const read = (what: string, run: () => TableContent) => (beneath ? readable(what, run) : run());
     yield read(name, () => {
-      if (SPATIAL.includes(module ?? "")) {
-        const select = selectVirtual(database, name);
-        return hashScan(name, report, (add) => {
-          for (const row of rowsOf(database, select)) add(row);
-        });
-      }
+      const sum = newHash();
+      if (SPATIAL.includes(module ?? ""))
+        return hashVirtual(name, selectVirtual(database, name), sum);
       const source = module === "fts5" ? allStored.find(isContentOf(name)) : name;
       const isStored = source !== undefined && (module === null || module === "fts5");
       const stored = isStored ? describeTable(database, source) : null;
-      if (stored === null) return { name, rows: 0, hash: new RowHash().finish() };
-      const content = { ...hashStored(database, stored, report), name };
+      if (stored === null) return { name, ...sum.finish() };
+      sum.addTable(stored);
+      const content = { name, ...sum.finish() };
       return isBeneath === true ? { ...content, isBeneath } : content;
     });
     const index = `${name} (index)`;
     if (module === "fts5") {
-      yield read(index, () => indexOf(database, name, index, report));
+      yield read(index, () => indexOf(database, name, index, newHash()));
     }
   }
 }
@@ -173,19 +164,13 @@ export function unreadable(name: string, error: unknown): TableContent {
   return { name, rows: 0, hash: `unreadable: ${error.code}` };
 }
 
-function hashSchema(database: Database.Database): TableContent {
-  const sum = new RowHash();
+function hashSchema(database: Database.Database, sum: RowHash): TableContent {
   for (const pragma of ["user_version", "application_id"]) {
-    sum.bytes.plain([BigInt(Number(database.pragma(`main.${pragma}`, { simple: true })))]);
+    sum.addValues([BigInt(Number(database.pragma(`main.${pragma}`, { simple: true })))]);
   }
-  const select = `SELECT type, name, tbl_name, sql FROM main.sqlite_schema
-    WHERE tbl_${OWN} ORDER BY 1, 2`;
-  let rows = 0;
-  for (const row of rowsOf(database, select)) {
-    sum.bytes.plain(row, true);
-    rows += 1;
-  }
-  return { name: SCHEMA_NAME, rows, hash: sum.finish() };
+  sum.addSelect(`SELECT type, name, tbl_name, sql FROM main.sqlite_schema
+    WHERE tbl_${OWN} ORDER BY 1, 2`);
+  return { name: SCHEMA_NAME, ...sum.finish() };
 }
 
 /**
@@ -218,18 +203,6 @@ function isContentOf(fts5: string): (name: string) => boolean {
   return (name) => name.toLowerCase() === `${fts5}_content`.toLowerCase();
 }
 
-type Progress = (rows: number) => void;
-
-function hashStored(
-  database: Database.Database,
-  table: StoredTable,
-  progress: Progress,
-): TableContent {
-  const sum = new RowHash();
-  const rows = readRows(database, table, sum.bytes, progress);
-  return { name: table.name, rows, hash: sum.finish() };
-}
-
 /** Selects the rows of a virtual table, ordered by rowid if possible. */
 function selectVirtual(database: Database.Database, name: string): string {
   const from = `main.${quoteName(name)}`;
@@ -248,7 +221,7 @@ function indexOf(
   database: Database.Database,
   name: string,
   index: string,
-  progress: Progress,
+  sum: RowHash,
 ): TableContent {
   const vocabulary = quoteName(`terms of ${name}`);
   database.exec(
@@ -256,53 +229,25 @@ function indexOf(
   );
   try {
     // At lower `detail` levels, the columns that the index omits are NULL.
-    const values = ["term", "doc", "col", '"offset"'];
-    return hashScan(index, progress, (add) =>
-      visitRows(database, values, `temp.${vocabulary}`, add),
-    );
+    return hashVirtual(index, `SELECT term, doc, col, "offset" FROM temp.${vocabulary}`, sum);
   } finally {
     database.exec(`DROP TABLE temp.${vocabulary}`);
   }
 }
 
 /** Hashes the rows, or hashes the error if it would occur on every node. */
-function hashScan(
-  name: string,
-  progress: Progress,
-  scan: (add: (row: unknown[]) => true) => void,
-): TableContent {
-  const sum = new RowHash();
-  let rows = 0;
+function hashVirtual(name: string, select: string, sum: RowHash): TableContent {
   try {
-    scan((row) => {
-      // The exact bytes are compared through the shadow tables.
-      sum.bytes.plain(row, true);
-      rows += 1;
-      if (rows % PROGRESS_ROWS === 0) progress(rows);
-      return true;
-    });
+    // The exact bytes are compared through the shadow tables.
+    sum.addSelect(select);
   } catch (error) {
     if (!(error instanceof Database.SqliteError) || !isOfTable(error.code)) throw error;
-    sum.bytes.plain([error.code, error.message], true);
+    sum.addValues([error.code, error.message]);
   }
-  return { name, rows, hash: sum.finish() };
+  return { name, ...sum.finish() };
 }
 
 /** Whether an error is caused by the table itself, rather than by the file or the host. */
 function isOfTable(code: string): boolean {
   return code === "SQLITE_ERROR" || code === "SQLITE_CORRUPT_VTAB";
-}
-
-function rowsOf(database: Database.Database, select: string): IterableIterator<unknown[]> {
-  return database.prepare<unknown[], unknown[]>(select).raw(true).safeIntegers(true).iterate();
-}
-
-class RowHash {
-  readonly #hash: Hash = createHash("sha256");
-  readonly bytes = new RowBytes((bytes) => void this.#hash.update(bytes));
-
-  finish(): string {
-    this.bytes.flush();
-    return this.#hash.digest("hex");
-  }
 }

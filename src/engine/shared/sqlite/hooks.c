@@ -2,8 +2,8 @@
  * A SQLite extension that exposes the facilities that better-sqlite3 lacks. It has mechanisms only;
  * hooks.ts wraps it.
  *
- * The first argument of each SQL function is the connection's secret key, so that a client's SQL
- * cannot use them.
+ * On a connection that runs a client's SQL, the first argument of each SQL function is a secret key,
+ * so that the client cannot use them.
  */
 
 #include <stdint.h>
@@ -254,6 +254,315 @@ int balsa_locks_init(sqlite3 *db, char **error, const sqlite3_api_routines *api)
   SQLITE_EXTENSION_INIT2(api);
   sqlite3_create_function(db, "balsa_lock_file", 1, SQLITE_UTF8, NULL, lock_file, NULL, NULL);
   sqlite3_create_function(db, "balsa_unlock_file", 1, SQLITE_UTF8, NULL, unlock_file, NULL, NULL);
+  return SQLITE_OK_LOAD_PERMANENTLY;
+}
+
+/* --- rows for the content digest -------------------------------------------------------------- */
+
+/*
+ * A scan runs a SELECT and encodes its rows for row-hash.ts. Each row and each value begins with a
+ * byte for its kind and four for its length. Numbers are little-endian. Archives store digests of
+ * these bytes, so they must never change.
+ */
+enum { KIND_ROW, KIND_NULL, KIND_INTEGER, KIND_REAL, KIND_TEXT, KIND_BLOB };
+/* row-hash.ts has the same two lists, and describes them. */
+enum { MODE_LOSSY, MODE_SMALL, MODE_PLAIN, MODE_EXACT, MODE_PIECES };
+/* These are negative to differ from SQLite's result codes. */
+enum { STOP_FULL = -1, STOP_MARKED = -2, STOP_DONE = -3, STOP_REFUSED = -4 };
+
+#define BATCH_BYTES (64 << 10)
+/* A multiple of BATCH_BYTES. */
+#define PIECE_BYTES (8 << 20)
+/* A value of this size is not large, even if the database stores it as UTF-16. */
+#define SMALL_BYTES (8 << 20)
+/* table-reader.ts has the same two constants. */
+#define LARGE_MARK "a large value: "
+#define RESULT_COLUMNS_MAX 2000
+/* Enough for the rowid and the columns of the widest table, each with its type. */
+#define PARTS_MAX 3
+
+typedef struct Scan {
+  /* The scan that continues when this one is closed. */
+  struct Scan *outer;
+  int mode;
+  /* Statements that return the next columns of the same rows. */
+  sqlite3_stmt *parts[PARTS_MAX];
+  int part_count;
+  /* The encoded bytes that have not been taken. */
+  unsigned char *batch;
+  sqlite3_int64 used, size;
+  sqlite3_int64 rows;
+  /* The next column to encode, which is zero between rows. In MODE_PIECES, it is the next byte. */
+  int at;
+  /* The current row, and whether it has a placeholder for a large value. */
+  int columns, is_marked;
+  sqlite3_value *values[PARTS_MAX * RESULT_COLUMNS_MAX];
+} Scan;
+
+static sqlite3_value *column_of(const Scan *scan, unsigned at) {
+  return sqlite3_column_value(scan->parts[at / RESULT_COLUMNS_MAX], at % RESULT_COLUMNS_MAX);
+}
+
+/*
+ * Returns how many bytes precede the first sequence that JavaScript decodes as U+FFFD, and stores
+ * the length of that sequence, or zero. See https://encoding.spec.whatwg.org/#utf-8-decoder.
+ */
+static int find_replacement(const unsigned char *text, int length, int *replaced) {
+  for (int at = 0; at < length;) {
+    const int lead = text[at];
+    if (lead < 0x80) {
+      /* ASCII is skipped eight bytes at a time. */
+      at++;
+      for (uint64_t word; length - at >= 8; at += 8) {
+        __builtin_memcpy(&word, text + at, 8);
+        if (word & 0x8080808080808080) break;
+      }
+      while (at < length && text[at] < 0x80) at++;
+      continue;
+    }
+    const int size = lead < 0xc2 || lead > 0xf4 ? 0 : lead < 0xe0 ? 2 : lead < 0xf0 ? 3 : 4;
+    int low = lead == 0xe0 ? 0xa0 : lead == 0xf0 ? 0x90 : 0x80;
+    int high = lead == 0xed ? 0x9f : lead == 0xf4 ? 0x8f : 0xbf;
+    int seen = 1;
+    for (; seen < size && seen < length - at && text[at + seen] >= low && text[at + seen] <= high; seen++) low = 0x80, high = 0xbf;
+    *replaced = seen;
+    if (seen != size || (lead == 0xef && text[at + 1] == 0xbf && text[at + 2] == 0xbd)) return at;
+    at += size;
+  }
+  *replaced = 0;
+  return length;
+}
+
+/* Copies text with U+FFFD for invalid UTF-8, unless `to` is NULL. Returns the new length. */
+static uint32_t copy_replaced(unsigned char *to, const unsigned char *text, int length) {
+  uint32_t total = 0;
+  for (int at = 0, valid, replaced; at < length; at += valid + replaced) {
+    valid = find_replacement(text + at, length - at, &replaced);
+    if (to != NULL) __builtin_memcpy(to + total, text + at, valid);
+    if (to != NULL && replaced > 0) __builtin_memcpy(to + total + valid, "\xef\xbf\xbd", 3);
+    total += valid + (replaced > 0 ? 3 : 0);
+  }
+  return total;
+}
+
+/* Extends the batch, and returns the place of the new bytes, or NULL if there is no memory. */
+static inline unsigned char *extend(Scan *scan, sqlite3_int64 bytes) {
+  if (scan->used + bytes > scan->size) {
+    unsigned char *larger = sqlite3_realloc64(scan->batch, scan->used + bytes + BATCH_BYTES);
+    if (larger == NULL) return NULL;
+    scan->batch = larger;
+    scan->size = scan->used + bytes + BATCH_BYTES;
+  }
+  scan->used += bytes;
+  return scan->batch + scan->used - bytes;
+}
+
+/* Appends a kind and a length, and then extends the batch by `bytes`. */
+static inline unsigned char *put_head(Scan *scan, int kind, uint32_t length, uint32_t bytes) {
+  unsigned char *head = extend(scan, 5LL + bytes);
+  if (head == NULL) return NULL;
+  head[0] = kind, head[1] = length, head[2] = length >> 8, head[3] = length >> 16, head[4] = length >> 24;
+  return head + 5;
+}
+
+/* Appends the next value of the current row. Returns 0 if there is no memory. */
+static int put_value(Scan *scan) {
+  sqlite3_value *value = scan->values[scan->at++];
+  const int type = sqlite3_value_type(value);
+  const unsigned char *name = NULL;
+  if (scan->mode == MODE_EXACT && (name = sqlite3_value_text(scan->values[scan->at++])) == NULL) return 0;
+  if (type == SQLITE_NULL) return put_head(scan, KIND_NULL, 0, 0) != NULL;
+  if (type == SQLITE_INTEGER || type == SQLITE_FLOAT) {
+    union { double real; uint64_t bits; } number;
+    if (type == SQLITE_FLOAT) number.real = sqlite3_value_double(value);
+    else number.bits = sqlite3_value_int64(value);
+    if (__BYTE_ORDER__ == __ORDER_BIG_ENDIAN__) number.bits = __builtin_bswap64(number.bits);
+    unsigned char *to = put_head(scan, type == SQLITE_FLOAT ? KIND_REAL : KIND_INTEGER, 8, 8);
+    if (to != NULL) __builtin_memcpy(to, &number, 8);
+    return to != NULL;
+  }
+  const void *data = type == SQLITE_TEXT ? sqlite3_value_text(value) : sqlite3_value_blob(value);
+  const int stored = sqlite3_value_bytes(value);
+  if (data == NULL && (type == SQLITE_TEXT || stored > 0)) return 0;
+  const int is_text = type == SQLITE_TEXT || (name != NULL && name[0] == 't');
+  const int is_lossy = is_text && scan->mode == MODE_LOSSY;
+  const uint32_t length = is_lossy ? copy_replaced(NULL, data, stored) : (uint32_t)stored;
+  unsigned char *to = put_head(scan, is_text ? KIND_TEXT : KIND_BLOB, length, length);
+  if (to == NULL) return 0;
+  if (is_lossy) copy_replaced(to, data, stored);
+  else if (length > 0) __builtin_memcpy(to, data, length);
+  return 1;
+}
+
+/* Moves to the next row, and inspects it. Returns STOP_REFUSED or what sqlite3_step() returns. */
+static int next_row(Scan *scan) {
+  for (int part = 0; part < scan->part_count; part++) {
+    const int status = sqlite3_step(scan->parts[part]);
+    if (status != SQLITE_ROW) return status == SQLITE_TOOBIG && scan->mode == MODE_SMALL ? STOP_REFUSED : status;
+  }
+  scan->is_marked = 0;
+  for (int at = 0; at < scan->columns; at++) {
+    sqlite3_value *value = scan->values[at] = column_of(scan, at);
+    if (scan->mode == MODE_LOSSY) continue;
+    const int type = sqlite3_value_type(value);
+    if (type != SQLITE_TEXT && type != SQLITE_BLOB) continue;
+    const unsigned char *text = type == SQLITE_TEXT ? sqlite3_value_text(value) : NULL;
+    const int length = sqlite3_value_bytes(value), mark_length = sizeof LARGE_MARK - 1;
+    /* SQLite does not apply its limit to the default value of an added column. */
+    if (scan->mode == MODE_SMALL && length > SMALL_BYTES) return STOP_REFUSED;
+    if (type == SQLITE_BLOB) continue;
+    if (text == NULL) return SQLITE_NOMEM;
+    int replaced;
+    if (find_replacement(text, length, &replaced) < length) return STOP_REFUSED;
+    if (length >= mark_length && __builtin_memcmp(text, LARGE_MARK, mark_length) == 0) scan->is_marked = 1;
+  }
+  return scan->is_marked && scan->mode == MODE_SMALL ? STOP_REFUSED : SQLITE_ROW;
+}
+
+/* Encodes values until there is a reason to stop. It may stop within a row, which can be huge. */
+static int put_rows(Scan *scan) {
+  while (scan->used < BATCH_BYTES) {
+    if (scan->at == 0) {
+      const int status = next_row(scan);
+      if (status != SQLITE_ROW) return status;
+      const int values = scan->mode == MODE_EXACT ? scan->columns / 2 : scan->columns;
+      if (put_head(scan, KIND_ROW, values, 0) == NULL) return SQLITE_NOMEM;
+      scan->rows += 1;
+    }
+    if (!put_value(scan)) return SQLITE_NOMEM;
+    if (scan->at < scan->columns) continue;
+    scan->at = 0;
+    if (scan->is_marked) return STOP_MARKED;
+  }
+  return STOP_FULL;
+}
+
+/* Encodes the next bytes of the first row's blob, in which each piece is a row of its own. */
+static int put_piece(Scan *scan) {
+  const int status = scan->at == 0 ? sqlite3_step(scan->parts[0]) : SQLITE_ROW;
+  if (status != SQLITE_ROW) return status;
+  const int left = sqlite3_column_bytes(scan->parts[0], 0) - scan->at;
+  if (left == 0) return SQLITE_DONE;
+  const char *data = sqlite3_column_blob(scan->parts[0], 0);
+  const int length = left < BATCH_BYTES ? left : BATCH_BYTES, piece = left < PIECE_BYTES ? left : PIECE_BYTES;
+  if (scan->at % PIECE_BYTES == 0 && !(put_head(scan, KIND_ROW, 1, 0) && put_head(scan, KIND_BLOB, piece, 0))) return SQLITE_NOMEM;
+  unsigned char *to = data == NULL ? NULL : extend(scan, length);
+  if (to == NULL) return SQLITE_NOMEM;
+  __builtin_memcpy(to, data + scan->at, length);
+  scan->at += length;
+  return STOP_FULL;
+}
+
+/* Fails the call with the code and the message of the statement that failed inside it. */
+static void fail_scan(sqlite3_context *context, int status) {
+  if (status == SQLITE_NOMEM) return sqlite3_result_error_nomem(context);
+  sqlite3_result_error(context, sqlite3_errmsg(sqlite3_context_db_handle(context)), -1);
+  sqlite3_result_error_code(context, status);
+}
+
+/* Returns the innermost scan. If there is none, it fails the call and returns NULL. */
+static Scan *current_scan(sqlite3_context *context) {
+  Scan *scan = *(Scan **)sqlite3_user_data(context);
+  if (scan == NULL) sqlite3_result_error(context, "no scan is open", -1);
+  return scan;
+}
+
+/* balsa_scan_close() ends the innermost scan. A connection cannot close while it has one. */
+static void close_scan(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan *scan = current_scan(context);
+  if (scan == NULL) return;
+  *(Scan **)sqlite3_user_data(context) = scan->outer;
+  for (int part = 0; part < scan->part_count; part++) sqlite3_finalize(scan->parts[part]);
+  sqlite3_free(scan->batch);
+  sqlite3_free(scan);
+}
+
+/* balsa_scan_open(mode, select, ...) begins a scan, to which the other functions then refer. */
+static void open_scan(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan **innermost = sqlite3_user_data(context);
+  Scan *scan = sqlite3_malloc(sizeof *scan);
+  if (scan == NULL) return sqlite3_result_error_nomem(context);
+  *scan = (Scan){.outer = *innermost};
+  *innermost = scan;
+  int status = count < 2 || count > 1 + PARTS_MAX ? SQLITE_MISUSE : SQLITE_OK;
+  for (int at = 1; at < count && status == SQLITE_OK; at++) {
+    sqlite3_stmt **part = &scan->parts[scan->part_count++];
+    status = sqlite3_prepare_v2(sqlite3_context_db_handle(context), (const char *)sqlite3_value_text(args[at]), -1, part, NULL);
+    if (scan->columns != (at - 1) * RESULT_COLUMNS_MAX) status = SQLITE_MISUSE;
+    scan->columns += sqlite3_column_count(*part);
+  }
+  if (status == SQLITE_OK) {
+    scan->mode = sqlite3_value_int(args[0]);
+  } else {
+    fail_scan(context, status);
+    close_scan(context, 0, NULL);
+  }
+}
+
+/* balsa_scan_bind(number, value) sets a parameter of the selects. */
+static void bind_scan(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan *scan = current_scan(context);
+  for (int part = 0; scan != NULL && part < scan->part_count; part++) {
+    /* sqlite3_bind_value() would remove a byte order mark from UTF-16 text. */
+    const char *text = sqlite3_value_type(args[1]) == SQLITE_TEXT ? (const char *)sqlite3_value_text(args[1]) : NULL;
+    const int number = sqlite3_value_int(args[0]);
+    const int status = text == NULL ? sqlite3_bind_value(scan->parts[part], number, args[1])
+      : sqlite3_bind_text(scan->parts[part], number, text, sqlite3_value_bytes(args[1]), SQLITE_TRANSIENT);
+    if (status != SQLITE_OK) return fail_scan(context, status);
+  }
+}
+
+/* balsa_scan_step() encodes a batch, and returns why it ends. A failure keeps the earlier rows. */
+static void step_scan(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan *scan = current_scan(context);
+  if (scan == NULL) return;
+  sqlite3 *db = sqlite3_context_db_handle(context);
+  /* With this limit, SQLite fails instead of loading a large value. */
+  const int length_max = sqlite3_limit(db, SQLITE_LIMIT_LENGTH, scan->mode == MODE_SMALL ? SMALL_BYTES : -1);
+  const int status = scan->mode == MODE_PIECES ? put_piece(scan) : put_rows(scan);
+  sqlite3_limit(db, SQLITE_LIMIT_LENGTH, length_max);
+  if (status == SQLITE_DONE) sqlite3_result_int(context, STOP_DONE);
+  else if (status < 0) sqlite3_result_int(context, status);
+  else fail_scan(context, status);
+}
+
+/* balsa_scan_take() removes and returns the batch, or NULL. The next step overwrites its bytes. */
+static void take_batch(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan *scan = current_scan(context);
+  if (scan == NULL) return;
+  if (scan->used > 0) sqlite3_result_blob64(context, scan->batch, scan->used, SQLITE_STATIC);
+  scan->used = 0;
+}
+
+/* balsa_scan_rows() returns how many rows the scan has encoded or begun. */
+static void count_rows(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan *scan = current_scan(context);
+  if (scan != NULL) sqlite3_result_int64(context, scan->rows);
+}
+
+/* balsa_scan_value(column) returns a value of the current row. */
+static void get_value(sqlite3_context *context, int count, sqlite3_value **args) {
+  Scan *scan = current_scan(context);
+  const int at = sqlite3_value_int(args[0]);
+  if (scan == NULL || at < 0 || at >= scan->columns) return;
+  sqlite3_result_value(context, column_of(scan, at));
+}
+
+/* The entry point for these functions. Its connection never runs a client's SQL. */
+int balsa_scans_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  /* Errors are reported as in sqlite3_extension_init(). */
+  Scan **innermost = sqlite3_malloc(sizeof *innermost);
+  if (innermost == NULL) return SQLITE_OK_LOAD_PERMANENTLY;
+  *innermost = NULL;
+  const int flags = SQLITE_UTF8 | SQLITE_DIRECTONLY;
+  int status = sqlite3_create_function_v2(db, "balsa_scan_open", -1, flags, innermost, open_scan, NULL, NULL, sqlite3_free);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_scan_bind", 2, flags, innermost, bind_scan, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_scan_step", 0, flags, innermost, step_scan, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_scan_take", 0, flags, innermost, take_batch, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_scan_rows", 0, flags, innermost, count_rows, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_scan_value", 1, flags, innermost, get_value, NULL, NULL);
+  if (status == SQLITE_OK) sqlite3_create_function(db, "balsa_scan_close", 0, flags, innermost, close_scan, NULL, NULL);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
 

@@ -25,8 +25,6 @@ export interface KeyPart {
 
 export interface StoredTable {
   readonly name: string;
-  /** Whether the key is the rowid, which is the order of every scan without an index. */
-  readonly isKeyRowid: boolean;
   /**
    * The key, which is empty if columns shadow every name of the rowid. The rows are still returned
    * in order.
@@ -37,10 +35,10 @@ export interface StoredTable {
 }
 
 /**
- * `plain` reads text as strings, which loses invalid UTF-8. `exact` reads text as blobs, and adds
- * each value's type.
+ * `small` reads the values as they are. `plain` reads a placeholder instead of a large value.
+ * `exact` does so too, reads text as blobs, and adds each value's type.
  */
-export type ReadMode = "plain" | "exact";
+export type ReadMode = "small" | "plain" | "exact";
 
 interface ColumnRow {
   readonly name: string;
@@ -58,8 +56,8 @@ interface KeyRow {
 export const ROWID_NAMES = ["rowid", "_rowid_", "oid"];
 /** The `hidden` values of ordinary columns and stored generated columns. */
 const STORED = [0, 3];
-/** Larger values are read in chunks, because they may not fit in memory. */
-export const LARGE_BYTES = 16 * 1024 * 1024;
+/** Larger values are read one at a time, because a row of them may not fit in memory. */
+const LARGE_BYTES = 16 * 1024 * 1024;
 /**
  * SQLite's limit on result columns. A row with its key and types may therefore need several SELECT
  * statements.
@@ -106,12 +104,11 @@ export function describeTable(database: Database, name: string): StoredTable | n
   const isWithoutRowid =
     database.prepare("SELECT 1 FROM temp.pragma_index_info(?, 'main')").get(name) !== undefined;
   const values = columns.map((column) => storedSql(database, name, column.name));
-  if (isWithoutRowid)
-    return { name, isKeyRowid: false, key: primaryKey(database, name, columns), values };
+  if (isWithoutRowid) return { name, key: primaryKey(database, name, columns), values };
   const rowid = rowidName(all);
-  if (rowid === undefined) return { name, isKeyRowid: false, key: [], values };
+  if (rowid === undefined) return { name, key: [], values };
   const key = { sql: rowid, collation: "BINARY", isDescending: false, at: 0 };
-  return { name, isKeyRowid: ROWID_NAMES.includes(rowid), key: [key], values: [rowid, ...values] };
+  return { name, key: [key], values: [rowid, ...values] };
 }
 
 /**
@@ -174,15 +171,23 @@ export function selectRows(
   mode: ReadMode,
   after: readonly StoredValue[],
 ): string[] {
-  const selected = table.values.flatMap((sql) =>
-    mode === "plain" ? [plainValue(sql)] : exact(sql),
-  );
+  const selected =
+    mode === "small" ? table.values : table.values.flatMap(mode === "plain" ? plain : exact);
   const statements: string[] = [];
   for (let at = 0; at < selected.length; at += RESULT_COLUMNS_MAX) {
     const some = selected.slice(at, at + RESULT_COLUMNS_MAX);
     statements.push(selectColumns(table, some, after));
   }
   return statements;
+}
+
+/** Selects the key of the row at an offset, which is the parameter, as the `plain` mode reads it. */
+export function selectKey(table: StoredTable): string {
+  return `${selectColumns(
+    table,
+    table.key.flatMap(({ sql }) => plain(sql)),
+    [],
+  )} LIMIT 1 OFFSET ?`;
 }
 
 function selectColumns(
@@ -203,9 +208,8 @@ function large(sql: string): string {
   return `'${LARGE_MARK}' || typeof(${sql}) || ' ' || octet_length(${sql})`;
 }
 
-/** Returns an expression for a value in the `plain` mode. */
-export function plainValue(sql: string): string {
-  return `iif(octet_length(${sql}) > ${LARGE_BYTES}, ${large(sql)}, ${sql})`;
+function plain(sql: string): string[] {
+  return [`iif(octet_length(${sql}) > ${LARGE_BYTES}, ${large(sql)}, ${sql})`];
 }
 
 function exact(sql: string): string[] {
@@ -244,30 +248,24 @@ function isText(value: StoredValue): value is { readonly text: Uint8Array } {
   return typeof value === "object" && value !== null && "text" in value;
 }
 
-/**
- * Selects a piece of a value as a blob. The parameters are the row's key, the piece's length, and
- * its 1-based offset.
- */
-export function selectPiece(
+/** Selects one value as a blob. The parameters are the row's key. */
+export function selectValue(
   { name, key }: StoredTable,
   sql: string,
   at: readonly StoredValue[],
 ): string {
   const columns = key.map((part) => `${part.sql} COLLATE ${quoteName(part.collation)}`);
   const where = `(${columns.join(", ")}) = (${at.map((value, i) => parameter(value, i + 1)).join(", ")})`;
-  const piece = `substr(CAST(${sql} AS BLOB), ?${at.length + 2}, ?${at.length + 1})`;
-  return `SELECT ${piece} FROM main.${quoteName(name)} NOT INDEXED WHERE ${where}`;
+  return `SELECT CAST(${sql} AS BLOB) FROM main.${quoteName(name)} NOT INDEXED WHERE ${where}`;
 }
 
 export function isLargeMark(value: unknown): boolean {
   return typeof value === "string" && value.startsWith(LARGE_MARK);
 }
 
-/** Builds the numbered parameters for `selectRows` and `selectPiece`. */
-export function rowArguments(values: readonly StoredValue[]): { [number: number]: unknown } {
-  return Object.fromEntries(
-    values.map((value, at) => [at + 1, isText(value) ? value.text : value]),
-  );
+/** Builds the parameters for `selectRows` and `selectValue`. */
+export function rowArguments(values: readonly StoredValue[]): unknown[] {
+  return values.map((value) => (isText(value) ? value.text : value));
 }
 
 /** Returns the key of a row that was read in the given mode. */
@@ -277,7 +275,7 @@ export function keyOf(
   mode: ReadMode,
 ): StoredValue[] {
   return key.map(({ at }) => {
-    const value = row[mode === "plain" ? at : at * 2];
+    const value = row[mode === "exact" ? at * 2 : at];
     if (mode === "exact" && row[at * 2 + 1] === "text") return { text: value as Uint8Array };
     return value as StoredValue;
   });

@@ -1,6 +1,5 @@
 /** Tests which differences between databases change the content digest. */
 
-import { createHash } from "node:crypto";
 import { closeSync, openSync, rmSync, writeSync } from "node:fs";
 import Database from "better-sqlite3";
 import { expect, test, vi } from "vitest";
@@ -11,7 +10,6 @@ import {
   readTables,
   unreadable,
 } from "../../../../src/engine/shared/content/content-digest.ts";
-import { RowBytes } from "../../../../src/engine/shared/content/row-encoder.ts";
 import { contentOf } from "../../support/agreement.ts";
 import { freshPath, TestLeader } from "../../support/engine-harness.ts";
 
@@ -260,25 +258,6 @@ test("the scan continues past keys with invalid UTF-8, for any collation and sor
 test("an out-of-memory error is not reported as corruption", () => {
   const error = new Database.SqliteError("out of memory", "SQLITE_NOMEM");
   expect(() => unreadable("t", error)).toThrow(error);
-});
-
-test("the digest of rows does not depend on uninitialized memory", () => {
-  const { allocUnsafe } = Buffer;
-  const digestOver = (old: number, letters: number): string => {
-    Buffer.allocUnsafe = (size) => allocUnsafe(size).fill(old);
-    const hash = createHash("sha256");
-    const bytes = new RowBytes((some) => void hash.update(some));
-    Buffer.allocUnsafe = allocUnsafe;
-    for (let id = 1n; id < 3_000n; id += 1n) {
-      bytes.plain([id, id === 1n ? "x".repeat(letters) : "Lisboa", "PT"]);
-    }
-    bytes.flush();
-    return hash.digest("hex");
-  };
-  // Vary the length of the first name so that a short string lands at the end of the buffer.
-  for (let letters = 0; letters < 50; letters += 1) {
-    expect(digestOver(0, letters), `${letters} letters`).toBe(digestOver(1, letters));
-  }
 });
 
 function digestAfter(encoding: string, ...statements: readonly string[]): string {
