@@ -181,7 +181,7 @@ export function selectRows(
   return statements;
 }
 
-/** Selects the key of the row at an offset, which is the parameter, as the `plain` mode reads it. */
+/** Selects a key as the `plain` mode reads it. The parameter is the offset of its row. */
 export function selectKey(table: StoredTable): string {
   return `${selectColumns(
     table,
