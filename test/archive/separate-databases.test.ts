@@ -526,7 +526,8 @@ test("a content check reads only the databases with a logged digest, and its cra
   const restored = await cluster.restore(LATEST, { worker: crashingAt(begun) });
   expect(restored).toMatchObject({ index: begun + 1, verifiedIndex: null, lost: [] });
   expect(restored.warnings).toEqual([expect.stringContaining("a content check was skipped")]);
-  const [bytes] = rollForwardBudget(cluster.writer.path, cluster.writer.log.slice(-1));
+  const last = cluster.writer.log.slice(-1).map(({ payload }) => decodeCommand(payload));
+  const [bytes] = rollForwardBudget(cluster.writer.path, last);
   expect(bytes).toBeGreaterThan(0);
   expectRestored(restored.path);
 });

@@ -3,9 +3,9 @@
  * (docs/decisions/backups.md#damaged-databases).
  */
 
-import type { Entry } from "../../raft/entry.ts";
 import { fileSize } from "../../std/files.ts";
-import { commitTimeOf, decodeCommand } from "../../wire/log-codec.ts";
+import type { Command } from "../../wire/generated/messages.ts";
+import { commitTimeOf } from "../../wire/log-codec.ts";
 import { SLOWDOWN_MAX } from "../shared/ipc/apply-limit.ts";
 import { databasePath } from "../shared/tables/catalog.ts";
 
@@ -18,13 +18,11 @@ const FAST_ENTRY_MS = 1;
 /** Returns the arguments for `FileWorker.attempt`. @param path the path of main.db */
 export function rollForwardBudget(
   path: string,
-  entries: Iterable<Entry>,
+  commands: Iterable<Command>,
 ): [bytes: number, extraMs: number] {
   const ids = new Set<number>();
   let [bytes, leaderMs] = [0, 0];
-  for (const { kind, payload } of entries) {
-    if (kind !== "command") continue;
-    const command = decodeCommand(payload);
+  for (const command of commands) {
     const { action, database } = command;
     leaderMs += Math.max(FAST_ENTRY_MS, commitTimeOf(command) - command.timeMs);
     if (database !== undefined) ids.add(database);

@@ -9,6 +9,8 @@ import type Database from "better-sqlite3";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
+import { NO_BYTES } from "../../wire/codec.ts";
+import type { Command } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand, partCountOf } from "../../wire/log-codec.ts";
 import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
@@ -37,18 +39,28 @@ export interface RollForwardOutage {
   readonly last: LogIndex;
 }
 
-const NO_PAYLOAD = new Uint8Array(0);
+/** An entry and its command, which is null for other kinds of entry. */
+interface DecodedEntry {
+  readonly entry: Entry;
+  readonly command: Command | null;
+}
 
-const asNoop = (entry: Entry): Entry => ({ ...entry, kind: "noop", payload: NO_PAYLOAD });
+function decode(entry: Entry): DecodedEntry {
+  return { entry, command: entry.kind === "command" ? decodeCommand(entry.payload) : null };
+}
 
-/**
- * Whether an entry can begin or end an outage, or causes work after its commit, which must not be
- * blamed on another entry. The end of a chain is too, because its parts cannot be sent again.
- */
-function isAppliedAlone({ kind, payload }: Entry): boolean {
-  if (kind !== "command") return false;
-  const { action } = decodeCommand(payload);
-  return ["catalog", "content", "verdict"].includes(action.kind) || partCountOf(action) > 0;
+function* commandsOf(entries: Iterable<Entry>): Generator<Command> {
+  for (const { kind, payload } of entries) if (kind === "command") yield decodeCommand(payload);
+}
+
+function asNoop({ entry: { index, term } }: DecodedEntry): DecodedEntry {
+  return { entry: { index, term, kind: "noop", payload: NO_BYTES }, command: null };
+}
+
+/** Returns the id of the empty database that a command creates, or null. */
+function createdBy({ action }: Command): number | null {
+  if (action.kind !== "catalog") return null;
+  return action.change?.verb === "create" && action.change.staging === undefined ? action.id : null;
 }
 
 function abandonedText(entry: string, { reason, isOverBudget }: Abandoned): string {
@@ -102,9 +114,13 @@ export class RollForwardClient {
 
   /** Like `RollForward.apply`. @throws EngineFault if the catalog cannot be rolled forward */
   async apply(all: readonly Entry[]): Promise<DigestMismatch | null> {
-    let step: Entry[] = [];
-    for (const entry of all) {
-      if (!isAppliedAlone(entry)) {
+    let step: DecodedEntry[] = [];
+    for (const entry of all.map(decode)) {
+      const { action } = entry.command ?? {};
+      if (action?.kind === "catalog" && action.change?.move === undefined) {
+        if (!this.#scope.wants(action.change?.name ?? "", action.id)) this.#skipped.add(action.id);
+      }
+      if (!this.#isAppliedAlone(entry)) {
         step.push(entry);
         continue;
       }
@@ -116,14 +132,25 @@ export class RollForwardClient {
     return step.length > 0 || all.length === 0 ? this.#applyStep(step) : null;
   }
 
-  async #applyStep(entries: readonly Entry[]): Promise<DigestMismatch | null> {
+  /**
+   * Whether an entry can begin or end an outage, or causes work after its commit, which must not be
+   * blamed on another entry. The end of a chain is too, because its parts cannot be sent again.
+   */
+  #isAppliedAlone({ command }: DecodedEntry): boolean {
+    // Creating a skipped database only adds a row to the catalog.
+    if (command === null || this.#skipped.has(createdBy(command) ?? -1)) return false;
+    const { action } = command;
+    return ["catalog", "content", "verdict"].includes(action.kind) || partCountOf(action) > 0;
+  }
+
+  async #applyStep(entries: readonly DecodedEntry[]): Promise<DigestMismatch | null> {
     const result = await this.#send(entries);
     if (!(result instanceof Abandoned)) return result;
     // The files are as a killed writer leaves them. Single steps find the entry that causes the
     // crash.
     await this.#sendOrThrow([]);
-    for (const entry of entries) {
-      const mismatch = entry.index > this.at.index ? await this.#applyOne(entry) : null;
+    for (const one of entries) {
+      const mismatch = one.entry.index > this.at.index ? await this.#applyOne(one) : null;
       if (mismatch !== null) return mismatch;
     }
     return null;
@@ -133,24 +160,24 @@ export class RollForwardClient {
    * Applies an entry. If that is abandoned, it is applied without the part that may have been the
    * cause.
    */
-  async #applyOne(entry: Entry): Promise<DigestMismatch | null> {
-    const { action, database } = entry.kind === "command" ? decodeCommand(entry.payload) : {};
+  async #applyOne(one: DecodedEntry): Promise<DigestMismatch | null> {
+    const { action, database } = one.command ?? {};
     const repair = action?.kind === "catalog" && !this.#skipped.has(action.id) ? action : null;
     if (repair?.rebuiltIndex !== undefined && repair.rebuiltIndex >= this.#scope.index) {
       await this.close();
-      return this.#continueWithout(repair.id, repairedText(repair.rebuiltIndex), [entry]);
+      return this.#continueWithout(repair.id, repairedText(repair.rebuiltIndex), [one]);
     }
-    const result = await this.#send([entry], [], action?.kind === "verdict" ? database : undefined);
+    const result = await this.#send([one], [], action?.kind === "verdict" ? database : undefined);
     if (!(result instanceof Abandoned)) return result;
-    const reason = abandonedText(`entry ${entry.index}`, result);
+    const reason = abandonedText(`entry ${one.entry.index}`, result);
     if (action?.kind === "content") {
       // A content check changes nothing, so its databases only remain unverified.
       this.warnings.push(`a content check was skipped, because ${reason}`);
-      return this.#sendOrThrow([asNoop(entry)]);
+      return this.#sendOrThrow([asNoop(one)]);
     }
     const id = action?.kind === "catalog" ? action.id : database;
     if (id === undefined || id === 0) throw new EngineFault(`in the catalog, ${reason}`);
-    return this.#continueWithout(id, reason, [entry]);
+    return this.#continueWithout(id, reason, [one]);
   }
 
   /**
@@ -163,7 +190,7 @@ export class RollForwardClient {
   }
 
   /** The worker must not have the files open. */
-  #continueWithout(id: number, reason: string, entries: readonly Entry[]) {
+  #continueWithout(id: number, reason: string, entries: readonly DecodedEntry[]) {
     withDatabaseFile(catalogPath(this.#path), {}, (file) => quarantineSkipped(file, id, reason));
     // A partly loaded file must not be taken for the database.
     removeDatabaseFiles(databasePath(this.#path, id));
@@ -172,7 +199,7 @@ export class RollForwardClient {
   }
 
   async #sendOrThrow(
-    entries: readonly Entry[],
+    entries: readonly DecodedEntry[],
     failed: readonly QuarantineRequest[] = [],
   ): Promise<DigestMismatch | null> {
     const result = await this.#send(entries, failed);
@@ -182,17 +209,21 @@ export class RollForwardClient {
 
   /** @param disputed the database whose saved entries this step applies, because of a verdict */
   async #send(
-    all: readonly Entry[],
+    all: readonly DecodedEntry[],
     failed: readonly QuarantineRequest[] = [],
     disputed?: number,
     verdict?: Verdict,
   ): Promise<DigestMismatch | null | Abandoned> {
-    const entries = this.#narrow(all);
+    const narrowed = this.#narrow(all);
+    const entries = narrowed.map(({ entry }) => entry);
+    const commands = narrowed.flatMap(({ command }) => command ?? []);
     const skipped = [...this.#skipped].slice(this.#sentSkipped);
     const later = disputed === undefined ? undefined : verdict && { id: disputed, verdict };
     const step = { path: this.#path, entries, after: this.at, skipped, failed, verdict: later };
     const [bytes, limitMs] =
-      disputed === undefined ? rollForwardBudget(this.#path, entries) : this.#savedBudget(disputed);
+      disputed === undefined
+        ? rollForwardBudget(this.#path, commands)
+        : this.#savedBudget(disputed);
     const extraMs = this.#scope.isUnlimited === true ? Number.POSITIVE_INFINITY : limitMs;
     const answer = await this.#worker.attempt("rollForward", step, bytes, extraMs);
     const result =
@@ -209,7 +240,7 @@ export class RollForwardClient {
 
   #savedBudget(id: number) {
     return withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) =>
-      rollForwardBudget(this.#path, new Catalog(file).quarantine.saved(id, 0)),
+      rollForwardBudget(this.#path, commandsOf(new Catalog(file).quarantine.saved(id, 0))),
     );
   }
 
@@ -222,32 +253,25 @@ export class RollForwardClient {
   }
 
   /**
-   * Replaces the entries of skipped databases with no-ops. No change to the catalog may be followed
-   * by other entries.
+   * Replaces the entries of skipped databases with no-ops. No database may be dropped before the
+   * last entry.
    */
-  #narrow(entries: readonly Entry[]): Entry[] {
-    const commands = entries.map(({ kind, payload }) =>
-      kind === "command" ? decodeCommand(payload) : null,
-    );
-    const ids = new Set<number>();
-    for (const { action, database } of commands.filter((command) => command !== null)) {
-      if (action.kind === "catalog" && action.change?.move === undefined) {
-        if (!this.#scope.wants(action.change?.name ?? "", action.id)) this.#skipped.add(action.id);
-      }
-      if (database !== undefined && this.#skipped.has(database)) ids.add(database);
-    }
-    // An entry for a database that no longer exists is a divergence of the catalog, which must not
-    // be hidden.
-    if (ids.size > 0)
-      withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) => {
-        const catalog = new Catalog(file);
-        for (const id of ids) if (catalog.byId(id) === undefined) ids.delete(id);
+  #narrow(entries: readonly DecodedEntry[]): readonly DecodedEntry[] {
+    if (!entries.some(({ command }) => this.#skipped.has(command?.database ?? -1))) return entries;
+    return withDatabaseFile(catalogPath(this.#path), { readonly: true }, (file) => {
+      const [catalog, existing] = [new Catalog(file), new Set<number | null>()];
+      return entries.map((one) => {
+        const { command } = one;
+        if (command !== null) existing.add(createdBy(command));
+        if (command?.database === undefined || !this.#skipped.has(command.database)) return one;
+        // An entry for a database that does not exist is a divergence of the catalog, which must
+        // not be hidden.
+        if (!existing.has(command.database) && catalog.byId(command.database) === undefined)
+          return one;
+        existing.add(command.database);
+        this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
+        return asNoop(one);
       });
-    return entries.map((entry, at) => {
-      const command = commands[at];
-      if (command?.database === undefined || !ids.has(command.database)) return entry;
-      this.#skippedMs = Math.max(this.#skippedMs, commitTimeOf(command));
-      return asNoop(entry);
     });
   }
 

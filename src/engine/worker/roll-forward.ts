@@ -42,7 +42,7 @@ export class RollForward {
   constructor(path: string, extensions: readonly KnownExtension[] = []) {
     this.#path = path;
     this.#extensions = extensions;
-    this.#engine = new StateMachine({ path, extensions });
+    this.#engine = new StateMachine({ path, extensions, isSkipped: (id) => this.#skipped.has(id) });
   }
 
   /**
@@ -126,7 +126,7 @@ export class RollForward {
     return mismatch;
   }
 
-  /** Excludes databases from content checks, because their entries are left out. */
+  /** Names databases whose entries are left out. They get no file and no content check. */
   skip(ids: readonly number[]): void {
     for (const id of ids) this.#skipped.add(id);
   }

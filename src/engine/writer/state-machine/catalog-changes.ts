@@ -33,9 +33,11 @@ import type { FileRemover } from "../files/file-remover.ts";
 import type { OpenDatabases, OpenDatabasesParts } from "../files/open-databases.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
 import { loadFile, prepareLoad } from "./load-database.ts";
+import type { StateMachineOptions } from "./state-machine-options.ts";
 
 export interface CatalogChangesParts
-  extends Pick<OpenDatabasesParts, "mainPath" | "catalog" | "connect"> {
+  extends Pick<OpenDatabasesParts, "mainPath" | "catalog" | "connect">,
+    Pick<StateMachineOptions, "isSkipped"> {
   readonly databases: OpenDatabases;
   readonly commits: Pick<DatabaseCommits, "forget">;
   readonly tokens: Pick<TokenTable, "replaceAll">;
@@ -123,7 +125,7 @@ export class CatalogChanges {
     if (!isPossible || (staging !== undefined && catalog.byName(staging) === undefined))
       return `the catalog differs for "${name}"`;
     let fault: Fault | null = this.#databases.quarantines.early.get(id) ?? null;
-    if (verb !== "drop" && fault === null) {
+    if (verb !== "drop" && fault === null && this.#parts.isSkipped?.(id) !== true) {
       const source =
         staging === undefined ? null : this.#databases.byId(catalog.byName(staging)?.id ?? 0);
       fault = this.#databases.attempt(id, () => {

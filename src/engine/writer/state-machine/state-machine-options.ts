@@ -46,6 +46,8 @@ export interface StateMachineOptions {
    * call to `quarantine`.
    */
   readonly isAfterCrash?: boolean;
+  /** Whether a roll-forward leaves out a database, which is then listed but gets no file. */
+  readonly isSkipped?: ((id: number) => boolean) | undefined;
   /** `FileSeal.takeStamps`. Without it, the stamps are read from the files. */
   readonly takeStamps?: () => string | null;
   /** Called after the connection to main has been closed. */

@@ -110,6 +110,7 @@ export class WriterFiles {
       databases,
       commits,
       remover: this.#remover,
+      isSkipped: options.isSkipped,
     });
     this.changes = changes;
     this.ownership = new Ownership({ catalog, moves, tokens, databases, changes });
