@@ -157,7 +157,7 @@ async function restoreMoment(
     const events = { planned() {}, fetched: nextTurn, applied: nextTurn };
     const task = { allowOtherEngine, acceptFork, target, path, database, extensions, events };
     const { index, timeMs, verifiedIndex, warnings } = await withFileWorker(
-      { dir, extensions },
+      { dir, extensions, isScratch: true },
       async (worker) => {
         const restored = await restoreDatabase(archive, { ...task, worker });
         requireIntact(restored);

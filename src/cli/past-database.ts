@@ -104,7 +104,8 @@ export async function restorePast(
   signal: AbortSignal,
 ): Promise<Restored> {
   const { extensions } = task;
-  const restored = await withFileWorker({ dir: dirname(path), extensions, signal }, (worker) =>
+  const options = { dir: dirname(path), extensions, signal, isScratch: true };
+  const restored = await withFileWorker(options, (worker) =>
     restoreFiles({ ...task, worker }, path, output, signal),
   ).catch((error) => {
     if (!/the archive begins later/.test(error.message)) throw error;

@@ -4,7 +4,7 @@
  */
 
 import { existsSync, readdirSync } from "node:fs";
-import { copyFile, mkdir, mkdtemp, rm } from "node:fs/promises";
+import { copyFile, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import type { DatabaseSeed } from "../engine/offline/restored-seed.ts";
 import {
@@ -35,15 +35,16 @@ export type DataDirectories = ReadonlyMap<number, string>;
 export interface Seed {
   /** Plain SQLite files. */
   readonly databases: readonly DatabaseSeed[];
-  /** A catalog that lists them. By default, there is only main. */
+  /** A catalog in `scratch` that lists them. By default, there is only main. */
   readonly catalog?: string;
   /** The log position assigned to the files' contents. */
   readonly at: EntryId;
   /** Cluster settings, or null for the defaults. */
   readonly settings: ClusterSettings | null;
   /**
-   * Identifies the content: nodes form a cluster only if theirs is the same. Defaults to the
-   * SHA-256 of the last file.
+   * Identifies the content: nodes form a cluster only if theirs is the same. If it is given, the
+   * files must be in `scratch`, and are moved. Otherwise they are copied, and it is the SHA-256 of
+   * the last one.
    */
   readonly digest?: string;
   /** Checks a copy of each file, and may change it. Throws to reject the file. */
@@ -61,6 +62,8 @@ export type SeedSource = (scratch: string, signal: AbortSignal) => Promise<Seed>
  * never entirely empty.
  */
 const LOST_AND_FOUND = "lost+found";
+/** A file system combines concurrent syncs into one commit of its journal. */
+const SYNCS_AT_ONCE = 32;
 
 /** Seeds the directories without writing anywhere else, and returns the file's SHA-256 in hex. */
 export async function seedDirectories(
@@ -103,26 +106,38 @@ async function fill(
   const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
   for (const main of mains) await mkdir(databasesDirectory(main), PRIVATE_DIRECTORY);
+  const unsynced: string[] = [];
+  /** Finishes the file of the first node, and copies it to the others. */
+  const distribute = async (paths: readonly string[], finish: (path: string) => void) => {
+    const [own = "", ...others] = paths;
+    await checkInterrupt(signal);
+    finish(own);
+    for (const path of others) {
+      await checkInterrupt(signal);
+      await copyFile(own, path);
+    }
+    unsynced.push(...paths);
+  };
   let sha256 = "";
   for (const one of databases) {
     const paths = mains.map((main) => databasePath(main, one.id));
-    const [checked = "", ...others] = paths;
-    sha256 = await copySeed(one.file, [checked], show, signal);
+    const [checked = ""] = paths;
+    if (seed.digest === undefined) sha256 = await copySeed(one.file, [checked], show, signal);
+    else await rename(one.file, checked);
     check?.(checked);
-    for (const path of others) {
-      await checkInterrupt(signal);
-      await copyFile(checked, path);
-      await syncPath(path);
-    }
-    await checkInterrupt(signal);
-    for (const path of paths) finishSeed(path, { index: 0, term: 0 }, one.settings);
+    await distribute(paths, (path) => finishSeed(path, { index: 0, term: 0 }, one.settings, "OFF"));
   }
   const catalogs = mains.map(catalogPath);
-  if (catalog === undefined) for (const path of catalogs) createCatalogSeed(path);
-  else await copySeed(catalog, catalogs, show, signal);
-  for (const path of catalogs) finishSeed(path, at, settings);
+  const [ownCatalog = ""] = catalogs;
+  if (catalog === undefined) createCatalogSeed(ownCatalog);
+  else await rename(catalog, ownCatalog);
+  await distribute(catalogs, (path) => finishSeed(path, at, settings, "OFF"));
   for (const main of mains) linkMain(main, catalogOf(main)[0]?.id ?? MAIN_ID);
   await rm(scratch, { recursive: true });
+  while (unsynced.length > 0) {
+    await checkInterrupt(signal);
+    await Promise.all(unsynced.splice(-SYNCS_AT_ONCE).map(syncPath));
+  }
   const digest = seed.digest ?? sha256;
   for (const [id, dir] of places) {
     await checkInterrupt(signal);

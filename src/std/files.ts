@@ -43,10 +43,25 @@ export async function syncPath(path: string): Promise<void> {
 export function syncPathNow(path: string): void {
   const file = openSync(path, "r");
   try {
-    fsyncSync(file);
+    syncFileNow(file);
   } finally {
     closeSync(file);
   }
+}
+
+let skipsSyncs = false;
+
+/** Flushes an open file to disk. */
+export function syncFileNow(file: number): void {
+  if (!skipsSyncs) fsyncSync(file);
+}
+
+/**
+ * Turns `syncPathNow` and `syncFileNow` into no-ops for the rest of the process's life. Only a
+ * child process that works on scratch files may call this.
+ */
+export function skipSyncs(): void {
+  skipsSyncs = true;
 }
 
 const REMOVALS_MAX = 20;

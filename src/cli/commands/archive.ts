@@ -183,7 +183,7 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
       };
       const path = join(dir, "copy.db");
       for (const archive of archives) {
-        const found = await withFileWorker({ dir, extensions, signal }, (worker) =>
+        const found = await withFileWorker({ dir, extensions, signal, isScratch: true }, (worker) =>
           verifyArchive(archive, { path, extensions, worker, progress }),
         );
         output.out([statusText(archive, found), indented(checkedLines(found, extensions))]);

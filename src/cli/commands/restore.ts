@@ -260,7 +260,7 @@ async function restore(
   checkTarget(path, options.force === true);
   const database = options.database ?? MAIN;
   const restored = await createDatabaseFile(path, options.force === true, (part, signal) =>
-    withFileWorker({ dir: dirname(path), extensions, signal }, async (worker) => {
+    withFileWorker({ dir: dirname(path), extensions, signal, isScratch: true }, async (worker) => {
       const result = await restoreFiles({ ...task, database, worker }, part, output, signal);
       if (options.database === undefined) warnAboutNamed(countNamed(part), output);
       extractDatabase(part, database);
@@ -327,7 +327,7 @@ export async function restoreCluster(
   let restored: Restored | undefined;
   const { archive, extensions } = task;
   const source = (scratch: string, signal: AbortSignal) =>
-    withFileWorker({ dir: scratch, extensions, signal }, async (worker) => {
+    withFileWorker({ dir: scratch, extensions, signal, isScratch: true }, async (worker) => {
       const file = join(scratch, "restored.db");
       const result = await restoreFiles({ ...task, worker }, file, output, signal);
       const { databases, lost } = await prepareSeed(worker, file, result.lost);

@@ -98,7 +98,7 @@ function changed(change: string): BalsaError {
 }
 
 /**
- * Reduces restored files to one database, whose file is at `path` afterwards.
+ * Reduces restored files to one database, whose file is at `path` afterwards. It is not synced.
  * @throws BalsaError NO_SUCH_DATABASE
  */
 export function extractDatabase(path: string, name: string): void {
@@ -110,7 +110,10 @@ export function extractDatabase(path: string, name: string): void {
   const file = databasePath(path, row.id);
   // A file that was closed under a reader still has commits in its WAL. This moves them into the
   // file, or throws.
-  withDatabaseFile(file, {}, (database) => database.pragma("journal_mode = DELETE"));
+  withDatabaseFile(file, {}, (database) => {
+    database.pragma("synchronous = OFF");
+    database.pragma("journal_mode = DELETE");
+  });
   renameSync(file, path);
   rmSync(databasesDirectory(path), { recursive: true, force: true });
 }

@@ -373,15 +373,17 @@ export function createCatalogSeed(path: string): void {
 /**
  * Durably adds Balsa's tables to a checked copy, as if it had applied the entry `at`.
  * @param settings the cluster's settings, or null for the defaults
+ * @param synchronous "OFF" leaves it to the caller to sync the file and its directory
  */
 export function finishSeed(
   copy: string,
   at: EntryId,
   settings: ClusterSettings | null = null,
+  synchronous: "EXTRA" | "OFF" = "EXTRA",
 ): void {
   withDatabaseFile(copy, {}, (database) => {
+    database.pragma(`synchronous = ${synchronous}`);
     database.pragma("journal_mode = DELETE");
-    database.pragma("synchronous = EXTRA");
     addOwnTables(database, at);
     if (settings !== null)
       database.prepare("UPDATE main.balsa_meta SET settings = ?").run(encodeSettings(settings));

@@ -158,6 +158,8 @@ export interface ChildArguments {
   readonly minFreeBytes?: number;
   /** See StateMachineOptions. */
   readonly isAfterCrash?: boolean;
+  /** See FileWorkerOptions. */
+  readonly isScratch?: boolean | undefined;
   readonly openLimits?: Record<"writer" | "reader", OpenLimit>;
   readonly readersMax?: number | undefined;
   /** Whether to send `measured` frames. */

@@ -207,6 +207,43 @@ int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api)
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
 
+/* --- scratch files ---------------------------------------------------------------------------- */
+
+static sqlite3_vfs *syncing_vfs;
+static sqlite3_vfs scratch_vfs;
+
+static int skip_sync(sqlite3_file *file, int flags) {
+  return SQLITE_OK;
+}
+
+/* The file's methods are stored behind the file of the wrapped VFS. */
+static int open_scratch(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *flags_out) {
+  const int status = syncing_vfs->xOpen(syncing_vfs, name, file, flags, flags_out);
+  if (status != SQLITE_OK) return status;
+  sqlite3_io_methods *methods = (sqlite3_io_methods *)((char *)file + scratch_vfs.szOsFile) - 1;
+  *methods = *file->pMethods;
+  methods->xSync = skip_sync;
+  file->pMethods = methods;
+  return SQLITE_OK;
+}
+
+static int delete_scratch(sqlite3_vfs *vfs, const char *name, int syncs_directory) {
+  return syncing_vfs->xDelete(syncing_vfs, name, 0);
+}
+
+/* The entry point after which no new connection of the process syncs a file. Call it only once. */
+int balsa_scratch_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  syncing_vfs = sqlite3_vfs_find(NULL);
+  scratch_vfs = *syncing_vfs;
+  scratch_vfs.zName = "balsa-scratch";
+  scratch_vfs.szOsFile = (syncing_vfs->szOsFile + 7) / 8 * 8 + sizeof(sqlite3_io_methods);
+  scratch_vfs.xOpen = open_scratch;
+  scratch_vfs.xDelete = delete_scratch;
+  sqlite3_vfs_register(&scratch_vfs, 1);
+  return SQLITE_OK_LOAD_PERMANENTLY;
+}
+
 /* --- locks on closed files -------------------------------------------------------------------- */
 
 /*

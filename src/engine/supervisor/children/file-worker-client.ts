@@ -249,6 +249,11 @@ export interface FileWorkerOptions {
   readonly logger?: Logger | undefined;
   /** Whether the process may import a procedure module. */
   readonly runsProcedures?: boolean;
+  /**
+   * Whether the process skips all syncs, because a power cut would make its files useless anyway.
+   * The caller must sync the files that it keeps.
+   */
+  readonly isScratch?: boolean;
 }
 
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
@@ -258,15 +263,17 @@ const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
  * when this function returns.
  */
 export async function withFileWorker<T>(
-  { dir, extensions, signal, budget, logger = SILENT, runsProcedures = false }: FileWorkerOptions,
+  options: FileWorkerOptions,
   use: (worker: FileWorker) => Promise<T>,
 ): Promise<T> {
+  const { dir, extensions, signal, budget, isScratch } = options;
+  const { logger = SILENT, runsProcedures = false } = options;
   const known = extensions.map((one) => ({ functions: [], collations: [], modules: [], ...one }));
   const given = { dir, extensions: known, limits: DEFAULT_LIMITS, lockWaitMs: 0, walBytesMax: 0 };
   const worker = new ProcessFileWorker((events) => {
     const child = new EngineProcess({ logger, dir, runsProcedures });
     child.start();
-    child.become({ ...given, role: "file-worker" }, events);
+    child.become({ ...given, isScratch, role: "file-worker" }, events);
     return child;
   }, budget);
   const abort = () => void worker.kill("it was interrupted");

@@ -10,7 +10,6 @@ import {
   closeSync,
   constants,
   existsSync,
-  fsyncSync,
   openSync,
   readFileSync,
   rmSync,
@@ -20,7 +19,7 @@ import {
 import { dirname } from "node:path";
 import type { Database } from "better-sqlite3";
 import { isUploadName, STAGING_TABLE, UPLOAD_IDLE_MS_MAX } from "../../../model/databases.ts";
-import { PRIVATE_FILE, syncPathNow } from "../../../std/files.ts";
+import { PRIVATE_FILE, syncFileNow, syncPathNow } from "../../../std/files.ts";
 import { hashPart, nextUploadDigest } from "../../../wire/catalog-codec.ts";
 import type { CatalogRow } from "../../shared/tables/catalog.ts";
 
@@ -87,7 +86,7 @@ export class AssembledFile {
         bytes += data.length;
         if (bytes >= STEP_BYTES) break;
       }
-      fsyncSync(file);
+      syncFileNow(file);
     } finally {
       closeSync(file);
     }
