@@ -1,6 +1,6 @@
 /**
- * Downloads the wanted databases of a base copy, and checks the pages and stored values of each
- * within its own budget.
+ * Downloads the wanted databases of a base copy, and can repeat the checks of their pages and stored
+ * values, each within its own budget.
  */
 
 import { mkdir, open, rm } from "node:fs/promises";
@@ -16,8 +16,8 @@ import { type BaseManifest, type BaseReader, baseFolder, isEssential } from "./b
 import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
 /**
- * A database of a base copy. If it is intact, its digest is null unless its values match the one in
- * the manifest.
+ * A database of a base copy. If it is intact, its digest is null unless it has the values that the
+ * digest in the manifest describes.
  */
 export type FetchedDatabase = Pick<CheckedPart, "id" | "name" | "check">;
 
@@ -40,6 +40,12 @@ export interface CopyTarget {
   readonly path: string;
   readonly extensions: readonly Extension[];
   readonly worker: FileWorker;
+  /**
+   * What to check in a database that the uploading node found intact. `checksums` proves that the
+   * file has the bytes which that node checked. `pages` adds SQLite's `quick_check`, and `values`,
+   * the default, also computes the digest again.
+   */
+  readonly copyCheck?: "checksums" | "pages" | "values" | undefined;
   wants(name: string, id: number): boolean;
   /** Called with the sizes of the wanted databases by name. It may throw to stop the restore. */
   readonly beforeFetch?: ((sizes: ReadonlyMap<string, number>) => Promise<void>) | undefined;
@@ -119,12 +125,13 @@ async function check(
   base: BaseManifest,
   { id, name, check: stored }: CheckedPart,
   path: string,
-  { worker, extensions }: CopyTarget,
+  { worker, extensions, copyCheck = "values" }: CopyTarget,
 ): Promise<FetchedDatabase> {
-  if (stored.kind !== "intact") return { id, name, check: stored };
-  const found = await checkFile(worker, { path, check: "quick_check", digest: true });
-  if (found.kind !== "intact" || found.contentDigest === stored.contentDigest)
-    return { id, name, check: found };
+  if (stored.kind !== "intact" || copyCheck === "checksums") return { id, name, check: stored };
+  const digest = copyCheck === "values";
+  const found = await checkFile(worker, { path, check: "quick_check", digest });
+  if (found.kind !== "intact") return { id, name, check: found };
+  if (!digest || found.contentDigest === stored.contentDigest) return { id, name, check: stored };
   const isSameEngine = engineDifferences(base, ownEngine(extensions)).length === 0;
   const reason = "its stored values do not match the digest in its manifest";
   const differs: CheckResult = isSameEngine

@@ -18,7 +18,7 @@ import { nextTurn } from "../std/timers.ts";
 import { Archive, isClusterId } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
-import { requireIntact, restoreDatabase } from "./restore.ts";
+import { adviseRecheck, requireIntact, restoreDatabase } from "./restore.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
@@ -159,10 +159,12 @@ async function restoreMoment(
     const { index, timeMs, verifiedIndex, warnings } = await withFileWorker(
       { dir, extensions, isScratch: true },
       async (worker) => {
-        const restored = await restoreDatabase(archive, { ...task, worker });
+        // `toPlainFile` checks the pages, after the roll-forward.
+        const copyCheck = "checksums";
+        const restored = await restoreDatabase(archive, { ...task, worker, copyCheck });
         requireIntact(restored);
         extractDatabase(path, database);
-        const warning = await toPlainFile(worker, path, database);
+        const warning = await toPlainFile(worker, path, database).catch(adviseRecheck);
         return warning === null
           ? restored
           : { ...restored, warnings: [...restored.warnings, warning] };

@@ -74,7 +74,9 @@ export interface AcceptedRisks {
   readonly keepDamaged?: boolean;
 }
 
-export interface RestoreOptions extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
+export interface RestoreOptions
+  extends AcceptedRisks,
+    Pick<CopyTarget, "beforeFetch" | "copyCheck"> {
   readonly target: RestoreTarget;
   /**
    * This becomes a link to main, and all files go to its `databasesDirectory`. A failure may leave
@@ -125,8 +127,8 @@ export interface Restored extends Moment {
    */
   readonly verifiedIndex: LogIndex | null;
   /**
-   * Whether the base copy matches the digest computed by the node that made it. This check cannot
-   * detect values that were already wrong on that node.
+   * Whether the base copy has the values that the node that made it found intact and readable. They
+   * may already have been wrong on that node.
    */
   readonly matchesManifest: boolean;
   /**
@@ -189,6 +191,13 @@ export function requireIntact({ damaged, warnings }: Restored): void {
   if (damaged.length === 0) return;
   const advice = "Choose an earlier point, or write the damaged file with balsa restore";
   throw new BalsaError("REFUSED", `${warnings.join("; ")}. ${advice}`);
+}
+
+/** Rethrows the error of a restored file's final check, with advice if the file is damaged. */
+export function adviseRecheck(error: unknown): never {
+  if (!(error instanceof BalsaError) || error.code !== "INTERNAL") throw error;
+  const advice = "If the base copy has this damage, balsa restore --recheck uses an older one";
+  throw new BalsaError(error.code, `${error.message}. ${advice}`, { cause: error });
 }
 
 /**

@@ -527,8 +527,7 @@ test("a content check reads only the databases with a logged digest, and its cra
   expect(restored).toMatchObject({ index: begun + 1, verifiedIndex: null, lost: [] });
   expect(restored.warnings).toEqual([expect.stringContaining("a content check was skipped")]);
   const last = cluster.writer.log.slice(-1).map(({ payload }) => decodeCommand(payload));
-  const [bytes] = rollForwardBudget(cluster.writer.path, last);
-  expect(bytes).toBeGreaterThan(0);
+  expect(rollForwardBudget(cluster.writer.path, last)[0]).toBeGreaterThan(0);
   expectRestored(restored.path);
 });
 

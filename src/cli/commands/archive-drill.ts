@@ -77,7 +77,7 @@ async function drill(
     const began = performance.now();
     const { allowOtherEngine = false } = options;
     const target = { kind: "index", index } as const;
-    const task = { archive, target, extensions, allowOtherEngine };
+    const task = { archive, target, extensions, allowOtherEngine, copyCheck: "values" } as const;
     const result = await restoreCluster(task, new Map([[1, node]]), output);
     const status = reportLost(result, [], output);
     const restored = join(node, "main.db");

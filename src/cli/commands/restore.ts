@@ -16,7 +16,12 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import type { CopyTarget } from "../../archive/fetch-copy.ts";
-import { type AcceptedRisks, type Restored, restoreDatabase } from "../../archive/restore.ts";
+import {
+  type AcceptedRisks,
+  adviseRecheck,
+  type Restored,
+  restoreDatabase,
+} from "../../archive/restore.ts";
 import type { UserStatus } from "../../client/index.ts";
 import { toPlainFile } from "../../engine/offline/plain-file.ts";
 import { prepareSeed } from "../../engine/offline/restored-seed.ts";
@@ -63,6 +68,7 @@ export interface TargetOptions {
 
 interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly plan?: boolean;
+  readonly recheck?: boolean;
   readonly rollForwardLimit?: boolean;
   readonly database?: string;
   readonly without?: readonly string[];
@@ -116,6 +122,10 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .addOption(extensionOption())
     .addOption(otherEngineOption())
     .addOption(acceptForkOption())
+    .option(
+      "--recheck",
+      "check the pages and values of the base copy, and use an older one if needed",
+    )
     .option("--keep-damaged", "write the file even if it has damaged pages; the exit status is 1")
     .option(
       "--no-roll-forward-limit",
@@ -240,7 +250,11 @@ async function restore(
       EXIT.usage,
       "--without needs --node; to restore one database, use --database",
     );
-  const task = { ...options, archive, target, extensions };
+  const rechecks = options.recheck === true || options.keepDamaged === true;
+  // A file is checked after the roll-forward, by `toPlainFile`.
+  const usual = places === undefined ? "checksums" : "pages";
+  const copyCheck = rechecks ? "values" : usual;
+  const task = { ...options, archive, target, extensions, copyCheck } as const;
   if (places !== undefined) {
     if (options.keepDamaged === true) {
       const message = "--keep-damaged writes only a file: repair it, and then use balsa import";
@@ -266,7 +280,9 @@ async function restore(
       extractDatabase(part, database);
       const isDamaged = result.damaged.length > 0;
       if (isDamaged) makePlainInPlace(part);
-      const warning = isDamaged ? null : await toPlainFile(worker, part, database);
+      const warning = isDamaged
+        ? null
+        : await toPlainFile(worker, part, database).catch(adviseRecheck);
       await checkInterrupt(signal);
       if (warning === null) return result;
       output.err(`warning: ${warning}\n`);
@@ -299,7 +315,7 @@ export function reportLost(
     : EXIT.ok;
 }
 
-export interface RestoreTask extends AcceptedRisks, Pick<CopyTarget, "beforeFetch"> {
+export interface RestoreTask extends AcceptedRisks, Pick<CopyTarget, "beforeFetch" | "copyCheck"> {
   readonly archive: Archive;
   readonly target: RestoreTarget;
   readonly database?: string | undefined;
@@ -347,9 +363,12 @@ export async function restoreCluster(
   return { ...restored, users: groupTokens(listUsers(restored.settings.users)) };
 }
 
-/** Restores the catalog and the databases beside `path`. The files still have Balsa's tables. */
+/**
+ * Restores the catalog and the databases beside `path`. The files still have Balsa's tables. By
+ * default, their pages are checked, because they are about to enter a cluster.
+ */
 export async function restoreFiles(
-  { archive, pause, ...task }: RestoreTask & { readonly worker: FileWorker },
+  { archive, pause, copyCheck = "pages", ...task }: RestoreTask & { readonly worker: FileWorker },
   path: string,
   output: Output,
   signal: AbortSignal,
@@ -374,6 +393,7 @@ export async function restoreFiles(
   output.progress({ step: "reading the archive" });
   const restored = await restoreDatabase(archive, {
     ...task,
+    copyCheck,
     path,
     events,
     pauseAt: pause?.index,

@@ -144,10 +144,11 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
 }
 
 /**
- * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously
- * freed pages may contain stored results. This requires disk space for a second copy.
+ * Removes Balsa's tables from a copy of a database, and checks it. The file is then rebuilt, because
+ * free pages may contain deleted rows and stored results. This requires disk space for a second
+ * copy.
  *
- * @throws BalsaError INTERNAL if the result is damaged
+ * @throws BalsaError INTERNAL if the copy is damaged
  */
 export function makePlain(path: string, extensions: readonly Extension[] = []): void {
   const rebuilt = `${path}.rebuilt`;
@@ -160,7 +161,6 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
       checkIntegrity(database, path);
       vacuumInto(database, rebuilt);
     });
-    withDatabaseFile(rebuilt, { extensions }, (database) => checkIntegrity(database, path));
     renameSync(rebuilt, path);
   } finally {
     rmSync(rebuilt, { force: true });
