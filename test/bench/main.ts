@@ -10,6 +10,7 @@ import { archive, restore } from "./archive-metrics.ts";
 import { Bed } from "./bed.ts";
 import { compareBuilds } from "./compare-builds.ts";
 import { openConsole } from "./console-metric.ts";
+import { copies } from "./copies-metric.ts";
 import { databases } from "./databases-metric.ts";
 import { catchUp, failover, restart } from "./fault-metrics.ts";
 import { footprint } from "./footprint-metric.ts";
@@ -69,6 +70,7 @@ const METRICS: { readonly [name: string]: (settings: Settings, print: Print) => 
   archive,
   statistics,
   restore,
+  copies,
   reset,
   footprint,
   shapes,

@@ -56,9 +56,24 @@ function holdsWriterLock(pid: number): boolean {
  * ended.
  */
 export function cpuUs(pid: number): number {
+  return statUs(pid, 11, 13);
+}
+
+/** Adds up a range of the times in a process's `stat`, counted from the field after its name. */
+function statUs(pid: number, from: number, to: number): number {
   const text = textOf(`/proc/${pid}/stat`);
   const fields = text.slice(text.lastIndexOf(")") + 2).split(" ");
-  return (Number(fields[11] ?? 0) + Number(fields[12] ?? 0)) * TICK_US;
+  return fields.slice(from, to).reduce((sum, ticks) => sum + Number(ticks), 0) * TICK_US;
+}
+
+/** Processor time and bytes written to disk by a process and all below it, even if they have ended. */
+export function usageOfTree(root: number): { cpuUs: number; writtenBytes: number } {
+  const usage = { cpuUs: 0, writtenBytes: 0 };
+  for (const pid of descendantsOf(root)) {
+    usage.cpuUs += statUs(pid, 11, 15);
+    usage.writtenBytes += Number(/^write_bytes: (\d+)/m.exec(textOf(`/proc/${pid}/io`))?.[1] ?? 0);
+  }
+  return usage;
 }
 
 /**

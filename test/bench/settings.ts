@@ -25,7 +25,7 @@ export interface Settings {
   readonly entries: number;
   /** The number of named databases of `databases`. */
   readonly databases: number;
-  /** Size of the database of `restart`, `restore` and `shards`. */
+  /** Size of the database of `restart`, `restore`, `copies` and `shards`. */
   readonly mib: number;
   /** Encrypt all connections. */
   readonly tls: boolean;
@@ -71,7 +71,7 @@ export const USAGE = `node --import tsx test/bench/main.ts [--metric NAME,NAME] 
   --trials 10      of each way to lose the leader (failover)
   --rows 10000000  rows of the largest table (growth); the backlog, up to a million (jobs)
   --entries 100000 entries that the follower misses (catchUp); maximum jobs per turn (jobs)
-  --mib 1024       size of the database (restart, restore, shards)
+  --mib 1024       size of the database (restart, restore, copies, shards)
   --databases 10000 named databases (databases; at most 2000 for tenants, and 1000 for shards)
   --tls            encrypt all connections (not unaryWrite, overload)
   --peers DIR      directory of run.py: measures etcd and dqlite in the same hour (write, readLinearizable)
