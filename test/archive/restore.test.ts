@@ -369,6 +369,10 @@ describe("a copy with a damaged page", () => {
       const restored = await cluster.restore(latest, { ...ONLY_MAIN, keepDamaged });
       expect(restored).toMatchObject({ index, damaged: [], matchesManifest: true });
     }
+    const silent = { out() {}, err() {} };
+    const restore = ["restore", `file://${cluster.dir}`, "--latest", `${cluster.writer.path}-out`];
+    expect(await runProgram(restore, silent)).toBe(1);
+    expect(await runProgram([...restore, "--recheck"], silent)).toBe(0);
     await cluster.archive.remove(
       `${CLUSTER}/base/${baseFolder(good as BaseManifest)}/manifest.json`,
     );

@@ -8,10 +8,11 @@ import { mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Database from "better-sqlite3";
-import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
 import type { Database as Client, CopyProgress } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
+import { ProcessFileWorker } from "../../../src/engine/supervisor/children/file-worker-client.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
 
@@ -234,7 +235,12 @@ test("while main is broken on all nodes, the commands name it and serve the othe
 test("the archive verifies, and restores a new cluster with all databases", async () => {
   await archived();
   expect(await balsa("archive", "verify", url)).toMatchObject({ code: 0 });
+  const attempts = vi.spyOn(ProcessFileWorker.prototype, "attempt");
+  onTestFinished(() => attempts.mockRestore());
   expect(await run("archive", "drill", url, "--database", "acme")).toMatchObject({ code: 0 });
+  // Unlike a restore, a drill compares the values of the base copy with its manifest.
+  const checks = attempts.mock.calls.filter(([name]) => name === "inspectFile");
+  expect(checks[0]?.[1]).toMatchObject({ digest: true });
   const dir = join(home, "restored");
   const places = [1, 2, 3].flatMap((id) => ["--node", `${id}=${join(dir, `node${id}`)}`]);
   expect(await balsa("restore", url, "--latest", ...places)).toMatchObject({ code: 0 });
