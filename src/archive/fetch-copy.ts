@@ -1,6 +1,6 @@
 /**
- * Downloads the wanted databases of a base copy, and can repeat the checks of their pages and stored
- * values, each within its own budget.
+ * Downloads the wanted databases of a base copy, and can repeat the checks of their pages and
+ * stored values, each within its own budget.
  */
 
 import { mkdir, open, rm } from "node:fs/promises";

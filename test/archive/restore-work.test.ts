@@ -45,14 +45,13 @@ async function archiveAll(): Promise<void> {
 async function restoreOne(database: string) {
   const [files, worker] = [new Set<string>(), inlineWorker()];
   let steps = 0;
-  worker.attempt = async (name, input) => {
-    const result = await worker.run(name, input);
-    if (name !== "rollForward") return result;
-    steps += 1;
-    for (const file of readdirSync(databasesDirectory((input as { path: string }).path)))
-      if (/^\d+\.db$/.test(file)) files.add(file);
-    return result;
-  };
+  worker.attempt = (name, input) =>
+    worker.run(name, input).finally(() => {
+      if (name !== "rollForward") return;
+      steps += 1;
+      for (const file of readdirSync(databasesDirectory((input as { path: string }).path)))
+        if (/^\d+\.db$/.test(file)) files.add(file);
+    });
   const { path } = await cluster.restore(LATEST, { database, worker });
   const [restored = "", own = ""] = [path, cluster.writer.path].map((at) =>
     filesOf(at).get(database),

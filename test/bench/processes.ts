@@ -66,7 +66,7 @@ function statUs(pid: number, from: number, to: number): number {
   return fields.slice(from, to).reduce((sum, ticks) => sum + Number(ticks), 0) * TICK_US;
 }
 
-/** Processor time and bytes written to disk by a process and all below it, even if they have ended. */
+/** Processor time and bytes written by a process and all below it, even if they have ended. */
 export function usageOfTree(root: number): { cpuUs: number; writtenBytes: number } {
   const usage = { cpuUs: 0, writtenBytes: 0 };
   for (const pid of descendantsOf(root)) {

@@ -159,7 +159,7 @@ describe("one cluster", () => {
       return rows;
     };
     expect(await restoredRows("--index", `${before}`)).toEqual([1, 2]);
-    expect(await restoredRows("--latest")).toEqual([]);
+    expect(await restoredRows("--latest", "--recheck")).toEqual([]);
     const past = ["--archive", archive, "--index", `${before}`, "--as", "past"];
     await succeeds("past: the database main as of entry", "database", "rewind", "main", ...past);
     await succeeds(/main .* 2 +DELETE FROM lost/, "archive", "search", "--table", "lost");

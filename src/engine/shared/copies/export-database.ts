@@ -144,9 +144,9 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
 }
 
 /**
- * Removes Balsa's tables from a copy of a database, and checks it. The file is then rebuilt, because
- * free pages may contain deleted rows and stored results. This requires disk space for a second
- * copy.
+ * Removes Balsa's tables from a copy of a database, and checks it. The file is then rebuilt,
+ * because free pages may contain deleted rows and stored results. This requires disk space for a
+ * second copy.
  *
  * @throws BalsaError INTERNAL if the copy is damaged
  */
