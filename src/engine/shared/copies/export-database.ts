@@ -98,7 +98,7 @@ function changed(change: string): BalsaError {
 }
 
 /**
- * Reduces restored files to one database, whose file is at `path` afterwards.
+ * Reduces restored files to one database, whose file is at `path` afterwards. It is not synced.
  * @throws BalsaError NO_SUCH_DATABASE
  */
 export function extractDatabase(path: string, name: string): void {
@@ -110,7 +110,10 @@ export function extractDatabase(path: string, name: string): void {
   const file = databasePath(path, row.id);
   // A file that was closed under a reader still has commits in its WAL. This moves them into the
   // file, or throws.
-  withDatabaseFile(file, {}, (database) => database.pragma("journal_mode = DELETE"));
+  withDatabaseFile(file, {}, (database) => {
+    database.pragma("synchronous = OFF");
+    database.pragma("journal_mode = DELETE");
+  });
   renameSync(file, path);
   rmSync(databasesDirectory(path), { recursive: true, force: true });
 }
@@ -141,10 +144,11 @@ export function pragmaSettingsOf(database: Database.Database): ClusterSettings |
 }
 
 /**
- * Removes Balsa's tables from a copy of a database. The file is then rebuilt, because previously
- * freed pages may contain stored results. This requires disk space for a second copy.
+ * Removes Balsa's tables from a copy of a database, and checks it. The file is then rebuilt,
+ * because free pages may contain deleted rows and stored results. This requires disk space for a
+ * second copy.
  *
- * @throws BalsaError INTERNAL if the result is damaged
+ * @throws BalsaError INTERNAL if the copy is damaged
  */
 export function makePlain(path: string, extensions: readonly Extension[] = []): void {
   const rebuilt = `${path}.rebuilt`;
@@ -157,7 +161,6 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
       checkIntegrity(database, path);
       vacuumInto(database, rebuilt);
     });
-    withDatabaseFile(rebuilt, { extensions }, (database) => checkIntegrity(database, path));
     renameSync(rebuilt, path);
   } finally {
     rmSync(rebuilt, { force: true });
