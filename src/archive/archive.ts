@@ -17,13 +17,13 @@ import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import {
   type BaseManifest,
-  BaseReader,
   baseFolder,
   decodeManifest,
   decodePiece,
   encodeManifest,
-  pieceName,
+  nameOfPiece,
 } from "./base-copy.ts";
+import { BaseReader } from "./base-reader.ts";
 import {
   decodeLogObject,
   indexText,
@@ -130,7 +130,11 @@ export class Archive {
    */
   async readManifest(key: string): Promise<BaseManifest | null> {
     const [folder = "", name] = key.slice(`${this.cluster}/base/`.length).split("/");
-    if (name !== MANIFEST) return null;
+    return name === MANIFEST ? this.#readManifest(folder) : null;
+  }
+
+  #readManifest(folder: string): Promise<BaseManifest> {
+    const key = `${this.cluster}/base/${folder}/${MANIFEST}`;
     return this.#read(key, async (outside) => {
       return decodeManifest(this.cluster, folder, await outside(this.#get(key)));
     });
@@ -176,12 +180,18 @@ export class Archive {
 
   /** Opens a base copy. The reader throws ArchiveDamaged, or a store error. */
   openBase(manifest: BaseManifest): BaseReader {
-    const folder = `${this.cluster}/base/${baseFolder(manifest)}/`;
-    return new BaseReader(manifest, (at) =>
-      this.#read(folder, async (outside) =>
-        decodePiece(manifest, at, await outside(this.#get(folder + pieceName(at)))),
-      ),
-    );
+    const folderOf = (copy: BaseManifest) => `${this.cluster}/base/${baseFolder(copy)}/`;
+    return new BaseReader(manifest, {
+      piece: (copy, at) =>
+        this.#read(folderOf(copy), async (outside) =>
+          decodePiece(copy, at, await outside(this.#get(folderOf(copy) + nameOfPiece(copy, at)))),
+        ),
+      manifest: (folder) => this.#readManifest(folder),
+      mismatch: () =>
+        new ArchiveDamaged(
+          `${this.#store.name}/${folderOf(manifest)} cannot be used: its pages do not match its manifest`,
+        ),
+    });
   }
 
   /**

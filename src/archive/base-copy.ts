@@ -2,36 +2,32 @@
  * The format of a base copy: an archived copy of the database that a restore starts from.
  *
  * A base copy is a folder named `<log index>-<digest>-<node>`. It holds the pieces of a pack
- * (`00001.gz` and so on) and `manifest.json`, which is written last. A copy without a manifest is
+ * (`00001.br` and so on) and `manifest.json`, which is written last. A copy without a manifest is
  * ignored.
  *
  * Pieces are cut between databases, so that one database can be downloaded alone; only small
- * databases share a piece. If there are named databases, a last piece lists them, because nodes
- * read the manifest too often for a long list.
+ * databases share a piece. If there are named databases, a further piece lists them, because nodes
+ * read the manifest too often for a long list. The last pieces (`00001.map.br` and so on) are the
+ * page map (page-map.ts).
+ *
+ * The pieces of an incremental copy have only the pages that differ from its parent's. Its map
+ * locates the others in the earlier copies of its chain.
  */
 
-import { createHash, createHmac } from "node:crypto";
+import { createHash, createHmac, hash } from "node:crypto";
 import * as v from "valibot";
-import type {
-  CheckedPart,
-  CopyCheck,
-  OutgoingSnapshot,
-  PackEnd,
-  PackPart,
-} from "../ports/snapshot.ts";
+import type { CheckedPart, PackEnd, PackPart } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId, Term } from "../raft/entry.ts";
-import { completed } from "../std/completed.ts";
-import { invariant } from "../std/invariant.ts";
-import { compress, decompress } from "./compression.ts";
+import { decompress, decompressPiece } from "./compression.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import { indexText, OtherFormat } from "./log-object.ts";
 
-const VERSION = 4;
-const MIB = 1024 * 1024;
-const PIECE_BYTES = 8 * MIB;
-/** Maximum size of a piece with several databases. */
-const SHARED_PIECE_BYTES = MIB;
-const MARKED_MAX = 100;
+export const VERSION = 5;
+/** The format of releases 0.2.0 and 0.3.0: full copies with gzip, and without a page map. */
+export const GZIP_VERSION = 4;
+export const MARKED_MAX = 100;
+/** How long wrong values can exist before the daily content check finds them. */
+const UNDETECTED_MS_MAX = 86_400_000;
 const DIGEST_DIGITS = 16;
 
 /**
@@ -77,6 +73,13 @@ export interface BaseManifest extends EngineIdentity {
   readonly through?: PackEnd;
   /** When the copy was archived. */
   readonly madeAtMs: number;
+  /**
+   * How far the copies up to this one are ahead of a budget of one full copy a day, as the time
+   * from `madeAtMs` until the budget has caught up.
+   */
+  readonly debtMs?: number;
+  /** The folders of the earlier copies in its chain, from the full copy on. A full copy has none. */
+  readonly parents: readonly string[];
   readonly bytes: number;
   /** Hex-encoded SHA-256 of the pack and of each piece. */
   readonly sha256: string;
@@ -86,10 +89,14 @@ export interface BaseManifest extends EngineIdentity {
   /** The store's version of each piece, so that a listing can detect an overwrite. */
   readonly pieceVersions: readonly string[];
   /**
-   * The offset in the pack at which each piece ends, except for the piece that lists the named
-   * databases.
+   * The offset in the stored pages at which each of their pieces ends. In a full copy, that is the
+   * offset in the pack.
    */
   readonly pieceEnds: readonly number[];
+  /** How many of the pieces belong to the page map. */
+  readonly mapPieces: number;
+  /** The place of the catalog's pages among the stored pages. */
+  readonly storedCatalog: PackPart;
   /** The place of main and the result of its check. Other nodes have not confirmed its digest. */
   readonly main: CheckedPart;
   readonly catalog: PackPart;
@@ -102,19 +109,7 @@ export interface BaseManifest extends EngineIdentity {
   readonly missing: MissingEntries | null;
 }
 
-/** The manifest fields that cannot be derived from the snapshot itself. */
-export type BaseFacts = Pick<
-  BaseManifest,
-  | "cluster"
-  | "node"
-  | "originIndex"
-  | "salt"
-  | "entryChecksum"
-  | "madeAtMs"
-  | "missing"
-  | keyof EngineIdentity
->;
-
+const RANGE = v.object({ offset: v.number(), bytes: v.number() });
 const PART = v.object({
   ...v.entriesFromList(["id", "offset", "bytes"], v.number()),
   name: v.string(),
@@ -126,7 +121,7 @@ const PART = v.object({
  * that was written incorrectly.
  */
 const MANIFEST = v.object({
-  ...v.entriesFromList(["node", "index", "term", "timeMs", "bytes"], v.number()),
+  ...v.entriesFromList(["node", "index", "term", "timeMs", "bytes", "mapPieces"], v.number()),
   ...v.entriesFromList(["cluster", "sha256"], v.string()),
   through: v.optional(v.object({ index: v.number(), timeMs: v.number() })),
   pieces: v.array(v.string()),
@@ -134,19 +129,30 @@ const MANIFEST = v.object({
   pieceVersions: v.array(v.string()),
   pieceEnds: v.array(v.number()),
   main: PART,
-  catalog: v.object({ offset: v.number(), bytes: v.number() }),
+  catalog: RANGE,
+  storedCatalog: RANGE,
+  // These become parts of keys.
+  parents: v.array(v.pipe(v.string(), v.regex(/^\d{16}-[0-9a-f]+-\d+$/))),
   marked: v.array(PART),
 });
 
-export function baseFolder({
-  index,
-  sha256,
-  node,
-  salt,
-}: Pick<BaseManifest, "index" | "sha256" | "node" | "salt">): string {
+/**
+ * Returns the name of a copy's folder. It covers everything that determines the pieces, so that
+ * another upload of the same pack never overwrites them with different ones.
+ */
+export function baseFolder(
+  copy: Pick<BaseManifest, "version" | "index" | "sha256" | "parents" | "node" | "salt">,
+): string {
+  const { version, index, sha256, parents, node, salt } = copy;
+  const content = version === GZIP_VERSION ? sha256 : hash("sha256", [sha256, ...parents].join());
   const digest =
-    salt === undefined ? sha256 : createHmac("sha256", salt).update(sha256).digest("hex");
+    salt === undefined ? content : createHmac("sha256", salt).update(content).digest("hex");
   return `${indexText(index)}-${digest.slice(0, DIGEST_DIGITS)}-${node}`;
+}
+
+/** Returns the log index of the full copy that a copy builds on, or its own. */
+export function chainStart({ parents: [full], index }: BaseManifest): LogIndex {
+  return full === undefined ? index : Number.parseInt(full, 10);
 }
 
 /**
@@ -160,94 +166,76 @@ export function isReplaced(
   return later.node === copy.node && later.originIndex > copy.originIndex;
 }
 
-export function pieceName(piece: number): string {
-  return `${String(piece + 1).padStart(5, "0")}.gz`;
+/**
+ * Whether a copy may have wrong values, because its node's next copy is of a replaced database. The
+ * same goes for the node's copies from the day before such a copy.
+ * @param copies all copies, sorted by index
+ */
+export function isSuspect(copy: BaseManifest, copies: readonly BaseManifest[]): boolean {
+  let last = copy;
+  for (const next of copies.filter(({ index }) => index > copy.index)) {
+    if (isReplaced(last, next)) return true;
+    if (next.node !== copy.node || next.madeAtMs - copy.madeAtMs >= UNDETECTED_MS_MAX) break;
+    last = next;
+  }
+  return false;
 }
 
-/** Uploads all pieces of a copy. @returns the manifest, which the caller must still publish */
-export async function writePieces(
-  copy: OutgoingSnapshot,
-  { catalog, databases }: Omit<CopyCheck, "engineVersion">,
-  facts: BaseFacts,
-  put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
-): Promise<BaseManifest> {
-  const { index, term, bytes, digest: sha256, timeMs = 0, through } = copy.manifest;
-  const folder = baseFolder({ index, sha256, node: facts.node, salt: facts.salt });
-  const pieces: string[] = [];
-  const pieceBytes: number[] = [];
-  const pieceVersions: string[] = [];
-  const store = async (piece: Buffer) => {
-    const stored = await compress(piece);
-    pieceVersions.push(await put(folder, pieceName(pieces.length), stored));
-    pieceBytes.push(stored.length);
-    pieces.push(createHash("sha256").update(piece).digest("hex"));
-  };
-  const [main, ...named] = databases;
-  invariant(main !== undefined, "a pack has a database");
-  const pieceEnds = cutPieces([main, catalog, ...named]);
-  for (const [at, end] of pieceEnds.entries()) {
-    const from = pieceEnds[at - 1] ?? 0;
-    await store(await readPiece(copy, from, end - from));
-  }
-  if (named.length > 0) await store(Buffer.from(JSON.stringify(named)));
-  const marked = ["damaged", "unchecked"]
-    .flatMap((kind) => databases.filter(({ check }) => check.kind === kind))
-    .slice(0, MARKED_MAX);
-  const parts = { pieces, pieceBytes, pieceVersions, pieceEnds, main, catalog, marked };
-  const rest = { index, term, timeMs, bytes, sha256, ...parts };
-  return { balsa: "base", version: VERSION, ...rest, ...(through && { through }), ...facts };
+/** Returns the name of a piece with pages, or with the list of the named databases. */
+export function pieceName(piece: number, version = VERSION): string {
+  return `${String(piece + 1).padStart(5, "0")}.${version === GZIP_VERSION ? "gz" : "br"}`;
 }
 
-/** Returns the offsets at which the pieces end. The parts must follow each other without gaps. */
-function cutPieces(parts: readonly PackPart[]): number[] {
-  const ends: number[] = [];
-  let [start, end] = [0, 0];
-  const cut = (at: number) => {
-    if (at > start) ends.push(at);
-    start = at;
-  };
-  for (const { offset, bytes } of parts) {
-    end = offset + bytes;
-    if (end - start > SHARED_PIECE_BYTES) cut(offset);
-    while (end - start > PIECE_BYTES) cut(start + PIECE_BYTES);
-  }
-  cut(end);
-  return ends;
+export function mapPieceName(piece: number): string {
+  return pieceName(piece).replace(".", ".map.");
+}
+
+/** Returns the name of any piece of a copy, by its position in `pieces`. */
+export function nameOfPiece(manifest: BaseManifest, at: number): string {
+  const start = mapStart(manifest);
+  return at < start ? pieceName(at, manifest.version) : mapPieceName(at - start);
+}
+
+/** The inverse of `nameOfPiece`. */
+export function pieceOfName(manifest: BaseManifest, name: string): number {
+  return Number.parseInt(name, 10) - 1 + (name.includes(".map.") ? mapStart(manifest) : 0);
+}
+
+/** Returns the position in `pieces` of the first piece of the page map. */
+export function mapStart({ pieces, mapPieces }: BaseManifest): number {
+  return pieces.length - mapPieces;
+}
+
+export function hasNamed(manifest: BaseManifest): boolean {
+  return mapStart(manifest) > manifest.pieceEnds.length;
 }
 
 /**
  * Whether every restore from a copy needs a range of its pack: the range overlaps the catalog, or
  * main is the only database.
  */
-export function isEssential(
-  { pieces, pieceEnds, catalog }: BaseManifest,
-  { offset, bytes }: PackPart,
-): boolean {
-  const hasCatalog = offset < catalog.offset + catalog.bytes && catalog.offset < offset + bytes;
-  return hasCatalog || pieces.length === pieceEnds.length;
+export function isEssential(manifest: BaseManifest, part: PackPart): boolean {
+  return overlaps(part, manifest.catalog) || !hasNamed(manifest);
 }
 
-/** Like `isEssential`, for a piece. The piece that lists the named databases is essential too. */
-export function isEssentialPiece(manifest: BaseManifest, at: number): boolean {
-  const [offset, end] = [manifest.pieceEnds[at - 1] ?? 0, manifest.pieceEnds[at]];
-  return end === undefined || isEssential(manifest, { offset, bytes: end - offset });
+/**
+ * Like `isEssential`, for a piece. The list of the named databases is essential too, and so is the
+ * map of an incremental copy.
+ * @param owner the copy in the chain that has the piece
+ */
+export function isEssentialPiece(manifest: BaseManifest, owner: BaseManifest, at: number): boolean {
+  const [offset, end] = [owner.pieceEnds[at - 1] ?? 0, owner.pieceEnds[at]];
+  if (end === undefined) return at < mapStart(owner) || owner.parents.length > 0;
+  return overlaps({ offset, bytes: end - offset }, owner.storedCatalog) || !hasNamed(manifest);
+}
+
+function overlaps(one: PackPart, other: PackPart): boolean {
+  return one.offset < other.offset + other.bytes && other.offset < one.offset + one.bytes;
 }
 
 /** Returns the ids of the databases that a copy is known to have in a damaged state. */
 export function damagedIds({ marked }: BaseManifest): number[] {
   return marked.filter(({ check }) => check.kind === "damaged").map(({ id }) => id);
-}
-
-async function readPiece(copy: OutgoingSnapshot, from: number, bytes: number): Promise<Buffer> {
-  const parts: Uint8Array[] = [];
-  for (let read = 0; read < bytes; ) {
-    const length = Math.min(MIB, bytes - read);
-    const part = await completed<Uint8Array>((done) => copy.read(from + read, length, done));
-    if (part.length === 0) throw new Error("the copy of the database is truncated");
-    parts.push(part);
-    read += part.length;
-  }
-  return Buffer.concat(parts);
 }
 
 /** Serializes a manifest with a checksum, because a corrupted digit would still be valid JSON. */
@@ -266,9 +254,12 @@ function checksumOf(manifest: BaseManifest): string {
  */
 export function decodeManifest(cluster: string, folder: string, content: Buffer): BaseManifest {
   const stored = JSON.parse(content.toString()) as BaseManifest & { readonly checksum: string };
-  const { checksum, ...manifest } = stored;
-  if (checksum !== checksumOf(manifest)) throw new Error("its content is damaged");
-  if (manifest.version !== VERSION) throw new OtherFormat(manifest.version, VERSION);
+  const { checksum, ...fields } = stored;
+  if (checksum !== checksumOf(fields)) throw new Error("its content is damaged");
+  const { version, catalog } = fields;
+  if (version !== VERSION && version !== GZIP_VERSION) throw new OtherFormat(version, VERSION);
+  const manifest =
+    version === VERSION ? fields : { ...fields, parents: [], mapPieces: 0, storedCatalog: catalog };
   const [issue] = v.safeParse(MANIFEST, manifest, { abortEarly: true }).issues ?? [];
   if (issue !== undefined)
     throw new Error(`its field ${v.getDotPath(issue)} is missing or invalid`);
@@ -284,53 +275,7 @@ export async function decodePiece(
   at: number,
   content: Buffer,
 ): Promise<Buffer> {
-  const piece = await decompress(content);
+  const piece = await (manifest.version === GZIP_VERSION ? decompress : decompressPiece)(content);
   if (createHash("sha256").update(piece).digest("hex") === manifest.pieces[at]) return piece;
-  throw new Error(`${pieceName(at)} is damaged`);
-}
-
-/**
- * Reads parts of a base copy. It downloads only their pieces, and each only once if the parts are
- * read in order.
- */
-export class BaseReader {
-  readonly #manifest: BaseManifest;
-  readonly #download: (at: number) => Promise<Buffer>;
-  #last: { readonly at: number; readonly piece: Promise<Buffer> } | null = null;
-
-  /** @param download returns a decoded piece */
-  constructor(manifest: BaseManifest, download: (at: number) => Promise<Buffer>) {
-    this.#manifest = manifest;
-    this.#download = download;
-  }
-
-  async named(): Promise<CheckedPart[]> {
-    const { pieces, pieceEnds } = this.#manifest;
-    if (pieces.length === pieceEnds.length) return [];
-    return JSON.parse((await this.#download(pieceEnds.length)).toString());
-  }
-
-  /**
-   * Returns all databases that are damaged in the copy. It downloads their list only if the
-   * manifest has no room for them.
-   */
-  async damaged(): Promise<CheckedPart[]> {
-    const { main, marked } = this.#manifest;
-    const isListed = damagedIds(this.#manifest).length < MARKED_MAX;
-    const parts = isListed ? marked : [main, ...(await this.named())];
-    return parts.filter(({ check }) => check.kind === "damaged");
-  }
-
-  async *read({ offset, bytes }: PackPart): AsyncGenerator<Buffer> {
-    const { pieceEnds } = this.#manifest;
-    for (let from = offset; from < offset + bytes; ) {
-      const at = pieceEnds.findIndex((end) => end > from);
-      if (this.#last?.at !== at) this.#last = { at, piece: this.#download(at) };
-      const start = pieceEnds[at - 1] ?? 0;
-      const some = (await this.#last.piece).subarray(from - start, offset + bytes - start);
-      if (some.length === 0) throw new Error("the copy does not match its manifest");
-      from += some.length;
-      yield some;
-    }
-  }
+  throw new Error(`${nameOfPiece(manifest, at)} is damaged`);
 }

@@ -1,7 +1,7 @@
 /** Compresses log objects and the pieces of base copies, in Node's thread pool. */
 
 import { promisify } from "node:util";
-import { gunzip, gunzipSync, gzip } from "node:zlib";
+import { brotliCompress, brotliDecompress, constants, gunzip, gunzipSync, gzip } from "node:zlib";
 
 /** Each chunk of output waits for a turn of the event loop, so the default of 16 KiB is slow. */
 const CHUNK_BYTES = 1024 * 1024;
@@ -16,4 +16,22 @@ export function compress(content: Uint8Array): Promise<Buffer> {
 export async function decompress(stored: Uint8Array): Promise<Buffer> {
   if (stored.length < SMALL_BYTES) return gunzipSync(stored);
   return promisify(gunzip)(stored, { chunkSize: CHUNK_BYTES });
+}
+
+/**
+ * Brotli is in every supported version of Node, unlike zstd. These settings give smaller pieces
+ * than gzip in less than half of its time.
+ */
+const BROTLI = { [constants.BROTLI_PARAM_QUALITY]: 1, [constants.BROTLI_PARAM_LGWIN]: 18 };
+/** Exceeds any piece, including the list of a million databases. */
+const PIECE_BYTES_MAX = 256 * 1024 * 1024;
+
+export function compressPiece(content: Uint8Array): Promise<Buffer> {
+  return promisify(brotliCompress)(content, { params: BROTLI, chunkSize: CHUNK_BYTES });
+}
+
+/** Brotli has no checksum, so the caller must validate the result. */
+export function decompressPiece(stored: Uint8Array): Promise<Buffer> {
+  const options = { chunkSize: CHUNK_BYTES, maxOutputLength: PIECE_BYTES_MAX };
+  return promisify(brotliDecompress)(stored, options);
 }

@@ -8,9 +8,15 @@ import type { LogIndex } from "../raft/entry.ts";
 import { isError } from "../std/error-message.ts";
 import type { ArchiveRangesResponse } from "../wire/generated/messages.ts";
 import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
-import { type BaseManifest, baseFolder, isEssentialPiece, pieceName } from "./base-copy.ts";
+import {
+  type BaseManifest,
+  baseFolder,
+  chainStart,
+  isEssentialPiece,
+  nameOfPiece,
+} from "./base-copy.ts";
 import { ArchiveKeyError } from "./encryption/archive-keys.ts";
-import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
+import { indexText, LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
 import { type KnownDamage, readUsableLog } from "./log-reader.ts";
 import { type ArchiveGap, type ArchivePart, EntryRanges, planCoverage } from "./planner.ts";
 import { ObjectMissing } from "./store.ts";
@@ -30,7 +36,7 @@ export interface ListedCopies {
   readonly manifests: readonly BaseManifest[];
   /** The copies that a restore can start from, even if they lack the pieces of some databases. */
   readonly usable: readonly BaseManifest[];
-  /** The usable copies that have all of their pieces. */
+  /** The usable copies that have all of their pieces, and all pages of their chain. */
   readonly complete: readonly BaseManifest[];
   /** Indexes of all copies, including those with a damaged manifest. */
   readonly indexes: readonly LogIndex[];
@@ -79,14 +85,27 @@ export interface RestorePlan {
   readonly archivedIndex: LogIndex;
 }
 
+/** The copy whose chain a repeated listing begins with. */
+export interface ListingStart {
+  readonly base: BaseManifest;
+  /** Caches the manifests of its parents, by key and version. */
+  readonly parents: Map<string, BaseManifest>;
+}
+
+/** A copy whose manifest is readable, and its pieces that the listing does not show as intact. */
+interface ListedCopy {
+  readonly manifest: BaseManifest;
+  readonly lost: readonly { readonly at: number; readonly why: string }[];
+}
+
 /**
  * Lists the base copies, and checks each manifest against the names and sizes of its pieces.
- * @param from skip the copies before this one
+ * @param from skip the copies before this chain
  */
 export async function listCopies(
   archive: Archive,
   damage: KnownDamage = new Map(),
-  from: BaseManifest | null = null,
+  from: ListingStart | null = null,
 ): Promise<ListedCopies> {
   const [manifests, usable, complete]: [BaseManifest[], BaseManifest[], BaseManifest[]] = [
     [],
@@ -97,16 +116,20 @@ export async function listCopies(
   const unreadable: ListedCopies["unreadable"][number][] = [];
   // A manifest sorts after its pieces.
   const sizes = new Map<string, number>();
-  const after = from === null ? undefined : `${archive.cluster}/base/${baseFolder(from)}`;
+  const listed = new Map<string, ListedCopy>();
+  const start = from === null ? 0 : chainStart(from.base);
+  const after = from === null ? undefined : `${archive.cluster}/base/${indexText(start)}`;
   let lastKey: string | null = null;
-  for await (const { key, bytes } of archive.baseObjects(after)) {
+  for await (const { key, bytes, version } of archive.baseObjects(after)) {
     sizes.set(key, bytes);
     const fork = archive.forkOf(key);
     const forged = fork === null ? null : await archive.forkProblem(key);
     if (forged !== null) damaged.push(forged);
     else if (fork !== null) forks.push(fork);
     else lastKey = key;
-    const manifest = await archive.readManifest(key).catch((error: Error) => error);
+    const manifest =
+      from?.parents.get(`${key} ${version}`) ??
+      (await archive.readManifest(key).catch((error: Error) => error));
     if (manifest === null) continue;
     const index = archive.baseIndexOf(key);
     indexes.push(index);
@@ -115,10 +138,23 @@ export async function listCopies(
       // Retention may have removed the manifest since it was listed.
       if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);
     } else {
+      // Two nodes have made copies at once, and the later copy builds on an earlier chain.
+      if (chainStart(manifest) < start)
+        return listCopies(archive, damage, { base: manifest, parents: new Map() });
+      const folder = baseFolder(manifest);
+      if (from?.base.parents.includes(folder)) from.parents.set(`${key} ${version}`, manifest);
+      const blocked = unreadable.find((one) =>
+        manifest.parents.some(
+          (parent) => !listed.has(parent) && parent.startsWith(indexText(one.index)),
+        ),
+      );
+      // A copy is not damaged just because the manifest of a parent could not be downloaded.
+      if (blocked !== undefined) unreadable.push({ index, error: blocked.error });
       manifests.push(manifest);
-      const known = damage.get(baseFolder(manifest));
+      listed.set(folder, { manifest, lost: lostPieces(key, manifest, sizes) });
+      const known = damage.get(folder);
       const problem =
-        known === undefined ? pieceProblem(key, manifest, sizes) : { text: known, isFatal: true };
+        known === undefined ? chainProblem(manifest, listed) : { text: known, isFatal: true };
       if (problem?.isFatal !== true) usable.push(manifest);
       if (problem === null) complete.push(manifest);
       else damaged.push(problem.text);
@@ -144,20 +180,45 @@ export function requireReadable(
   if (needed !== undefined) throw needed.error;
 }
 
-function pieceProblem(
+function lostPieces(
   manifestKey: string,
   manifest: BaseManifest,
   sizes: ReadonlyMap<string, number>,
-): { readonly text: string; readonly isFatal: boolean } | null {
+): ListedCopy["lost"] {
   const folder = manifestKey.slice(0, manifestKey.lastIndexOf("/") + 1);
-  let partial: string | null = null;
-  for (const [at, expected] of manifest.pieceBytes.entries()) {
-    const found = sizes.get(folder + pieceName(at));
-    if (found === expected) continue;
+  return manifest.pieceBytes.flatMap((expected, at) => {
+    const name = nameOfPiece(manifest, at);
+    const found = sizes.get(folder + name);
+    if (found === expected) return [];
     const why = found === undefined ? "is missing" : `has ${found} bytes instead of ${expected}`;
-    if (isEssentialPiece(manifest, at))
-      return { text: `${folder} cannot be used: ${pieceName(at)} ${why}`, isFatal: true };
-    partial ??= `${folder} cannot be used for some databases: ${pieceName(at)} ${why}`;
+    return [{ at, why: `${name} ${why}` }];
+  });
+}
+
+/**
+ * Describes the worst loss among the objects that a copy needs: its own, and the manifests and
+ * pages of its parents.
+ */
+function chainProblem(
+  manifest: BaseManifest,
+  listed: ReadonlyMap<string, ListedCopy>,
+): { readonly text: string; readonly isFatal: boolean } | null {
+  const own = baseFolder(manifest);
+  const address = `${manifest.cluster}/base/${own}/`;
+  let partial: string | null = null;
+  for (const folder of [own, ...manifest.parents]) {
+    const copy = listed.get(folder);
+    const where = folder === own ? "" : `it builds on ${folder}/, whose `;
+    if (copy === undefined)
+      return { text: `${address} cannot be used: ${where}manifest is lost`, isFatal: true };
+    for (const { at, why } of copy.lost) {
+      const hasPages = at < copy.manifest.pieceEnds.length;
+      if (!hasPages && folder !== own) continue;
+      if (isEssentialPiece(manifest, copy.manifest, at))
+        return { text: `${address} cannot be used: ${where}${why}`, isFatal: true };
+      const use = hasPages ? "some databases" : "incremental copies";
+      partial ??= `${address} cannot be used for ${use}: ${where}${why}`;
+    }
   }
   return partial === null ? null : { text: partial, isFatal: false };
 }

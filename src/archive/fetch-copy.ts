@@ -12,7 +12,8 @@ import type { Extension } from "../model/extension.ts";
 import type { CheckedPart, CheckResult, PackPart } from "../ports/snapshot.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
-import { type BaseManifest, type BaseReader, baseFolder, isEssential } from "./base-copy.ts";
+import { type BaseManifest, baseFolder, isEssential } from "./base-copy.ts";
+import type { BaseReader } from "./base-reader.ts";
 import { engineDifferences, ownEngine } from "./engine-identity.ts";
 
 /**

@@ -40,7 +40,7 @@ import { messageOf } from "../std/error-message.ts";
 import { mayBecome } from "../wire/catalog-codec.ts";
 import { decodeCommand, readCommitTime } from "../wire/log-codec.ts";
 import type { Archive } from "./archive.ts";
-import { type BaseManifest, baseFolder, isReplaced } from "./base-copy.ts";
+import { type BaseManifest, baseFolder, isSuspect } from "./base-copy.ts";
 import {
   forkText,
   formatTime,
@@ -291,8 +291,7 @@ interface Search {
 
 /** Returns the reason the planned copy may contain wrong values, or null if there is none. */
 function suspicionOf({ base, copies: { manifests } }: RestorePlan): string | null {
-  const next = manifests.find(({ index }) => index > base.index);
-  if (next === undefined || !isReplaced(base, next)) return null;
+  if (!isSuspect(base, manifests)) return null;
   return `the copy at entry ${base.index} may have wrong values in any database that node ${base.node} later replaced`;
 }
 

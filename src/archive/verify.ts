@@ -9,8 +9,8 @@ import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
 import { survivesRestore } from "../model/moves.ts";
 import type { LogIndex } from "../raft/entry.ts";
-import type { Archive } from "./archive.ts";
-import { type BaseManifest, baseFolder } from "./base-copy.ts";
+import { type Archive, ArchiveDamaged } from "./archive.ts";
+import { type BaseManifest, baseFolder, mapStart } from "./base-copy.ts";
 import {
   type ArchiveCoverage,
   indexOfCopy,
@@ -118,7 +118,8 @@ export async function verifyArchive(
       else {
         note(base, copy.databases);
         // The listing has reported the pieces of an incomplete copy.
-        if (complete.includes(base)) problems.push(...copy.damagedPieces);
+        if (complete.includes(base))
+          problems.push(...copy.damagedPieces, ...(await checkMap(archive, base)));
       }
     }
     // A restore skips a damaged copy and applies the log from the previous one.
@@ -131,10 +132,21 @@ export async function verifyArchive(
     if (conflict !== null && !problems.includes(conflict)) problems.push(conflict);
   }
   const coverage = await readCoverage(archive, damage, until);
-  const damaged = [...coverage.damaged, ...problems];
+  const damaged = [...new Set([...coverage.damaged, ...problems])];
   const mixed = mixedRanges(coverage, changes);
   const applied = await restoreAll(archive, coverage, { ...options, progress });
   return { ...coverage, damaged, verified, unverified, mixed, findings, ...applied };
+}
+
+/** Checks the page map of a full copy, which only the next copy reads. @returns its problems */
+async function checkMap(archive: Archive, base: BaseManifest): Promise<string[]> {
+  try {
+    if (base.parents.length === 0) await archive.openBase(base).checkPieces(mapStart(base));
+    return [];
+  } catch (error) {
+    if (error instanceof ArchiveDamaged) return [error.message];
+    throw error;
+  }
 }
 
 /**

@@ -6,3 +6,5 @@ export const COMMAND_VERSION_MAX = 8;
 export const COMMAND_VERSION_DATED = 8;
 /** The first version of the nodes that know the setting `auto_analyze`. */
 export const COMMAND_VERSION_AUTO_ANALYZE = 8;
+/** The first version of the nodes that read incremental base copies and their Brotli pieces. */
+export const COMMAND_VERSION_INCREMENTAL_COPIES = 8;

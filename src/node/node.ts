@@ -686,6 +686,11 @@ export class Node implements NodeService {
     return this.#integrity.databases.rebuilt;
   }
 
+  /** Whether every member is known to support this `Command.version`. */
+  allApply(version: number): boolean {
+    return this.#admin.allApply(version);
+  }
+
   isQuarantined(id: number): boolean {
     return this.#integrity.databases.isQuarantined(id);
   }

@@ -17,6 +17,7 @@ import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
 import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
+import { COMMAND_VERSION_INCREMENTAL_COPIES } from "../model/command-versions.ts";
 import { BalsaError } from "../model/errors.ts";
 import { formatExtension, type KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, withMemoryLimits } from "../model/limits.ts";
@@ -191,6 +192,7 @@ function createNode(
       originIndex: () => node.originIndex,
       rebuilt: () => node.rebuilt,
       isQuarantined: (id) => node.isQuarantined(id),
+      allReadIncremental: () => node.allApply(COMMAND_VERSION_INCREMENTAL_COPIES),
     });
   const logTime = new LogTimeCheck(log);
   const node: Node = new Node(config, {

@@ -26,7 +26,7 @@ test("three nodes under steady writes list the archive at most five times a minu
   }
   const count = (kind: string) => requests.filter((request) => request.startsWith(kind)).length;
   expect(count("list") / minutes).toBeLessThanOrEqual(5);
-  expect(requests.filter((request) => /^get .*\/base\/.*\.gz$/.test(request))).toEqual([]);
+  expect(requests.filter((request) => /^get .*\/base\/.*\.br$/.test(request))).toEqual([]);
   expect(count("get") / minutes).toBeLessThanOrEqual(14);
   expect(count("put") / minutes).toBeLessThanOrEqual(6);
 });

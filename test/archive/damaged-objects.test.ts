@@ -5,7 +5,8 @@
 
 import { expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
-import { baseFolder, writePieces } from "../../src/archive/base-copy.ts";
+import { baseFolder } from "../../src/archive/base-copy.ts";
+import { writePieces } from "../../src/archive/base-writer.ts";
 import { type RestoreTarget, readCoverage } from "../../src/archive/coverage.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
@@ -58,7 +59,7 @@ async function fill(cluster: ArchivingCluster, below: (count: number) => number)
       );
       await archive.putManifest(manifest);
       const folder = `${CLUSTER}/base/${baseFolder(manifest)}`;
-      const keys = [`${folder}/00001.gz`, `${folder}/manifest.json`];
+      const keys = [`${folder}/00001.br`, `${folder}/manifest.json`];
       copies.push(keys.map((key) => ({ key, first: index, last: index })));
     }
     if (index === 1 || (index < ENTRIES && below(3) === 0)) continue;

@@ -195,6 +195,22 @@ test("three nodes rotate their key one at a time without a problem, and retentio
   await expectLatest(NEW);
 });
 
+test("the first copy after a rotation needs no object under the old key", async () => {
+  await start(1, OLD);
+  cluster.write("INSERT INTO t VALUES (randomblob(2e5))");
+  for (const keys of [
+    [NEW, OLD],
+    [NEW, OLD],
+  ]) {
+    restart(cluster.node(1), ...keys);
+    cluster.nowMs += DAY_MS;
+    await write();
+  }
+  const { manifests } = await listCopies(archiveWith(NEW));
+  expect(manifests.map(({ parents }) => parents.length)).toEqual([0, 1]);
+  await expectLatest(NEW);
+});
+
 test("retention removes nothing while the key of an older copy is missing", async () => {
   await start(1, OLD);
   const before = [...bucket.objects.keys()];

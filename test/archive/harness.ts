@@ -208,6 +208,7 @@ export class ArchivingNode {
       originIndex: () => this.originIndex,
       rebuilt: () => this.rebuilt(),
       isQuarantined: (id) => this.quarantined.includes(id),
+      allReadIncremental: () => cluster.isUpgraded,
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,
       keepMs: cluster.keepMs,
@@ -248,6 +249,8 @@ export class ArchivingCluster {
   nowMs = START_MS;
   /** Offset of the wall clock from the true time. */
   wallOffsetMs = 0;
+  /** Whether all members run this release. */
+  isUpgraded = true;
   /** These three settings take effect when a node next restarts. */
   intervalMs = 1_000;
   keepMs = 0;

@@ -9,7 +9,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { gzipSync } from "node:zlib";
+import { brotliCompressSync } from "node:zlib";
 import { afterEach, expect, test } from "vitest";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -57,13 +57,13 @@ const LOSSES = {
   everything: () => rmSync(join(cluster.dir, CLUSTER), { recursive: true }),
   "the manifest": () => rmSync(pathOf(/manifest/)),
   "the manifest's content": () => truncateSync(pathOf(/manifest/)),
-  "a piece": () => rmSync(pathOf(/00001\.gz/)),
-  "the end of a piece": () => truncateSync(pathOf(/00001\.gz/), 100),
+  "a piece": () => rmSync(pathOf(/00001\.br/)),
+  "the end of a piece": () => truncateSync(pathOf(/00001\.br/), 100),
   "a log object in the middle": () => rmSync(pathOf(/0003-0+3-/)),
   "a log object's content": () => truncateSync(pathOf(/0003-0+3-/)),
-  "a byte of a piece": () => rewrite(pathOf(/00001\.gz/), flipByte),
-  "a piece's content to other gzip data": () =>
-    rewrite(pathOf(/00001\.gz/), (content) => gzipSync("other").copy(content.fill(0))),
+  "a byte of a piece": () => rewrite(pathOf(/00001\.br/), flipByte),
+  "a piece's content to other compressed data": () =>
+    rewrite(pathOf(/00001\.br/), (content) => brotliCompressSync("other").copy(content.fill(0))),
   "a byte of a log object": () => rewrite(pathOf(/0003-0+3-/), flipByte),
   "a byte of the last log object": () => rewrite(pathOf(/0004-0+4-/), flipByte),
   "the end of a log object": () => truncateSync(pathOf(/0003-0+3-/), 30),
@@ -124,7 +124,7 @@ test("a restarted node downloads neither the base copy nor the log objects in it
   const keys = await restartWithLongLog(new MemoryStore());
   const requests = cluster.record();
   await cluster.node(1).archiver.archived(21, 1_000);
-  const transfers = requests.filter((request) => request.endsWith(".gz"));
+  const transfers = requests.filter((request) => /\.(gz|br)$/.test(request));
   expect(keys.slice(16).map((key) => `get ${key}`)).toEqual(expect.arrayContaining(transfers));
 });
 
@@ -142,7 +142,7 @@ test("a node uploads new entries while it verifies a slow archive, and archived(
   const { archiver, store } = cluster.node(1);
   const events: string[] = [];
   store.fault = (operation, stage) => {
-    if (stage === "before" || !operation.endsWith(".gz")) return;
+    if (stage === "before" || !/\.(gz|br)$/.test(operation)) return;
     events.push(operation.slice(0, 3));
     cluster.nowMs += 1_000;
   };
@@ -222,7 +222,7 @@ test("a damaged base copy is not trusted again when its replacement is lost", as
   LOSSES["a byte of a piece"]();
   await Promise.all([archiver.archived(4, 1_000), cluster.pass(3_000)]);
   const index = cluster.write("INSERT INTO t VALUES (1)");
-  rmSync(pathOf(/base\/0+4-.*00001\.gz/));
+  rmSync(pathOf(/base\/0+4-.*00001\.br/));
   const restored = archiver.archived(index, 1_000).then(() => {
     archiver.stop();
     return expectLatestRestores();
@@ -233,12 +233,12 @@ test("a damaged base copy is not trusted again when its replacement is lost", as
 
 test("objects rewritten with the same content are verified once and not replaced", async () => {
   await begin();
-  for (const pattern of [/00001\.gz/, /0003-0+3-/]) rewrite(pathOf(pattern), () => {});
+  for (const pattern of [/00001\.br/, /0003-0+3-/]) rewrite(pathOf(pattern), () => {});
   const requests = cluster.record();
   for (let call = 0; call < 2; call += 1) {
     await Promise.all([cluster.node(1).archiver.archived(4, 1_000), cluster.pass(1_000)]);
   }
-  expect(requests.filter((request) => request.endsWith(".gz"))).toEqual([
+  expect(requests.filter((request) => /\.(gz|br)$/.test(request))).toEqual([
     expect.stringMatching(/^get .*00001/),
     expect.stringMatching(/^get .*0003-/),
   ]);

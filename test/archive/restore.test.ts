@@ -4,15 +4,10 @@ import { createHash } from "node:crypto";
 import { existsSync, readFileSync, writeFileSync } from "node:fs";
 import { readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
-import { gzipSync } from "node:zlib";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
-import {
-  type BaseManifest,
-  baseFolder,
-  pieceName,
-  writePieces,
-} from "../../src/archive/base-copy.ts";
+import { type BaseManifest, baseFolder } from "../../src/archive/base-copy.ts";
+import { writePieces } from "../../src/archive/base-writer.ts";
 import { type EngineIdentity, encodeEngine } from "../../src/archive/engine-identity.ts";
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { openArchive } from "../../src/archive/open-archive.ts";
@@ -33,6 +28,8 @@ import { TestLeader } from "../engine/support/engine-harness.ts";
 import { abandoningWorker } from "../engine/support/inline-worker.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
+/** After this time, the next copy is a full one. */
+const WEEK_MS = 7 * 86_400_000;
 const ONLY_MAIN = { database: "main" };
 let cluster: ArchivingCluster;
 
@@ -390,7 +387,7 @@ describe("checks", () => {
   test.each([{ code: "EIO", syscall: "read" }, { code: "InvalidObjectState" }])(
     "an old copy that fails with %o does not stop a restore from a newer one",
     async (facts) => {
-      cluster.nowMs += 86_400_000;
+      cluster.nowMs += WEEK_MS;
       const index = insert("a");
       await cluster.pass(4_000);
       const store = new FaultyStore(cluster.store);
@@ -403,7 +400,7 @@ describe("checks", () => {
   );
 
   test("an unreadable manifest fails only verify and the restores that need it", async () => {
-    cluster.nowMs += 86_400_000;
+    cluster.nowMs += WEEK_MS;
     insert("a");
     await cluster.pass(4_000);
     const node = cluster.node(1);
@@ -528,7 +525,7 @@ describe("checks", () => {
     expect(await latest()).toMatchObject({ index: 3 });
     const base = join(cluster.dir, CLUSTER, "base");
     const [folder = ""] = await readdir(base);
-    await truncate(join(base, folder, "00001.gz"), 100);
+    await truncate(join(base, folder, "00001.br"), 100);
     await expect(latest()).rejects.toThrow(/base\/.*cannot be used/);
   });
 
@@ -543,12 +540,8 @@ describe("checks", () => {
       await other.pass(2_000);
       const [copy] = await other.bases();
       if (copy === undefined) throw new Error("the other cluster has an archive");
-      for await (const piece of other.archive
-        .openBase(copy)
-        .read({ offset: 0, bytes: copy.pieceEnds[0] ?? 0 })) {
-        const stored = gzipSync(piece, { level: 1 });
-        await cluster.archive.putPiece(baseFolder(copy), pieceName(0), stored);
-      }
+      for await (const { key } of other.archive.baseObjects())
+        await cluster.store.put(key, await other.store.get(key));
       await cluster.archive.putManifest({ ...copy, missing: null });
       const message = /two different versions of log entry 3:/;
       await expect(cluster.restore({ kind: "latest" })).rejects.toThrow(message);
@@ -615,7 +608,7 @@ describe("a base copy from a diverged node", () => {
       writeFileSync(path, bytes);
     };
     copied = insert("balance=1");
-    cluster.wallOffsetMs = 86_400_000;
+    cluster.wallOffsetMs = WEEK_MS;
     await cluster.pass(3_000);
     cluster.alterCopy = () => {};
   });

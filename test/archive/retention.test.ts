@@ -3,11 +3,12 @@
  * retention period.
  */
 
-import { constants, gunzipSync } from "node:zlib";
+import { brotliDecompressSync, constants, gunzipSync } from "node:zlib";
 import { afterEach, beforeEach, expect, test, vi } from "vitest";
 import type { Archive } from "../../src/archive/archive.ts";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import { baseFolder } from "../../src/archive/base-copy.ts";
+import { listCopies } from "../../src/archive/coverage.ts";
 import { change, on } from "../engine/support/named-harness.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -17,7 +18,8 @@ let cluster: ArchivingCluster;
 
 beforeEach(async () => {
   cluster = await ArchivingCluster.open(1, () => new MemoryStore());
-  cluster.write("CREATE TABLE t (a)");
+  // Most pages never change, so that the chains last a week.
+  cluster.write("CREATE TABLE t (a); CREATE TABLE large AS SELECT zeroblob(5e5)");
   await cluster.pass(2_000);
 });
 
@@ -32,6 +34,13 @@ async function days(count: number): Promise<void> {
       await cluster.pass(4_000);
     }
   }
+}
+
+/** Like `days`, with full copies only. */
+async function daysBeforeUpgrade(count: number): Promise<void> {
+  cluster.isUpgraded = false;
+  await days(count);
+  cluster.isUpgraded = true;
 }
 
 const indexes = async () => (await cluster.bases()).map(({ index }) => index);
@@ -50,7 +59,7 @@ test("every point in the retention period can be restored, and older objects are
   await cluster.pass(2_000);
   const kept = await indexes();
   expect(kept.length).toBeGreaterThanOrEqual(5);
-  expect(kept.length).toBeLessThanOrEqual(6);
+  expect(kept.length).toBeLessThanOrEqual(6 + 2);
   expect(await firstLog()).toBe((kept[0] ?? 0) + 1);
   const last = cluster.writer.log.length;
   for (let index = last - 6; index <= last; index += 1) {
@@ -62,32 +71,42 @@ test("every point in the retention period can be restored, and older objects are
   expect((await cluster.restore({ kind: "time", timeMs })).timeMs).toBeLessThanOrEqual(timeMs);
 });
 
-test("a dropped database has left every object four days after the retention period", async () => {
-  const marker = "erase-me@example.com";
-  const kindsWithMarker = async () => {
-    const kinds = new Set<string | undefined>();
-    for (const key of await keys()) {
-      const object = await cluster.store.get(key);
-      const at = object.indexOf(Buffer.of(0x1f, 0x8b, 8));
-      const options = { finishFlush: constants.Z_SYNC_FLUSH };
-      if ((at < 0 ? object : gunzipSync(object.subarray(at), options)).includes(marker))
-        kinds.add(key.split("/")[1]);
-    }
-    return [...kinds];
-  };
-  cluster.keepMs = DAY_MS;
-  cluster.node(1).restart();
-  change(cluster.writer, "create", "acme");
-  cluster.writer.script(`CREATE TABLE t AS SELECT '${marker}' AS a`, on("acme"));
-  await days(1);
-  change(cluster.writer, "drop", "acme");
-  expect(await kindsWithMarker()).toEqual(["base", "log"]);
-  await days(1 + 4);
-  expect(await kindsWithMarker()).toEqual([]);
-});
+test.each([
+  [1, 1],
+  [10, 7],
+])(
+  "a dropped database has left every object four days after a retention period of %i days and a chain of %i",
+  async (keepDays, chainDays) => {
+    const marker = "erase-me@example.com";
+    const kindsWithMarker = async () => {
+      const kinds = new Set<string | undefined>();
+      for (const key of await keys()) {
+        const object = await cluster.store.get(key);
+        const at = object.indexOf(Buffer.of(0x1f, 0x8b, 8));
+        const options = { finishFlush: constants.Z_SYNC_FLUSH };
+        const content = key.endsWith(".br")
+          ? brotliDecompressSync(object)
+          : at < 0
+            ? object
+            : gunzipSync(object.subarray(at), options);
+        if (content.includes(marker)) kinds.add(key.split("/")[1]);
+      }
+      return [...kinds];
+    };
+    cluster.keepMs = keepDays * DAY_MS;
+    cluster.node(1).restart();
+    change(cluster.writer, "create", "acme");
+    cluster.writer.script(`CREATE TABLE t AS SELECT '${marker}' AS a`, on("acme"));
+    await days(1);
+    change(cluster.writer, "drop", "acme");
+    expect(await kindsWithMarker()).toEqual(["base", "log"]);
+    await days(keepDays + chainDays + 4);
+    expect(await kindsWithMarker()).toEqual([]);
+  },
+);
 
 test("a forward clock jump removes at most two base copies, and never the last two", async () => {
-  await days(6);
+  await daysBeforeUpgrade(6);
   const before = await indexes();
   cluster.keepMs = DAY_MS;
   cluster.node(1).restart();
@@ -97,6 +116,28 @@ test("a forward clock jump removes at most two base copies, and never the last t
   expect(await indexes()).toEqual([...before.slice(2), cluster.writer.log.length]);
   for (let time = 0; time < 10; time += 1) await removeExpired(cluster.archive, 0);
   expect(await indexes()).toHaveLength(2);
+});
+
+test("each run removes one whole chain, and two full copies always remain", async () => {
+  await days(4 * 7);
+  const before = await cluster.bases();
+  const fulls = before.filter(({ parents }) => parents.length === 0).map(({ index }) => index);
+  expect(fulls).toHaveLength(5);
+  for (const first of [fulls[1], fulls[2], fulls[3], fulls[3]]) {
+    await removeExpired(cluster.archive, -10 * DAY_MS);
+    expect(await cluster.bases()).toEqual(before.filter(({ index }) => index >= (first ?? 0)));
+  }
+});
+
+test("an interrupted removal of a chain leaves no copy without its parents", async () => {
+  await days(2 * 7);
+  const remove = cluster.store.remove.bind(cluster.store);
+  vi.spyOn(cluster.store, "remove").mockImplementation(async (key) => {
+    await remove(key);
+    expect((await listCopies(cluster.archive)).damaged).toEqual([]);
+  });
+  await removeExpired(cluster.archive, -10 * DAY_MS);
+  expect(await indexes()).toHaveLength(8);
 });
 
 test("an interrupted removal leaves a consistent archive and is completed later", async () => {
@@ -128,7 +169,7 @@ test("an interrupted removal leaves a consistent archive and is completed later"
 });
 
 test("base copies with missing parts do not displace the last complete copies", async () => {
-  await days(3);
+  await daysBeforeUpgrade(3);
   const bases = await cluster.bases();
   for (const base of bases.slice(1, -1)) {
     await cluster.store.remove(`${CLUSTER}/base/${baseFolder(base)}/00001.gz`);
@@ -152,7 +193,7 @@ test.each([
   ],
   ["whole copy of a database that no copy has intact", [damaged(1)], [damaged(1, true)]],
 ])("retention keeps the last %s", async (_, inFirstTwo, inLater) => {
-  await days(4);
+  await daysBeforeUpgrade(4);
   const before = await indexes();
   vi.spyOn(cluster.archive, "openBase").mockImplementation(({ index }) => {
     const parts = before.indexOf(index) < 2 ? inFirstTwo : inLater;
@@ -163,7 +204,7 @@ test.each([
 });
 
 test("nothing is removed from an archive that two clusters have used", async () => {
-  await days(2);
+  await daysBeforeUpgrade(2);
   await cluster.archive.putFork(2, 1);
   await removeExpired(cluster.archive, -10 * DAY_MS);
   expect(await indexes()).toHaveLength(3);
@@ -172,7 +213,7 @@ test("nothing is removed from an archive that two clusters have used", async () 
 test.each([new Error("EIO"), null])(
   "the oldest copy within the retention period is kept if its manifest fails with %s or is empty",
   async (error) => {
-    await days(3);
+    await daysBeforeUpgrade(3);
     const [key = ""] = (await keys()).filter((one) => one.endsWith("manifest.json"));
     if (error === null) await cluster.store.put(key, Buffer.alloc(0));
     else vi.spyOn(cluster.store, "get").mockRejectedValueOnce(error);

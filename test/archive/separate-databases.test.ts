@@ -177,7 +177,7 @@ test("many small databases share a piece, and the manifest does not list them", 
   for (let n = 0; n < 10; n += 1) change(cluster.writer, "create", `small-${n}`);
   await archiveDay();
   const [base] = await cluster.bases();
-  expect(base?.pieces).toHaveLength(2);
+  expect(base?.pieceEnds).toHaveLength(1);
   expect(JSON.stringify(base)).not.toContain("small-");
 });
 
@@ -508,6 +508,7 @@ test.each(["corrupt", "missing"])("a %s piece affects only the database in it", 
   });
 
   await archiveDay();
+  cluster.nowMs += 7 * DAY_MS;
   await archiveDay();
   await spoilNewest();
   expectRestored((await cluster.restore(LATEST)).path);
@@ -741,12 +742,13 @@ test("a restore stops before an entry for a dropped database, even if a verdict 
 
 /** Corrupts the piece that lists a copy's databases, without changing its size. */
 function corruptList(base: BaseManifest): void {
-  const piece = pieceName(base.pieceEnds.length);
+  const piece = pieceName(base.pieceEnds.length, base.version);
   const path = join(cluster.dir, CLUSTER, "base", baseFolder(base), piece);
   writeFileSync(path, readFileSync(path).fill(1, 20, 40));
 }
 
 test("a copy whose list of damaged databases is corrupt is replaced, and retention does not rely on it", async () => {
+  cluster.isUpgraded = false;
   for (let day = 0; day < 3; day += 1) await archiveDay();
   const [, previous, base] = (await cluster.bases()) as [BaseManifest, BaseManifest, BaseManifest];
   // The list is read only if the manifest is full.

@@ -7,7 +7,7 @@ import { basename, join } from "node:path";
 import { setTimeout as pause } from "node:timers/promises";
 import { fileURLToPath } from "node:url";
 import { Archive } from "../../src/archive/archive.ts";
-import { writePieces } from "../../src/archive/base-copy.ts";
+import { writePieces } from "../../src/archive/base-writer.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { ownEngine } from "../../src/archive/engine-identity.ts";
 import { LogObjectWriter, parseLogObjectName } from "../../src/archive/log-object.ts";

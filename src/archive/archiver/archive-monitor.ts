@@ -113,7 +113,7 @@ export class ArchiveMonitor {
     const { view, situation: before } = this;
     const startedAtMs = environment.monotonicMs();
     const found = await view.read(depth);
-    if (this.store.watchFrom(view.copies.base?.index)) return this.read("all");
+    if (this.store.watchFrom(view.copies.base)) return this.read("all");
     const wasArchived = await this.#checkVolume(depth);
     await this.#encryption.check(view.copies.base !== null);
     if (depth === "all") this.listedAtMs = startedAtMs;
@@ -122,7 +122,7 @@ export class ArchiveMonitor {
     const situation = nextSituation(before, { view, found, wasArchived, ...own });
     if (situation.kind === "forked" && store.encryption !== undefined) {
       // A forged name must not make this node store an authentic fork marker.
-      await this.store.verify(view.copies.base, () => true);
+      await this.store.verify(view.copies.chain, () => true);
       if (this.listedAtMs === null) return this.read("all");
     }
     this.situation = situation;

@@ -9,7 +9,7 @@
 import type { LogIndex } from "../../raft/entry.ts";
 import type { Archive, ForkMark } from "../archive.ts";
 import { type BaseManifest, baseFolder } from "../base-copy.ts";
-import { listCopies, requireReadable } from "../coverage.ts";
+import { type ListingStart, listCopies, requireReadable } from "../coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogRange } from "../log-object.ts";
 import { type KnownDamage, readUsableLog } from "../log-reader.ts";
 import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
@@ -38,6 +38,8 @@ export interface ArchiveViewParts {
 interface Copies {
   /** The newest complete base copy, if any. */
   readonly base: BaseManifest | null;
+  /** The copies that a restore from `base` reads, from the full copy up to `base` itself. */
+  readonly chain: readonly BaseManifest[];
   /** Whether a newer base copy exists but is damaged. */
   readonly isDamaged: boolean;
   /** See `ListedCopies.lastKey`, which advances while a copy is being uploaded. */
@@ -54,15 +56,18 @@ export class ArchiveView {
   readonly #parts: ArchiveViewParts;
   copies: Copies = {
     base: null,
+    chain: [],
     isDamaged: false,
     lastKey: null,
     forks: [],
     gaps: 0,
     damaged: new Map(),
   };
+  #start: ListingStart | null = null;
   #ranges = new EntryRanges();
-  /** Number of log objects after the base copy, as of the last full listing. */
+  /** Number and size of the log objects after the base copy, as of the last full listing. */
   objects = 0;
+  logBytes = 0;
   /** The archive matches the node's log up to this entry; 0 if unknown. */
   agreed: LogIndex = 0;
   /** The last listed object that has been compared with the log or is older than the log. */
@@ -138,13 +143,15 @@ export class ArchiveView {
 
   async #readCopies(): Promise<void> {
     const known = this.copies;
-    const found = await this.#listCopies(known.base);
+    const found = await this.#listCopies(this.#start);
     const [was, is] = [known, found].map(({ base }) => base && baseFolder(base));
     if (was === is) {
       this.copies = { ...found, gaps: known.gaps };
       return;
     }
     this.copies = known.base === null ? found : await this.#listCopies(null);
+    this.#start = this.copies.base && { base: this.copies.base, parents: new Map() };
+    this.logBytes = 0;
     // The new copy may come from another cluster, so compare everything after it again.
     this.#ranges = new EntryRanges();
     this.#compared = null;
@@ -153,9 +160,9 @@ export class ArchiveView {
     this.agreedFrom = this.copies.base?.index ?? 1;
   }
 
-  async #listCopies(from: BaseManifest | null, damage: KnownDamage = new Map()): Promise<Copies> {
+  async #listCopies(from: ListingStart | null, damage: KnownDamage = new Map()): Promise<Copies> {
     const copies = await listCopies(this.archive, damage, from);
-    const { complete, indexes, forks, lastKey } = copies;
+    const { manifests, complete, indexes, forks, lastKey } = copies;
     const base = complete.at(-1) ?? null;
     requireReadable(copies, base?.index);
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
@@ -167,7 +174,10 @@ export class ArchiveView {
       return this.#listCopies(from, damage);
     }
     const damaged = new Map(parts?.map(({ name, id }) => [name, id]));
-    return { base, isDamaged, lastKey, forks, gaps, damaged };
+    const chain = manifests.filter(
+      (one) => one === base || base?.parents.includes(baseFolder(one)),
+    );
+    return { base, chain, isDamaged, lastKey, forks, gaps, damaged };
   }
 
   /** Returns false if the copy's last entry differs from the same entry in the node's log. */
@@ -194,11 +204,12 @@ export class ArchiveView {
     const { last: comparedTo = 0, digest: comparedDigest } = this.#compared ?? {};
     let compared = this.#compared;
     let previous: LogRange | null = null;
-    let [objects, isSame] = [0, true];
+    let [objects, logBytes, isSame] = [0, 0, true];
     for await (const object of this.archive.logs(after, until)) {
       if (object.bytes === 0) continue;
       ranges.add(object);
       objects += 1;
+      logBytes += object.bytes;
       if (isSame && previous !== null && object.first <= previous.last) {
         isSame = await this.#compareLate([previous, object], comparedTo);
         if (!isSame) compared = null;
@@ -221,7 +232,7 @@ export class ArchiveView {
     // objects.
     const isListed = compared !== null && compared.last <= this.coverage.end;
     this.#compared = isListed ? compared : null;
-    if (after === base.index) this.objects = objects;
+    if (after === base.index) [this.objects, this.logBytes] = [objects, logBytes];
     return isSame;
   }
 

@@ -19,6 +19,7 @@ import {
   timingOf,
 } from "./archiver-parts.ts";
 import { BaseUploader } from "./base-uploader.ts";
+import { isEarlyCopyDue } from "./copy-policy.ts";
 import { collectEntries, firstCommitMs } from "./node-log.ts";
 import { removeExpired } from "./retention.ts";
 
@@ -41,7 +42,7 @@ const COPY_TAKEOVER_MS = 3_600_000;
 const DUTY_MS = 600_000;
 /**
  * A new base copy is due after this much time or this many entries, which bounds the roll-forward
- * during a restore.
+ * during a restore. A cheap copy may be taken earlier (copy-policy.ts).
  */
 const BASE_MS = 86_400_000;
 const BASE_ENTRIES = 20_000_000;
@@ -184,10 +185,9 @@ export class ArchiveWriter {
    */
   #isOwnTurn(status: LocalStatus, nowMs: number): boolean {
     const { view, situation } = this.monitor;
-    const rank = rankOf(status);
     const urgentMs = Math.max(URGENT_COPY_TAKEOVER_MS, status.databaseBytes / COPY_BYTES_PER_MS);
     if (situation.kind === "needsCopy") {
-      return nowMs - situation.sinceMs >= situation.waitMs + rank * urgentMs;
+      return nowMs - situation.sinceMs >= situation.waitMs + rankOf(status) * urgentMs;
     }
     if (situation.kind !== "continuing" || view.agreed === 0 || this.copyDueSinceMs === null)
       return false;
@@ -204,17 +204,21 @@ export class ArchiveWriter {
     if (isReplaced || base?.index === this.#demandedAfter) return true;
     // Another node may have an intact file where this node's last copy had a damaged one.
     const wasDamaged = base?.node === status.id && damagedIds(base).length > 0;
+    // Nodes with the same content can have different pages, so the same node should continue.
+    const rank = rankOf(status, base?.node);
     const place = wasDamaged && status.members.length > 1 ? rank + 2 : rank;
     const takeoverMs = Math.max(urgentMs, this.monitor.hasNewEngine ? 0 : COPY_TAKEOVER_MS);
     return nowMs - this.copyDueSinceMs >= place * takeoverMs;
   }
 
   #isCopyOutdated({ appliedIndex }: LocalStatus): boolean {
-    const { base, isDamaged } = this.monitor.view.copies;
+    const { copies, logBytes } = this.monitor.view;
+    const { base, chain, isDamaged } = copies;
     if (base === null || appliedIndex <= base.index) return false;
     if (isDamaged || this.monitor.isReplaced(base)) return true;
-    const isOld =
-      Math.abs(this.#parts.environment.wallMs() - base.madeAtMs) >= this.#lifetimeMs(base);
+    const nowMs = this.#parts.environment.wallMs();
+    const isOld = Math.abs(nowMs - base.madeAtMs) >= this.#lifetimeMs(base);
+    if (isEarlyCopyDue(chain, logBytes, nowMs) && this.#parts.allReadIncremental()) return true;
     return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.monitor.hasNewEngine;
   }
 
@@ -252,16 +256,20 @@ export class ArchiveWriter {
         const missing = !isReached && situation.kind === "needsCopy" ? situation.missing : null;
         if (!isReached && missing === null) return;
         await view.archive.putManifest({ ...copy, missing });
-        logger.info({ index: copy.index, bytes: copy.bytes }, "archived a copy of the database");
+        const facts = { index: copy.index, bytes: copy.bytes, parents: copy.parents.length };
+        logger.info(facts, "archived a copy of the database");
         // Pieces may have been deleted during the upload.
         await this.refresh("all");
         await this.uploadLog();
       }
       this.bases.finish();
     }
-    if (this.shouldStartCopy()) this.bases.start(view.archive, status());
-    else if (upload.kind === "uploaded" && this.monitor.situation.kind === "continuing")
-      void this.#cleanUp();
+    const isContinuing = this.monitor.situation.kind === "continuing";
+    // After a loss, a copy does not depend on the objects that are left.
+    const { chain, isDamaged } = view.copies;
+    if (this.shouldStartCopy())
+      this.bases.start(view.archive, status(), { chain, isIntact: isContinuing && !isDamaged });
+    else if (upload.kind === "uploaded" && isContinuing) void this.#cleanUp();
   }
 
   /**

@@ -5,7 +5,7 @@ import type { Environment, Logger } from "../../ports/environment.ts";
 import type { Log } from "../../ports/log.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
-import type { LogIndex } from "../../raft/entry.ts";
+import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { EngineIdentity } from "../engine-identity.ts";
 import type { ObjectStore } from "../store.ts";
 import type { KnownArchives } from "./known-archives.ts";
@@ -26,6 +26,8 @@ export interface ArchiverParts {
   rebuilt?(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId">;
   /** Whether a database is out of service on this node. */
   isQuarantined(id: number): boolean;
+  /** Whether every member is known to read the current format of base copies. */
+  allReadIncremental(): boolean;
   /** Maximum delay before an entry is uploaded. */
   readonly intervalMs: number;
   /** Maximum payload bytes of unarchived entries that the log retains. */
@@ -74,12 +76,13 @@ export function timingOf({ intervalMs }: ArchiverParts) {
 
 /**
  * Returns the node's position in the upload order, starting at 0: followers by id, then the leader.
+ * @param preferred a node that comes first if it is a follower
  */
-export function rankOf({ id, leader, members }: LocalStatus): number {
+export function rankOf({ id, leader, members }: LocalStatus, preferred?: NodeId): number {
   const followers = members
     .filter((member) => member.role === "voter" && member.connected && member.id !== leader)
     .map((member) => member.id)
-    .sort((one, other) => one - other);
+    .sort((one, other) => Number(other === preferred) - Number(one === preferred) || one - other);
   return followers.includes(id) ? followers.indexOf(id) : followers.length;
 }
 

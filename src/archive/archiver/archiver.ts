@@ -267,7 +267,7 @@ export class Archiver {
     if (monitor === undefined || monitor.listedAtMs === null)
       return { lagMs, archivedIndex: 0, gaps: null };
     const { copies, coverage } = monitor.view;
-    const { index, ageMs } = monitor.store.backlog(copies.base);
+    const { index, ageMs } = monitor.store.backlog(copies.chain);
     const gaps = copies.gaps + coverage.gaps.length;
     const archivedIndex = Math.min(monitor.reachable, index);
     return { lagMs: Math.max(lagMs, ageMs), archivedIndex, gaps };
@@ -371,7 +371,7 @@ export class Archiver {
       if (isDemanded || writer.isUploadDue(isRetry)) await writer.uploadLog();
       if (depth !== null && depth !== "tail") await writer.advanceCopy();
       const untilMs = environment.monotonicMs() + VERIFY_MS_MAX;
-      await store.verify(view.copies.base, () => environment.monotonicMs() < untilMs);
+      await store.verify(view.copies.chain, () => environment.monotonicMs() < untilMs);
       depth = "all";
     } while (monitor.listedAtMs === null);
     const { damaged } = view.copies;

@@ -6,9 +6,11 @@ import type { CopyCheck, OutgoingSnapshot } from "../../ports/snapshot.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { completed } from "../../std/completed.ts";
 import { messageOf } from "../../std/error-message.ts";
-import type { Archive } from "../archive.ts";
-import { type BaseManifest, writePieces } from "../base-copy.ts";
+import { type Archive, ArchiveDamaged } from "../archive.ts";
+import type { BaseManifest } from "../base-copy.ts";
+import { type CopyForm, writePieces } from "../base-writer.ts";
 import { type ArchiverParts, type Lifecycle, STOPPING, timingOf } from "./archiver-parts.ts";
+import { canExtend, debtAfter } from "./copy-policy.ts";
 import { entryChecksum } from "./node-log.ts";
 
 type Upload =
@@ -16,6 +18,12 @@ type Upload =
   | { readonly kind: "copying"; readonly done: Promise<void> }
   /** All pieces are stored, but the manifest is not published yet. */
   | { readonly kind: "uploaded"; readonly manifest: BaseManifest };
+
+/** The newest chain in the archive, and whether no loss has been found. */
+interface Earlier {
+  readonly chain: readonly BaseManifest[];
+  readonly isIntact: boolean;
+}
 
 interface CopyFailure {
   readonly message: string;
@@ -59,14 +67,14 @@ export class BaseUploader {
   }
 
   /** Starts a copy. Requires `canStart`. */
-  start(archive: Archive, status: LocalStatus): void {
-    this.upload = { kind: "copying", done: this.#run(archive, status) };
+  start(archive: Archive, status: LocalStatus, earlier: Earlier): void {
+    this.upload = { kind: "copying", done: this.#run(archive, status, earlier) };
   }
 
-  async #run(archive: Archive, status: LocalStatus): Promise<void> {
+  async #run(archive: Archive, status: LocalStatus, earlier: Earlier): Promise<void> {
     const startedAtMs = this.#parts.environment.monotonicMs();
     try {
-      const manifest = await this.#copy(archive, status);
+      const manifest = await this.#copy(archive, status, earlier);
       this.upload = { kind: "uploaded", manifest };
       this.failure = null;
       this.#onUploaded();
@@ -93,10 +101,15 @@ export class BaseUploader {
     this.failure = { message, count, notBeforeMs };
   }
 
-  async #copy(archive: Archive, { id: node, appliedIndex }: LocalStatus): Promise<BaseManifest> {
+  async #copy(
+    archive: Archive,
+    { id: node, appliedIndex }: LocalStatus,
+    earlier: Earlier,
+  ): Promise<BaseManifest> {
     const { files, environment, engine, log, logger } = this.#parts;
     const origin = { cluster: archive.cluster, salt: archive.encryption?.salt };
     await archive.removeIncomplete(node);
+    const form = await this.#chooseForm(archive, earlier);
     if (this.#lifecycle.phase !== "running") throw new Error(STOPPING);
     const originIndex = this.#parts.originIndex();
     const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, null, done));
@@ -118,12 +131,35 @@ export class BaseUploader {
       // A very early copy may predate the entry that records the cluster's engine version.
       const engineVersion = check.engineVersion ?? engine.engineVersion;
       const facts = { ...own, ...engine, engineVersion, entryChecksum: checksum };
-      return await writePieces(copy, check, facts, async (folder, name, content) => {
+      const put = async (folder: string, name: string, content: Uint8Array) => {
         await this.#lifecycle.turn();
         return archive.putPiece(folder, name, content);
-      });
+      };
+      const manifest = await writePieces(copy, check, facts, put, form);
+      return { ...manifest, debtMs: debtAfter(earlier.chain, manifest) };
     } finally {
       copy.release();
+    }
+  }
+
+  /** Chooses an incremental copy only after reading its parent back, which finds bit rot too. */
+  async #chooseForm(archive: Archive, { chain, isIntact }: Earlier): Promise<CopyForm> {
+    const { environment, keepMs, logger, allReadIncremental } = this.#parts;
+    if (!allReadIncremental()) return { kind: "gzip" };
+    const last = chain.at(-1);
+    const now = { nowMs: environment.wallMs(), keepMs, salt: archive.encryption?.salt };
+    if (last === undefined || !isIntact || !canExtend(chain, now)) return { kind: "full" };
+    const parent = archive.openBase(last);
+    try {
+      await parent.checkPieces(0, this.#lifecycle.turn);
+      return { kind: "incremental", parent };
+    } catch (error) {
+      // A store error is retried once, but an unreadable object must not block all later copies.
+      const mayPass = !(error instanceof ArchiveDamaged) && this.failure === null;
+      if (mayPass || this.#isStopped()) throw error;
+      const facts = { archive: this.#parts.store.name, error: messageOf(error) };
+      logger.error(facts, "the last base copy cannot be read; uploading a full copy");
+      return { kind: "full" };
     }
   }
 

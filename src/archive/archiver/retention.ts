@@ -1,17 +1,20 @@
 /**
- * Retention: removes expired base copies and the log before the oldest remaining copy.
+ * Retention: removes expired chains of base copies and the log before the oldest remaining copy.
  *
  * Ages use log time, which follows a majority of the nodes' clocks. A forward clock jump can still
  * make everything look old, so each run removes only a few copies.
  */
 
 import type { Archive } from "../archive.ts";
-import type { BaseManifest } from "../base-copy.ts";
-import { listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
+import { type BaseManifest, chainStart } from "../base-copy.ts";
+import { type ListedCopies, listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
 
-/** Minimum number of complete base copies to keep. */
+/** Minimum number of complete full copies to keep. */
 const BASES_MIN = 2;
-/** Maximum copies removed per run. One copy is added per day, so this is enough to catch up. */
+/**
+ * Maximum copies removed per run, unless the oldest chain has more. One copy is added per run, so
+ * this is enough to catch up.
+ */
 const REMOVED_MAX = 2;
 /** Grace period for restores that started just before their target expired. */
 const GRACE_MS = 86_400_000;
@@ -22,20 +25,28 @@ const GRACE_MS = 86_400_000;
  */
 async function firstToKeep(
   archive: Archive,
-  bases: readonly BaseManifest[],
+  { complete: bases, manifests }: ListedCopies,
   keepMs: number,
 ): Promise<BaseManifest | null> {
   const newest = bases.at(-1);
   if (newest === undefined) return null;
   const oldestMs = timeOfCopy(newest) - keepMs - GRACE_MS;
+  // The archive can begin only with a copy before which no later copy has a parent.
+  const starts = bases.flatMap(({ index }, at) =>
+    manifests.every((one) => one.index < index || chainStart(one) >= index) ? [at] : [],
+  );
+  const latest = starts.at(-BASES_MIN);
+  if (latest === undefined) return null;
   let first = 0;
   // A copy is needed until its successor is old enough to cover the whole retention period.
-  while (first < bases.length - BASES_MIN) {
+  while (first < latest) {
     const next = bases[first + 1];
     if (next === undefined || timeOfCopy(next) > oldestMs) break;
     first += 1;
   }
-  const kept = bases[Math.min(REMOVED_MAX, await oldestSource(archive, bases.slice(0, first + 1)))];
+  const needed = await oldestSource(archive, bases.slice(0, first + 1));
+  const limit = Math.min(needed, Math.max(REMOVED_MAX, starts.find((at) => at > 0) ?? 0));
+  const kept = bases[starts.findLast((at) => at <= limit) ?? -1];
   // If that copy is more recent, the objects before it are still within the retention period, even
   // if they look damaged.
   return kept !== undefined && timeOfCopy(kept) <= oldestMs ? kept : null;
@@ -74,18 +85,18 @@ async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): P
 export async function removeExpired(archive: Archive, keepMs: number): Promise<void> {
   const copies = await listCopies(archive);
   requireReadable(copies);
-  const { complete: bases, forks } = copies;
   // After a fork, the newer copies may belong to the wrong cluster.
-  if (forks.length > 0) return;
-  const first = await firstToKeep(archive, bases, keepMs);
-  if (first === null || bases.length < BASES_MIN) return;
+  if (copies.forks.length > 0) return;
+  const first = await firstToKeep(archive, copies, keepMs);
+  if (first === null) return;
   const expired: string[] = [];
   for await (const { key } of archive.baseObjects()) {
     if (archive.baseIndexOf(key) >= first.index) break;
     expired.push(key);
   }
   // Remove the manifests first, so that a copy never appears complete while pieces are missing.
-  for (const key of expired.filter(isManifest)) await archive.remove(key);
+  // The newest goes first, so that no copy outlives its parent.
+  for (const key of expired.filter(isManifest).reverse()) await archive.remove(key);
   for (const key of expired) if (!isManifest(key)) await archive.remove(key);
   for await (const object of archive.logs(0)) {
     if (object.last > first.index) break;

@@ -13,7 +13,13 @@ import { BalsaError } from "../../model/errors.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { isLost } from "../archive.ts";
-import { type BaseManifest, baseFolder, decodePiece } from "../base-copy.ts";
+import {
+  type BaseManifest,
+  baseFolder,
+  chainStart,
+  decodePiece,
+  pieceOfName,
+} from "../base-copy.ts";
 import { decodeLogObject, indexText, OtherFormat, parseLogObjectName } from "../log-object.ts";
 import type { ObjectStore, StoredObject } from "../store.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
@@ -22,7 +28,7 @@ import type { ArchiverParts } from "./archiver-parts.ts";
  * Captures the log index in the key of a piece or log object. Manifests are not watched: every
  * listing reads them.
  */
-const WATCHED = /\/(\d{16})-.*\.gz$/;
+const WATCHED = /\/(\d{16})-.*\.(gz|br)$/;
 /** The checkpoint is saved once it is out of date by this many objects. */
 const CHECKPOINT_OBJECTS = 16;
 /**
@@ -33,7 +39,14 @@ const FAILURES_MAX = 5;
 
 type Queued = { readonly sinceMs: number; failures: number };
 
-const pieceOf = (key: string) => Number.parseInt(posix.basename(key), 10) - 1;
+/** The copies that a restore reads, from the full copy to the newest. */
+type Chain = readonly BaseManifest[];
+
+/** Finds the copy that has the piece with this key. */
+function findPiece(key: string, chain: Chain) {
+  const copy = chain.find((one) => key.includes(`/${baseFolder(one)}/`));
+  return copy && { copy, at: pieceOfName(copy, posix.basename(key)) };
+}
 
 export class WatchedStore implements Omit<ObjectStore, "folders"> {
   readonly name: string;
@@ -43,7 +56,9 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   readonly #versions = new Map<string, string>();
   readonly #unverified = new Map<string, Queued>();
   readonly #damaged = new Set<string>();
+  /** The log indexes from which log objects and pieces are watched. */
   #from: LogIndex = 0;
+  #piecesFrom: LogIndex = 0;
 
   /** @param onDamage called for each damaged object that earlier listings reported as intact */
   constructor(parts: ArchiverParts, onDamage: () => void) {
@@ -59,13 +74,14 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   /**
-   * Returns the last entry that a restore from `base` reaches before it needs a queued object, and
+   * Returns the last entry that a restore from `chain` reaches before it needs a queued object, and
    * the longest wait so far.
    */
-  backlog(base: BaseManifest | null) {
+  backlog(chain: Chain) {
+    const base = chain.at(-1);
     const backlog = { index: Number.POSITIVE_INFINITY, ageMs: 0 };
     for (const [key, { sinceMs }] of this.#unverified) {
-      if (base === null || !this.#needsDownload(key, base)) continue;
+      if (base === undefined || !this.#needsDownload(key, chain)) continue;
       const range = parseLogObjectName(posix.basename(key));
       backlog.index = Math.min(backlog.index, range ? Math.max(base.index, range.first - 1) : 0);
       backlog.ageMs = Math.max(backlog.ageMs, this.#parts.environment.monotonicMs() - sinceMs);
@@ -74,16 +90,17 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   /**
-   * Watches only objects from the given base copy onward, so that memory use does not grow with the
-   * archive's age.
+   * Watches only the chain of the given base copy and later objects, so that memory use does not
+   * grow with the archive's age.
    * @returns true if the watched range has grown, so the archive must be listed again
    */
-  watchFrom(index: LogIndex = this.#from): boolean {
-    const previous = this.#from;
-    this.#from = index;
-    if (index <= previous) return index < previous;
-    for (const key of this.#versions.keys()) if (!this.#isWatched(key)) this.#forget(key);
-    return false;
+  watchFrom(base: BaseManifest | null): boolean {
+    if (base === null) return false;
+    const [from, piecesFrom] = [this.#from, this.#piecesFrom];
+    [this.#from, this.#piecesFrom] = [base.index, chainStart(base)];
+    if (this.#from > from || this.#piecesFrom > piecesFrom)
+      for (const key of this.#versions.keys()) if (!this.#isWatched(key)) this.#forget(key);
+    return this.#from < from || this.#piecesFrom < piecesFrom;
   }
 
   async put(key: string, content: Uint8Array, mayCreateRoot?: boolean): Promise<string> {
@@ -121,29 +138,30 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   /**
-   * Verifies the queued objects that a restore from `base` needs, for as long as `mayContinue`
+   * Verifies the queued objects that a restore from `chain` needs, for as long as `mayContinue`
    * returns true.
    * @throws a store error
    */
-  async verify(base: BaseManifest | null, mayContinue: () => boolean): Promise<void> {
+  async verify(chain: Chain, mayContinue: () => boolean): Promise<void> {
+    const cluster = chain[0]?.cluster;
     for (const [key, queued] of this.#unverified) {
-      if (base === null || !this.#needsDownload(key, base)) this.#forget(key);
-      else if (mayContinue()) await this.#verifyObject(key, base, queued);
+      if (cluster === undefined || !this.#needsDownload(key, chain)) this.#forget(key);
+      else if (mayContinue()) await this.#verifyObject(key, cluster, chain, queued);
       else return;
     }
   }
 
   /**
-   * Whether a restore from `base` needs the object, and the manifest does not record its current
-   * version.
+   * Whether a restore from `chain` needs the object, and no manifest records its current version.
    */
-  #needsDownload(key: string, base: BaseManifest): boolean {
-    if (!key.includes(`/${baseFolder(base)}/`)) return key.includes("/log/");
-    return base.pieceVersions[pieceOf(key)] !== this.#versions.get(key);
+  #needsDownload(key: string, chain: Chain): boolean {
+    const piece = findPiece(key, chain);
+    if (piece === undefined) return key.includes("/log/");
+    return piece.copy.pieceVersions[piece.at] !== this.#versions.get(key);
   }
 
   /** Checks a log object against the digest in its name, or a piece against the manifest. */
-  async #verifyObject(key: string, base: BaseManifest, queued: Queued): Promise<void> {
+  async #verifyObject(key: string, cluster: string, chain: Chain, queued: Queued): Promise<void> {
     const { store, logger } = this.#parts;
     const range = parseLogObjectName(posix.basename(key));
     const version = this.#versions.get(key);
@@ -156,8 +174,9 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
       throw error;
     });
     try {
-      if (range === null) await decodePiece(base, pieceOf(key), content);
-      else await decodeLogObject(base.cluster, range, content);
+      const piece = findPiece(key, chain);
+      if (piece !== undefined) await decodePiece(piece.copy, piece.at, content);
+      else if (range !== null) await decodeLogObject(cluster, range, content);
     } catch (error) {
       // The object matches its digest, so it is intact.
       if (error instanceof OtherFormat) return void this.#unverified.delete(key);
@@ -183,7 +202,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
   }
 
   #isWatched(key: string): boolean {
-    return Number(WATCHED.exec(key)?.[1] ?? -1) >= this.#from;
+    const from = key.includes("/log/") ? this.#from : this.#piecesFrom;
+    return Number(WATCHED.exec(key)?.[1] ?? -1) >= from;
   }
 
   #isIntact(key: string): boolean {

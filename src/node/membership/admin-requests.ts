@@ -116,7 +116,7 @@ export class AdminRequests {
     const { environment, writes, users, refusal } = this.#parts;
     const error = refusal() ?? this.#settingProblem(call.name);
     const isRevocation = revokesAccess(users(), call.name, call.value);
-    const isDated = addsToken(call.name, call.value) && this.#allApply(COMMAND_VERSION_DATED);
+    const isDated = addsToken(call.name, call.value) && this.allApply(COMMAND_VERSION_DATED);
     if (error === null) writes.set({ ...call, isRevocation, isDated }, sink);
     else environment.defer(() => sink.failed(error));
   }
@@ -128,11 +128,11 @@ export class AdminRequests {
   }
 
   allKnowAutoAnalyze(): boolean {
-    return this.#allApply(COMMAND_VERSION_AUTO_ANALYZE);
+    return this.allApply(COMMAND_VERSION_AUTO_ANALYZE);
   }
 
   /** Whether every member, including the learners, is known to support this `Command.version`. */
-  #allApply(version: number): boolean {
+  allApply(version: number): boolean {
     const { id, raft, peers } = this.#parts;
     const members = memberIds(raft.status().configuration);
     return members.every((member) => member === id || peers.canApply(member, version));

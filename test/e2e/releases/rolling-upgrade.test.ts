@@ -4,6 +4,8 @@
  */
 
 import { execFile } from "node:child_process";
+import { mkdirSync, readdirSync, rmSync } from "node:fs";
+import { extname, join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
@@ -143,6 +145,48 @@ test("tokens get a creation time only when no member runs 0.3.0", async () => {
   const beforeMs = Date.now();
   const times = await upgradeAndAddTokens(2);
   expect(times.map((ms) => ms >= beforeMs && ms <= Date.now())).toEqual([true, true]);
+});
+
+test("base copies keep the format of 0.3.0 until no member runs it", async () => {
+  const { dir, TestCluster } = await loadRelease("0.3.0");
+  const archive = join(dir, "archive");
+  mkdirSync(archive);
+  const args = ["--archive", `file://${archive}`];
+  const cluster = await TestCluster.start({ nodes: 2, args, directConnections: true });
+  const db = connect({ endpoints: cluster.endpoints, deadlineMs: WAIT_MS });
+  onTestFinished(() => db.close({ deadlineMs: 0 }).then(() => cluster.stop()));
+  const admin = new ClusterAdmin({ endpoints: cluster.endpoints, deadlineMs: WAIT_MS });
+  onTestFinished(() => admin.close());
+  const lead = (id: number) =>
+    cluster.until(`node ${id} does not lead`, WAIT_MS, () =>
+      admin.transferLeadership(id).catch(() => null),
+    );
+  /** Makes an upgraded follower replace all copies. @returns the extension of its first piece */
+  const upgradeAndCopy = async (id: number) => {
+    await cluster.node(id).stop();
+    cluster.nodes[id - 1] = new NodeProcess(cluster.node(id).options);
+    cluster.node(id).start();
+    await cluster.caughtUp();
+    await lead(3 - id);
+    const copies = join(archive, readdirSync(archive)[0] ?? "", "base");
+    const { index } = await db.exec("CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)");
+    const own = () => readdirSync(copies).filter((name) => name.endsWith(`-${id}`));
+    const isNew = (name: string) => Number.parseInt(name, 10) >= index;
+    return cluster.until(`node ${id} made no copy`, WAIT_MS, async () => {
+      await db.archived(index, { deadlineMs: 1_000 }).catch(() => {});
+      for (const name of readdirSync(copies))
+        if (!isNew(name)) rmSync(join(copies, name, "manifest.json"), { force: true });
+      const files = own()
+        .filter(isNew)
+        .flatMap((name) => readdirSync(join(copies, name)));
+      return files.includes("manifest.json") ? extname(files.sort()[0] ?? "") : null;
+    });
+  };
+  await db.archived((await db.exec("CREATE TABLE t (a)")).index, { deadlineMs: WAIT_MS });
+  expect(await upgradeAndCopy(1)).toBe(".gz");
+  const restore = ["restore", `file://${archive}`, join(dir, "old.db"), "--latest"];
+  await promisify(execFile)(process.execPath, [`${dir}/dist/cli/main.js`, ...restore]);
+  expect(await upgradeAndCopy(2)).toBe(".br");
 });
 
 test("no writes are lost or fail during a rolling upgrade", { timeout: 900_000 }, async () => {
