@@ -206,6 +206,11 @@ export function mapStart({ pieces, mapPieces }: BaseManifest): number {
   return pieces.length - mapPieces;
 }
 
+/** Returns the size of a copy's own pieces. */
+export function storedBytes({ pieceBytes }: BaseManifest): number {
+  return pieceBytes.reduce((sum, bytes) => sum + bytes, 0);
+}
+
 export function hasNamed(manifest: BaseManifest): boolean {
   return mapStart(manifest) > manifest.pieceEnds.length;
 }

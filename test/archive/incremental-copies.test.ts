@@ -6,7 +6,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
 import { canExtend, debtAfter, isEarlyCopyDue } from "../../src/archive/archiver/copy-policy.ts";
 import { removeExpired } from "../../src/archive/archiver/retention.ts";
-import { type BaseManifest, baseFolder } from "../../src/archive/base-copy.ts";
+import { type BaseManifest, baseFolder, storedBytes } from "../../src/archive/base-copy.ts";
 import { writePieces } from "../../src/archive/base-writer.ts";
 import { readCoverage } from "../../src/archive/coverage.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
@@ -55,7 +55,6 @@ afterEach(() => cluster.close());
 
 const newest = async () => (await cluster.bases()).at(-1) as BaseManifest;
 const keyOf = (copy: BaseManifest, name: string) => `${CLUSTER}/base/${baseFolder(copy)}/${name}`;
-const storedBytes = ({ pieceBytes }: BaseManifest) => pieceBytes.reduce((sum, one) => sum + one);
 
 /** Changes one row, and returns the copy of the next day. */
 async function nextDay(sql?: string): Promise<BaseManifest> {
@@ -88,6 +87,13 @@ test("each daily copy uploads only the pages that changed that day, and every se
     await expectRestores(copy.index);
   }
   expect(hasProblems(await cluster.verify())).toBe(false);
+});
+
+test("many small databases share a piece, and the manifest does not list them", async () => {
+  for (let n = 0; n < 10; n += 1) change(cluster.writer, "create", `small-${n}`);
+  const copy = await nextDay();
+  expect(copy.pieceEnds).toHaveLength(1);
+  expect(JSON.stringify(copy)).not.toContain("small-");
 });
 
 test("unchanged databases are not uploaded when they move in the pack, and one restores without the others", async () => {

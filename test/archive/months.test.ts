@@ -18,7 +18,8 @@ import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
 const DAY_MS = 86_400_000;
-const STEPS = 120;
+/** A step takes 18 hours on average. */
+const STEPS = cases(160, 65);
 const TABLE = "CREATE TABLE t (id INTEGER PRIMARY KEY, a)";
 
 /** A restorable point, and the digest of each database at that point. */
@@ -37,7 +38,7 @@ function digestsIn(path: string, without: readonly string[] = []): Record<string
 
 test.each(Array.from({ length: cases(40, 2) }, (_, at) => seed + at))(
   "over months, each moment restores exactly, or is reported as lost after a loss (seed %i)",
-  { timeout: 300_000 },
+  { timeout: 900_000 },
   async (one) => {
     const random = randomOf(one);
     const below = (count: number) => Math.floor(random() * count);

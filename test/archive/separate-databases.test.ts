@@ -173,14 +173,6 @@ test("the restore of one database downloads no large database, and rolls no othe
   expect(existsSync(filesOf(restored.path).get("bad") ?? "")).toBe(false);
 });
 
-test("many small databases share a piece, and the manifest does not list them", async () => {
-  for (let n = 0; n < 10; n += 1) change(cluster.writer, "create", `small-${n}`);
-  await archiveDay();
-  const [base] = await cluster.bases();
-  expect(base?.pieceEnds).toHaveLength(1);
-  expect(JSON.stringify(base)).not.toContain("small-");
-});
-
 test.each(["bad", "main"])(
   "%s is restored from an older copy if the newer ones mark it as damaged",
   async (name) => {

@@ -5,7 +5,7 @@
  * A *chain* is a full copy followed by the incremental copies that build on it, oldest first.
  */
 
-import type { BaseManifest } from "../base-copy.ts";
+import { type BaseManifest, storedBytes } from "../base-copy.ts";
 
 const DAY_MS = 86_400_000;
 /** Limits on the copies that one restore reads, and on how long one object stays in use. */
@@ -66,8 +66,4 @@ export function debtAfter(chain: Chain, copy: BaseManifest): number {
 
 function debtAt({ debtMs = DAY_MS, madeAtMs }: BaseManifest, nowMs: number): number {
   return Math.max(0, debtMs - Math.max(0, nowMs - madeAtMs));
-}
-
-function storedBytes({ pieceBytes }: BaseManifest): number {
-  return pieceBytes.reduce((sum, bytes) => sum + bytes, 0);
 }

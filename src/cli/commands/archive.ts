@@ -5,6 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
+import { storedBytes } from "../../archive/base-copy.ts";
 import {
   type ArchiveCoverage,
   forkText,
@@ -148,18 +149,22 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
     .flatMap(({ usable }) => usable)
     .map((copy) => {
       const { cluster, index, bytes, engineVersion } = copy;
-      return { cluster, index, time: formatTime(timeOfCopy(copy)), bytes, engineVersion };
+      const kind = copy.parents.length === 0 ? "full" : "incremental";
+      const time = formatTime(timeOfCopy(copy));
+      return { cluster, index, time, bytes, engineVersion, kind, storedBytes: storedBytes(copy) };
     });
   if (options.json === true) {
     output.out(indentedJson(found));
     return EXIT.ok;
   }
-  const columns = ["CLUSTER", right("ENTRY"), "TIME", right("BYTES")];
-  const rows = found.map(({ cluster, index, time, bytes }) => [
+  const columns = ["CLUSTER", right("ENTRY"), "TIME", right("BYTES"), "KIND", right("STORED")];
+  const rows = found.map(({ cluster, index, time, bytes, kind, storedBytes: stored }) => [
     cluster,
     `${index}`,
     time,
     `${bytes}`,
+    kind,
+    `${stored}`,
   ]);
   output.out(formatTable(columns, rows));
   return EXIT.ok;
