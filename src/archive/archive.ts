@@ -1,10 +1,14 @@
 /**
  * Reads and writes the objects in one cluster's archive, which is laid out as follows.
  *
- *   <cluster id>/log/<billions>/<millions>/<thousands>/<last>-<first>-<digest>.gz log entries
- *   (log-object.ts) <cluster id>/base/<index>-<digest>-<node>/manifest.json base copies
- *   (base-copy.ts) <cluster id>/base/fork-<index>-<node>.json fork markers: a second cluster has
- *   the same id
+ *   <cluster id>/log/<billions>/<millions>/<thousands>/<last>-<first>-<digest>.gz
+ *     log entries (log-object.ts)
+ *   <cluster id>/base/<index>-<digest>-<node>/manifest.json
+ *     base copies (base-copy.ts)
+ *   <cluster id>/base/fork-<index>-<node>.json
+ *     fork markers: a second cluster has the same id
+ *   <cluster id>/image/<index>-<tag>/00001.br
+ *     the files that log entries have published (image.ts)
  *
  * Log folders are named after the digits of `last`, so each holds at most about a thousand entries.
  * Fork markers sort after the base copies, so the listing that checks the newest copy also finds
@@ -15,6 +19,7 @@ import { BalsaError } from "../model/errors.ts";
 import type { CheckedPart } from "../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
+import { parseImageName } from "../wire/image-codec.ts";
 import {
   type BaseManifest,
   baseFolder,
@@ -22,6 +27,7 @@ import {
   decodePiece,
   encodeManifest,
   nameOfPiece,
+  pieceName,
 } from "./base-copy.ts";
 import { BaseReader } from "./base-reader.ts";
 import {
@@ -206,6 +212,39 @@ export class Archive {
       if (error instanceof ArchiveDamaged) return null;
       throw error;
     }
+  }
+
+  // --- images ------------------------------------------------------------------------------------
+
+  /** Lists the objects of all images whose names are not before `from`, by image. */
+  async images(from = ""): Promise<Map<string, StoredObject[]>> {
+    const top = `${this.cluster}/image/`;
+    const images = new Map<string, StoredObject[]>();
+    for await (const object of this.#store.list(top, top + from)) {
+      const [, name = ""] = /^([^/]+)\/\d+\.br$/.exec(object.key.slice(top.length)) ?? [];
+      if (!object.key.startsWith(top) || parseImageName(name) === null) continue;
+      if (images.get(name)?.push(object) === undefined) images.set(name, [object]);
+    }
+    return images;
+  }
+
+  imageKey(name: string, piece: number): string {
+    return `${this.cluster}/image/${name}/${pieceName(piece)}`;
+  }
+
+  /** @returns the object's version */
+  putImagePiece(name: string, piece: number, content: Uint8Array): Promise<string> {
+    return this.#store.put(this.imageKey(name, piece), content, true);
+  }
+
+  /** Passes an object to `decode`. @throws ArchiveDamaged if that fails, or a store error */
+  readImagePiece<T>(
+    name: string,
+    piece: number,
+    decode: (stored: Buffer) => Promise<T>,
+  ): Promise<T> {
+    const key = this.imageKey(name, piece);
+    return this.#read(key, async (outside) => decode(await outside(this.#get(key))));
   }
 
   // --- forks -------------------------------------------------------------------------------------

@@ -60,6 +60,7 @@ import {
   findingIn,
   isVerified,
 } from "./fetch-copy.ts";
+import { fetchImage } from "./image.ts";
 import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
 /** Risks that the user has accepted. Each defaults to false. */
@@ -498,6 +499,7 @@ async function restoreFromPlan(
     index: plan.base.index,
     skipped,
     wants,
+    fetchImage: (...image) => fetchImage(attempt.archive, ...image, options.events.fetched),
     isUnlimited,
   });
   try {

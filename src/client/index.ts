@@ -72,7 +72,7 @@ export {
   Databases,
   type ListDatabasesOptions,
 } from "./database/databases.ts";
-export type { CopyProgress } from "./database/load-database.ts";
+export type { CopyProgress } from "./database/file-upload.ts";
 export type {
   BatchOptions,
   CallOptions,

@@ -19,11 +19,13 @@ export const CATALOG = "*";
 export type DatabaseVersion = readonly [name: string, id: number, index: number | null];
 export const DATABASES_MAX = 10_000;
 /**
- * A database with this prefix is hidden. It holds the parts of a file that is being loaded, in the
- * table `STAGING_TABLE`.
+ * A database with this prefix is hidden. A *staging database* stands for a file that is being
+ * loaded, and has the parts of a small one in the table `STAGING_TABLE`.
  */
 export const STAGING_PREFIX = "_";
 export const STAGING_TABLE = "part";
+/** A larger file is sent as an image, beside the log. */
+export const LOGGED_FILE_BYTES_MAX = 4 * 1024 * 1024;
 /** The leader drops an upload that has had no write for this long, because its client has died. */
 export const UPLOAD_IDLE_MS_MAX = 120_000;
 /** Matches the tables and views that blobs, jobs, migrations and the console add to a database. */
@@ -80,6 +82,14 @@ export function nameFailure(name: string | undefined): Failure | null {
 export function databaseExists(name: string): BalsaError {
   const message = `the database "${name}" already exists: choose another name, or drop it first`;
   return new BalsaError("DATABASE_EXISTS", message, { facts: { database: name } });
+}
+
+/** Builds the error for an image that some member might not know how to use. */
+export function notUpgraded(): BalsaError {
+  const message =
+    "a database of more than 4 MiB can be copied only when every member is known to run this release: " +
+    "finish the upgrade, and start or remove the members that are down";
+  return new BalsaError("REFUSED", message);
 }
 
 /**

@@ -1,6 +1,7 @@
 /** Interfaces for database snapshots, and for transferring them between nodes. */
 
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
+import type { Image, UploadRequest } from "../wire/generated/messages.ts";
 import type { LocalStatus } from "./node-service.ts";
 
 /**
@@ -75,6 +76,19 @@ export interface IncomingSnapshot {
   finish(done: (error: Error | null) => void): void;
   /** Ends the attempt, but keeps the stored data for the next one. */
   abandon(): void;
+}
+
+/** One of the places to which an uploaded file goes: this node, another one, or the archive. */
+export interface ImageRecipient {
+  /**
+   * Takes the next part, and resolves when there is room for another.
+   * @param encoded the same part as a balsa.v1.UploadRequest
+   */
+  write(part: UploadRequest, encoded: Uint8Array): Promise<void>;
+  /** Resolves when the whole file, which has this size, is stored durably. */
+  finish(bytes: number): Promise<Partial<Image>>;
+  /** Removes what has been stored, as far as possible. It never rejects. */
+  abandon(): Promise<void>;
 }
 
 /** Hex SHA-256 digests of a database's entire contents. */

@@ -87,6 +87,8 @@ export interface ServerOptions {
    * Takes over connections from nodes that are fetching a snapshot. If absent, they are refused.
    */
   readonly snapshots?: Pick<SnapshotTransfer, "accept" | "files" | "copying">;
+  /** The directory for uploaded files. If absent, uploads are refused. */
+  readonly images?: string;
   readonly logger: Logger;
   /** An optional handler for an additional protocol over HTTP/1. */
   readonly http?: HttpHandler;
@@ -124,7 +126,7 @@ export interface RunningServer {
 
 /** @throws BalsaError if the address cannot be bound; see `Listener.bind` */
 export async function startServer(options: ServerOptions): Promise<RunningServer> {
-  const { listen, node, monitor, peers, logger, archiver = null } = options;
+  const { listen, node, monitor, peers, logger, archiver = null, images = null } = options;
   const tls = options.tls ?? null;
   const listener =
     listen instanceof Listener ? listen : await Listener.bind({ listen, logger, tls });
@@ -141,7 +143,8 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const relay = new Relay({ node, access, tls });
   grpc.addService(serviceOf(SQL_METHODS), relay.around(SQL_METHODS, sql.implementation()));
   const snapshots = options.snapshots ?? { files: null, copying: null };
-  const cluster = clusterService({ node, monitor, access, snapshots, archiver });
+  const uploads = { snapshots, images, tls, logger };
+  const cluster = clusterService({ node, monitor, access, archiver, ...uploads });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
   refuseOldVerify(grpc);
   const forgetHealth = addHealth(grpc, node);

@@ -18,6 +18,7 @@ import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
 import { COMMAND_VERSION_INCREMENTAL_COPIES } from "../model/command-versions.ts";
+import { CATALOG } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { formatExtension, type KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, withMemoryLimits } from "../model/limits.ts";
@@ -36,6 +37,9 @@ import type { EntryId, NodeId } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hostMemoryBytes } from "../std/host-limits.ts";
 import type { Histogram } from "../std/metrics.ts";
+import { decodeCatalogAnswer } from "../wire/catalog-codec.ts";
+import { NO_BYTES } from "../wire/codec.ts";
+import type { ImageList } from "../wire/image-codec.ts";
 import { convertDirectory } from "./convert-directory.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
@@ -75,7 +79,10 @@ export interface RunningNode
   readonly engine: Pick<EngineSupervisor, "writerPid" | "readers">;
   readonly logSyncs: Histogram;
   /** Null if no archive is configured. */
-  readonly archiver: Pick<Archiver, "state" | "archived" | "ranges" | "search"> | null;
+  readonly archiver: Pick<
+    Archiver,
+    "state" | "archived" | "receiveImage" | "ranges" | "search"
+  > | null;
   /** Returns the HOST:PORT that this node uses to reach the given node, if it is known. */
   routeTo(id: NodeId): string | null;
   /** Called when the node halts after a fatal error. The process should then exit. */
@@ -191,6 +198,7 @@ function createNode(
       status: () => node.status(),
       originIndex: () => node.originIndex,
       rebuilt: () => node.rebuilt,
+      images: (sinceMs) => readImages(node, sinceMs),
       isQuarantined: (id) => node.isQuarantined(id),
       allReadIncremental: () => node.allApply(COMMAND_VERSION_INCREMENTAL_COPIES),
     });
@@ -208,6 +216,32 @@ function createNode(
   });
   files.onDamage(({ name: _, ...found }) => node.quarantine({ ...found, cause: "corrupt" }));
   return { node, archiver };
+}
+
+/** See `ArchiverParts.images`. */
+function readImages(node: Node, sinceMs: number) {
+  const read = {
+    consistency: "stale",
+    atLeast: 0,
+    maxStalenessMs: 0,
+    window: 0,
+    timeoutMs: 0,
+  } as const;
+  const query = {
+    statement: NO_BYTES,
+    database: CATALOG,
+    catalog: { subject: "images", sinceMs },
+  } as const;
+  return new Promise<(ImageList & { index: number }) | null>((resolve) => {
+    node.query(
+      { ...read, ...query },
+      {
+        chunk: (chunk, _done, { index }) =>
+          resolve({ ...decodeCatalogAnswer<ImageList>(chunk), index }),
+        failed: () => resolve(null),
+      },
+    );
+  });
 }
 
 function storeOf({ archive, archiveCredentials, archiveKey }: ArchivingNodeOptions) {

@@ -5,8 +5,10 @@
  */
 
 import { statfs } from "node:fs/promises";
+import { join } from "node:path";
 import { ConsoleHttp } from "../console/console-http.ts";
 import { ConsoleThread } from "../console/thread-client.ts";
+import { imagesDirectory } from "../engine/shared/tables/catalog.ts";
 import { LibsqlThreads } from "../libsql/thread-client.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Logger } from "../ports/environment.ts";
@@ -151,6 +153,7 @@ export async function serveNode(
     ),
     allowedHosts,
     archiver: node.archiver,
+    images: imagesDirectory(join(dir, "main.db")),
     listen: listener,
     node,
     monitor,

@@ -101,8 +101,7 @@ export function hashPart(data: Uint8Array): string {
 }
 
 /**
- * Extends the digest of an upload by one part. Unlike a hash of the file, it can be continued after
- * a restart, and when a part is overwritten.
+ * Extends the digest of a staging database's rows by one part.
  * @param digest the previous result, or "" for the first part
  */
 export function nextUploadDigest(digest: string, position: number, partHash: string): string {

@@ -1,6 +1,10 @@
 /** Codec for balsa.v1.Command, the payload of a "command" log entry. A batch stays encoded. */
 
-import { COMMAND_VERSION_DATED, COMMAND_VERSION_MAX } from "../model/command-versions.ts";
+import {
+  COMMAND_VERSION_DATED,
+  COMMAND_VERSION_IMAGE,
+  COMMAND_VERSION_MAX,
+} from "../model/command-versions.ts";
 import { BalsaError } from "../model/errors.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
@@ -38,6 +42,7 @@ export function encodeCommand(command: Command): Buffer {
 function versionOf({ untrusted, action }: Command): number {
   if (action.kind === "setting" && action.setting.isDated === true) return COMMAND_VERSION_DATED;
   const change = action.kind === "catalog" ? action.change : undefined;
+  if (change?.image !== undefined) return COMMAND_VERSION_IMAGE;
   const isMarked = untrusted ?? (change?.untrusted || change?.readOnly);
   const isChained = action.kind === "part" || partCountOf(action) > 0;
   return isMarked === true || isChained ? 7 : COMMAND_VERSION_BASE;

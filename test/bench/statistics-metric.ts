@@ -121,7 +121,8 @@ async function measureRound(cluster: TestCluster, call: Call): Promise<Round> {
 /** The ratio is the geometric mean of the rounds' ratios, and `error` is two standard errors. */
 function summarize(all: readonly Round[]) {
   const mean = (values: number[]) => values.reduce((sum, each) => sum + each, 0) / values.length;
-  const rounds = all.filter(({ on, off }) => on.calls > 0 && off.calls > 0);
+  // The time of a process that exits during a round is lost.
+  const rounds = all.filter(({ on, off }) => [on, off].every((one) => one.calls * one.cpuUs > 0));
   const [on = [], off = []] = (["on", "off"] as const).map((state) =>
     rounds.map((round) => Math.log(round[state].cpuUs / round[state].calls)),
   );

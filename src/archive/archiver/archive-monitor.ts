@@ -9,6 +9,7 @@ import { Archive } from "../archive.ts";
 import { type BaseManifest, isReplaced } from "../base-copy.ts";
 import { LeaderEngines } from "../engine-guard.ts";
 import { type EngineIdentity, encodeEngine, engineDifferences } from "../engine-identity.ts";
+import { findLostImage } from "../image.ts";
 import { ArchiveView, type ReadDepth, type ReadResult } from "./archive-view.ts";
 import { type ArchiverParts, appliedOf, type Lifecycle } from "./archiver-parts.ts";
 import { EncryptionGuard } from "./encryption-guard.ts";
@@ -37,6 +38,8 @@ export class ArchiveMonitor {
   listedAtMs: number | null = null;
   /** The last entry read from the log whose engine differs from that of the newest base copy. */
   #otherEngineIndex: LogIndex = 0;
+  /** The index of the base copy after which an image was found to be lost, or null. */
+  #lostImageAfter: LogIndex | null = null;
   /**
    * The cluster's engine version and the term in which its engine last changed, or null until they
    * are known.
@@ -69,7 +72,7 @@ export class ArchiveMonitor {
   }
 
   get #isBaseStale(): boolean {
-    return this.hasNewEngine || this.isReplaced(this.view.copies.base);
+    return this.hasNewEngine || this.lacksImage || this.isReplaced(this.view.copies.base);
   }
 
   /**
@@ -86,6 +89,12 @@ export class ArchiveMonitor {
       copy.index < rebuilt ||
       (copy.index === rebuilt && rebuilt > 0 && status().appliedIndex > rebuilt);
     return isOutdated || isReplaced(copy, { node: status().id, originIndex: originIndex() });
+  }
+
+  /** Whether the log after the newest base copy publishes an image that has been lost. */
+  get lacksImage(): boolean {
+    const { base } = this.view.copies;
+    return base?.index === this.#lostImageAfter && this.#parts.status().appliedIndex > base.index;
   }
 
   /** The last entry in this node's history that is known to be restorable. */
@@ -116,6 +125,7 @@ export class ArchiveMonitor {
     if (this.store.watchFrom(view.copies.base)) return this.read("all");
     const wasArchived = await this.#checkVolume(depth);
     await this.#encryption.check(view.copies.base !== null);
+    if (depth !== "tail") await this.#checkImages();
     if (depth === "all") this.listedAtMs = startedAtMs;
     const status = this.#parts.status();
     const own = { status, firstIndex: log.firstIndex(), nowMs: environment.monotonicMs() };
@@ -144,6 +154,22 @@ export class ArchiveMonitor {
       if (!isMarked) await view.archive.putFork(index, status.id);
     }
     return found;
+  }
+
+  /** No node keeps a published image, so only a new base copy can take the place of a lost one. */
+  async #checkImages(): Promise<void> {
+    const { archive, copies } = this.view;
+    const list = copies.base && (await this.#parts.images?.(copies.base.timeMs));
+    if (copies.base === null || list == null) return;
+    const image = await findLostImage(archive, list.published);
+    const isNew = image !== null && this.#lostImageAfter !== copies.base.index;
+    this.#lostImageAfter = image === null ? null : copies.base.index;
+    if (!isNew || !this.lacksImage) return;
+    const message = "the archived file of a fork, import, rewind or move is missing or has changed";
+    this.#parts.logger.error(
+      { archive: this.store.name, image },
+      `${message}; uploading a new base copy`,
+    );
   }
 
   /**

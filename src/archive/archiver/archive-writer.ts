@@ -21,7 +21,7 @@ import {
 import { BaseUploader } from "./base-uploader.ts";
 import { isEarlyCopyDue } from "./copy-policy.ts";
 import { collectEntries, firstCommitMs } from "./node-log.ts";
-import { removeExpired } from "./retention.ts";
+import { removeExpired, removeUnusedImages } from "./retention.ts";
 
 /**
  * In the `ranked` state, the node defers to the higher-ranked nodes.
@@ -207,7 +207,8 @@ export class ArchiveWriter {
     // Nodes with the same content can have different pages, so the same node should continue.
     const rank = rankOf(status, base?.node);
     const place = wasDamaged && status.members.length > 1 ? rank + 2 : rank;
-    const takeoverMs = Math.max(urgentMs, this.monitor.hasNewEngine ? 0 : COPY_TAKEOVER_MS);
+    const isUrgent = this.monitor.hasNewEngine || this.monitor.lacksImage;
+    const takeoverMs = Math.max(urgentMs, isUrgent ? 0 : COPY_TAKEOVER_MS);
     return nowMs - this.copyDueSinceMs >= place * takeoverMs;
   }
 
@@ -215,7 +216,7 @@ export class ArchiveWriter {
     const { copies, logBytes } = this.monitor.view;
     const { base, chain, isDamaged } = copies;
     if (base === null || appliedIndex <= base.index) return false;
-    if (isDamaged || this.monitor.isReplaced(base)) return true;
+    if (isDamaged || this.monitor.lacksImage || this.monitor.isReplaced(base)) return true;
     const nowMs = this.#parts.environment.wallMs();
     const isOld = Math.abs(nowMs - base.madeAtMs) >= this.#lifetimeMs(base);
     if (isEarlyCopyDue(chain, logBytes, nowMs) && this.#parts.allReadIncremental()) return true;
@@ -283,6 +284,7 @@ export class ArchiveWriter {
     this.isRemoving = true;
     try {
       if (keepMs > 0) await removeExpired(archive, keepMs);
+      await removeUnusedImages(archive, this.#parts);
       await archive.removeLeftovers();
     } catch (error) {
       const message =

@@ -6,6 +6,7 @@ import type { Log } from "../../ports/log.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
+import type { ImageList } from "../../wire/image-codec.ts";
 import type { EngineIdentity } from "../engine-identity.ts";
 import type { ObjectStore } from "../store.ts";
 import type { KnownArchives } from "./known-archives.ts";
@@ -24,6 +25,11 @@ export interface ArchiverParts {
   originIndex(): LogIndex;
   /** Returns the last repair that a roll-forward might not reproduce. */
   rebuilt?(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId">;
+  /**
+   * Reads the images that were published at or after a log time from this node's catalog.
+   * @returns null while the node serves no reads
+   */
+  images?(sinceMs: number): Promise<(ImageList & { readonly index: LogIndex }) | null>;
   /** Whether a database is out of service on this node. */
   isQuarantined(id: number): boolean;
   /** Whether every member is known to read the current format of base copies. */

@@ -13,6 +13,7 @@ import type { Problem } from "../../model/problems.ts";
 import type { Timer } from "../../ports/environment.ts";
 import type { LogHold } from "../../ports/log.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
+import type { ImageRecipient } from "../../ports/snapshot.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -24,6 +25,7 @@ import type {
 import { Archive, isClusterId } from "../archive.ts";
 import { readRanges } from "../coverage.ts";
 import { ArchiveKeyError } from "../encryption/archive-keys.ts";
+import { cannotArchiveImage, ImageWriter } from "../image.ts";
 import { searchPage } from "../search.ts";
 import { ArchiveMonitor } from "./archive-monitor.ts";
 import { archiveProblems, forkMarkerText } from "./archive-problems.ts";
@@ -216,6 +218,20 @@ export class Archiver {
     });
   }
 
+  /**
+   * Begins to archive an image.
+   * @returns null if the archive has another cluster's history
+   * @throws BalsaError UNAVAILABLE if this node cannot archive right now
+   */
+  receiveImage(name: string): ImageRecipient | null {
+    const { store, environment } = this.#parts;
+    const { situation, view } = this.#writer?.monitor ?? {};
+    if (situation?.kind === "forked") return null;
+    if (view === undefined || situation?.kind === "unread" || this.#failure !== null)
+      throw cannotArchiveImage(this.#failure?.message ?? "it has not been read yet");
+    return new ImageWriter(new Archive(store, view.archive.cluster), name, environment);
+  }
+
   #serveCalls(): void {
     if (this.#callTimer !== null || this.#calls.isEmpty) return;
     this.#callTimer = this.#parts.environment.after(DEMAND_TICK_MS, () => {
@@ -249,6 +265,8 @@ export class Archiver {
     if (situation.kind === "ahead") return "the archive has entries that this node's log lacks";
     if (awaitsCopy && bases?.failure) return bases.failure.message;
     if (view.coverage.end === 0) return NO_BASE;
+    if (monitor.lacksImage)
+      return "the archive lacks the file of a copied database, and the new base copy is not archived yet";
     if (situation.kind === "continuing" && awaitsCopy) {
       const what = monitor.hasNewEngine ? "the cluster's engine" : "this node's database file";
       return `${what} has changed, and the new base copy is not archived yet`;

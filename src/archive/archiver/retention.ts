@@ -5,9 +5,11 @@
  * make everything look old, so each run removes only a few copies.
  */
 
+import { parseImageName } from "../../wire/image-codec.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, chainStart } from "../base-copy.ts";
 import { type ListedCopies, listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
+import type { ArchiverParts } from "./archiver-parts.ts";
 
 /** Minimum number of complete full copies to keep. */
 const BASES_MIN = 2;
@@ -101,6 +103,29 @@ export async function removeExpired(archive: Archive, keepMs: number): Promise<v
   for await (const object of archive.logs(0)) {
     if (object.last > first.index) break;
     await archive.remove(archive.logKey(object));
+  }
+}
+
+/**
+ * Removes the images of abandoned uploads and, with a retention period, those that were published
+ * before the oldest base copy.
+ */
+export async function removeUnusedImages(
+  archive: Archive,
+  { images, keepMs }: Pick<ArchiverParts, "images" | "keepMs">,
+): Promise<void> {
+  const stored = await archive.images();
+  if (stored.size === 0) return;
+  const copies = await listCopies(archive);
+  requireReadable(copies);
+  const list = await images?.(keepMs > 0 ? (copies.manifests[0]?.timeMs ?? 0) : 0);
+  // After a fork, an unknown image may belong to the other cluster.
+  if (list == null || copies.forks.length > 0) return;
+  const needed = new Set(list.published.map(({ name }) => name));
+  for (const [name, objects] of stored) {
+    const { index = 0, tag = "" } = parseImageName(name) ?? {};
+    if (index > list.index || list.pending.includes(tag) || needed.has(name)) continue;
+    for (const { key } of objects) await archive.remove(key);
   }
 }
 

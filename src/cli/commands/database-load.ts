@@ -4,12 +4,12 @@
  */
 
 import { statSync } from "node:fs";
-import { mkdtemp, open, readdir, rename, rm } from "node:fs/promises";
+import { type FileHandle, mkdtemp, open, readdir, rename, rm } from "node:fs/promises";
 import { hostname, tmpdir } from "node:os";
 import { dirname, join, resolve } from "node:path";
 import type { Command } from "commander";
 import { Databases } from "../../client/database/databases.ts";
-import type { FileSink, LoadTarget } from "../../client/database/load-database.ts";
+import type { LoadTarget } from "../../client/database/load-database.ts";
 import { requestAutoVacuum, vacuumInto } from "../../engine/shared/content/whole-file.ts";
 import { copySeed } from "../../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
@@ -75,11 +75,11 @@ async function importFile(
     await confirm(`this discards all data of the database ${name}`, name, output);
   const source = resolve(file);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
-  await load({ name, replace }, options, output, async (path, signal, sink) => {
+  await load({ name, replace }, options, output, async (path, signal, expect) => {
     const bytes = statSync(source, { throwIfNoEntry: false })?.size ?? 0;
     // A named database is rebuilt, which needs a second copy.
     await requireLocalSpace(dirname(path), name === MAIN ? bytes : 2 * bytes, ELSEWHERE);
-    await sink.expect(bytes);
+    await expect(bytes);
     await copySeed(
       source,
       [path],
@@ -106,34 +106,45 @@ export function load<T>(
   target: LoadTarget,
   options: LoadOptions,
   output: Output,
-  write: (path: string, signal: AbortSignal, sink: FileSink) => Promise<T>,
+  write: (
+    path: string,
+    signal: AbortSignal,
+    expect: (bytes: number) => Promise<void>,
+  ) => Promise<T>,
 ): Promise<T> {
   return withInterrupt(ALL_OR_NOTHING, async (signal) => {
     const dir = await createScratchDirectory();
     const path = join(dir, "load.db");
     let result: T | undefined;
+    let opened: FileHandle | undefined;
     try {
       await withDatabases(options, (db) =>
-        Databases.load(db.databases, target, { signal }, async (sink) => {
-          result = await write(path, signal, sink);
+        Databases.load(db.databases, target, { signal }, async (expect) => {
+          result = await write(path, signal, expect);
           const file = await open(path);
-          try {
-            // From here on, a killed command leaves no local file.
-            await rm(dir, { recursive: true, force: true });
-            const { size: total } = await file.stat();
-            let done = 0;
-            for await (const part of file.createReadStream({ highWaterMark: PART_BYTES })) {
-              await sink.write(part, done, total);
-              done += part.length;
+          opened = file;
+          // From here on, a killed command leaves no local file.
+          await rm(dir, { recursive: true, force: true });
+          const { size: total } = await file.stat();
+          return async (upload) => {
+            for (let done = 0; done < total; ) {
+              const { buffer, bytesRead } = await file.read(
+                Buffer.allocUnsafe(PART_BYTES),
+                0,
+                PART_BYTES,
+                done,
+              );
+              if (bytesRead === 0) throw new Error("the temporary file is truncated");
+              await upload.write(buffer.subarray(0, bytesRead), [done], total);
+              done += bytesRead;
               output.progress({ step: "uploading", done, total });
             }
-          } finally {
-            await file.close();
-          }
+          };
         }),
       );
       return result as T;
     } finally {
+      await opened?.close();
       await rm(dir, { recursive: true, force: true });
     }
   });

@@ -184,11 +184,11 @@ function loadPast(
     identity: () => identity,
     wasUntrusted: () => isUntrusted,
   };
-  return load(into, options, output, async (path, signal, sink) => {
+  return load(into, options, output, async (path, signal, expect) => {
     const beforeFetch = async (sizes: ReadonlyMap<string, number>) => {
       const total = [...sizes.values()].reduce((sum, bytes) => sum + bytes, 0);
       await requireLocalSpace(dirname(path), total, ELSEWHERE);
-      await sink.expect(sizes.get(name) ?? 0);
+      await expect(sizes.get(name) ?? 0);
     };
     const task = { ...options, archive, target, extensions, database: name, beforeFetch };
     const result = await restorePast(task, path, output, signal);

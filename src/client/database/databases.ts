@@ -11,6 +11,7 @@ import {
   checkDatabaseName,
   databaseExists,
   isStagingName,
+  LOGGED_FILE_BYTES_MAX,
   MAIN,
   noSuchDatabase,
 } from "../../model/databases.ts";
@@ -28,9 +29,9 @@ import {
   resolveCallOptions,
 } from "../options/options.ts";
 import { refuseInside } from "../tracking/transaction-scope.ts";
+import type { CopyProgress } from "./file-upload.ts";
 import {
-  type CopyProgress,
-  type FileSink,
+  type FileSource,
   type LoadTarget,
   loadDatabase,
   readFromCluster,
@@ -104,8 +105,8 @@ export class Databases {
    *
    * @param name 1 to 63 lowercase letters, digits, "_" and "-", beginning with a letter or digit
    * @throws BalsaError DATABASE_EXISTS, INVALID_ARGUMENT, PERMISSION_DENIED, NO_SUCH_DATABASE for
-   *   `from`, NO_SPACE unless each node has twice its size free, or LIMIT_EXCEEDED beyond 10,000
-   *   databases
+   *   `from`, NO_SPACE unless each node has twice its size free, UNAVAILABLE if it exceeds 4 MiB
+   *   and the archive cannot be written, or LIMIT_EXCEEDED beyond 10,000 databases
    * @example
    * await db.databases.create("acme");
    * await db.database("acme").exec("CREATE TABLE invoice (id INTEGER PRIMARY KEY)");
@@ -117,12 +118,19 @@ export class Databases {
     if (typeof onProgress !== "function") throw invalid("onCopyProgress", "must be a function");
     if (from === undefined) return this.#change("create", name, options);
     checkDatabaseName(from);
-    await Databases.load(this, { name, replace: false, from }, options, (sink, steps) =>
-      this.#placer.onOwner(from, steps, async (client) => {
-        const bytes = await sizeOfDatabase(client, from, steps);
-        await sink.expect(bytes);
-        await readFromCluster(client, { database: from, bytes, onProgress }, steps, sink);
-      }),
+    const target = { name, replace: false, from };
+    await Databases.load(
+      this,
+      target,
+      options,
+      async (expect, steps) => (upload) =>
+        this.#placer.onOwner(from, steps, async (client) => {
+          const bytes = await sizeOfDatabase(client, from, steps);
+          await expect(bytes);
+          if (client === upload.client && bytes > LOGGED_FILE_BYTES_MAX)
+            await upload.fork(from, bytes, onProgress);
+          else await readFromCluster(client, { database: from, bytes, onProgress }, steps, upload);
+        }),
     );
   }
 
@@ -135,7 +143,10 @@ export class Databases {
     databases: Databases,
     target: LoadTarget,
     options: CallOptions,
-    read: (sink: FileSink, steps: ResolvedCallOptions) => Promise<void>,
+    source: (
+      expect: Parameters<FileSource>[0],
+      steps: ResolvedCallOptions,
+    ) => ReturnType<FileSource>,
   ): Promise<void> {
     const { name, replace, isReadOnly, from } = target;
     const kind = replace ? "onOwner" : "create";
@@ -151,7 +162,7 @@ export class Databases {
         target.wasUntrusted?.() || (from !== undefined && databases.#isUntrusted(from, options));
       await loadDatabase(
         client,
-        { ...load, isUntrusted, read: (sink) => read(sink, steps) },
+        { ...load, isUntrusted, source: (expect) => source(expect, steps) },
         steps,
       );
     });

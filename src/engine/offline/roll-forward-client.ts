@@ -10,12 +10,12 @@ import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId, LogIndex } from "../../raft/entry.ts";
 import { NO_BYTES } from "../../wire/codec.ts";
-import type { Command } from "../../wire/generated/messages.ts";
+import type { CatalogAction, Command, Image } from "../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand, partCountOf } from "../../wire/log-codec.ts";
 import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 import { EngineFault } from "../shared/sqlite/engine-fault.ts";
-import { Catalog, catalogPath, databasePath } from "../shared/tables/catalog.ts";
+import { Catalog, catalogPath, databasePath, imagePath } from "../shared/tables/catalog.ts";
 import { Abandoned, type FileWorker } from "../supervisor/children/file-worker-client.ts";
 import { rollForwardBudget } from "./roll-forward-budget.ts";
 
@@ -27,6 +27,8 @@ export interface RollForwardScope {
   readonly skipped: readonly number[];
   /** Whether to roll forward a database that is created later. */
   wants(name: string, id: number): boolean;
+  /** Writes a published image to `path`. @returns why that is impossible, or null */
+  fetchImage(image: Image, bytes: number, path: string): Promise<string | null>;
   /** Whether an entry may take any time and memory. */
   readonly isUnlimited?: boolean;
 }
@@ -117,7 +119,10 @@ export class RollForwardClient {
     let step: DecodedEntry[] = [];
     for (const entry of all.map(decode)) {
       const { action } = entry.command ?? {};
-      if (action?.kind === "catalog" && action.change?.move === undefined) {
+      const hasFile =
+        action?.kind === "catalog" &&
+        (action.change?.move === undefined || action.change.image !== undefined);
+      if (hasFile) {
         if (!this.#scope.wants(action.change?.name ?? "", action.id)) this.#skipped.add(action.id);
       }
       if (!this.#isAppliedAlone(entry)) {
@@ -162,10 +167,12 @@ export class RollForwardClient {
    */
   async #applyOne(one: DecodedEntry): Promise<DigestMismatch | null> {
     const { action, database } = one.command ?? {};
-    const repair = action?.kind === "catalog" && !this.#skipped.has(action.id) ? action : null;
-    if (repair?.rebuiltIndex !== undefined && repair.rebuiltIndex >= this.#scope.index) {
-      await this.close();
-      return this.#continueWithout(repair.id, repairedText(repair.rebuiltIndex), [one]);
+    if (action?.kind === "catalog" && !this.#skipped.has(action.id)) {
+      const obstacle = await this.#prepare(action);
+      if (obstacle !== null) {
+        await this.close();
+        return this.#continueWithout(action.id, obstacle, [one]);
+      }
     }
     const result = await this.#send([one], [], action?.kind === "verdict" ? database : undefined);
     if (!(result instanceof Abandoned)) return result;
@@ -178,6 +185,14 @@ export class RollForwardClient {
     const id = action?.kind === "catalog" ? action.id : database;
     if (id === undefined || id === 0) throw new EngineFault(`in the catalog, ${reason}`);
     return this.#continueWithout(id, reason, [one]);
+  }
+
+  /** Fetches what a change to the catalog needs. @returns why it cannot be reproduced, or null */
+  async #prepare({ change, rebuiltIndex = -1 }: CatalogAction): Promise<string | null> {
+    if (rebuiltIndex >= this.#scope.index) return repairedText(rebuiltIndex);
+    if (change?.image === undefined) return null;
+    const path = imagePath(this.#path, change.image.name);
+    return this.#scope.fetchImage(change.image, change.bytes ?? 0, path);
   }
 
   /**

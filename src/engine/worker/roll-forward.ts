@@ -121,7 +121,7 @@ export class RollForward {
     const { mismatch } = this.#engine.apply(entries);
     this.#taken = mismatch === null ? { index: last.index, term: last.term } : null;
     if (mismatch?.isUnknown === true) throw unknownEntryError(mismatch.index, mismatch.detail);
-    // Only a checkpoint deletes the staging database, which is as large as the loaded file.
+    // Only a checkpoint deletes the image or the staging database of a loaded file.
     if (isLoad(last) || this.#engine.walSize().uncopied > WAL_BYTES_MAX) this.#engine.checkpoint();
     return mismatch;
   }

@@ -80,6 +80,7 @@ const DATABASE_METHODS: ReadonlySet<string> = new Set([
  */
 const MEMBER_ONLY_METHODS: ReadonlySet<string> = new Set([
   CLUSTER_METHODS.export.path,
+  CLUSTER_METHODS.upload.path,
   CLUSTER_METHODS.checkResult.path,
   CLUSTER_METHODS.users.path,
   CLUSTER_METHODS.statements.path,

@@ -7,6 +7,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { ANONYMOUS, listUsers, NO_USERS } from "../../model/users.ts";
 import type { Monitor } from "../../ports/monitor.ts";
 import type { NodeService } from "../../ports/node-service.ts";
+import type { ImageRecipient } from "../../ports/snapshot.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import type { Method } from "../../wire/codec.ts";
 import { ActivityResponseCodec, VacuumResponseCodec } from "../../wire/generated/codecs.ts";
@@ -29,6 +30,7 @@ import { asFailure, refuse, remainingMs } from "../grpc-calls.ts";
 import type { SnapshotTransfer } from "../snapshot/snapshot-transfer.ts";
 import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
+import { serveUpload, type UploadCall, type UploadParts } from "./upload-stream.ts";
 
 /** Timeout for calls that do not specify one. */
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -46,10 +48,11 @@ export interface ServedArchiver {
   /** Lists the archive, and returns the periods that can be restored. */
   ranges(): Promise<ArchiveRangesResponse>;
   search(request: SearchArchiveRequest): Promise<SearchArchiveResponse>;
+  /** Begins to archive an image. Returns null if this node has stopped archiving. */
+  receiveImage(name: string): ImageRecipient | null;
 }
 
-export interface ClusterServiceParts {
-  readonly node: NodeService;
+export interface ClusterServiceParts extends UploadParts {
   readonly monitor: Pick<Monitor, "statements" | "usage">;
   readonly access: Pick<Access, "callerOf" | "denialSince" | "audit">;
   readonly snapshots: Pick<SnapshotTransfer, "files" | "copying">;
@@ -94,6 +97,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     }),
     ...checkCalls(node),
     export: (call: ExportCall) => serveExport(call, node, snapshots.files),
+    upload: (call: UploadCall) => serveUpload(call, parts),
     changeMembers: unary(CLUSTER_METHODS.changeMembers, (request, call, { done, failed }) => {
       const change = withTimeout(checkChange(request), call);
       node.changeMembers(change, {

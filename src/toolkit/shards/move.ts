@@ -6,15 +6,15 @@
  */
 
 import { randomBytes } from "node:crypto";
+import type { ExportFacts } from "../../client/admin/database-export.ts";
+import { type CopyProgress, FileUpload, startingOver } from "../../client/database/file-upload.ts";
 import {
   awaitSlowArchive,
-  type ClusterRead,
-  type CopyProgress,
-  FileUpload,
   readFromCluster,
+  requireSpace,
   sizeOfDatabase,
 } from "../../client/database/load-database.ts";
-import { CATALOG } from "../../model/databases.ts";
+import { CATALOG, LOGGED_FILE_BYTES_MAX } from "../../model/databases.ts";
 import { copyName, type MoveRecord } from "../../model/moves.ts";
 import { performance } from "../../std/timers.ts";
 import { activation, limitsChange, moveChange, ticketOf } from "../../wire/catalog-codec.ts";
@@ -75,11 +75,12 @@ export interface MoveTask {
 const LEASE_MS = 8_000;
 const RENEWAL_MS = 500;
 
-/** A smaller database is not copied in advance, because that would hardly shorten its pause. */
-const COPY_AHEAD_BYTES_MIN = 1024 * 1024;
-
 /** @throws BalsaError DATABASE_MOVED if the source does not own the database */
-export async function moveDatabase(
+export function moveDatabase(task: MoveTask, options: MoveOptions): Promise<void> {
+  return startingOver(task.target.options, () => attemptMove(task, options));
+}
+
+async function attemptMove(
   task: MoveTask,
   { maxPauseMs, onCopyProgress, signal }: MoveOptions,
 ): Promise<void> {
@@ -102,13 +103,12 @@ export async function moveDatabase(
     onCopyProgress?.(progress);
     return renew();
   };
-  let previous: ClusterRead["previous"];
+  let previous: ExportFacts | undefined;
   const copy = async (bytes: number, reserve = false) => {
     const read = { database: name, bytes, previous, reserve, onProgress };
-    const facts = await readFromCluster(source.client, read, { ...source.options, signal }, upload);
-    previous = { ...facts, patch: upload.patch.bind(upload) };
+    previous = await readFromCluster(source.client, read, { ...source.options, signal }, upload);
     await upload.awaitParts();
-    return facts;
+    return previous;
   };
   await source.change(moveChange(name, { step: "leave", ticket, route }));
   try {
@@ -117,10 +117,11 @@ export async function moveDatabase(
       throw refusal(`shard "${target.name}" is drained: give it a weight with balsa shards add`);
     const identity = (await source.inventory()).names.get(name);
     const bytes = await sizeOfDatabase(source.client, name, source.options);
-    await upload.expect(bytes);
+    await requireSpace(target.client, bytes, target.options);
     onStep("copy");
     await upload.begin();
-    if (bytes >= COPY_AHEAD_BYTES_MIN) await copyAhead(() => copy(bytes, true));
+    // A small file is sent only when it is published.
+    if (bytes > LOGGED_FILE_BYTES_MAX) await copyAhead(() => copy(bytes, true));
     onStep("freeze");
     await freeze();
     onStep("catch-up");
@@ -129,7 +130,7 @@ export async function moveDatabase(
     const limits = await source.limits(name);
     onStep("receive");
     const receive = moveChange(name, { step: "receive", ticket, route, tokens });
-    await upload.load({ ...receive, identity }, pauseMs);
+    await upload.publish({ ...receive, identity }, pauseMs);
     if (Object.keys(limits).length > 0) await target.change(limitsChange(copyName(ticket), limits));
     onStep("release");
     await source.change(moveChange(name, { step: "release", ticket, secret }));

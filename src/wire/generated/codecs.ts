@@ -2461,6 +2461,165 @@ function ExportResponse$decode(r,l,e,n){
   return m
 }
 
+export const UploadRequestCodec: Codec<messages.UploadRequest> = new Codec(UploadRequest$encode, UploadRequest$decode);
+function UploadRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.image!==undefined)
+    w.uint32(10).string(m.image)
+  if(m.isForwarded!==undefined)
+    w.uint32(16).bool(m.isForwarded)
+  if(m.from!==undefined)
+    w.uint32(26).string(m.from)
+  if(m.data.length>0)
+    w.uint32(34).bytes(m.data)
+  if(m.offsets!=null&&m.offsets.length){
+    w.uint32(42).fork()
+    for(var i=0;i<m.offsets.length;++i)
+      w.uint64(m.offsets[i])
+    w.ldelim()
+  }
+  if(m.checksum)
+    w.uint32(48).uint32(m.checksum)
+  if(m.bytes!==undefined)
+    w.uint32(56).uint64(m.bytes)
+  return w
+}
+function UploadRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={image:undefined,isForwarded:undefined,from:undefined,data:NO_BYTES,offsets:[],checksum:0,bytes:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.image=r.string()
+        break
+      }
+      case 16:{
+        m.isForwarded=r.bool()
+        break
+      }
+      case 26:{
+        m.from=r.string()
+        break
+      }
+      case 34:{
+        m.data=r.bytes()
+        break
+      }
+      case 42:case 40:{
+        if(!(m.offsets&&m.offsets.length))
+          m.offsets=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.offsets.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.offsets.push(r.uint64())
+        break
+      }
+      case 48:{
+        m.checksum=r.uint32()
+        break
+      }
+      case 56:{
+        m.bytes=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const UploadResponseCodec: Codec<messages.UploadResponse> = new Codec(UploadResponse$encode, UploadResponse$decode);
+function UploadResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.isAcknowledged)
+    w.uint32(8).bool(m.isAcknowledged)
+  if(m.doneBytes)
+    w.uint32(16).uint64(m.doneBytes)
+  if(m.totalBytes)
+    w.uint32(24).uint64(m.totalBytes)
+  if(m.image!==undefined)
+    Image$encode(m.image,w.uint32(34).fork(),q+1).ldelim()
+  return w
+}
+function UploadResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={isAcknowledged:false,doneBytes:0,totalBytes:0,image:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.isAcknowledged=r.bool()
+        break
+      }
+      case 16:{
+        m.doneBytes=r.uint64()
+        break
+      }
+      case 24:{
+        m.totalBytes=r.uint64()
+        break
+      }
+      case 34:{
+        m.image=Image$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
 export const StatementsRequestCodec: Codec<messages.StatementsRequest> = new Codec(StatementsRequest$encode, StatementsRequest$decode);
 function StatementsRequest$encode(m,w,q){
   if(q===undefined)q=0
@@ -3350,6 +3509,1901 @@ function TableDigest$decode(r,l,e,n){
       }
       case 34:{
         m.hash=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ConnectionStateCodec: Codec<messages.WireConnectionState> = new Codec(ConnectionState$encode, ConnectionState$decode);
+function ConnectionState$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.lastInsertRowid!==undefined)
+    w.uint32(8).int64(m.lastInsertRowid)
+  if(m.changes!==undefined)
+    w.uint32(16).int64(m.changes)
+  if(m.keys!=="default")
+    w.uint32(24).uint32(tags.CONNECTION_STATE_KEYS_VALUES.indexOf(m.keys))
+  if(m.legacyAlterTable!==undefined)
+    w.uint32(32).bool(m.legacyAlterTable)
+  return w
+}
+function ConnectionState$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={lastInsertRowid:undefined,changes:undefined,keys:"default",legacyAlterTable:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.lastInsertRowid=r.int64()
+        break
+      }
+      case 16:{
+        m.changes=r.int64()
+        break
+      }
+      case 24:{
+        m.keys=tags.CONNECTION_STATE_KEYS_VALUES[r.uint64()]??unknownValue("ConnectionStateKeys")
+        break
+      }
+      case 32:{
+        m.legacyAlterTable=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CatalogChangeCodec: Codec<messages.CatalogChange> = new Codec(CatalogChange$encode, CatalogChange$decode);
+function CatalogChange$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.verb!=="create")
+    w.uint32(8).uint32(tags.CATALOG_CHANGE_VERB_VALUES.indexOf(m.verb))
+  if(m.name)
+    w.uint32(18).string(m.name)
+  if(m.staging!==undefined)
+    w.uint32(82).string(m.staging)
+  if(m.sha256!==undefined)
+    w.uint32(90).string(m.sha256)
+  if(m.move!==undefined)
+    Move$encode(m.move,w.uint32(98).fork(),q+1).ldelim()
+  if(m.placed!==undefined)
+    w.uint32(104).bool(m.placed)
+  if(m.identity!==undefined)
+    w.uint32(114).string(m.identity)
+  if(m.limits!==undefined)
+    w.uint32(122).string(m.limits)
+  if(m.untrusted!==undefined)
+    w.uint32(128).bool(m.untrusted)
+  if(m.bytes!==undefined)
+    w.uint32(136).uint64(m.bytes)
+  if(m.readOnly!==undefined)
+    w.uint32(144).bool(m.readOnly)
+  if(m.image!==undefined)
+    Image$encode(m.image,w.uint32(154).fork(),q+1).ldelim()
+  return w
+}
+function CatalogChange$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={verb:"create",name:"",staging:undefined,image:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined,readOnly:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.verb=tags.CATALOG_CHANGE_VERB_VALUES[r.uint64()]??unknownValue("CatalogChangeVerb")
+        break
+      }
+      case 18:{
+        m.name=r.string()
+        break
+      }
+      case 82:{
+        m.staging=r.string()
+        break
+      }
+      case 154:{
+        m.image=Image$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 90:{
+        m.sha256=r.string()
+        break
+      }
+      case 136:{
+        m.bytes=r.uint64()
+        break
+      }
+      case 98:{
+        m.move=Move$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 104:{
+        m.placed=r.bool()
+        break
+      }
+      case 114:{
+        m.identity=r.string()
+        break
+      }
+      case 122:{
+        m.limits=r.string()
+        break
+      }
+      case 128:{
+        m.untrusted=r.bool()
+        break
+      }
+      case 144:{
+        m.readOnly=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ImageCodec: Codec<messages.Image> = new Codec(Image$encode, Image$decode);
+function Image$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.name)
+    w.uint32(10).string(m.name)
+  if(m.holders!=null&&m.holders.length){
+    w.uint32(18).fork()
+    for(var i=0;i<m.holders.length;++i)
+      w.uint64(m.holders[i])
+    w.ldelim()
+  }
+  if(m.pieces)
+    w.uint32(24).uint32(m.pieces)
+  if(m.sha256)
+    w.uint32(34).string(m.sha256)
+  if(m.versions)
+    w.uint32(42).string(m.versions)
+  return w
+}
+function Image$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={name:"",holders:[],pieces:0,sha256:"",versions:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.name=r.string()
+        break
+      }
+      case 18:case 16:{
+        if(!(m.holders&&m.holders.length))
+          m.holders=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.holders.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.holders.push(r.uint64())
+        break
+      }
+      case 24:{
+        m.pieces=r.uint32()
+        break
+      }
+      case 34:{
+        m.sha256=r.string()
+        break
+      }
+      case 42:{
+        m.versions=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const MoveCodec: Codec<messages.Move> = new Codec(Move$encode, Move$decode);
+function Move$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.step!=="leave")
+    w.uint32(8).uint32(tags.MOVE_STEP_VALUES.indexOf(m.step))
+  if(m.ticket)
+    w.uint32(18).string(m.ticket)
+  if(m.secret!==undefined)
+    w.uint32(26).string(m.secret)
+  if(m.route!==undefined)
+    MoveRoute$encode(m.route,w.uint32(34).fork(),q+1).ldelim()
+  if(m.pauseMs!==undefined)
+    w.uint32(40).uint32(m.pauseMs)
+  if(m.tokens!=null&&m.tokens.length){
+    for(var i=0;i<m.tokens.length;++i)
+      MovedToken$encode(m.tokens[i],w.uint32(50).fork(),q+1).ldelim()
+  }
+  return w
+}
+function Move$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={step:"leave",ticket:"",secret:undefined,route:undefined,pauseMs:undefined,tokens:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.step=tags.MOVE_STEP_VALUES[r.uint64()]??unknownValue("MoveStep")
+        break
+      }
+      case 18:{
+        m.ticket=r.string()
+        break
+      }
+      case 26:{
+        m.secret=r.string()
+        break
+      }
+      case 34:{
+        m.route=MoveRoute$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 40:{
+        m.pauseMs=r.uint32()
+        break
+      }
+      case 50:{
+        if(!(m.tokens&&m.tokens.length))
+          m.tokens=[]
+        checkListLength(m.tokens,1000,"Move.tokens").push(MovedToken$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const MoveRouteCodec: Codec<messages.MoveRoute> = new Codec(MoveRoute$encode, MoveRoute$decode);
+function MoveRoute$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.source)
+    w.uint32(10).string(m.source)
+  if(m.cluster)
+    w.uint32(18).string(m.cluster)
+  if(m.shard)
+    w.uint32(26).string(m.shard)
+  if(m.endpoints)
+    w.uint32(34).string(m.endpoints)
+  return w
+}
+function MoveRoute$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={source:"",cluster:"",shard:"",endpoints:""}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.source=r.string()
+        break
+      }
+      case 18:{
+        m.cluster=r.string()
+        break
+      }
+      case 26:{
+        m.shard=r.string()
+        break
+      }
+      case 34:{
+        m.endpoints=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const MovedTokenCodec: Codec<messages.MovedToken> = new Codec(MovedToken$encode, MovedToken$decode);
+function MovedToken$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.sha256)
+    w.uint32(10).string(m.sha256)
+  if(m.role)
+    w.uint32(18).string(m.role)
+  if(m.expiresMs)
+    w.uint32(24).uint64(m.expiresMs)
+  return w
+}
+function MovedToken$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={sha256:"",role:"",expiresMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.sha256=r.string()
+        break
+      }
+      case 18:{
+        m.role=r.string()
+        break
+      }
+      case 24:{
+        m.expiresMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const WriteOptionsCodec: Codec<messages.WriteOptions> = new Codec(WriteOptions$encode, WriteOptions$decode);
+function WriteOptions$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.foreignKeys!==undefined)
+    w.uint32(8).bool(m.foreignKeys)
+  if(m.database!==undefined)
+    w.uint32(18).string(m.database)
+  if(m.longRunning!==undefined)
+    w.uint32(32).bool(m.longRunning)
+  return w
+}
+function WriteOptions$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={foreignKeys:undefined,database:undefined,longRunning:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.foreignKeys=r.bool()
+        break
+      }
+      case 18:{
+        m.database=r.string()
+        break
+      }
+      case 32:{
+        m.longRunning=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ReplayCodec: Codec<messages.Replay> = new Codec(Replay$encode, Replay$decode);
+function Replay$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.seed.length>0)
+    w.uint32(18).bytes(m.seed)
+  if(m.stepTimesMs!=null&&m.stepTimesMs.length){
+    for(var i=0;i<m.stepTimesMs.length;++i)
+      w.uint32(48).uint64(m.stepTimesMs[i])
+  }
+  if(m.stepRowids!=null&&m.stepRowids.length){
+    for(var i=0;i<m.stepRowids.length;++i)
+      w.uint32(56).uint64(m.stepRowids[i])
+  }
+  return w
+}
+function Replay$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={seed:NO_BYTES,stepTimesMs:[],stepRowids:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 18:{
+        m.seed=r.bytes()
+        break
+      }
+      case 50:case 48:{
+        if(!(m.stepTimesMs&&m.stepTimesMs.length))
+          m.stepTimesMs=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
+        break
+      }
+      case 58:case 56:{
+        if(!(m.stepRowids&&m.stepRowids.length))
+          m.stepRowids=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const StepContextCodec: Codec<messages.StepContext> = new Codec(StepContext$encode, StepContext$decode);
+function StepContext$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeMs)
+    w.uint32(8).uint64(m.timeMs)
+  if(m.seed.length>0)
+    w.uint32(18).bytes(m.seed)
+  return w
+}
+function StepContext$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeMs:0,seed:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeMs=r.uint64()
+        break
+      }
+      case 18:{
+        m.seed=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ExecuteRequestCodec: Codec<messages.ExecuteRequest> = new Codec(ExecuteRequest$encode, ExecuteRequest$decode);
+function ExecuteRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.batch)
+  if(m.session)
+    w.uint32(16).uint64(m.session)
+  if(m.sequence)
+    w.uint32(24).uint64(m.sequence)
+  if(m.acknowledgedThrough)
+    w.uint32(32).uint64(m.acknowledgedThrough)
+  if(m.timeoutMs)
+    w.uint32(40).uint32(m.timeoutMs)
+  if(m.noForward)
+    w.uint32(48).bool(m.noForward)
+  if(m.resolveTransaction!==undefined)
+    w.uint32(56).bool(m.resolveTransaction)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(74).fork(),q+1).ldelim()
+  if(m.follows!==undefined)
+    w.uint32(80).uint64(m.follows)
+  return w
+}
+function ExecuteRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,writeOptions:undefined,follows:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.batch=r.bytes()
+        break
+      }
+      case 16:{
+        m.session=r.uint64()
+        break
+      }
+      case 24:{
+        m.sequence=r.uint64()
+        break
+      }
+      case 32:{
+        m.acknowledgedThrough=r.uint64()
+        break
+      }
+      case 40:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 48:{
+        m.noForward=r.bool()
+        break
+      }
+      case 56:{
+        m.resolveTransaction=r.bool()
+        break
+      }
+      case 74:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 80:{
+        m.follows=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ExecuteResponseCodec: Codec<messages.ExecuteResponse> = new Codec(ExecuteResponse$encode, ExecuteResponse$decode);
+function ExecuteResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.result)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  return w
+}
+function ExecuteResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={result:NO_BYTES,index:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.result=r.bytes()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const OpenSessionRequestCodec: Codec<messages.OpenSessionRequest> = new Codec(OpenSessionRequest$encode, OpenSessionRequest$decode);
+function OpenSessionRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.timeoutMs)
+    w.uint32(8).uint32(m.timeoutMs)
+  if(m.noForward)
+    w.uint32(16).bool(m.noForward)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(26).fork(),q+1).ldelim()
+  return w
+}
+function OpenSessionRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={timeoutMs:0,noForward:false,writeOptions:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 16:{
+        m.noForward=r.bool()
+        break
+      }
+      case 26:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const OpenSessionResponseCodec: Codec<messages.OpenSessionResponse> = new Codec(OpenSessionResponse$encode, OpenSessionResponse$decode);
+function OpenSessionResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.session)
+    w.uint32(8).uint64(m.session)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  return w
+}
+function OpenSessionResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={session:0,index:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.session=r.uint64()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const QueryRequestCodec: Codec<messages.QueryRequest> = new Codec(QueryRequest$encode, QueryRequest$decode);
+function QueryRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.statement.length>0)
+    w.uint32(10).bytes(m.statement)
+  if(m.consistency!=="linearizable")
+    w.uint32(16).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
+  if(m.atLeast)
+    w.uint32(24).uint64(m.atLeast)
+  if(m.maxStalenessMs)
+    w.uint32(32).uint32(m.maxStalenessMs)
+  if(m.timeoutMs)
+    w.uint32(40).uint32(m.timeoutMs)
+  if(m.window)
+    w.uint32(48).uint32(m.window)
+  if(m.maxWaitMs!==undefined)
+    w.uint32(56).uint32(m.maxWaitMs)
+  if(m.watch!==undefined)
+    Watch$encode(m.watch,w.uint32(66).fork(),q+1).ldelim()
+  if(m.database!==undefined)
+    w.uint32(74).string(m.database)
+  if(m.catalog!==undefined)
+    CatalogQuery$encode(m.catalog,w.uint32(90).fork(),q+1).ldelim()
+  if(m.lease!==undefined)
+    w.uint32(96).uint64(m.lease)
+  return w
+}
+function QueryRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined,lease:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.statement=r.bytes()
+        break
+      }
+      case 16:{
+        m.consistency=tags.CONSISTENCY_VALUES[r.uint64()]??unknownValue("Consistency")
+        break
+      }
+      case 24:{
+        m.atLeast=r.uint64()
+        break
+      }
+      case 32:{
+        m.maxStalenessMs=r.uint32()
+        break
+      }
+      case 40:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 48:{
+        m.window=r.uint32()
+        break
+      }
+      case 56:{
+        m.maxWaitMs=r.uint32()
+        break
+      }
+      case 66:{
+        m.watch=Watch$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 74:{
+        m.database=r.string()
+        break
+      }
+      case 90:{
+        m.catalog=CatalogQuery$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 96:{
+        m.lease=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CatalogQueryCodec: Codec<messages.CatalogQuery> = new Codec(CatalogQuery$encode, CatalogQuery$decode);
+function CatalogQuery$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.subject!=="names")
+    w.uint32(8).uint32(tags.CATALOG_QUERY_SUBJECT_VALUES.indexOf(m.subject))
+  if(m.name!==undefined)
+    w.uint32(18).string(m.name)
+  if(m.prefix!==undefined)
+    w.uint32(26).string(m.prefix)
+  if(m.sinceMs!==undefined)
+    w.uint32(32).uint64(m.sinceMs)
+  return w
+}
+function CatalogQuery$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={subject:"names",name:undefined,prefix:undefined,sinceMs:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.subject=tags.CATALOG_QUERY_SUBJECT_VALUES[r.uint64()]??unknownValue("CatalogQuerySubject")
+        break
+      }
+      case 18:{
+        m.name=r.string()
+        break
+      }
+      case 26:{
+        m.prefix=r.string()
+        break
+      }
+      case 32:{
+        m.sinceMs=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const WatchCodec: Codec<messages.Watch> = new Codec(Watch$encode, Watch$decode);
+function Watch$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.tables!=null&&m.tables.length){
+    for(var i=0;i<m.tables.length;++i)
+      w.uint32(10).string(m.tables[i])
+  }
+  if(m.after)
+    w.uint32(16).uint64(m.after)
+  if(m.allDatabases!==undefined)
+    w.uint32(24).bool(m.allDatabases)
+  return w
+}
+function Watch$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={tables:[],after:0,allDatabases:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.tables&&m.tables.length))
+          m.tables=[]
+        checkListLength(m.tables,10000,"Watch.tables").push(r.string())
+        break
+      }
+      case 16:{
+        m.after=r.uint64()
+        break
+      }
+      case 24:{
+        m.allDatabases=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const QueryResponseCodec: Codec<messages.QueryResponse> = new Codec(QueryResponse$encode, QueryResponse$decode);
+function QueryResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(true)
+    w.uint32(10).bytes(m.chunk)
+  if(m.done)
+    w.uint32(16).bool(m.done)
+  if(m.node)
+    w.uint32(24).uint64(m.node)
+  if(m.index)
+    w.uint32(32).uint64(m.index)
+  if(m.lagMs)
+    w.uint32(40).uint64(m.lagMs)
+  if(m.lease!==undefined)
+    w.uint32(48).uint64(m.lease)
+  return w
+}
+function QueryResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0,lease:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.chunk=r.bytes()
+        break
+      }
+      case 16:{
+        m.done=r.bool()
+        break
+      }
+      case 24:{
+        m.node=r.uint64()
+        break
+      }
+      case 32:{
+        m.index=r.uint64()
+        break
+      }
+      case 40:{
+        m.lagMs=r.uint64()
+        break
+      }
+      case 48:{
+        m.lease=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const RequestCodec: Codec<messages.Request> = new Codec(Request$encode, Request$decode);
+function Request$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint32(m.id)
+  if(m.body.kind==="execute")
+    ExecuteRequest$encode(m.body,w.uint32(18).fork(m.body.batch.length),q+1).ldelim()
+  if(m.body.kind==="query")
+    QueryRequest$encode(m.body,w.uint32(26).fork(m.body.statement.length),q+1).ldelim()
+  if(m.body.kind==="openSession")
+    OpenSessionRequest$encode(m.body,w.uint32(34).fork(),q+1).ldelim()
+  if(m.body.kind==="fetch")
+    FetchRequest$encode(m.body,w.uint32(42).fork(),q+1).ldelim()
+  if(m.body.kind==="cancel")
+    CancelRequest$encode(m.body,w.uint32(50).fork(),q+1).ldelim()
+  if(m.body.kind==="begin")
+    BeginRequest$encode(m.body,w.uint32(58).fork(m.body.batch.length),q+1).ldelim()
+  if(m.body.kind==="step")
+    StepRequest$encode(m.body,w.uint32(66).fork(m.body.batch.length),q+1).ldelim()
+  if(m.clientAddress!==undefined)
+    w.uint32(74).string(m.clientAddress)
+  return w
+}
+function Request$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,body:undefined,clientAddress:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint32()
+        break
+      }
+      case 18:{
+        m.body=ExecuteRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="execute"
+        break
+      }
+      case 26:{
+        m.body=QueryRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="query"
+        break
+      }
+      case 34:{
+        m.body=OpenSessionRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="openSession"
+        break
+      }
+      case 42:{
+        m.body=FetchRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="fetch"
+        break
+      }
+      case 50:{
+        m.body=CancelRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="cancel"
+        break
+      }
+      case 58:{
+        m.body=BeginRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="begin"
+        break
+      }
+      case 66:{
+        m.body=StepRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="step"
+        break
+      }
+      case 74:{
+        m.clientAddress=r.string()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.body===undefined)
+    throw missing("Request.body")
+  return m
+}
+
+export const FetchRequestCodec: Codec<messages.FetchRequest> = new Codec(FetchRequest$encode, FetchRequest$decode);
+function FetchRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.chunks)
+    w.uint32(8).uint32(m.chunks)
+  return w
+}
+function FetchRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={chunks:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.chunks=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const CancelRequestCodec: Codec<messages.CancelRequest> = new Codec(CancelRequest$encode, CancelRequest$decode);
+function CancelRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function CancelRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const BeginRequestCodec: Codec<messages.BeginRequest> = new Codec(BeginRequest$encode, BeginRequest$decode);
+function BeginRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.session)
+    w.uint32(8).uint64(m.session)
+  if(m.sequence)
+    w.uint32(16).uint64(m.sequence)
+  if(m.acknowledgedThrough)
+    w.uint32(24).uint64(m.acknowledgedThrough)
+  if(m.timeoutMs)
+    w.uint32(32).uint32(m.timeoutMs)
+  if(m.idleMs)
+    w.uint32(40).uint32(m.idleMs)
+  if(m.totalMs)
+    w.uint32(48).uint32(m.totalMs)
+  if(m.readOnly)
+    w.uint32(56).bool(m.readOnly)
+  if(m.consistency!=="linearizable")
+    w.uint32(64).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
+  if(m.atLeast)
+    w.uint32(72).uint64(m.atLeast)
+  if(m.maxStalenessMs)
+    w.uint32(80).uint32(m.maxStalenessMs)
+  if(m.writeOptions!==undefined)
+    WriteOptions$encode(m.writeOptions,w.uint32(90).fork(),q+1).ldelim()
+  if(m.batch.length>0)
+    w.uint32(98).bytes(m.batch)
+  if(m.follows!==undefined)
+    w.uint32(104).uint64(m.follows)
+  if(m.locksRows!==undefined)
+    w.uint32(112).bool(m.locksRows)
+  return w
+}
+function BeginRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,follows:undefined,locksRows:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.session=r.uint64()
+        break
+      }
+      case 16:{
+        m.sequence=r.uint64()
+        break
+      }
+      case 24:{
+        m.acknowledgedThrough=r.uint64()
+        break
+      }
+      case 32:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      case 40:{
+        m.idleMs=r.uint32()
+        break
+      }
+      case 48:{
+        m.totalMs=r.uint32()
+        break
+      }
+      case 56:{
+        m.readOnly=r.bool()
+        break
+      }
+      case 64:{
+        m.consistency=tags.CONSISTENCY_VALUES[r.uint64()]??unknownValue("Consistency")
+        break
+      }
+      case 72:{
+        m.atLeast=r.uint64()
+        break
+      }
+      case 80:{
+        m.maxStalenessMs=r.uint32()
+        break
+      }
+      case 90:{
+        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      case 98:{
+        m.batch=r.bytes()
+        break
+      }
+      case 104:{
+        m.follows=r.uint64()
+        break
+      }
+      case 112:{
+        m.locksRows=r.bool()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const BeginResponseCodec: Codec<messages.BeginResponse> = new Codec(BeginResponse$encode, BeginResponse$decode);
+function BeginResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.node)
+    w.uint32(8).uint64(m.node)
+  if(m.index)
+    w.uint32(16).uint64(m.index)
+  if(m.lagMs)
+    w.uint32(24).uint64(m.lagMs)
+  if(m.result.length>0)
+    w.uint32(34).bytes(m.result)
+  return w
+}
+function BeginResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={node:0,index:0,lagMs:0,result:NO_BYTES}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.node=r.uint64()
+        break
+      }
+      case 16:{
+        m.index=r.uint64()
+        break
+      }
+      case 24:{
+        m.lagMs=r.uint64()
+        break
+      }
+      case 34:{
+        m.result=r.bytes()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const StepRequestCodec: Codec<messages.StepRequest> = new Codec(StepRequest$encode, StepRequest$decode);
+function StepRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.transaction)
+    w.uint32(8).uint32(m.transaction)
+  if(m.step!=="run")
+    w.uint32(16).uint32(tags.STEP_KIND_VALUES.indexOf(m.step))
+  if(m.batch.length>0)
+    w.uint32(26).bytes(m.batch)
+  if(m.timeoutMs)
+    w.uint32(32).uint32(m.timeoutMs)
+  return w
+}
+function StepRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={transaction:0,step:"run",batch:NO_BYTES,timeoutMs:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.transaction=r.uint32()
+        break
+      }
+      case 16:{
+        m.step=tags.STEP_KIND_VALUES[r.uint64()]??unknownValue("StepKind")
+        break
+      }
+      case 26:{
+        m.batch=r.bytes()
+        break
+      }
+      case 32:{
+        m.timeoutMs=r.uint32()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ResponseCodec: Codec<messages.Response> = new Codec(Response$encode, Response$decode);
+function Response$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.id)
+    w.uint32(8).uint32(m.id)
+  if(m.body.kind==="execute")
+    ExecuteResponse$encode(m.body,w.uint32(18).fork(m.body.result.length),q+1).ldelim()
+  if(m.body.kind==="query")
+    QueryResponse$encode(m.body,w.uint32(26).fork(m.body.chunk.length),q+1).ldelim()
+  if(m.body.kind==="openSession")
+    OpenSessionResponse$encode(m.body,w.uint32(34).fork(),q+1).ldelim()
+  if(m.body.kind==="failure")
+    w.uint32(42).bytes(m.body.failure)
+  if(m.body.kind==="begin")
+    BeginResponse$encode(m.body,w.uint32(50).fork(m.body.result.length),q+1).ldelim()
+  return w
+}
+function Response$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={id:0,body:undefined}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.id=r.uint32()
+        break
+      }
+      case 18:{
+        m.body=ExecuteResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="execute"
+        break
+      }
+      case 26:{
+        m.body=QueryResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="query"
+        break
+      }
+      case 34:{
+        m.body=OpenSessionResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="openSession"
+        break
+      }
+      case 42:{
+        m.body={kind:"failure",failure:r.bytes()}
+        break
+      }
+      case 50:{
+        m.body=BeginResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="begin"
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  if(m.body===undefined)
+    throw missing("Response.body")
+  return m
+}
+
+export const ClientFrameCodec: Codec<messages.ClientFrame> = new Codec(ClientFrame$encode, ClientFrame$decode);
+function ClientFrame$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.requests!=null&&m.requests.length){
+    for(var i=0;i<m.requests.length;++i)
+      Request$encode(m.requests[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  return w
+}
+function ClientFrame$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={requests:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.requests&&m.requests.length))
+          m.requests=[]
+        checkListLength(m.requests,100000,"ClientFrame.requests").push(Request$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ServerFrameCodec: Codec<messages.ServerFrame> = new Codec(ServerFrame$encode, ServerFrame$decode);
+function ServerFrame$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.responses!=null&&m.responses.length){
+    for(var i=0;i<m.responses.length;++i)
+      Response$encode(m.responses[i],w.uint32(10).fork(),q+1).ldelim()
+  }
+  return w
+}
+function ServerFrame$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={responses:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        if(!(m.responses&&m.responses.length))
+          m.responses=[]
+        m.responses.push(Response$decode(r,r.uint64(),undefined,n+1))
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const FailureCodec: Codec<messages.WireFailure> = new Codec(Failure$encode, Failure$decode);
+function Failure$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.code)
+    w.uint32(10).string(m.code)
+  if(m.message)
+    w.uint32(18).string(m.message)
+  if(m.outcome!=="notApplied")
+    w.uint32(24).uint32(tags.OUTCOME_VALUES.indexOf(m.outcome))
+  if(m.statementIndex)
+    w.uint32(32).uint32(m.statementIndex)
+  if(m.facts!=null&&Object.hasOwnProperty.call(m,"facts")){
+    for(var ks=Object.keys(m.facts),i=0;i<ks.length;++i){
+      w.uint32(42).fork().uint32(10).string(ks[i])
+      .uint32(18).string(m.facts[ks[i]]).ldelim()
+    }
+  }
+  return w
+}
+function Failure$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m,k,value
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={code:"",message:"",outcome:"notApplied",statementIndex:0,facts:{}}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.code=r.string()
+        break
+      }
+      case 18:{
+        m.message=r.string()
+        break
+      }
+      case 24:{
+        m.outcome=tags.OUTCOME_VALUES[r.uint64()]??"unknown"
+        break
+      }
+      case 32:{
+        m.statementIndex=r.uint32()
+        break
+      }
+      case 42:{
+        if(m.facts===util.emptyObject)
+          m.facts={}
+        var c2=r.uint32()+r.pos
+        if(c2>r.len)
+          throw RangeError("index out of range")
+        r.len=c2
+        k=""
+        value=""
+        while(r.pos<c2){
+          var tag2=r.uint32()
+          switch(tag2>>>3){
+            case 1: k=r.string(); break
+            case 2:
+            value=r.string()
+            break
+            default:
+            r.skipType(tag2&7,n)
+            break
+          }
+        }
+        if(r.pos!==c2)
+          throw RangeError("index out of range")
+        r.len=c
+        if(k==="__proto__")
+          util.makeProp(m.facts,k)
+        m.facts[k]=value
         break
       }
       default:
@@ -4318,1804 +6372,6 @@ function FailedStatement$decode(r,l,e,n){
       }
       case 42:{
         m.values=ValuesAfterError$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const ConnectionStateCodec: Codec<messages.WireConnectionState> = new Codec(ConnectionState$encode, ConnectionState$decode);
-function ConnectionState$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.lastInsertRowid!==undefined)
-    w.uint32(8).int64(m.lastInsertRowid)
-  if(m.changes!==undefined)
-    w.uint32(16).int64(m.changes)
-  if(m.keys!=="default")
-    w.uint32(24).uint32(tags.CONNECTION_STATE_KEYS_VALUES.indexOf(m.keys))
-  if(m.legacyAlterTable!==undefined)
-    w.uint32(32).bool(m.legacyAlterTable)
-  return w
-}
-function ConnectionState$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={lastInsertRowid:undefined,changes:undefined,keys:"default",legacyAlterTable:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.lastInsertRowid=r.int64()
-        break
-      }
-      case 16:{
-        m.changes=r.int64()
-        break
-      }
-      case 24:{
-        m.keys=tags.CONNECTION_STATE_KEYS_VALUES[r.uint64()]??unknownValue("ConnectionStateKeys")
-        break
-      }
-      case 32:{
-        m.legacyAlterTable=r.bool()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const CatalogChangeCodec: Codec<messages.CatalogChange> = new Codec(CatalogChange$encode, CatalogChange$decode);
-function CatalogChange$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.verb!=="create")
-    w.uint32(8).uint32(tags.CATALOG_CHANGE_VERB_VALUES.indexOf(m.verb))
-  if(m.name)
-    w.uint32(18).string(m.name)
-  if(m.staging!==undefined)
-    w.uint32(82).string(m.staging)
-  if(m.sha256!==undefined)
-    w.uint32(90).string(m.sha256)
-  if(m.move!==undefined)
-    Move$encode(m.move,w.uint32(98).fork(),q+1).ldelim()
-  if(m.placed!==undefined)
-    w.uint32(104).bool(m.placed)
-  if(m.identity!==undefined)
-    w.uint32(114).string(m.identity)
-  if(m.limits!==undefined)
-    w.uint32(122).string(m.limits)
-  if(m.untrusted!==undefined)
-    w.uint32(128).bool(m.untrusted)
-  if(m.bytes!==undefined)
-    w.uint32(136).uint64(m.bytes)
-  if(m.readOnly!==undefined)
-    w.uint32(144).bool(m.readOnly)
-  return w
-}
-function CatalogChange$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={verb:"create",name:"",staging:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined,readOnly:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.verb=tags.CATALOG_CHANGE_VERB_VALUES[r.uint64()]??unknownValue("CatalogChangeVerb")
-        break
-      }
-      case 18:{
-        m.name=r.string()
-        break
-      }
-      case 82:{
-        m.staging=r.string()
-        break
-      }
-      case 90:{
-        m.sha256=r.string()
-        break
-      }
-      case 136:{
-        m.bytes=r.uint64()
-        break
-      }
-      case 98:{
-        m.move=Move$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      case 104:{
-        m.placed=r.bool()
-        break
-      }
-      case 114:{
-        m.identity=r.string()
-        break
-      }
-      case 122:{
-        m.limits=r.string()
-        break
-      }
-      case 128:{
-        m.untrusted=r.bool()
-        break
-      }
-      case 144:{
-        m.readOnly=r.bool()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const MoveCodec: Codec<messages.Move> = new Codec(Move$encode, Move$decode);
-function Move$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.step!=="leave")
-    w.uint32(8).uint32(tags.MOVE_STEP_VALUES.indexOf(m.step))
-  if(m.ticket)
-    w.uint32(18).string(m.ticket)
-  if(m.secret!==undefined)
-    w.uint32(26).string(m.secret)
-  if(m.route!==undefined)
-    MoveRoute$encode(m.route,w.uint32(34).fork(),q+1).ldelim()
-  if(m.pauseMs!==undefined)
-    w.uint32(40).uint32(m.pauseMs)
-  if(m.tokens!=null&&m.tokens.length){
-    for(var i=0;i<m.tokens.length;++i)
-      MovedToken$encode(m.tokens[i],w.uint32(50).fork(),q+1).ldelim()
-  }
-  return w
-}
-function Move$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={step:"leave",ticket:"",secret:undefined,route:undefined,pauseMs:undefined,tokens:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.step=tags.MOVE_STEP_VALUES[r.uint64()]??unknownValue("MoveStep")
-        break
-      }
-      case 18:{
-        m.ticket=r.string()
-        break
-      }
-      case 26:{
-        m.secret=r.string()
-        break
-      }
-      case 34:{
-        m.route=MoveRoute$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      case 40:{
-        m.pauseMs=r.uint32()
-        break
-      }
-      case 50:{
-        if(!(m.tokens&&m.tokens.length))
-          m.tokens=[]
-        checkListLength(m.tokens,1000,"Move.tokens").push(MovedToken$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const MoveRouteCodec: Codec<messages.MoveRoute> = new Codec(MoveRoute$encode, MoveRoute$decode);
-function MoveRoute$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.source)
-    w.uint32(10).string(m.source)
-  if(m.cluster)
-    w.uint32(18).string(m.cluster)
-  if(m.shard)
-    w.uint32(26).string(m.shard)
-  if(m.endpoints)
-    w.uint32(34).string(m.endpoints)
-  return w
-}
-function MoveRoute$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={source:"",cluster:"",shard:"",endpoints:""}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.source=r.string()
-        break
-      }
-      case 18:{
-        m.cluster=r.string()
-        break
-      }
-      case 26:{
-        m.shard=r.string()
-        break
-      }
-      case 34:{
-        m.endpoints=r.string()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const MovedTokenCodec: Codec<messages.MovedToken> = new Codec(MovedToken$encode, MovedToken$decode);
-function MovedToken$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.sha256)
-    w.uint32(10).string(m.sha256)
-  if(m.role)
-    w.uint32(18).string(m.role)
-  if(m.expiresMs)
-    w.uint32(24).uint64(m.expiresMs)
-  return w
-}
-function MovedToken$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={sha256:"",role:"",expiresMs:0}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.sha256=r.string()
-        break
-      }
-      case 18:{
-        m.role=r.string()
-        break
-      }
-      case 24:{
-        m.expiresMs=r.uint64()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const WriteOptionsCodec: Codec<messages.WriteOptions> = new Codec(WriteOptions$encode, WriteOptions$decode);
-function WriteOptions$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.foreignKeys!==undefined)
-    w.uint32(8).bool(m.foreignKeys)
-  if(m.database!==undefined)
-    w.uint32(18).string(m.database)
-  if(m.longRunning!==undefined)
-    w.uint32(32).bool(m.longRunning)
-  return w
-}
-function WriteOptions$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={foreignKeys:undefined,database:undefined,longRunning:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.foreignKeys=r.bool()
-        break
-      }
-      case 18:{
-        m.database=r.string()
-        break
-      }
-      case 32:{
-        m.longRunning=r.bool()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const ReplayCodec: Codec<messages.Replay> = new Codec(Replay$encode, Replay$decode);
-function Replay$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.seed.length>0)
-    w.uint32(18).bytes(m.seed)
-  if(m.stepTimesMs!=null&&m.stepTimesMs.length){
-    for(var i=0;i<m.stepTimesMs.length;++i)
-      w.uint32(48).uint64(m.stepTimesMs[i])
-  }
-  if(m.stepRowids!=null&&m.stepRowids.length){
-    for(var i=0;i<m.stepRowids.length;++i)
-      w.uint32(56).uint64(m.stepRowids[i])
-  }
-  return w
-}
-function Replay$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={seed:NO_BYTES,stepTimesMs:[],stepRowids:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 18:{
-        m.seed=r.bytes()
-        break
-      }
-      case 50:case 48:{
-        if(!(m.stepTimesMs&&m.stepTimesMs.length))
-          m.stepTimesMs=[]
-        if((t&7)===2){
-          var c2=r.uint32()+r.pos
-          if(c2>r.len)
-            throw RangeError("index out of range")
-          r.len=c2
-          while(r.pos<c2)
-            checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
-          if(r.pos!==c2)
-            throw RangeError("index out of range")
-          r.len=c
-        }else
-          checkListLength(m.stepTimesMs,1000000,"Replay.stepTimesMs").push(r.uint64())
-        break
-      }
-      case 58:case 56:{
-        if(!(m.stepRowids&&m.stepRowids.length))
-          m.stepRowids=[]
-        if((t&7)===2){
-          var c2=r.uint32()+r.pos
-          if(c2>r.len)
-            throw RangeError("index out of range")
-          r.len=c2
-          while(r.pos<c2)
-            checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
-          if(r.pos!==c2)
-            throw RangeError("index out of range")
-          r.len=c
-        }else
-          checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const StepContextCodec: Codec<messages.StepContext> = new Codec(StepContext$encode, StepContext$decode);
-function StepContext$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.timeMs)
-    w.uint32(8).uint64(m.timeMs)
-  if(m.seed.length>0)
-    w.uint32(18).bytes(m.seed)
-  return w
-}
-function StepContext$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={timeMs:0,seed:NO_BYTES}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.timeMs=r.uint64()
-        break
-      }
-      case 18:{
-        m.seed=r.bytes()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const ExecuteRequestCodec: Codec<messages.ExecuteRequest> = new Codec(ExecuteRequest$encode, ExecuteRequest$decode);
-function ExecuteRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(true)
-    w.uint32(10).bytes(m.batch)
-  if(m.session)
-    w.uint32(16).uint64(m.session)
-  if(m.sequence)
-    w.uint32(24).uint64(m.sequence)
-  if(m.acknowledgedThrough)
-    w.uint32(32).uint64(m.acknowledgedThrough)
-  if(m.timeoutMs)
-    w.uint32(40).uint32(m.timeoutMs)
-  if(m.noForward)
-    w.uint32(48).bool(m.noForward)
-  if(m.resolveTransaction!==undefined)
-    w.uint32(56).bool(m.resolveTransaction)
-  if(m.writeOptions!==undefined)
-    WriteOptions$encode(m.writeOptions,w.uint32(74).fork(),q+1).ldelim()
-  if(m.follows!==undefined)
-    w.uint32(80).uint64(m.follows)
-  return w
-}
-function ExecuteRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={batch:NO_BYTES,session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,noForward:false,resolveTransaction:undefined,writeOptions:undefined,follows:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.batch=r.bytes()
-        break
-      }
-      case 16:{
-        m.session=r.uint64()
-        break
-      }
-      case 24:{
-        m.sequence=r.uint64()
-        break
-      }
-      case 32:{
-        m.acknowledgedThrough=r.uint64()
-        break
-      }
-      case 40:{
-        m.timeoutMs=r.uint32()
-        break
-      }
-      case 48:{
-        m.noForward=r.bool()
-        break
-      }
-      case 56:{
-        m.resolveTransaction=r.bool()
-        break
-      }
-      case 74:{
-        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      case 80:{
-        m.follows=r.uint64()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const ExecuteResponseCodec: Codec<messages.ExecuteResponse> = new Codec(ExecuteResponse$encode, ExecuteResponse$decode);
-function ExecuteResponse$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(true)
-    w.uint32(10).bytes(m.result)
-  if(m.index)
-    w.uint32(16).uint64(m.index)
-  return w
-}
-function ExecuteResponse$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={result:NO_BYTES,index:0}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.result=r.bytes()
-        break
-      }
-      case 16:{
-        m.index=r.uint64()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const OpenSessionRequestCodec: Codec<messages.OpenSessionRequest> = new Codec(OpenSessionRequest$encode, OpenSessionRequest$decode);
-function OpenSessionRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.timeoutMs)
-    w.uint32(8).uint32(m.timeoutMs)
-  if(m.noForward)
-    w.uint32(16).bool(m.noForward)
-  if(m.writeOptions!==undefined)
-    WriteOptions$encode(m.writeOptions,w.uint32(26).fork(),q+1).ldelim()
-  return w
-}
-function OpenSessionRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={timeoutMs:0,noForward:false,writeOptions:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.timeoutMs=r.uint32()
-        break
-      }
-      case 16:{
-        m.noForward=r.bool()
-        break
-      }
-      case 26:{
-        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const OpenSessionResponseCodec: Codec<messages.OpenSessionResponse> = new Codec(OpenSessionResponse$encode, OpenSessionResponse$decode);
-function OpenSessionResponse$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.session)
-    w.uint32(8).uint64(m.session)
-  if(m.index)
-    w.uint32(16).uint64(m.index)
-  return w
-}
-function OpenSessionResponse$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={session:0,index:0}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.session=r.uint64()
-        break
-      }
-      case 16:{
-        m.index=r.uint64()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const QueryRequestCodec: Codec<messages.QueryRequest> = new Codec(QueryRequest$encode, QueryRequest$decode);
-function QueryRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.statement.length>0)
-    w.uint32(10).bytes(m.statement)
-  if(m.consistency!=="linearizable")
-    w.uint32(16).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
-  if(m.atLeast)
-    w.uint32(24).uint64(m.atLeast)
-  if(m.maxStalenessMs)
-    w.uint32(32).uint32(m.maxStalenessMs)
-  if(m.timeoutMs)
-    w.uint32(40).uint32(m.timeoutMs)
-  if(m.window)
-    w.uint32(48).uint32(m.window)
-  if(m.maxWaitMs!==undefined)
-    w.uint32(56).uint32(m.maxWaitMs)
-  if(m.watch!==undefined)
-    Watch$encode(m.watch,w.uint32(66).fork(),q+1).ldelim()
-  if(m.database!==undefined)
-    w.uint32(74).string(m.database)
-  if(m.catalog!==undefined)
-    CatalogQuery$encode(m.catalog,w.uint32(90).fork(),q+1).ldelim()
-  if(m.lease!==undefined)
-    w.uint32(96).uint64(m.lease)
-  return w
-}
-function QueryRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined,lease:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.statement=r.bytes()
-        break
-      }
-      case 16:{
-        m.consistency=tags.CONSISTENCY_VALUES[r.uint64()]??unknownValue("Consistency")
-        break
-      }
-      case 24:{
-        m.atLeast=r.uint64()
-        break
-      }
-      case 32:{
-        m.maxStalenessMs=r.uint32()
-        break
-      }
-      case 40:{
-        m.timeoutMs=r.uint32()
-        break
-      }
-      case 48:{
-        m.window=r.uint32()
-        break
-      }
-      case 56:{
-        m.maxWaitMs=r.uint32()
-        break
-      }
-      case 66:{
-        m.watch=Watch$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      case 74:{
-        m.database=r.string()
-        break
-      }
-      case 90:{
-        m.catalog=CatalogQuery$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      case 96:{
-        m.lease=r.uint64()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const CatalogQueryCodec: Codec<messages.CatalogQuery> = new Codec(CatalogQuery$encode, CatalogQuery$decode);
-function CatalogQuery$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.subject!=="names")
-    w.uint32(8).uint32(tags.CATALOG_QUERY_SUBJECT_VALUES.indexOf(m.subject))
-  if(m.name!==undefined)
-    w.uint32(18).string(m.name)
-  if(m.prefix!==undefined)
-    w.uint32(26).string(m.prefix)
-  return w
-}
-function CatalogQuery$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={subject:"names",name:undefined,prefix:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.subject=tags.CATALOG_QUERY_SUBJECT_VALUES[r.uint64()]??unknownValue("CatalogQuerySubject")
-        break
-      }
-      case 18:{
-        m.name=r.string()
-        break
-      }
-      case 26:{
-        m.prefix=r.string()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const WatchCodec: Codec<messages.Watch> = new Codec(Watch$encode, Watch$decode);
-function Watch$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.tables!=null&&m.tables.length){
-    for(var i=0;i<m.tables.length;++i)
-      w.uint32(10).string(m.tables[i])
-  }
-  if(m.after)
-    w.uint32(16).uint64(m.after)
-  if(m.allDatabases!==undefined)
-    w.uint32(24).bool(m.allDatabases)
-  return w
-}
-function Watch$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={tables:[],after:0,allDatabases:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        if(!(m.tables&&m.tables.length))
-          m.tables=[]
-        checkListLength(m.tables,10000,"Watch.tables").push(r.string())
-        break
-      }
-      case 16:{
-        m.after=r.uint64()
-        break
-      }
-      case 24:{
-        m.allDatabases=r.bool()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const QueryResponseCodec: Codec<messages.QueryResponse> = new Codec(QueryResponse$encode, QueryResponse$decode);
-function QueryResponse$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(true)
-    w.uint32(10).bytes(m.chunk)
-  if(m.done)
-    w.uint32(16).bool(m.done)
-  if(m.node)
-    w.uint32(24).uint64(m.node)
-  if(m.index)
-    w.uint32(32).uint64(m.index)
-  if(m.lagMs)
-    w.uint32(40).uint64(m.lagMs)
-  if(m.lease!==undefined)
-    w.uint32(48).uint64(m.lease)
-  return w
-}
-function QueryResponse$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0,lease:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.chunk=r.bytes()
-        break
-      }
-      case 16:{
-        m.done=r.bool()
-        break
-      }
-      case 24:{
-        m.node=r.uint64()
-        break
-      }
-      case 32:{
-        m.index=r.uint64()
-        break
-      }
-      case 40:{
-        m.lagMs=r.uint64()
-        break
-      }
-      case 48:{
-        m.lease=r.uint64()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const RequestCodec: Codec<messages.Request> = new Codec(Request$encode, Request$decode);
-function Request$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.id)
-    w.uint32(8).uint32(m.id)
-  if(m.body.kind==="execute")
-    ExecuteRequest$encode(m.body,w.uint32(18).fork(m.body.batch.length),q+1).ldelim()
-  if(m.body.kind==="query")
-    QueryRequest$encode(m.body,w.uint32(26).fork(m.body.statement.length),q+1).ldelim()
-  if(m.body.kind==="openSession")
-    OpenSessionRequest$encode(m.body,w.uint32(34).fork(),q+1).ldelim()
-  if(m.body.kind==="fetch")
-    FetchRequest$encode(m.body,w.uint32(42).fork(),q+1).ldelim()
-  if(m.body.kind==="cancel")
-    CancelRequest$encode(m.body,w.uint32(50).fork(),q+1).ldelim()
-  if(m.body.kind==="begin")
-    BeginRequest$encode(m.body,w.uint32(58).fork(m.body.batch.length),q+1).ldelim()
-  if(m.body.kind==="step")
-    StepRequest$encode(m.body,w.uint32(66).fork(m.body.batch.length),q+1).ldelim()
-  if(m.clientAddress!==undefined)
-    w.uint32(74).string(m.clientAddress)
-  return w
-}
-function Request$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={id:0,body:undefined,clientAddress:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.id=r.uint32()
-        break
-      }
-      case 18:{
-        m.body=ExecuteRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="execute"
-        break
-      }
-      case 26:{
-        m.body=QueryRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="query"
-        break
-      }
-      case 34:{
-        m.body=OpenSessionRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="openSession"
-        break
-      }
-      case 42:{
-        m.body=FetchRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="fetch"
-        break
-      }
-      case 50:{
-        m.body=CancelRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="cancel"
-        break
-      }
-      case 58:{
-        m.body=BeginRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="begin"
-        break
-      }
-      case 66:{
-        m.body=StepRequest$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="step"
-        break
-      }
-      case 74:{
-        m.clientAddress=r.string()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  if(m.body===undefined)
-    throw missing("Request.body")
-  return m
-}
-
-export const FetchRequestCodec: Codec<messages.FetchRequest> = new Codec(FetchRequest$encode, FetchRequest$decode);
-function FetchRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.chunks)
-    w.uint32(8).uint32(m.chunks)
-  return w
-}
-function FetchRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={chunks:0}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.chunks=r.uint32()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const CancelRequestCodec: Codec<messages.CancelRequest> = new Codec(CancelRequest$encode, CancelRequest$decode);
-function CancelRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  return w
-}
-function CancelRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const BeginRequestCodec: Codec<messages.BeginRequest> = new Codec(BeginRequest$encode, BeginRequest$decode);
-function BeginRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.session)
-    w.uint32(8).uint64(m.session)
-  if(m.sequence)
-    w.uint32(16).uint64(m.sequence)
-  if(m.acknowledgedThrough)
-    w.uint32(24).uint64(m.acknowledgedThrough)
-  if(m.timeoutMs)
-    w.uint32(32).uint32(m.timeoutMs)
-  if(m.idleMs)
-    w.uint32(40).uint32(m.idleMs)
-  if(m.totalMs)
-    w.uint32(48).uint32(m.totalMs)
-  if(m.readOnly)
-    w.uint32(56).bool(m.readOnly)
-  if(m.consistency!=="linearizable")
-    w.uint32(64).uint32(tags.CONSISTENCY_VALUES.indexOf(m.consistency))
-  if(m.atLeast)
-    w.uint32(72).uint64(m.atLeast)
-  if(m.maxStalenessMs)
-    w.uint32(80).uint32(m.maxStalenessMs)
-  if(m.writeOptions!==undefined)
-    WriteOptions$encode(m.writeOptions,w.uint32(90).fork(),q+1).ldelim()
-  if(m.batch.length>0)
-    w.uint32(98).bytes(m.batch)
-  if(m.follows!==undefined)
-    w.uint32(104).uint64(m.follows)
-  if(m.locksRows!==undefined)
-    w.uint32(112).bool(m.locksRows)
-  return w
-}
-function BeginRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={session:0,sequence:0,acknowledgedThrough:0,timeoutMs:0,idleMs:0,totalMs:0,readOnly:false,consistency:"linearizable",atLeast:0,maxStalenessMs:0,writeOptions:undefined,batch:NO_BYTES,follows:undefined,locksRows:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.session=r.uint64()
-        break
-      }
-      case 16:{
-        m.sequence=r.uint64()
-        break
-      }
-      case 24:{
-        m.acknowledgedThrough=r.uint64()
-        break
-      }
-      case 32:{
-        m.timeoutMs=r.uint32()
-        break
-      }
-      case 40:{
-        m.idleMs=r.uint32()
-        break
-      }
-      case 48:{
-        m.totalMs=r.uint32()
-        break
-      }
-      case 56:{
-        m.readOnly=r.bool()
-        break
-      }
-      case 64:{
-        m.consistency=tags.CONSISTENCY_VALUES[r.uint64()]??unknownValue("Consistency")
-        break
-      }
-      case 72:{
-        m.atLeast=r.uint64()
-        break
-      }
-      case 80:{
-        m.maxStalenessMs=r.uint32()
-        break
-      }
-      case 90:{
-        m.writeOptions=WriteOptions$decode(r,r.uint64(),undefined,n+1)
-        break
-      }
-      case 98:{
-        m.batch=r.bytes()
-        break
-      }
-      case 104:{
-        m.follows=r.uint64()
-        break
-      }
-      case 112:{
-        m.locksRows=r.bool()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const BeginResponseCodec: Codec<messages.BeginResponse> = new Codec(BeginResponse$encode, BeginResponse$decode);
-function BeginResponse$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.node)
-    w.uint32(8).uint64(m.node)
-  if(m.index)
-    w.uint32(16).uint64(m.index)
-  if(m.lagMs)
-    w.uint32(24).uint64(m.lagMs)
-  if(m.result.length>0)
-    w.uint32(34).bytes(m.result)
-  return w
-}
-function BeginResponse$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={node:0,index:0,lagMs:0,result:NO_BYTES}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.node=r.uint64()
-        break
-      }
-      case 16:{
-        m.index=r.uint64()
-        break
-      }
-      case 24:{
-        m.lagMs=r.uint64()
-        break
-      }
-      case 34:{
-        m.result=r.bytes()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const StepRequestCodec: Codec<messages.StepRequest> = new Codec(StepRequest$encode, StepRequest$decode);
-function StepRequest$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.transaction)
-    w.uint32(8).uint32(m.transaction)
-  if(m.step!=="run")
-    w.uint32(16).uint32(tags.STEP_KIND_VALUES.indexOf(m.step))
-  if(m.batch.length>0)
-    w.uint32(26).bytes(m.batch)
-  if(m.timeoutMs)
-    w.uint32(32).uint32(m.timeoutMs)
-  return w
-}
-function StepRequest$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={transaction:0,step:"run",batch:NO_BYTES,timeoutMs:0}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.transaction=r.uint32()
-        break
-      }
-      case 16:{
-        m.step=tags.STEP_KIND_VALUES[r.uint64()]??unknownValue("StepKind")
-        break
-      }
-      case 26:{
-        m.batch=r.bytes()
-        break
-      }
-      case 32:{
-        m.timeoutMs=r.uint32()
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const ResponseCodec: Codec<messages.Response> = new Codec(Response$encode, Response$decode);
-function Response$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.id)
-    w.uint32(8).uint32(m.id)
-  if(m.body.kind==="execute")
-    ExecuteResponse$encode(m.body,w.uint32(18).fork(m.body.result.length),q+1).ldelim()
-  if(m.body.kind==="query")
-    QueryResponse$encode(m.body,w.uint32(26).fork(m.body.chunk.length),q+1).ldelim()
-  if(m.body.kind==="openSession")
-    OpenSessionResponse$encode(m.body,w.uint32(34).fork(),q+1).ldelim()
-  if(m.body.kind==="failure")
-    w.uint32(42).bytes(m.body.failure)
-  if(m.body.kind==="begin")
-    BeginResponse$encode(m.body,w.uint32(50).fork(m.body.result.length),q+1).ldelim()
-  return w
-}
-function Response$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={id:0,body:undefined}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 8:{
-        m.id=r.uint32()
-        break
-      }
-      case 18:{
-        m.body=ExecuteResponse$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="execute"
-        break
-      }
-      case 26:{
-        m.body=QueryResponse$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="query"
-        break
-      }
-      case 34:{
-        m.body=OpenSessionResponse$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="openSession"
-        break
-      }
-      case 42:{
-        m.body={kind:"failure",failure:r.bytes()}
-        break
-      }
-      case 50:{
-        m.body=BeginResponse$decode(r,r.uint64(),undefined,n+1)
-        m.body.kind="begin"
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  if(m.body===undefined)
-    throw missing("Response.body")
-  return m
-}
-
-export const ClientFrameCodec: Codec<messages.ClientFrame> = new Codec(ClientFrame$encode, ClientFrame$decode);
-function ClientFrame$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.requests!=null&&m.requests.length){
-    for(var i=0;i<m.requests.length;++i)
-      Request$encode(m.requests[i],w.uint32(10).fork(),q+1).ldelim()
-  }
-  return w
-}
-function ClientFrame$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={requests:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        if(!(m.requests&&m.requests.length))
-          m.requests=[]
-        checkListLength(m.requests,100000,"ClientFrame.requests").push(Request$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const ServerFrameCodec: Codec<messages.ServerFrame> = new Codec(ServerFrame$encode, ServerFrame$decode);
-function ServerFrame$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.responses!=null&&m.responses.length){
-    for(var i=0;i<m.responses.length;++i)
-      Response$encode(m.responses[i],w.uint32(10).fork(),q+1).ldelim()
-  }
-  return w
-}
-function ServerFrame$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={responses:[]}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        if(!(m.responses&&m.responses.length))
-          m.responses=[]
-        m.responses.push(Response$decode(r,r.uint64(),undefined,n+1))
-        break
-      }
-      default:
-      r.skipType(t&7,n)
-      break
-    }
-  }
-  if(l!==undefined){
-    if(r.pos!==c)
-      throw RangeError("index out of range")
-    r.len=l
-  }
-  return m
-}
-
-export const FailureCodec: Codec<messages.WireFailure> = new Codec(Failure$encode, Failure$decode);
-function Failure$encode(m,w,q){
-  if(q===undefined)q=0
-  if(q>util.recursionLimit)
-    throw Error("max depth exceeded")
-  if(m.code)
-    w.uint32(10).string(m.code)
-  if(m.message)
-    w.uint32(18).string(m.message)
-  if(m.outcome!=="notApplied")
-    w.uint32(24).uint32(tags.OUTCOME_VALUES.indexOf(m.outcome))
-  if(m.statementIndex)
-    w.uint32(32).uint32(m.statementIndex)
-  if(m.facts!=null&&Object.hasOwnProperty.call(m,"facts")){
-    for(var ks=Object.keys(m.facts),i=0;i<ks.length;++i){
-      w.uint32(42).fork().uint32(10).string(ks[i])
-      .uint32(18).string(m.facts[ks[i]]).ldelim()
-    }
-  }
-  return w
-}
-function Failure$decode(r,l,e,n){
-  if(n===undefined)n=0
-  if(n>Reader.recursionLimit)
-    throw Error("maximum nesting depth exceeded")
-  var c,m,k,value
-  if(l===undefined)
-    c=r.len
-  else{
-    c=r.pos+l
-    if(c>r.len)
-      throw RangeError("index out of range")
-    l=r.len
-    r.len=c
-  }
-  m={code:"",message:"",outcome:"notApplied",statementIndex:0,facts:{}}
-  while(r.pos<c){
-    var t=r.tag()
-    switch(t){
-      case 10:{
-        m.code=r.string()
-        break
-      }
-      case 18:{
-        m.message=r.string()
-        break
-      }
-      case 24:{
-        m.outcome=tags.OUTCOME_VALUES[r.uint64()]??"unknown"
-        break
-      }
-      case 32:{
-        m.statementIndex=r.uint32()
-        break
-      }
-      case 42:{
-        if(m.facts===util.emptyObject)
-          m.facts={}
-        var c2=r.uint32()+r.pos
-        if(c2>r.len)
-          throw RangeError("index out of range")
-        r.len=c2
-        k=""
-        value=""
-        while(r.pos<c2){
-          var tag2=r.uint32()
-          switch(tag2>>>3){
-            case 1: k=r.string(); break
-            case 2:
-            value=r.string()
-            break
-            default:
-            r.skipType(tag2&7,n)
-            break
-          }
-        }
-        if(r.pos!==c2)
-          throw RangeError("index out of range")
-        r.len=c
-        if(k==="__proto__")
-          util.makeProp(m.facts,k)
-        m.facts[k]=value
         break
       }
       default:

@@ -28,7 +28,7 @@ export type WireOnError = "stop" | "continue";
 
 export type WireConsistency = "linearizable" | "session" | "stale";
 
-export type CatalogQuerySubject = "names" | "inventory" | "versions" | "limits" | "status" | "index";
+export type CatalogQuerySubject = "names" | "inventory" | "versions" | "limits" | "status" | "index" | "images";
 
 export type StepKind = "run" | "savepoint" | "release" | "rollbackTo" | "commit" | "rollback";
 
@@ -414,6 +414,32 @@ export interface ExportResponse {
   readonly offsets: readonly number[];
 }
 
+/** The first message names the image, the next ones have its data, and the last has its size. Empty messages are ignored. */
+export interface UploadRequest {
+  /** see Image.name */
+  readonly image?: string | undefined;
+  /** with image: only the receiving node stores the file */
+  readonly isForwarded?: boolean | undefined;
+  /** with image: a database whose file the node supplies. No message follows */
+  readonly from?: string | undefined;
+  readonly data: Uint8Array;
+  /** data has equal parts, one for each of these positions in the file */
+  readonly offsets: readonly number[];
+  /** the CRC-32 of data */
+  readonly checksum: number;
+  readonly bytes?: number | undefined;
+}
+
+/** Each request is acknowledged in order. In between, the node reports its progress every second. */
+export interface UploadResponse {
+  readonly isAcknowledged: boolean;
+  readonly doneBytes: number;
+  /** 0 until it is known */
+  readonly totalBytes: number;
+  /** with the last acknowledgment */
+  readonly image?: Image | undefined;
+}
+
 export interface StatementsRequest {
   /** by default, all databases are added up */
   readonly database?: string | undefined;
@@ -546,6 +572,306 @@ export interface TableDigest {
   readonly rows: number;
   /** the hex SHA-256 of the ordered rows, or the reason they are unreadable */
   readonly hash: string;
+}
+
+/** SQLite's per-connection state. Nodes do not store it, so a client that emulates connections sends it with each request. */
+export interface WireConnectionState {
+  /** The values before the request or transaction. A statement that reads an unset value is rejected. */
+  readonly lastInsertRowid?: number | bigint | undefined;
+  readonly changes?: number | bigint | undefined;
+  readonly keys: ConnectionStateKeys;
+  /** the value of that pragma */
+  readonly legacyAlterTable?: boolean | undefined;
+}
+
+export interface CatalogChange {
+  readonly verb: CatalogChangeVerb;
+  readonly name: string;
+  /** With create or replace: a database whose name begins with "_", and which is dropped. Without an image, writing each row of its table part (position, data), in rowid order, gives the new database's SQLite file. */
+  readonly staging?: string | undefined;
+  /** with staging: the result of Cluster.Upload */
+  readonly image?: Image | undefined;
+  /** Starts as "", and for each row becomes the SHA-256 of "PREVIOUS POSITION SHA256(DATA)", in hex. */
+  readonly sha256?: string | undefined;
+  /** The size of that file. Only entries of 0.2.0 lack it: their file is the concatenated data, and sha256 is its hash. */
+  readonly bytes?: number | undefined;
+  /** with the verb move */
+  readonly move?: Move | undefined;
+  /** with create: the directory of shards has chosen this cluster. A shard requires it */
+  readonly placed?: boolean | undefined;
+  /** Distinguishes a database from others that have had its name. Create and receive assign it, by default at random. Drop and replace are refused if the database has another. */
+  readonly identity?: string | undefined;
+  /** With the verb limit: a JSON object with any of maxBytes, writeMs, readOnly, protected and untrusted. Null removes a limit. */
+  readonly limits?: string | undefined;
+  /** with create or replace: the file is a copy of an untrusted database */
+  readonly untrusted?: boolean | undefined;
+  /** with create: the database gets this limit from the start */
+  readonly readOnly?: boolean | undefined;
+}
+
+/** A file that has been sent to the nodes beside the log (docs/decisions/databases.md#copies). */
+export interface Image {
+  /** The log index at which its staging database was created, in 16 digits, "-", and the first 16 hex digits of the SHA-256 of that database's name. */
+  readonly name: string;
+  /** the nodes that have it on disk */
+  readonly holders: readonly number[];
+  /** the number of its objects in the archive, or 0 without one */
+  readonly pieces: number;
+  /** of the content of these objects */
+  readonly sha256: string;
+  /** a digest of the versions that the store has given them */
+  readonly versions: string;
+}
+
+/** One step of moving a database to another cluster (docs/decisions/databases.md#shards). */
+export interface Move {
+  readonly step: MoveStep;
+  /** the first 32 hex digits of the SHA-256 of the secret */
+  readonly ticket: string;
+  /** with release and activate */
+  readonly secret?: string | undefined;
+  /** with leave, receive and redirect */
+  readonly route?: MoveRoute | undefined;
+  /** with freeze */
+  readonly pauseMs?: number | undefined;
+  /** with receive */
+  readonly tokens: readonly MovedToken[];
+}
+
+export interface MoveRoute {
+  /** the id of the source cluster */
+  readonly source: string;
+  /** the id of the target cluster */
+  readonly cluster: string;
+  /** the target's name */
+  readonly shard: string;
+  /** the target's addresses, separated by commas */
+  readonly endpoints: string;
+}
+
+export interface MovedToken {
+  readonly sha256: string;
+  readonly role: string;
+  /** 0 if the token never expires */
+  readonly expiresMs: number;
+}
+
+/** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */
+export interface WriteOptions {
+  /** If false, foreign keys are disabled during the write and checked before it commits. Clients can set this only for transactions. */
+  readonly foreignKeys?: boolean | undefined;
+  /** The database that the write, session or transaction belongs to. The default is main. */
+  readonly database?: string | undefined;
+  /** If true, only timeout_ms and total_ms limit an administrator's write or transaction, rather than the node's --write-deadline-ms and --transaction-total-ms. It is ignored for other roles. */
+  readonly longRunning?: boolean | undefined;
+}
+
+/** Begins a further attempt of a transaction that was lost. The client then sends the steps again, and compares the results itself. */
+export interface Replay {
+  readonly seed: Uint8Array;
+  /** The time that each RUN step reported in the earlier attempt, or 0 if it reported none. */
+  readonly stepTimesMs: readonly number[];
+  /** With row locks: last_insert_rowid() after each of the first RUN steps, or 0. A step with one insert gets the same rowids again if they are still free. */
+  readonly stepRowids: readonly number[];
+}
+
+export interface StepContext {
+  /** 0 if the step has not read the clock */
+  readonly timeMs: number;
+  /** empty if the transaction has used no random value */
+  readonly seed: Uint8Array;
+}
+
+export interface ExecuteRequest {
+  /** Encoded balsa.v1.Batch */
+  readonly batch: Uint8Array;
+  /** If the session is 0, resending the request may execute it again. */
+  readonly session: number;
+  /** starts at 1 */
+  readonly sequence: number;
+  /** the node may delete stored results up to this sequence */
+  readonly acknowledgedThrough: number;
+  /** 0 selects the node's default */
+  readonly timeoutMs: number;
+  readonly noForward: boolean;
+  /** Sent instead of a batch to ask whether the transaction whose commit has this sequence number was applied. If it was not, it never will be. */
+  readonly resolveTransaction?: boolean | undefined;
+  readonly writeOptions?: WriteOptions | undefined;
+  /** If set, the session's writes take effect in the order of their sequence numbers. It is the sequence of the last earlier write that is still pending, or 0 if there is none. Unless that write has run, this one fails with OUT_OF_ORDER, and must be sent again after it. */
+  readonly follows?: number | undefined;
+}
+
+export interface ExecuteResponse {
+  /** Encoded balsa.v1.BatchResult */
+  readonly result: Uint8Array;
+  /** log index of the write; session reads pass it as at_least */
+  readonly index: number;
+}
+
+export interface OpenSessionRequest {
+  readonly timeoutMs: number;
+  readonly noForward: boolean;
+  /** a session belongs to one database */
+  readonly writeOptions?: WriteOptions | undefined;
+}
+
+export interface OpenSessionResponse {
+  readonly session: number;
+  readonly index: number;
+}
+
+export interface QueryRequest {
+  /** Encoded balsa.v1.Statement: required, unless `watch` or `catalog` is set */
+  readonly statement: Uint8Array;
+  readonly consistency: WireConsistency;
+  /** for session reads, the log index that the node must have applied */
+  readonly atLeast: number;
+  /** for stale reads, the maximum age of the data, or 0 for no limit */
+  readonly maxStalenessMs: number;
+  /** 0 selects the node's default */
+  readonly timeoutMs: number;
+  /** on Connect, the number of chunks that may be sent before a Fetch, or 0 for no limit */
+  readonly window: number;
+  /** If the read waits longer than this for a reader process, or for fresh data on a follower, it fails with UNAVAILABLE and the fact "waitedFor". */
+  readonly maxWaitMs?: number | undefined;
+  /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. */
+  readonly watch?: Watch | undefined;
+  /** see WriteOptions */
+  readonly database?: string | undefined;
+  /** sent instead of `statement` and `database` */
+  readonly catalog?: CatalogQuery | undefined;
+  /** Lets the leader answer a linearizable read without asking a majority. Copy it from a response of the same node, for at most 27 ms after that response's request was sent. */
+  readonly lease?: number | undefined;
+}
+
+/** Reads the list of databases. The response has one row, with JSON in its only column. */
+export interface CatalogQuery {
+  readonly subject: CatalogQuerySubject;
+  /** with limits: a database, or "*" for the defaults */
+  readonly name?: string | undefined;
+  /** with status: selects the databases whose names begin with it */
+  readonly prefix?: string | undefined;
+  /** with images: selects those published at or after this log time */
+  readonly sinceMs?: number | undefined;
+}
+
+/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. */
+export interface Watch {
+  /** copied from a RowChunk; an empty list matches every change */
+  readonly tables: readonly string[];
+  /** the index of the response that contained the RowChunk */
+  readonly after: number;
+  /** Watches all named databases. `tables` in the response then lists the changed ones, if known. */
+  readonly allDatabases?: boolean | undefined;
+}
+
+export interface QueryResponse {
+  /** Encoded balsa.v1.RowChunk */
+  readonly chunk: Uint8Array;
+  readonly done: boolean;
+  /** id of the node that served the query */
+  readonly node: number;
+  /** the last log entry that the rows reflect */
+  readonly index: number;
+  /** upper bound on the age of the data */
+  readonly lagMs: number;
+  /** set if a majority confirmed this leader for this read; see QueryRequest */
+  readonly lease?: number | undefined;
+}
+
+export interface Request {
+  /** chosen by the client; must be unique among active requests */
+  readonly id: number;
+  /** The HOST:PORT of the client on whose behalf a node sends this request. It is ignored unless the sender is a node. */
+  readonly clientAddress?: string | undefined;
+  readonly body:
+    | ({ readonly kind: "execute" } & ExecuteRequest)
+    | ({ readonly kind: "query" } & QueryRequest)
+    | ({ readonly kind: "openSession" } & OpenSessionRequest)
+    | ({ readonly kind: "fetch" } & FetchRequest)
+    | ({ readonly kind: "cancel" } & CancelRequest)
+    | ({ readonly kind: "begin" } & BeginRequest)
+    | ({ readonly kind: "step" } & StepRequest);
+}
+
+export interface FetchRequest {
+  readonly chunks: number;
+}
+
+export interface CancelRequest {}
+
+/** Opens an interactive transaction, identified by the id of this request. The transaction cannot outlive the stream. Unless it is read_only, it must begin on the leader, and a follower responds with NOT_LEADER. See "balsa-node" above. */
+export interface BeginRequest {
+  /** this field and the next two identify the commit; 0 means no session */
+  readonly session: number;
+  readonly sequence: number;
+  readonly acknowledgedThrough: number;
+  /** time limit for opening the transaction; 0 selects the node's default */
+  readonly timeoutMs: number;
+  /** maximum idle time between requests; 0 selects the node's maximum */
+  readonly idleMs: number;
+  /** maximum duration of the transaction; 0 selects the node's maximum */
+  readonly totalMs: number;
+  /** A read-only transaction reads a single snapshot and can run on any node. The next three fields apply only in this case. */
+  readonly readOnly: boolean;
+  readonly consistency: WireConsistency;
+  readonly atLeast: number;
+  readonly maxStalenessMs: number;
+  readonly writeOptions?: WriteOptions | undefined;
+  /** Encoded balsa.v1.Batch: the first step, which saves a round trip */
+  readonly batch: Uint8Array;
+  /** see ExecuteRequest */
+  readonly follows?: number | undefined;
+  /** Locks rows instead of the database (docs/SQL.md#locking), unless foreign keys are off. Do not make a write follow such a transaction, or the reverse: each could wait for the other. */
+  readonly locksRows?: boolean | undefined;
+}
+
+export interface BeginResponse {
+  readonly node: number;
+  /** for a read-only transaction, the last log entry that its snapshot reflects */
+  readonly index: number;
+  readonly lagMs: number;
+  /** Encoded balsa.v1.BatchResult: The result of the first step. It is absent if the step failed or was not executed, in which case the client should resend it as a separate step. */
+  readonly result: Uint8Array;
+}
+
+/** A step of an open transaction. The response is an ExecuteResponse. */
+export interface StepRequest {
+  /** id of the transaction's BeginRequest */
+  readonly transaction: number;
+  readonly step: StepKind;
+  /** Encoded balsa.v1.Batch: set for RUN; an empty one only waits for all earlier writes to commit */
+  readonly batch: Uint8Array;
+  readonly timeoutMs: number;
+}
+
+export interface Response {
+  readonly id: number;
+  readonly body:
+    | ({ readonly kind: "execute" } & ExecuteResponse)
+    | ({ readonly kind: "query" } & QueryResponse)
+    | ({ readonly kind: "openSession" } & OpenSessionResponse)
+    | { readonly kind: "failure"; readonly failure: Uint8Array }
+    | ({ readonly kind: "begin" } & BeginResponse);
+}
+
+/** While a frame is arriving slowly, its receiver sends empty frames as a sign of life. A node sends them only to a client that set the header "balsa-node". An empty ClientFrame restarts the idle timeout of the stream's transactions. */
+export interface ClientFrame {
+  readonly requests: readonly Request[];
+}
+
+export interface ServerFrame {
+  readonly responses: readonly Response[];
+}
+
+/** An error. A failed unary call also returns it in the trailing metadata "balsa-failure-bin". The gRPC status ABORTED can mean either "rolled back" or "may have been applied", so check `outcome` before you retry a write that has no session. */
+export interface WireFailure {
+  /** a code from docs/API.md#errors, or a SQLite code such as SQLITE_BUSY */
+  readonly code: string;
+  readonly message: string;
+  readonly outcome: WireOutcome;
+  readonly statementIndex: number;
+  readonly facts: { readonly [key: string]: string };
 }
 
 export interface Command {
@@ -711,288 +1037,6 @@ export interface FailedStatement {
   readonly savepoint: boolean;
   /** set if the error is SQLite's */
   readonly values?: ValuesAfterError | undefined;
-}
-
-/** SQLite's per-connection state. Nodes do not store it, so a client that emulates connections sends it with each request. */
-export interface WireConnectionState {
-  /** The values before the request or transaction. A statement that reads an unset value is rejected. */
-  readonly lastInsertRowid?: number | bigint | undefined;
-  readonly changes?: number | bigint | undefined;
-  readonly keys: ConnectionStateKeys;
-  /** the value of that pragma */
-  readonly legacyAlterTable?: boolean | undefined;
-}
-
-export interface CatalogChange {
-  readonly verb: CatalogChangeVerb;
-  readonly name: string;
-  /** With create or replace: a database whose name begins with "_", and which is dropped. Writing each row of its table part (position, data), in rowid order, gives the new database's SQLite file. Rows must only be appended. */
-  readonly staging?: string | undefined;
-  /** Starts as "", and for each row becomes the SHA-256 of "PREVIOUS POSITION SHA256(DATA)", in hex. */
-  readonly sha256?: string | undefined;
-  /** The size of that file. Only entries of 0.2.0 lack it: their file is the concatenated data, and sha256 is its hash. */
-  readonly bytes?: number | undefined;
-  /** with the verb move */
-  readonly move?: Move | undefined;
-  /** with create: the directory of shards has chosen this cluster. A shard requires it */
-  readonly placed?: boolean | undefined;
-  /** Distinguishes a database from others that have had its name. Create and receive assign it, by default at random. Drop and replace are refused if the database has another. */
-  readonly identity?: string | undefined;
-  /** With the verb limit: a JSON object with any of maxBytes, writeMs, readOnly, protected and untrusted. Null removes a limit. */
-  readonly limits?: string | undefined;
-  /** with create or replace: the file is a copy of an untrusted database */
-  readonly untrusted?: boolean | undefined;
-  /** with create: the database gets this limit from the start */
-  readonly readOnly?: boolean | undefined;
-}
-
-/** One step of moving a database to another cluster (docs/decisions/databases.md#shards). */
-export interface Move {
-  readonly step: MoveStep;
-  /** the first 32 hex digits of the SHA-256 of the secret */
-  readonly ticket: string;
-  /** with release and activate */
-  readonly secret?: string | undefined;
-  /** with leave, receive and redirect */
-  readonly route?: MoveRoute | undefined;
-  /** with freeze */
-  readonly pauseMs?: number | undefined;
-  /** with receive */
-  readonly tokens: readonly MovedToken[];
-}
-
-export interface MoveRoute {
-  /** the id of the source cluster */
-  readonly source: string;
-  /** the id of the target cluster */
-  readonly cluster: string;
-  /** the target's name */
-  readonly shard: string;
-  /** the target's addresses, separated by commas */
-  readonly endpoints: string;
-}
-
-export interface MovedToken {
-  readonly sha256: string;
-  readonly role: string;
-  /** 0 if the token never expires */
-  readonly expiresMs: number;
-}
-
-/** Options that travel with a write from the client to the writer process and into the log. Every field is `optional`. */
-export interface WriteOptions {
-  /** If false, foreign keys are disabled during the write and checked before it commits. Clients can set this only for transactions. */
-  readonly foreignKeys?: boolean | undefined;
-  /** The database that the write, session or transaction belongs to. The default is main. */
-  readonly database?: string | undefined;
-  /** If true, only timeout_ms and total_ms limit an administrator's write or transaction, rather than the node's --write-deadline-ms and --transaction-total-ms. It is ignored for other roles. */
-  readonly longRunning?: boolean | undefined;
-}
-
-/** Begins a further attempt of a transaction that was lost. The client then sends the steps again, and compares the results itself. */
-export interface Replay {
-  readonly seed: Uint8Array;
-  /** The time that each RUN step reported in the earlier attempt, or 0 if it reported none. */
-  readonly stepTimesMs: readonly number[];
-  /** With row locks: last_insert_rowid() after each of the first RUN steps, or 0. A step with one insert gets the same rowids again if they are still free. */
-  readonly stepRowids: readonly number[];
-}
-
-export interface StepContext {
-  /** 0 if the step has not read the clock */
-  readonly timeMs: number;
-  /** empty if the transaction has used no random value */
-  readonly seed: Uint8Array;
-}
-
-export interface ExecuteRequest {
-  /** Encoded balsa.v1.Batch */
-  readonly batch: Uint8Array;
-  /** If the session is 0, resending the request may execute it again. */
-  readonly session: number;
-  /** starts at 1 */
-  readonly sequence: number;
-  /** the node may delete stored results up to this sequence */
-  readonly acknowledgedThrough: number;
-  /** 0 selects the node's default */
-  readonly timeoutMs: number;
-  readonly noForward: boolean;
-  /** Sent instead of a batch to ask whether the transaction whose commit has this sequence number was applied. If it was not, it never will be. */
-  readonly resolveTransaction?: boolean | undefined;
-  readonly writeOptions?: WriteOptions | undefined;
-  /** If set, the session's writes take effect in the order of their sequence numbers. It is the sequence of the last earlier write that is still pending, or 0 if there is none. Unless that write has run, this one fails with OUT_OF_ORDER, and must be sent again after it. */
-  readonly follows?: number | undefined;
-}
-
-export interface ExecuteResponse {
-  /** Encoded balsa.v1.BatchResult */
-  readonly result: Uint8Array;
-  /** log index of the write; session reads pass it as at_least */
-  readonly index: number;
-}
-
-export interface OpenSessionRequest {
-  readonly timeoutMs: number;
-  readonly noForward: boolean;
-  /** a session belongs to one database */
-  readonly writeOptions?: WriteOptions | undefined;
-}
-
-export interface OpenSessionResponse {
-  readonly session: number;
-  readonly index: number;
-}
-
-export interface QueryRequest {
-  /** Encoded balsa.v1.Statement: required, unless `watch` or `catalog` is set */
-  readonly statement: Uint8Array;
-  readonly consistency: WireConsistency;
-  /** for session reads, the log index that the node must have applied */
-  readonly atLeast: number;
-  /** for stale reads, the maximum age of the data, or 0 for no limit */
-  readonly maxStalenessMs: number;
-  /** 0 selects the node's default */
-  readonly timeoutMs: number;
-  /** on Connect, the number of chunks that may be sent before a Fetch, or 0 for no limit */
-  readonly window: number;
-  /** If the read waits longer than this for a reader process, or for fresh data on a follower, it fails with UNAVAILABLE and the fact "waitedFor". */
-  readonly maxWaitMs?: number | undefined;
-  /** On Connect, waits for a change instead of running the statement, and ignores the other fields. The response has no rows, and its index includes the change. */
-  readonly watch?: Watch | undefined;
-  /** see WriteOptions */
-  readonly database?: string | undefined;
-  /** sent instead of `statement` and `database` */
-  readonly catalog?: CatalogQuery | undefined;
-  /** Lets the leader answer a linearizable read without asking a majority. Copy it from a response of the same node, for at most 27 ms after that response's request was sent. */
-  readonly lease?: number | undefined;
-}
-
-/** Reads the list of databases. The response has one row, with JSON in its only column. */
-export interface CatalogQuery {
-  readonly subject: CatalogQuerySubject;
-  /** with limits: a database, or "*" for the defaults */
-  readonly name?: string | undefined;
-  /** with status: selects the databases whose names begin with it */
-  readonly prefix?: string | undefined;
-}
-
-/** Waits, until it is cancelled, for one of the tables to change after a log index. False alarms are possible. */
-export interface Watch {
-  /** copied from a RowChunk; an empty list matches every change */
-  readonly tables: readonly string[];
-  /** the index of the response that contained the RowChunk */
-  readonly after: number;
-  /** Watches all named databases. `tables` in the response then lists the changed ones, if known. */
-  readonly allDatabases?: boolean | undefined;
-}
-
-export interface QueryResponse {
-  /** Encoded balsa.v1.RowChunk */
-  readonly chunk: Uint8Array;
-  readonly done: boolean;
-  /** id of the node that served the query */
-  readonly node: number;
-  /** the last log entry that the rows reflect */
-  readonly index: number;
-  /** upper bound on the age of the data */
-  readonly lagMs: number;
-  /** set if a majority confirmed this leader for this read; see QueryRequest */
-  readonly lease?: number | undefined;
-}
-
-export interface Request {
-  /** chosen by the client; must be unique among active requests */
-  readonly id: number;
-  /** The HOST:PORT of the client on whose behalf a node sends this request. It is ignored unless the sender is a node. */
-  readonly clientAddress?: string | undefined;
-  readonly body:
-    | ({ readonly kind: "execute" } & ExecuteRequest)
-    | ({ readonly kind: "query" } & QueryRequest)
-    | ({ readonly kind: "openSession" } & OpenSessionRequest)
-    | ({ readonly kind: "fetch" } & FetchRequest)
-    | ({ readonly kind: "cancel" } & CancelRequest)
-    | ({ readonly kind: "begin" } & BeginRequest)
-    | ({ readonly kind: "step" } & StepRequest);
-}
-
-export interface FetchRequest {
-  readonly chunks: number;
-}
-
-export interface CancelRequest {}
-
-/** Opens an interactive transaction, identified by the id of this request. The transaction cannot outlive the stream. Unless it is read_only, it must begin on the leader, and a follower responds with NOT_LEADER. See "balsa-node" above. */
-export interface BeginRequest {
-  /** this field and the next two identify the commit; 0 means no session */
-  readonly session: number;
-  readonly sequence: number;
-  readonly acknowledgedThrough: number;
-  /** time limit for opening the transaction; 0 selects the node's default */
-  readonly timeoutMs: number;
-  /** maximum idle time between requests; 0 selects the node's maximum */
-  readonly idleMs: number;
-  /** maximum duration of the transaction; 0 selects the node's maximum */
-  readonly totalMs: number;
-  /** A read-only transaction reads a single snapshot and can run on any node. The next three fields apply only in this case. */
-  readonly readOnly: boolean;
-  readonly consistency: WireConsistency;
-  readonly atLeast: number;
-  readonly maxStalenessMs: number;
-  readonly writeOptions?: WriteOptions | undefined;
-  /** Encoded balsa.v1.Batch: the first step, which saves a round trip */
-  readonly batch: Uint8Array;
-  /** see ExecuteRequest */
-  readonly follows?: number | undefined;
-  /** Locks rows instead of the database (docs/SQL.md#locking), unless foreign keys are off. Do not make a write follow such a transaction, or the reverse: each could wait for the other. */
-  readonly locksRows?: boolean | undefined;
-}
-
-export interface BeginResponse {
-  readonly node: number;
-  /** for a read-only transaction, the last log entry that its snapshot reflects */
-  readonly index: number;
-  readonly lagMs: number;
-  /** Encoded balsa.v1.BatchResult: The result of the first step. It is absent if the step failed or was not executed, in which case the client should resend it as a separate step. */
-  readonly result: Uint8Array;
-}
-
-/** A step of an open transaction. The response is an ExecuteResponse. */
-export interface StepRequest {
-  /** id of the transaction's BeginRequest */
-  readonly transaction: number;
-  readonly step: StepKind;
-  /** Encoded balsa.v1.Batch: set for RUN; an empty one only waits for all earlier writes to commit */
-  readonly batch: Uint8Array;
-  readonly timeoutMs: number;
-}
-
-export interface Response {
-  readonly id: number;
-  readonly body:
-    | ({ readonly kind: "execute" } & ExecuteResponse)
-    | ({ readonly kind: "query" } & QueryResponse)
-    | ({ readonly kind: "openSession" } & OpenSessionResponse)
-    | { readonly kind: "failure"; readonly failure: Uint8Array }
-    | ({ readonly kind: "begin" } & BeginResponse);
-}
-
-/** While a frame is arriving slowly, its receiver sends empty frames as a sign of life. A node sends them only to a client that set the header "balsa-node". An empty ClientFrame restarts the idle timeout of the stream's transactions. */
-export interface ClientFrame {
-  readonly requests: readonly Request[];
-}
-
-export interface ServerFrame {
-  readonly responses: readonly Response[];
-}
-
-/** An error. A failed unary call also returns it in the trailing metadata "balsa-failure-bin". The gRPC status ABORTED can mean either "rolled back" or "may have been applied", so check `outcome` before you retry a write that has no session. */
-export interface WireFailure {
-  /** a code from docs/API.md#errors, or a SQLite code such as SQLITE_BUSY */
-  readonly code: string;
-  readonly message: string;
-  readonly outcome: WireOutcome;
-  readonly statementIndex: number;
-  readonly facts: { readonly [key: string]: string };
 }
 
 export interface PeerFrame {

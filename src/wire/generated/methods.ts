@@ -66,6 +66,14 @@ export const CLUSTER_METHODS = {
     request: codecs.ExportRequestCodec,
     response: codecs.ExportResponseCodec,
   },
+  /** Stores a file on a majority of the nodes and in the archive. It takes effect when a CatalogChange publishes it. An interrupted call leaves nothing to continue. */
+  upload: {
+    path: "/balsa.v1.Cluster/Upload",
+    requestStream: true,
+    responseStream: true,
+    request: codecs.UploadRequestCodec,
+    response: codecs.UploadResponseCodec,
+  },
   /** Makes the leader begin one round of a content check, in which all nodes compare a few databases and repair any that differ. */
   beginCheck: {
     path: "/balsa.v1.Cluster/BeginCheck",

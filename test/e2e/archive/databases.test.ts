@@ -89,7 +89,7 @@ test("a file of several parts is imported while the leader is killed", async () 
   await cluster.until("the upload did not start", 30_000, async () => {
     return (
       (await cluster.status()).nodes.some(
-        ({ status }) => (status?.appliedIndex ?? 0) > index + 6,
+        ({ status }) => (status?.appliedIndex ?? 0) > index + 1,
       ) || null
     );
   });
@@ -103,15 +103,19 @@ test("a fork reports its progress in bytes", async () => {
   const seen: CopyProgress[] = [];
   await db.databases.create("forked", { from: "imported", onCopyProgress: (at) => seen.push(at) });
   await db.databases.drop("forked");
-  expect(seen.length).toBeGreaterThan(20);
+  expect(seen.length).toBeGreaterThan(5);
   expect(seen.at(-1)?.bytes).toBe(seen.at(-1)?.totalBytes);
 });
 
-test("a fork stays within its client's limit on pending bytes", async () => {
+test("a fork through the log stays within its client's limit on pending bytes", async () => {
+  await db.databases.create("small");
+  await db
+    .database("small")
+    .exec("CREATE TABLE t (n, data); INSERT INTO t VALUES (1, randomblob(3e6))");
   const small = cluster.connect({ limits: { pendingBytes: 400_000 }, deadlineMs: 60_000 });
-  await small.databases.create("forked", { from: "imported" });
-  expect(await valuesIn("forked")).toEqual([1, 2]);
-  await db.databases.drop("forked");
+  await small.databases.create("forked", { from: "small" });
+  expect(await valuesIn("forked")).toEqual([1]);
+  for (const name of ["forked", "small"]) await db.databases.drop(name);
 });
 
 test("an export has one database, and warns if it was not named", async () => {

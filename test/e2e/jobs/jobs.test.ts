@@ -216,9 +216,9 @@ test("the catalog reveals the databases that changed while a node could not name
     db.databases,
     { name: "c-replaced", replace: true },
     {},
-    async (sink, steps) => {
+    async (_expect, steps) => async (upload) => {
       const read = { database: "c-written", bytes: 0, onProgress() {} };
-      await readFromCluster(client, read, steps, sink);
+      await readFromCluster(client, read, steps, upload);
     },
   );
   await db.databases.drop("c-dropped");

@@ -14,6 +14,7 @@ export const OWN_TABLES = [
   "balsa_token",
   "balsa_move",
   "balsa_limit",
+  "balsa_image",
 ];
 /** The same as an SQL list. */
 export const OWN_TABLES_SQL = `(${OWN_TABLES.map((name) => `'${name}'`).join(", ")})`;

@@ -13,6 +13,8 @@ import { survivesRestore } from "../../../model/moves.ts";
 import type { Fault } from "../../../model/quarantine.ts";
 import type { Verdict } from "../../../ports/engine.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
+import { parseImageName } from "../../../wire/image-codec.ts";
+import { ImageTable } from "./image-table.ts";
 import { LimitTable } from "./limit-table.ts";
 import { QUARANTINE_SCHEMA, QuarantineTable } from "./quarantine-table.ts";
 
@@ -95,6 +97,19 @@ export function catalogPath(mainPath: string): string {
   return join(dir, CATALOG_FILE);
 }
 
+/** Returns the directory with the files that have been uploaded, but not published yet. */
+export function imagesDirectory(mainPath: string): string {
+  return basename(mainPath) === "main.db"
+    ? join(dirname(mainPath), "images")
+    : databasesDirectory(mainPath);
+}
+
+/** @throws Error if the name is not that of an image */
+export function imagePath(mainPath: string, name: string): string {
+  if (parseImageName(name) === null) throw new Error("the name of an image is malformed");
+  return join(imagesDirectory(mainPath), name);
+}
+
 export function databasePath(mainPath: string, id: number): string {
   return join(databasesDirectory(mainPath), databaseFileName(id));
 }
@@ -120,6 +135,7 @@ export function databaseFileName(id: number): string {
 export class Catalog {
   readonly quarantine: QuarantineTable;
   readonly limits: LimitTable;
+  readonly images: ImageTable;
   readonly #database: Database;
   readonly #statements = new Map<string, Statement>();
 
@@ -127,6 +143,7 @@ export class Catalog {
     this.#database = database;
     this.quarantine = new QuarantineTable(database);
     this.limits = new LimitTable(database);
+    this.images = new ImageTable(database);
   }
 
   get exists(): boolean {
@@ -276,6 +293,7 @@ export class Catalog {
     for (const { name, id } of this.all())
       if (isStagingName(name) && !survivesRestore(name)) this.remove(id);
     this.#database.exec(`UPDATE main.balsa_database SET ${NEW_FILE}`);
+    this.images.clear();
   }
 
   rename(name: string, to: string): void {

@@ -234,14 +234,12 @@ function checkFormat(database: Database): void {
  * its last applied entry.
  */
 export function addOwnTables(database: Database, { index, term }: EntryId): void {
-  database.exec(`
-    BEGIN IMMEDIATE;
+  const create = `
     ${META_SCHEMA};
     ${SESSION_SCHEMA};
     INSERT OR IGNORE INTO balsa_meta
-    VALUES (1, ${FORMAT_VERSION}, ${index}, ${term}, 0, 1, 0, NULL, NULL, 0, NULL);
-    COMMIT;
-  `);
+    VALUES (1, ${FORMAT_VERSION}, ${index}, ${term}, 0, 1, 0, NULL, NULL, 0, NULL)`;
+  database.transaction(() => database.exec(create)).immediate();
 }
 
 /**

@@ -3,8 +3,7 @@
  * that removes its last name or descriptor, which takes seconds for a large file.
  */
 
-import { close, openSync, rmSync } from "node:fs";
-import { fileSize } from "../../../std/files.ts";
+import { close, openSync, rmSync, statSync } from "node:fs";
 
 const LARGE_BYTES = 64 * 1024 * 1024;
 /** Readers close a dropped database within this many ticks, and must not be the last to do so. */
@@ -18,7 +17,9 @@ export class FileRemover {
   /** Removes the name at once. A large file's space is freed a few ticks later. */
   remove(path: string): void {
     try {
-      if (this.#hasTicked && fileSize(path) >= LARGE_BYTES)
+      const { size = 0, nlink } = statSync(path, { throwIfNoEntry: false }) ?? {};
+      // Closing a descriptor would release SQLite's locks on the file under its other name.
+      if (this.#hasTicked && size >= LARGE_BYTES && nlink === 1)
         this.#held.push({ file: openSync(path, "r"), ticks: HELD_TICKS });
     } catch {
       // Without a descriptor, the removal only takes longer.

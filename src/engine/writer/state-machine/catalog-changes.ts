@@ -16,6 +16,7 @@ import {
 import { BalsaError } from "../../../model/errors.ts";
 import { limitExceeded } from "../../../model/limits.ts";
 import type { Fault } from "../../../model/quarantine.ts";
+import type { Configuration, LogIndex } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import type {
@@ -25,14 +26,15 @@ import type {
 } from "../../../wire/generated/messages.ts";
 import { keepAsideFiles } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
-import { databasePath, databasesDirectory } from "../../shared/tables/catalog.ts";
+import { databasePath, databasesDirectory, imagePath } from "../../shared/tables/catalog.ts";
 import type { TokenTable } from "../../shared/tables/token-table.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { DatabaseCommits } from "../files/database-commits.ts";
+import { inodeOf } from "../files/file-faults.ts";
 import type { FileRemover } from "../files/file-remover.ts";
 import type { OpenDatabases, OpenDatabasesParts } from "../files/open-databases.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
-import { loadFile, prepareLoad } from "./load-database.ts";
+import { checkImage, linkImage, loadRows, removeImages, requireEarlier } from "./load-database.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 
 export interface CatalogChangesParts
@@ -43,6 +45,7 @@ export interface CatalogChangesParts
   readonly tokens: Pick<TokenTable, "replaceAll">;
   readonly space: Pick<SpaceGuard, "requireAmple">;
   readonly remover: Pick<FileRemover, "remove">;
+  configuration(): Configuration | null;
 }
 
 const ID_BYTES = 6;
@@ -78,7 +81,8 @@ export class CatalogChanges {
       if (verb === "drop") return { change: { verb, name }, id: row.id };
     }
     const isUpload = isStagingName(name) && change.move === undefined;
-    if (staging === undefined ? verb === "replace" : !isStagingName(staging) || isUpload)
+    const needsFile = verb === "replace" || change.image !== undefined;
+    if (staging === undefined ? needsFile : !isStagingName(staging) || isUpload)
       throw new BalsaError(
         "INVALID_ARGUMENT",
         "a file is loaded from a staging database into an ordinary one",
@@ -94,9 +98,9 @@ export class CatalogChanges {
     if (name === MAIN) id = (this.#databases.mainId % (FIRST_NAMED_ID - 1)) + 1;
     const source = staging === undefined ? null : this.#databases.byName(staging);
     this.#parts.space.requireAmple(0);
+    checkImage(this.#parts.mainPath, change, this.#parts.configuration());
     try {
-      if (source !== null) prepareLoad(source.connection.database, change, timeMs);
-      this.#createFile(id, source, change);
+      this.#createFile(id, source, change, timeMs);
     } catch (error) {
       removeDatabaseFiles(databasePath(this.#parts.mainPath, id));
       if (error instanceof BalsaError && error.code !== "PROTOCOL") throw error;
@@ -129,7 +133,7 @@ export class CatalogChanges {
       const source =
         staging === undefined ? null : this.#databases.byId(catalog.byName(staging)?.id ?? 0);
       fault = this.#databases.attempt(id, () => {
-        if (source === null && staging !== undefined)
+        if (source === null && staging !== undefined && change.image === undefined)
           throw new Error("the upload of its file is quarantined");
         this.#createFile(id, source, change);
       });
@@ -141,12 +145,18 @@ export class CatalogChanges {
   }
 
   /**
-   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries
-   * are all redone.
-   * @param staging holds the content, or is null for an empty database
+   * Creates a database on disk. An existing file is from an earlier attempt, and is replaced unless
+   * it is the image itself, which later entries may have changed.
+   * @param staging holds the content, unless the change has an image or is for an empty database
+   * @param nowMs the log time, on the leader
    * @throws BalsaError PROTOCOL if the content does not match the change's digest
    */
-  #createFile(id: number, staging: ReplicatedDatabase | null, change: CatalogChange): void {
+  #createFile(
+    id: number,
+    staging: ReplicatedDatabase | null,
+    change: CatalogChange,
+    nowMs?: number,
+  ): void {
     const [dir, path] = [
       databasesDirectory(this.#parts.mainPath),
       databasePath(this.#parts.mainPath, id),
@@ -155,9 +165,14 @@ export class CatalogChanges {
       mkdirSync(dir, PRIVATE_DIRECTORY);
       syncPathNow(dirname(dir));
     }
-    this.#parts.remover.remove(path);
-    removeDatabaseFiles(path);
-    if (staging !== null) loadFile(staging.connection.database, path, change);
+    const image = change.image && imagePath(this.#parts.mainPath, change.image.name);
+    if (image === undefined || !existsSync(image) || inodeOf(image) !== inodeOf(path)) {
+      this.#parts.remover.remove(path);
+      removeDatabaseFiles(path);
+      if (image !== undefined) linkImage(image, path, change);
+      else if (staging !== null) loadRows(staging.connection.database, path, change);
+    }
+    if (nowMs !== undefined && change.move !== undefined) requireEarlier(path, nowMs);
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(path, id).close();
     syncPathNow(dir);
@@ -192,20 +207,25 @@ export class CatalogChanges {
   }
 
   /**
-   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or
-   * it might list them again.
+   * Deletes the files and images that are not in the catalog. All commits of the catalog must be on
+   * disk, or it might list them again.
+   * @param applied the index of the catalog
    * @returns whether a database may have been dropped since the last call
    */
-  removeUnlisted(): boolean {
-    const dir = databasesDirectory(this.#parts.mainPath);
+  removeUnlisted(applied: LogIndex): boolean {
+    const { mainPath, catalog, remover } = this.#parts;
+    const dir = databasesDirectory(mainPath);
+    const images = removeImages(mainPath, catalog, applied, remover);
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
-    const listed = new Set(this.#parts.catalog.ids());
+    const listed = new Set(catalog.ids());
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
+      // A power cut has taken the entry that publishes the image, which now needs this WAL.
+      if (images.size > 0 && images.has(inodeOf(join(dir, `${id}.db`)))) continue;
       this.#databases.closed.remove(name);
-      this.#parts.remover.remove(join(dir, name));
+      remover.remove(join(dir, name));
     }
     return true;
   }

@@ -1,120 +1,175 @@
 /**
- * Turns the rows of a staging database into the file of a new database
+ * Turns an image, or the rows of a staging database, into the file of a new database
  * (docs/decisions/databases.md#copies).
  *
- * Imports, forks, moves and restores of one database all end here, on every node, when the entry
- * that loads the file is applied.
+ * Imports, forks, moves and rewinds all end here, on every node, when the entry that publishes the
+ * file is applied.
  */
 
 import { createHash } from "node:crypto";
-import { closeSync, openSync, renameSync, truncateSync, writeFileSync } from "node:fs";
-import { dirname } from "node:path";
+import {
+  closeSync,
+  existsSync,
+  ftruncateSync,
+  linkSync,
+  openSync,
+  readdirSync,
+  statSync,
+  writeSync,
+} from "node:fs";
+import { join } from "node:path";
 import type { Database } from "better-sqlite3";
 import { STAGING_TABLE } from "../../../model/databases.ts";
 import { BalsaError } from "../../../model/errors.ts";
-import { fileSize, PRIVATE_FILE, syncPathNow } from "../../../std/files.ts";
+import { type ClusterSettings, DEFAULT_SETTINGS } from "../../../model/settings.ts";
+import type { Configuration, LogIndex } from "../../../raft/entry.ts";
+import { PRIVATE_FILE, syncFileNow } from "../../../std/files.ts";
+import { hashPart, nextUploadDigest } from "../../../wire/catalog-codec.ts";
 import type { CatalogChange } from "../../../wire/generated/messages.ts";
+import { INTERRUPTED, imageTag, parseImageName } from "../../../wire/image-codec.ts";
 import { dropOwnTables, pragmaSettingsOf } from "../../shared/copies/export-database.ts";
-import { finishSeed } from "../../shared/copies/import-database.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
-import { AssembledFile } from "../files/uploads.ts";
+import { type Catalog, imagePath, imagesDirectory } from "../../shared/tables/catalog.ts";
+import { encodeSettings } from "../../shared/tables/cluster-settings.ts";
+import { addOwnTables } from "../../shared/tables/meta-table.ts";
+import { inodeOf } from "../files/file-faults.ts";
+import type { FileRemover } from "../files/file-remover.ts";
+
+/** Only clients of earlier releases send so much through the log. It would hold the writer. */
+const ROWS_BYTES_MAX = 64 * 1024 * 1024;
 
 /**
- * Checks on the leader that an upload can be loaded without delaying other requests.
- * @throws BalsaError with `facts.waitingParts` if the request must be repeated to continue the
- *   assembly, or DATABASE_FROZEN if a moved file has later writes than `nowMs`
+ * Checks on the leader that a file may be published: this node and a majority have it on disk.
+ * @param configuration null until the members change, so the upload has counted the same ones
+ * @throws BalsaError
  */
-export function prepareLoad(
-  staging: Database,
-  { bytes, move }: CatalogChange,
-  nowMs: number,
+export function checkImage(
+  mainPath: string,
+  { image, staging = "", bytes = 0 }: CatalogChange,
+  configuration: Configuration | null,
 ): void {
-  if (bytes === undefined) throw new Error("the request lacks the size of its file");
-  const file = new AssembledFile(staging);
-  file.step();
-  const { waiting } = file;
-  if (waiting > 0) {
-    const message = "the leader is still assembling the file: repeat the request";
-    throw new BalsaError("REFUSED", message, { facts: { waitingParts: `${waiting}` } });
+  if (image === undefined) {
+    if (bytes <= ROWS_BYTES_MAX) return;
+    const message = "a file of this size must be sent beside the log: upgrade the client";
+    throw new BalsaError("REFUSED", message);
   }
-  if (move === undefined) return;
-  const lastMs = withDatabaseFile(file.path, {}, (database) =>
+  if (parseImageName(image.name)?.tag !== imageTag(staging))
+    throw new BalsaError("INVALID_ARGUMENT", "the image belongs to another staging database");
+  const isHeld = (voters: readonly number[] = []) =>
+    voters.length === 0 ||
+    voters.filter((id) => image.holders.includes(id)).length > voters.length / 2;
+  const hasMajority = isHeld(configuration?.voters) && isHeld(configuration?.outgoing);
+  if (hasMajority && existsSync(imagePath(mainPath, image.name))) return;
+  const who = hasMajority ? "the leader" : "a majority of the nodes";
+  throw new BalsaError("REFUSED", `${who} has not received the file`, { facts: INTERRUPTED });
+}
+
+/** @throws BalsaError DATABASE_FROZEN if log time would run backward for a moved file */
+export function requireEarlier(path: string, nowMs: number): void {
+  const lastMs = withDatabaseFile(path, {}, (database) =>
     Number(database.prepare("SELECT time_ms FROM main.balsa_meta").pluck().get()),
   );
-  // Log time must not run backward for the database.
-  if (lastMs > nowMs)
-    throw new BalsaError(
-      "DATABASE_FROZEN",
-      `the target's clock is ${lastMs - nowMs} ms behind the database's last write: run NTP`,
-    );
+  if (lastMs <= nowMs) return;
+  throw new BalsaError(
+    "DATABASE_FROZEN",
+    `the target's clock is ${lastMs - nowMs} ms behind the database's last write: run NTP`,
+  );
 }
 
 /**
- * Durably turns an upload into the database at `path`. Usually, only its last parts remain to be
- * written.
- * @throws BalsaError PROTOCOL if the parts do not match the change's digest
+ * Makes an image the database at `path`. The image keeps its own name too, because the leader's
+ * entry may not be committed, and a power cut may make any node apply it again.
  */
-export function loadFile(staging: Database, path: string, change: CatalogChange): void {
-  const { bytes, sha256 = "", move } = change;
-  const isIntact =
-    bytes === undefined
-      ? concatenate(staging, path, sha256)
-      : takeAssembled(new AssembledFile(staging), path, sha256, bytes);
-  if (!isIntact) throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
-  if (move === undefined) adopt(path);
-  else adoptMoved(path);
+export function linkImage(image: string, path: string, change: CatalogChange): void {
+  if (!existsSync(image)) throw new Error("this node has not received its file");
+  adopt(image, change, DEFAULT_SETTINGS);
+  linkSync(image, path);
 }
 
-function takeAssembled(file: AssembledFile, path: string, sha256: string, bytes: number): boolean {
-  for (let left = file.waiting; left > 0 && file.waiting > 0; left -= 1) file.step();
-  if (file.digest !== sha256 || fileSize(file.path) < bytes) return false;
-  renameSync(file.path, path);
-  // A power cut must not leave the changed file under its old name.
-  syncPathNow(dirname(path));
-  truncateSync(path, bytes);
-  return true;
+/**
+ * Deletes the images whose staging databases are gone. A node can receive an image before it has
+ * applied the entry that creates its staging database.
+ * @returns the inodes of the remaining images
+ */
+export function removeImages(
+  mainPath: string,
+  catalog: Pick<Catalog, "hidden">,
+  applied: LogIndex,
+  remover: Pick<FileRemover, "remove">,
+): Set<number | undefined> {
+  const dir = imagesDirectory(mainPath);
+  const kept = new Set<number | undefined>();
+  const names = statSync(dir, { throwIfNoEntry: false })?.isDirectory() ? readdirSync(dir) : [];
+  const pending = names.length === 0 ? [] : catalog.hidden().map(({ name }) => imageTag(name));
+  for (const name of names) {
+    const image = parseImageName(name.replace(/-(part|journal|wal|shm)$/, ""));
+    if (image === null) continue;
+    if (image.index > applied || pending.includes(image.tag)) kept.add(inodeOf(join(dir, name)));
+    else remover.remove(join(dir, name));
+  }
+  kept.delete(undefined);
+  return kept;
 }
 
-/** Writes the file for an entry of 0.2.0. @returns false if it does not have this SHA-256 */
-function concatenate(staging: Database, path: string, sha256: string): boolean {
-  const parts = staging.prepare(`SELECT data FROM main.${STAGING_TABLE} ORDER BY rowid`).pluck();
-  const digest = createHash("sha256");
+/**
+ * Durably writes the rows of a staging database to the database at `path`.
+ * @throws BalsaError PROTOCOL if they do not match the change's digest
+ */
+export function loadRows(staging: Database, path: string, change: CatalogChange): void {
+  // The rows of 0.2.0 have no positions, and its digest is that of the file.
+  const isSequential = change.bytes === undefined;
+  const parts = staging
+    .prepare<[], [position: number | null, data: Buffer]>(
+      `SELECT ${isSequential ? "NULL" : "position"}, data FROM main.${STAGING_TABLE} ORDER BY rowid`,
+    )
+    .safeIntegers(false)
+    .raw();
+  const ofFile = createHash("sha256");
+  let [ofRows, end] = ["", 0];
   const file = openSync(path, "wx", PRIVATE_FILE);
   try {
-    for (const part of parts.iterate() as Iterable<Buffer>) {
-      digest.update(part);
-      writeFileSync(file, part);
+    for (const [position, data] of parts.iterate()) {
+      const start = position ?? end;
+      for (let done = 0; done < data.length; )
+        done += writeSync(file, data, done, data.length - done, start + done);
+      end = Math.max(end, start + data.length);
+      if (isSequential) ofFile.update(data);
+      else ofRows = nextUploadDigest(ofRows, start, hashPart(data));
     }
+    const { bytes = end, sha256 } = change;
+    if (end < bytes || (isSequential ? ofFile.digest("hex") : ofRows) !== sha256)
+      throw new BalsaError("PROTOCOL", "the uploaded file does not match its digest");
+    ftruncateSync(file, bytes);
+    syncFileNow(file);
   } finally {
     closeSync(file);
   }
-  return digest.digest("hex") === sha256;
+  adopt(path, change, null);
 }
 
 /**
- * Durably gives a file the state of a new database. If it is a copy of a node's file, it keeps only
- * its pragma settings: its sessions would make late retries for the original look like duplicates.
+ * Durably detaches a file from any earlier log. It is atomic, and can be repeated.
+ *
+ * A moved file keeps its sessions, so that retries remain duplicates. Any other keeps only its
+ * pragma settings: its sessions would make late retries for the original look like duplicates.
+ *
+ * @param defaults the settings for a plain file. With null, a repetition would store other ones
  */
-function adopt(path: string): void {
-  const switches = withDatabaseFile(path, {}, (database) => {
-    const found = pragmaSettingsOf(database);
-    database.pragma("secure_delete = ON");
-    dropOwnTables(database);
-    return found;
-  });
-  finishSeed(path, { index: 0, term: 0 }, switches);
-}
-
-/**
- * Durably detaches a moved file from the log of its source. It keeps its sessions, so retries
- * remain duplicates.
- */
-function adoptMoved(path: string): void {
+function adopt(path: string, { move }: CatalogChange, defaults: ClusterSettings | null): void {
   withDatabaseFile(path, {}, (database) => {
-    database.pragma("journal_mode = DELETE");
     database.pragma("synchronous = EXTRA");
-    database.exec(
-      "UPDATE main.balsa_meta SET applied_index = 0, applied_term = 0, origin_index = 0, settled = NULL",
-    );
+    database.pragma("journal_mode = DELETE");
+    database.pragma("secure_delete = ON");
+    if (move !== undefined) {
+      const reset = "applied_index = 0, applied_term = 0, origin_index = 0, settled = NULL";
+      return void database.exec(`UPDATE main.balsa_meta SET ${reset}`);
+    }
+    const settings = pragmaSettingsOf(database) ?? defaults;
+    database.transaction(() => {
+      dropOwnTables(database);
+      addOwnTables(database, { index: 0, term: 0 });
+      const update = database.prepare("UPDATE main.balsa_meta SET settings = ?");
+      update.run(settings && encodeSettings(settings));
+    })();
   });
 }

@@ -48,7 +48,10 @@ import type { CatalogChanges } from "./catalog-changes.ts";
 export interface OwnershipParts {
   readonly databases: Pick<OpenDatabases, "rename" | "quarantines">;
   readonly changes: CatalogChanges;
-  readonly catalog: Pick<Catalog, "byName" | "byId" | "identityOf" | "hidden" | "limits">;
+  readonly catalog: Pick<
+    Catalog,
+    "byName" | "byId" | "identityOf" | "hidden" | "limits" | "images"
+  >;
   readonly moves: MoveTable;
   readonly tokens: Pick<TokenTable, "replaceAll">;
 }
@@ -107,6 +110,9 @@ export class Ownership {
     const { changes } = this.#parts;
     checkChangeSize(change);
     const { verb, name, move, identity } = change;
+    const loadsFile = verb === "create" || verb === "replace" || move?.step === "receive";
+    if (change.image !== undefined && !loadsFile)
+      throw new BalsaError("INVALID_ARGUMENT", "only a change that loads a file has an image");
     if (verb === "repair") {
       const { id = 0, rebuiltIndex } = this.#parts.catalog.byName(name) ?? {};
       return { change: { verb, name }, id, rebuiltIndex };
@@ -194,6 +200,7 @@ export class Ownership {
   #record({ change, id, rebuiltIndex }: CatalogAction, timeMs: number): void {
     const { name = "", move } = change ?? {};
     const { moves, databases, tokens } = this.#parts;
+    if (change?.image !== undefined) this.#parts.catalog.images.add(change.image, timeMs);
     if (rebuiltIndex !== undefined) return databases.quarantines.rebuilt(id, rebuiltIndex);
     if (change?.verb === "limit")
       return this.#parts.catalog.limits.set(name, JSON.parse(change.limits ?? "{}"));

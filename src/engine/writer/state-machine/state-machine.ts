@@ -451,7 +451,7 @@ export class StateMachine {
     if (commits.sync() && connection.space.isAmple()) this.#commit(catalog.applied);
     this.#maintain();
     if (!connection.checkpoint()) return { complete: false };
-    if (changes.removeUnlisted()) this.#hasDroppedInWal = true;
+    if (changes.removeUnlisted(catalog.applied.index)) this.#hasDroppedInWal = true;
     if (this.#hasDroppedInWal && connection.wal.truncateUnlessRead()) this.#hasDroppedInWal = false;
     return { complete: isMainCopied };
   }
@@ -517,6 +517,7 @@ export class StateMachine {
       spaceLimit: () => this.#spaceLimit,
       applying: () => (this.#phase.kind === "rebuilding" ? undefined : applying),
       lastIndexAtStart: () => this.#lastIndexAtStart,
+      configuration: () => this.#configuration,
       trace: (id) => this.trace?.(id),
     });
     const { configuration, originIndex, timeMs } = files.stored;

@@ -4,9 +4,9 @@
 
 import { existsSync, mkdirSync } from "node:fs";
 import { dirname } from "node:path";
-import { isMainId, isUploadName, MAIN_ID } from "../../../model/databases.ts";
+import { isMainId, MAIN_ID } from "../../../model/databases.ts";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
-import type { EntryId } from "../../../raft/entry.ts";
+import type { Configuration, EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { changedSince } from "../../shared/data-dir/file-stamps.ts";
 import { linkMain } from "../../shared/data-dir/main-link.ts";
@@ -31,7 +31,6 @@ import { FileRemover } from "../files/file-remover.ts";
 import { OpenDatabases, type OpenDatabasesParts } from "../files/open-databases.ts";
 import { PowerCutRecovery } from "../files/power-cut-recovery.ts";
 import { Reinstatement } from "../files/reinstatement.ts";
-import { AssembledFile } from "../files/uploads.ts";
 import { CatalogChanges } from "./catalog-changes.ts";
 import { Ownership } from "./ownership.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
@@ -43,6 +42,7 @@ export interface WriterFilesParts
   readonly leader: LeaderParts;
   /** Returns the callback for a new connection. */
   applying(): ReplicatedDatabaseParts["applying"];
+  configuration(): Configuration | null;
 }
 
 /** All connections of a writer. The state machine replaces the whole object to undo an entry. */
@@ -111,6 +111,7 @@ export class WriterFiles {
       commits,
       remover: this.#remover,
       isSkipped: options.isSkipped,
+      configuration: parts.configuration,
     });
     this.changes = changes;
     this.ownership = new Ownership({ catalog, moves, tokens, databases, changes });
@@ -132,14 +133,10 @@ export class WriterFiles {
    */
   commit(last: EntryId, timeMs: number): void {
     const { catalog, databases } = this;
-    const uploads = [...databases.touched].filter(({ name }) => isUploadName(name));
     catalog.begin();
     this.commits.commit(last, catalog.applied.index);
     catalog.timeMs = timeMs;
     catalog.commit(last);
-    for (const { database } of uploads)
-      if (!database.isHeld && catalog.connection.space.isAmple())
-        new AssembledFile(database.connection.database).advance();
     if (this.#committedMainId === databases.mainId) return;
     this.#committedMainId = databases.mainId;
     this.#linkMain();

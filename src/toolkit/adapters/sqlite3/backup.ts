@@ -110,7 +110,7 @@ export async function copyToFile(db: Database, target: string): Promise<number> 
   const path = `${target}.${randomUUID()}.part`;
   const file = await open(path, "wx+", PRIVATE_FILE);
   try {
-    const write = async (part: Uint8Array, offset: number) => {
+    const write = async (part: Uint8Array, [offset = 0]: readonly number[]) => {
       if (offset === 0) await file.truncate();
       await writeFully(file, part, offset);
     };

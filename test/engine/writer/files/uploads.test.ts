@@ -1,124 +1,206 @@
-import { existsSync, readdirSync, rmSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, test } from "vitest";
+import { removeDatabaseFiles } from "../../../../src/engine/shared/data-dir/pack.ts";
+import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import {
   type CatalogRow,
+  catalogPath,
   databasesDirectory,
+  imagePath,
+  imagesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
-import {
-  IdleUploads,
-  STEP_BYTES,
-  STEP_PARTS_MIN,
-} from "../../../../src/engine/writer/files/uploads.ts";
+import { IdleUploads } from "../../../../src/engine/writer/files/uploads.ts";
 import { UPLOAD_IDLE_MS_MAX } from "../../../../src/model/databases.ts";
 import { copyName, DIRECTORY } from "../../../../src/model/moves.ts";
-import { fileSize } from "../../../../src/std/files.ts";
+import { votersOnly } from "../../../../src/raft/entry.ts";
+import { encodeCatalogChange, mayBecome, uploadName } from "../../../../src/wire/catalog-codec.ts";
+import type { CatalogChange } from "../../../../src/wire/generated/messages.ts";
+import { imageName } from "../../../../src/wire/image-codec.ts";
 import {
-  encodeCatalogChange,
-  hashPart,
-  mayBecome,
-  nextUploadDigest,
-  uploadName,
-} from "../../../../src/wire/catalog-codec.ts";
-import { failureOf, freshPath, openCore } from "../../support/engine-harness.ts";
-import { change, contentsOf, filesOf, leaderWith, on } from "../../support/named-harness.ts";
+  failureOf,
+  freshPath,
+  openCore,
+  openFaultyCore,
+  TestLeader,
+} from "../../support/engine-harness.ts";
+import {
+  catchUp,
+  change,
+  contentsOf,
+  faultsOf,
+  filesOf,
+  leaderWith,
+  on,
+} from "../../support/named-harness.ts";
 
 const STAGING = uploadName("b", 1, "x");
+const FILE = new Database(":memory:")
+  .exec("CREATE TABLE t (n); INSERT INTO t VALUES (1)")
+  .serialize();
 
-function fileWith(bytes: number): Buffer {
-  return new Database(":memory:")
-    .exec(`CREATE TABLE t (n); INSERT INTO t VALUES (randomblob(${bytes}))`)
-    .serialize();
-}
-
+/** A leader of three voters that has created a staging database. */
 class Upload {
-  readonly leader = leaderWith();
-  #sha256 = "";
-  #bytes = 0;
+  readonly leader = leaderWith("main");
+  readonly name: string;
 
   constructor() {
+    this.leader.core.configure(votersOnly([1, 2, 3]));
     change(this.leader, "create", STAGING);
-    this.leader.script("CREATE TABLE part (position, data)", on(STAGING));
-  }
-
-  send(file: Buffer, partBytes: number): this {
-    this.#bytes = file.length;
-    for (let at = 0; at < file.length; at += partBytes) {
-      const part = file.subarray(at, at + partBytes);
-      this.leader.run("INSERT INTO part VALUES (?, ?)", [at, part], on(STAGING));
-      this.#sha256 = nextUploadDigest(this.#sha256, at, hashPart(part));
-      this.leader.commit();
-    }
-    return this;
-  }
-
-  load() {
-    const file = { staging: STAGING, sha256: this.#sha256, bytes: this.#bytes };
-    const batch = encodeCatalogChange({ verb: "create", name: "b", ...file });
-    const outcome = this.leader.execute(Uint8Array.from(batch));
     this.leader.commit();
-    return outcome;
+    this.name = imageName(this.leader.log.length, STAGING);
+  }
+
+  /** Gives a node the image. @returns the path of its main.db */
+  deliver(path = freshPath(), file = FILE): string {
+    mkdirSync(imagesDirectory(path), { recursive: true });
+    writeFileSync(imagePath(path, this.name), file);
+    return path;
+  }
+
+  request(fields: Partial<CatalogChange> = {}, holders = [1, 2]): Uint8Array {
+    const image = { name: this.name, holders, pieces: 0, sha256: "", versions: "" };
+    const file = { staging: STAGING, image, bytes: FILE.length };
+    return Uint8Array.from(encodeCatalogChange({ verb: "create", name: "b", ...file, ...fields }));
+  }
+
+  /** Publishes the image, and adds the value 2 to the new database. */
+  publish(fields: Partial<CatalogChange> = {}): void {
+    this.deliver(this.leader.path);
+    expect(this.leader.execute(this.request(fields)).kind).toBe("proposal");
+    this.leader.run("INSERT INTO t VALUES (2)", [], on(fields.name ?? "b"));
+    this.leader.commit();
   }
 }
 
-const beside = (path: string, suffix: string) => `${filesOf(path).get(STAGING)}-${suffix}`;
+const valuesIn = (path: string, name = "b") =>
+  withDatabaseFile(filesOf(path).get(name) ?? "", { readonly: true }, (file) =>
+    file.prepare("SELECT n FROM t").pluck().all(),
+  );
+const imagesOf = (path: string) => readdirSync(imagesDirectory(path));
 
-function valueIn(file: string | Buffer): string {
-  const database = new Database(file, { readonly: true });
-  const value = database.prepare<[], Buffer>("SELECT n FROM t").pluck().get();
-  database.close();
-  return hashPart(value ?? Buffer.of());
-}
-
-describe("a file of many parts", () => {
-  const PART_BYTES = 1024;
-  const file = fileWith(100 * PART_BYTES);
-
-  test("is assembled during its upload, on the leader and on a follower", () => {
-    const { leader } = new Upload().send(file, PART_BYTES);
-    for (const path of [leader.path, leader.follower(() => 1)])
-      expect(file.length - fileSize(beside(path, "assembled"))).toBeLessThan(
-        STEP_PARTS_MIN * PART_BYTES,
-      );
-  });
-
-  test("can be overwritten by a smaller version, and leaves no other files", () => {
-    const smaller = fileWith(50 * PART_BYTES);
-    const upload = new Upload().send(file, PART_BYTES).send(smaller, PART_BYTES);
-    const { leader } = upload;
-    expect(upload.load().kind).toBe("proposal");
-    expect(valueIn(filesOf(leader.path).get("b") ?? "")).toBe(valueIn(smaller));
-    expect(contentsOf(leader.follower())).toEqual(contentsOf(leader.path));
-    leader.core.checkpoint();
-    const names = readdirSync(databasesDirectory(leader.path));
-    expect(names.filter((name) => !/-(wal|shm)$/.test(name))).toHaveLength(2);
-  });
-
-  test.each([
-    ["its assembled file", (path: string) => rmSync(beside(path, "assembled"))],
-    ["its progress", (path: string) => writeFileSync(beside(path, "progress"), "")],
-  ])("is loaded by a follower that has lost %s", (_, lose) => {
-    const upload = new Upload().send(file, PART_BYTES);
-    const { leader } = upload;
-    const [path, before] = [freshPath(), leader.log.length];
+describe.each([
+  { verb: "create", name: "b" },
+  { verb: "replace", name: "main" },
+] as const)("an image that is published with $verb $name", (fields) => {
+  test("becomes the database on each node that has it, and leaves no other files", () => {
+    const upload = new Upload();
+    upload.publish(fields);
+    const path = upload.deliver();
     const follower = openCore({ path });
-    follower.apply(leader.log);
-    lose(path);
-    upload.load();
-    expect(follower.apply(leader.log.slice(before)).mismatch).toBeNull();
-    expect(valueIn(filesOf(path).get("b") ?? "")).toBe(valueIn(file));
+    catchUp(follower, upload.leader.log);
+    expect(valuesIn(path, fields.name)).toEqual([1, 2]);
+    expect(contentsOf(path)).toEqual(contentsOf(upload.leader.path));
+    follower.checkpoint();
+    expect(imagesOf(path)).toEqual([]);
+    const names = readdirSync(databasesDirectory(path)).filter((name) => name.endsWith(".db"));
+    expect(names).toHaveLength(filesOf(path).size);
+  });
+
+  test("is quarantined on a node that lacks it", () => {
+    const upload = new Upload();
+    upload.publish(fields);
+    const follower = openFaultyCore({ path: freshPath() });
+    catchUp(follower, upload.leader.log);
+    expect(faultsOf(follower)).toMatch(new RegExp(`^${fields.name}: .*has not received its file`));
+  });
+
+  test.each([0, 1])(
+    "keeps its later writes if a power cut takes the catalog back to %i entries before the upload",
+    (earlier) => {
+      const upload = new Upload();
+      const [path, { log }] = [upload.deliver(), upload.leader];
+      const before = openCore({ path });
+      before.apply(log.slice(0, log.length - earlier));
+      before.checkpoint();
+      const catalog = readFileSync(catalogPath(path));
+      upload.publish(fields);
+      catchUp(before, log);
+      before.close();
+      removeDatabaseFiles(catalogPath(path));
+      writeFileSync(catalogPath(path), catalog);
+      const after = openCore({ path });
+      // A node checkpoints before it learns which of its entries are committed.
+      after.checkpoint();
+      catchUp(after, log);
+      expect(valuesIn(path, fields.name)).toEqual([1, 2]);
+      expect(contentsOf(path)).toEqual(contentsOf(upload.leader.path));
+    },
+  );
+
+  test("is still there after an entry that has not been committed", () => {
+    const upload = new Upload();
+    const { leader } = upload;
+    const path = upload.deliver();
+    const deposed = new TestLeader({ path });
+    deposed.log.push(...leader.log);
+    catchUp(deposed.core, leader.log);
+    deposed.execute(upload.request(fields), { seed: 99 });
+    deposed.run("INSERT INTO t VALUES (99)", [], on(fields.name));
+    deposed.core.close();
+    upload.publish(fields);
+    const follower = openCore({ path });
+    follower.checkpoint();
+    catchUp(follower, leader.log);
+    expect(valuesIn(path, fields.name)).toEqual([1, 2]);
+    expect(contentsOf(path)).toEqual(contentsOf(leader.path));
   });
 });
 
-test("a leader that is behind assembles one step for each request to load the file", () => {
-  const file = fileWith(STEP_BYTES + 2 ** 21);
-  const upload = new Upload().send(file, 2 ** 20);
-  const { path } = upload.leader;
-  expect(existsSync(beside(path, "assembled"))).toBe(false);
-  expect(failureOf(upload.load()).facts).toEqual({ waitingParts: "3" });
-  expect(fileSize(beside(path, "assembled"))).toBe(STEP_BYTES);
-  expect(upload.load().kind).toBe("proposal");
-  expect(valueIn(filesOf(path).get("b") ?? "")).toBe(valueIn(file));
+test.each([
+  ["only a minority has it", [1, 4], true, "a majority of the nodes has not received"],
+  ["the leader lacks it", [1, 2, 3], false, "the leader has not received"],
+])("an image is not published if %s", (_, holders, isDelivered, message) => {
+  const upload = new Upload();
+  if (isDelivered) upload.deliver(upload.leader.path);
+  expect(failureOf(upload.leader.execute(upload.request({}, holders)))).toMatchObject({
+    message: expect.stringContaining(message),
+    facts: { upload: "interrupted" },
+  });
+  upload.leader.commit();
+  expect(filesOf(upload.leader.path).has("b")).toBe(false);
+});
+
+test("during a change of members, an image needs a majority of both configurations", () => {
+  const upload = new Upload();
+  const { leader } = upload;
+  upload.deliver(leader.path);
+  leader.core.configure({ ...votersOnly([1, 2, 3]), outgoing: [1, 4, 5] });
+  expect(leader.execute(upload.request({}, [1, 2, 3])).kind).toBe("failure");
+  expect(leader.execute(upload.request({}, [1, 2, 4])).kind).toBe("proposal");
+});
+
+test("an image of another staging database or with a path in its name is refused", () => {
+  const upload = new Upload();
+  for (const name of [imageName(1, "_other"), "../catalog.db"]) {
+    const image = { name, holders: [1, 2], pieces: 0, sha256: "", versions: "" };
+    expect(failureOf(upload.leader.execute(upload.request({ image }))).code).toBe(
+      "INVALID_ARGUMENT",
+    );
+  }
+});
+
+test("an image is kept until its staging database has been created and dropped", () => {
+  const upload = new Upload();
+  const [path, { leader }] = [upload.deliver(), upload];
+  writeFileSync(`${imagePath(path, upload.name)}-part`, "");
+  const follower = openCore({ path });
+  const countAfterCheckpoint = () => {
+    follower.checkpoint();
+    return imagesOf(path).length;
+  };
+  expect(countAfterCheckpoint()).toBe(2);
+  catchUp(follower, leader.log);
+  expect(countAfterCheckpoint()).toBe(2);
+  change(leader, "drop", STAGING);
+  catchUp(follower, leader.log);
+  expect(countAfterCheckpoint()).toBe(0);
+});
+
+test("a large file from an earlier client is not loaded through the log", () => {
+  const upload = new Upload();
+  const request = upload.request({ image: undefined, bytes: 2 ** 30 });
+  expect(failureOf(upload.leader.execute(request)).message).toContain("upgrade the client");
 });
 
 test("an upload is abandoned once it has had no write while the writer was responsive", () => {

@@ -1,0 +1,248 @@
+/**
+ * Sends one file to a cluster (docs/decisions/databases.md#copies).
+ *
+ * One write creates a hidden staging database, and another publishes the file. In between, a large
+ * file goes to the leader, which passes it on beside the log. A small one is written to the staging
+ * database instead.
+ */
+
+import {
+  LOGGED_FILE_BYTES_MAX,
+  notUpgraded,
+  STAGING_TABLE,
+  UPLOAD_IDLE_MS_MAX,
+} from "../../model/databases.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { clearTimeout, performance, setInterval, sleep } from "../../std/timers.ts";
+import {
+  encodeCatalogChange,
+  hashPart,
+  nextUploadDigest,
+  uploadName,
+} from "../../wire/catalog-codec.ts";
+import type {
+  CatalogChange,
+  UploadRequest,
+  UploadResponse,
+} from "../../wire/generated/messages.ts";
+import { encodeUploadRequest, INTERRUPTED, imageName, splitPages } from "../../wire/image-codec.ts";
+import { routeTo } from "../admin/survey.ts";
+import { pauseMs, RETRY } from "../call/retry.ts";
+import { UploadCall } from "../connection/upload-call.ts";
+import type { Client } from "../core/client.ts";
+import type { ResolvedCallOptions } from "../options/options.ts";
+import { Statement } from "../statement/statement.ts";
+
+/** How far the copy of a database has got. */
+export interface CopyProgress {
+  /** The bytes copied so far. It is 0 while a node prepares the copy, and can start over. */
+  readonly bytes: number;
+  readonly totalBytes: number;
+}
+
+type Part = Pick<UploadRequest, "data" | "offsets">;
+
+/** How long a step may wait, whatever its deadline. */
+export const PATIENCE_MS_MAX = 120_000;
+const KEEPALIVE_MS = UPLOAD_IDLE_MS_MAX / 12;
+const SILENCE_MS = 15_000;
+/** An attempt that has run this long has made progress, and renews the deadline this many times. */
+const LONG_ATTEMPT_MS = 5_000;
+const RENEWALS_MAX = 5;
+
+/** Repeats an attempt whose upload was interrupted, until that has lasted for the deadline. */
+export async function startingOver(
+  { deadlineMs }: ResolvedCallOptions,
+  attempt: () => Promise<void>,
+): Promise<void> {
+  for (let renewals = 0, sinceMs = 0; ; await sleep(pauseMs(performance.now() - sinceMs))) {
+    const beganMs = performance.now();
+    try {
+      return await attempt();
+    } catch (error) {
+      if (!(error instanceof BalsaError) || error.facts["upload"] !== INTERRUPTED.upload)
+        throw error;
+      const nowMs = performance.now();
+      const isRenewed = renewals === 0 || nowMs - beganMs >= LONG_ATTEMPT_MS;
+      if (isRenewed && renewals++ < RENEWALS_MAX) sinceMs = nowMs;
+      if (nowMs - sinceMs >= deadlineMs) throw error;
+    }
+  }
+}
+
+/** Call `begin` first, and `drop` unless `publish` succeeds. */
+export class FileUpload {
+  readonly client: Client;
+  readonly #options: ResolvedCallOptions;
+  readonly #staging: string;
+  /** The log index of the staging database's creation. */
+  #index = 0;
+  /** The parts so far, until they are too many for the log. */
+  readonly #held: Part[] = [];
+  #heldBytes = 0;
+  #call: UploadCall | null = null;
+  #isForked = false;
+  #bytes = 0;
+  #keepalive: NodeJS.Timeout | undefined;
+  /** Whether a part has failed, so that no other may follow. */
+  hasFailed = false;
+  /** Called after each part of a small file that the cluster has stored. */
+  onStored = async (): Promise<void> => {};
+  readonly #abort = () => this.#call?.close();
+
+  /** @param options the options of a call to main; `uploadName` describes the others */
+  constructor(
+    client: Client,
+    options: ResolvedCallOptions,
+    database: string,
+    id: string,
+    target?: string,
+  ) {
+    this.client = client;
+    this.#options = options;
+    this.#staging = uploadName(database, Date.now(), id, target);
+  }
+
+  async begin(): Promise<void> {
+    const create = encodeCatalogChange({ verb: "create", name: this.#staging });
+    ({ index: this.#index } = await this.client.write(create, this.#options));
+    let count = 0;
+    const keepAlive = () => this.#run(`PRAGMA user_version = ${++count}`).catch(() => {});
+    this.#keepalive = setInterval(keepAlive, KEEPALIVE_MS).unref();
+    this.#options.signal?.addEventListener("abort", this.#abort);
+  }
+
+  /**
+   * Adds or overwrites a part of the file.
+   * @param offsets the positions of the equal pages of which `data` consists
+   * @param bytes the size of the whole file
+   */
+  write(data: Uint8Array, offsets: readonly number[], bytes: number): Promise<void> {
+    this.#bytes = bytes;
+    this.#held.push({ data, offsets: [...offsets] });
+    this.#heldBytes += data.length;
+    return this.#sending(async () => {
+      if (Math.max(bytes, this.#heldBytes) <= LOGGED_FILE_BYTES_MAX) return;
+      const call = this.#call ?? (await this.#open());
+      for (const part of this.#held.splice(0)) await call.send(encodeUploadRequest(part));
+    });
+  }
+
+  /** Instead of `write`, makes the leader supply the current file of a database of this cluster. */
+  fork(
+    from: string,
+    expectedBytes: number,
+    onProgress: (progress: CopyProgress) => void,
+  ): Promise<void> {
+    this.#isForked = true;
+    return this.#sending(async () => {
+      const call = await this.#open(from, ({ doneBytes, totalBytes }) =>
+        onProgress({ bytes: doneBytes, totalBytes: totalBytes || expectedBytes }),
+      );
+      this.#bytes = (await call.flush())?.totalBytes ?? 0;
+    });
+  }
+
+  /** Waits until the leader has taken all parts that have been sent. */
+  async awaitParts(): Promise<void> {
+    await this.#sending(async () => this.#call?.flush());
+  }
+
+  /** Makes the nodes use the file for this change, and drop the staging database. */
+  async publish(change: CatalogChange, deadlineMsMin: number): Promise<void> {
+    const call = this.#call;
+    const file = await (call === null
+      ? this.#writeRows()
+      : this.#sending(() => this.#finish(call)));
+    const batch = encodeCatalogChange({
+      ...change,
+      ...file,
+      staging: this.#staging,
+      bytes: this.#bytes,
+    });
+    const deadlineMs = Math.max(this.#options.deadlineMs, deadlineMsMin);
+    await this.client.write(batch, { ...this.#options, deadlineMs });
+    this.#stop();
+  }
+
+  /** Never rejects, because the leader drops the upload later if this fails. */
+  async drop(): Promise<void> {
+    this.#stop();
+    const drop = encodeCatalogChange({ verb: "drop", name: this.#staging });
+    await this.client.write(drop, { ...this.#options, signal: undefined }).catch(() => {});
+  }
+
+  #stop(): void {
+    clearTimeout(this.#keepalive);
+    this.#options.signal?.removeEventListener("abort", this.#abort);
+    this.#call?.close();
+  }
+
+  async #open(from?: string, onResponse = (_: UploadResponse) => {}): Promise<UploadCall> {
+    const { tls, clusterId } = this.client.options;
+    const { nodes } = await this.client.status(this.#options);
+    const [leader] = nodes
+      .flatMap(({ status }) => (status?.role === "leader" ? [status] : []))
+      .filter((status) => status.clusterId === (clusterId ?? status.clusterId))
+      .sort((one, other) => other.term - one.term);
+    if (leader === undefined) throw new BalsaError("NO_LEADER", "the cluster has no leader");
+    this.#call?.close();
+    const { endpoint, node, cluster } = routeTo(nodes, leader);
+    this.#call = new UploadCall({
+      endpoint,
+      node,
+      cluster,
+      tls,
+      silenceMs: SILENCE_MS,
+      onResponse,
+    });
+    if (this.#options.signal?.aborted === true) this.#abort();
+    await this.#call.send(
+      encodeUploadRequest({ image: imageName(this.#index, this.#staging), from }),
+    );
+    return this.#call;
+  }
+
+  async #finish(call: UploadCall): Promise<Pick<CatalogChange, "image">> {
+    if (!this.#isForked) await call.send(encodeUploadRequest({ bytes: this.#bytes }));
+    const { image } = (await call.flush()) ?? {};
+    if (image === undefined) throw new BalsaError("PROTOCOL", "the leader has not stored the file");
+    return { image };
+  }
+
+  /** Runs a step of the transfer, and marks the errors after which it is worth starting over. */
+  async #sending<T>(step: () => Promise<T>): Promise<T> {
+    try {
+      return await step();
+    } catch (error) {
+      this.hasFailed = true;
+      if (!(error instanceof BalsaError)) throw error;
+      const { code, message, facts } = error;
+      if (facts["grpc"] === "UNIMPLEMENTED") throw notUpgraded();
+      if (RETRY[code] === "never" || code === "NO_SPACE") throw error;
+      throw new BalsaError(code, message, { cause: error, facts: { ...facts, ...INTERRUPTED } });
+    }
+  }
+
+  async #writeRows(): Promise<Pick<CatalogChange, "sha256">> {
+    await this.#run(
+      `CREATE TABLE ${STAGING_TABLE} (position INTEGER NOT NULL, data BLOB NOT NULL)`,
+    );
+    let sha256 = "";
+    for (const { data, offsets } of this.#held) {
+      const rows = splitPages(data, offsets);
+      await this.#run(
+        `INSERT INTO ${STAGING_TABLE} VALUES ${rows.map(() => "(?, ?)")}`,
+        ...rows.flat(),
+      );
+      for (const [offset, page] of rows) sha256 = nextUploadDigest(sha256, offset, hashPart(page));
+      await this.onStored();
+    }
+    return { sha256 };
+  }
+
+  async #run(sql: string, ...args: (number | Uint8Array)[]): Promise<void> {
+    const options = { ...this.#options, writeOptions: { database: this.#staging } };
+    await new Statement(this.client, sql, options).run(...args);
+  }
+}

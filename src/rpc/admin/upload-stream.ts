@@ -1,0 +1,150 @@
+/**
+ * Serves Cluster.Upload: stores a file on this node, and passes it on to the other members and the
+ * archive (docs/decisions/databases.md#copies).
+ */
+
+import type { ServerDuplexStream } from "@grpc/grpc-js";
+import { COMMAND_VERSION_IMAGE } from "../../model/command-versions.ts";
+import { checkDatabaseName, notUpgraded } from "../../model/databases.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { databaseRepairing } from "../../model/quarantine.ts";
+import type { Logger } from "../../ports/environment.ts";
+import type { NodeService } from "../../ports/node-service.ts";
+import type { ImageRecipient, OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
+import { completed } from "../../std/completed.ts";
+import { UploadRequestCodec, UploadResponseCodec } from "../../wire/generated/codecs.ts";
+import type { Image, UploadRequest } from "../../wire/generated/messages.ts";
+import { encodeUploadRequest, parseImageName } from "../../wire/image-codec.ts";
+import { toGrpc } from "../../wire/status.ts";
+import { asFailure, holdOneMessage } from "../grpc-calls.ts";
+import type { NodeTls } from "../node-tls.ts";
+import { ImageFile } from "../snapshot/image-file.ts";
+import { ImageForwarder } from "../snapshot/image-forwarder.ts";
+import { currentIndex, READ_MS_MAX, unavailable } from "./export-stream.ts";
+
+export type UploadCall = ServerDuplexStream<Buffer, Buffer>;
+
+export interface UploadParts {
+  readonly node: NodeService;
+  readonly snapshots: { readonly files: SnapshotFiles | null };
+  readonly archiver: { receiveImage(name: string): ImageRecipient | null } | null;
+  /** The directory for uploaded files, or null if the node accepts none. */
+  readonly images: string | null;
+  readonly tls: NodeTls | null;
+  readonly logger: Logger;
+}
+
+const FORK_PART_BYTES = 1024 * 1024;
+const HEARTBEAT_MS = 1_000;
+
+/** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
+export async function serveUpload(call: UploadCall, parts: UploadParts): Promise<void> {
+  const upload = new Upload(call, parts);
+  const heartbeat = setInterval(() => upload.respond(false), HEARTBEAT_MS);
+  holdOneMessage(call);
+  try {
+    for await (const message of call.iterator({ destroyOnReturn: false })) {
+      const image = message.length === 0 ? null : await upload.take(message);
+      if (image !== null) return void call.end();
+    }
+    throw new BalsaError("PROTOCOL", "the upload has ended before its file");
+  } catch (reason) {
+    clearInterval(heartbeat);
+    if (!call.cancelled) call.emit("error", toGrpc(asFailure(reason)));
+    await upload.abandon();
+  } finally {
+    clearInterval(heartbeat);
+  }
+}
+
+class Upload {
+  readonly #call: UploadCall;
+  readonly #parts: UploadParts;
+  readonly #recipients: ImageRecipient[] = [];
+  #name = "";
+  #doneBytes = 0;
+  #totalBytes = 0;
+
+  constructor(call: UploadCall, parts: UploadParts) {
+    this.#call = call;
+    this.#parts = parts;
+  }
+
+  /** Handles and acknowledges a request. @returns the image once it is complete */
+  async take(message: Buffer): Promise<Image | null> {
+    const request = UploadRequestCodec.decode(message);
+    let image: Image | null = null;
+    if (this.#name === "") {
+      await this.#begin(request);
+      if (request.from !== undefined) image = await this.#fork(checkDatabaseName(request.from));
+    } else if (request.bytes === undefined) await this.#write(request, message);
+    else image = await this.#finish(request.bytes);
+    this.respond(true, image ?? undefined);
+    return image;
+  }
+
+  respond(isAcknowledged: boolean, image?: Image): void {
+    const progress = { doneBytes: this.#doneBytes, totalBytes: this.#totalBytes };
+    if (this.#call.cancelled) return;
+    this.#call.write(UploadResponseCodec.encode({ isAcknowledged, ...progress, image }));
+  }
+
+  async abandon(): Promise<void> {
+    await Promise.all(this.#recipients.map((recipient) => recipient.abandon()));
+  }
+
+  async #begin({ image: name = "", isForwarded = false }: UploadRequest): Promise<void> {
+    const { node, images, archiver } = this.#parts;
+    if (images === null) throw new BalsaError("REFUSED", "this node accepts no files");
+    if (parseImageName(name) === null)
+      throw new BalsaError("INVALID_ARGUMENT", "an upload must begin with the name of its image");
+    if (!isForwarded && !node.allApply(COMMAND_VERSION_IMAGE)) throw notUpgraded();
+    this.#name = name;
+    const archive = isForwarded ? null : archiver?.receiveImage(name);
+    if (archive != null) this.#recipients.push(archive);
+    this.#recipients.push(await ImageFile.create(images, name, node.status().id));
+    if (!isForwarded) this.#recipients.push(new ImageForwarder(name, this.#parts));
+  }
+
+  /** Sends a copy of a database that has all writes which have been acknowledged so far. */
+  async #fork(database: string): Promise<Image> {
+    const { node, snapshots } = this.#parts;
+    const { files } = snapshots;
+    if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
+    const atLeast = await currentIndex(node, READ_MS_MAX, database);
+    const copy = await completed<OutgoingSnapshot>((done) =>
+      files.offerOne(atLeast, database, done),
+    ).catch(unavailable);
+    try {
+      const { bytes, problem } = copy.manifest;
+      if (problem !== undefined) throw databaseRepairing(database);
+      this.#totalBytes = bytes;
+      for (let offset = 0; offset < bytes; offset += FORK_PART_BYTES) {
+        const length = Math.min(FORK_PART_BYTES, bytes - offset);
+        const data = await completed<Uint8Array>((done) => copy.read(offset, length, done));
+        if (data.length < length)
+          throw new BalsaError("UNAVAILABLE", "the database copy is truncated");
+        const encoded = encodeUploadRequest({ data, offsets: [offset] });
+        await this.#write(UploadRequestCodec.decode(encoded), encoded);
+        this.respond(false);
+      }
+      return await this.#finish(bytes);
+    } finally {
+      copy.release();
+    }
+  }
+
+  async #write(part: UploadRequest, encoded: Buffer): Promise<void> {
+    if (this.#call.cancelled) throw new BalsaError("CANCELLED", "the client has disconnected");
+    await Promise.all(this.#recipients.map((recipient) => recipient.write(part, encoded)));
+    this.#doneBytes += part.data.length;
+  }
+
+  async #finish(bytes: number): Promise<Image> {
+    const results = await Promise.all(this.#recipients.map((recipient) => recipient.finish(bytes)));
+    const holders = results.flatMap((result) => result.holders ?? []);
+    return Object.assign({ name: this.#name, pieces: 0, sha256: "", versions: "" }, ...results, {
+      holders,
+    });
+  }
+}
