@@ -166,7 +166,7 @@ export interface SnapshotFiles {
    */
   offerChecked(id: number, done: Completion<OutgoingSnapshot>): void;
   /**
-   * Like `receive`, for such a copy. It replaces the previous one.
+   * Like `receive`, for such a copy. It replaces the previous one, and starts with its bytes.
    * @returns the path of its file
    */
   receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string;

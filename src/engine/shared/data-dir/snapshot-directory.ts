@@ -5,8 +5,7 @@
  *   outgoing-<n>.db*           copies for other nodes and the archive; deleted at a restart
  *   incoming.db, .json         a snapshot that is being fetched, and its manifest
  *   databases-incoming/        its catalog and databases, while they are checked
- *   repair-<n>.db              the copy of a quarantined database that is being fetched; deleted at
- *                              a restart
+ *   repair-<n>.db              the copy of a quarantined database that is being fetched
  *   compact.db                 a copy of a database without free pages, while it is written
  *   ready-<index>-<term>/      the files of a complete, checked and durable snapshot
  *   chosen-<index>-<term>/     replaces the databases, and the log stays; the next start finishes
@@ -25,7 +24,7 @@ import { takeWriterLock } from "./writer-lock.ts";
 
 const RECURSIVE = { recursive: true, force: true };
 const LOCK_MS_MAX = 10_000;
-/** The age at which a partially fetched snapshot is deleted. */
+/** The age at which a partially fetched snapshot or database is deleted. */
 const INCOMING_MS_MAX = 3_600_000;
 
 export class SnapshotDirectory {
@@ -57,6 +56,15 @@ export class SnapshotDirectory {
 
   repair(number: number): string {
     return join(this.path, `repair-${number}.db`);
+  }
+
+  /** Gives the file of the previous repair a new path, if the writer has not installed it. */
+  async moveRepair(to: string): Promise<void> {
+    for (const name of (await readdir(this.path)).filter(isRepair)) {
+      await rename(join(this.path, name), to).catch((error: NodeJS.ErrnoException) => {
+        if (error.code !== "ENOENT") throw error;
+      });
+    }
   }
 
   get compact(): string {
@@ -225,6 +233,11 @@ function isPending(name: string): boolean {
   return /^(ready|chosen)-/.test(name);
 }
 
+function isRepair(name: string): boolean {
+  return /^repair-\d+\.db$/.test(name);
+}
+
 function isIncoming(path: string): boolean {
-  return path.endsWith("/incoming.db") || path.endsWith("/incoming.json");
+  const name = basename(path);
+  return name === "incoming.db" || name === "incoming.json" || isRepair(name);
 }

@@ -111,7 +111,7 @@ export class ProcessSnapshotFiles
   #incoming: IncomingFile | null = null;
   #begun: string | null = null;
   #copyNumber = 0;
-  #repairPath: string | null = null;
+  #repairFile: Promise<FileHandle | null> = Promise.resolve(null);
   /** Serializes calls to `receive`, because they use the same file. */
   #receiving: Promise<unknown> = Promise.resolve();
   #isCompacting = false;
@@ -384,27 +384,36 @@ export class ProcessSnapshotFiles
 
   /**
    * Each copy has its own path, so that a writer never installs a later, incomplete one in its
-   * place.
+   * place. The previous file moves to that path, so that its pages are not transferred again.
    */
   receiveDatabase(manifest: SnapshotManifest, done: Completion<IncomingSnapshot>): string {
-    const earlier = this.#repairPath === null ? [] : [this.#repairPath];
-    this.#repairPath = this.#options.directory.repair(++this.#copyNumber);
-    notify(this.#receiveDatabase(manifest, this.#repairPath, earlier), done);
-    return this.#repairPath;
-  }
-
-  async #receiveDatabase(manifest: SnapshotManifest, path: string, earlier: readonly string[]) {
-    await removeFiles(...earlier);
-    await this.#dropUnused();
-    await this.#options.directory.create();
-    await requireSpace(this.#options.directory.path, manifest.bytes);
+    const path = this.#options.directory.repair(++this.#copyNumber);
+    const opening = this.#openRepair(manifest, path, this.#repairFile);
+    this.#repairFile = opening.catch(() => null);
     const check = async () => {
       const digest = createHash("sha256");
       for await (const chunk of createReadStream(path)) digest.update(chunk);
-      if (digest.digest("hex") !== manifest.digest) throw new Error("the digest differs");
-      await syncPath(path);
+      if (digest.digest("hex") === manifest.digest) return syncPath(path);
+      // The next attempt would keep a wrong chunk that has the right CRC.
+      await removeFiles(path);
+      throw new Error("the digest differs");
     };
-    return new IncomingFile(await open(path, "wx+", PRIVATE_FILE), manifest, { check, ended() {} });
+    notify(
+      opening.then((file) => new IncomingFile(file, manifest, { check, ended() {} })),
+      done,
+    );
+    return path;
+  }
+
+  async #openRepair(manifest: SnapshotManifest, path: string, earlier: Promise<FileHandle | null>) {
+    const { directory } = this.#options;
+    // This waits for pending writes, which could otherwise change the file after its check.
+    await (await earlier)?.close();
+    await this.#dropUnused();
+    await directory.create();
+    await directory.moveRepair(path);
+    await requireSpace(directory.path, Math.max(0, manifest.bytes - (await sizeOf(path))));
+    return open(path, constants.O_RDWR | constants.O_CREAT, PRIVATE_FILE);
   }
 
   /**

@@ -413,11 +413,12 @@ describe("files left by an earlier run", () => {
     const dir = fresh();
     const path = join(dir, "snapshots");
     mkdirSync(path);
-    for (const name of ["outgoing-1.db", "outgoing-1.db.part", "incoming.db", "incoming.json"]) {
+    const unfinished = ["incoming.db", "incoming.json", "repair-2.db"];
+    for (const name of ["outgoing-1.db", "outgoing-1.db.part", ...unfinished]) {
       writeFileSync(join(path, name), name);
     }
     await new SnapshotDirectory(dir).recover({ index: 0, term: 0 }, () => false);
-    expect(readdirSync(path).sort()).toEqual(["incoming.db", "incoming.json"]);
+    expect(readdirSync(path).sort()).toEqual(unfinished);
     const longAgo = Date.now() / 1_000 - 7_200;
     for (const name of readdirSync(path)) utimesSync(join(path, name), longAgo, longAgo);
     await new SnapshotDirectory(dir).recover({ index: 0, term: 0 }, () => false);

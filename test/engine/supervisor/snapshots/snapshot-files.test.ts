@@ -1,6 +1,15 @@
-/** Tests the verification of a fetched snapshot, using a fake process. */
+/** Tests the verification of a fetched snapshot or database, using a fake process. */
 
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, rmSync } from "node:fs";
+import { hash } from "node:crypto";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { deserialize, serialize } from "node:v8";
@@ -11,6 +20,7 @@ import type { ChildEvents } from "../../../../src/engine/supervisor/children/chi
 import type { ChildSupply } from "../../../../src/engine/supervisor/children/child-supply.ts";
 import { ProcessSnapshotFiles } from "../../../../src/engine/supervisor/snapshots/snapshot-files.ts";
 import type { IncomingSnapshot, SnapshotManifest } from "../../../../src/ports/snapshot.ts";
+import { completed } from "../../../../src/std/completed.ts";
 import { silent } from "../../../node/fakes.ts";
 
 const manifest: SnapshotManifest = {
@@ -49,7 +59,8 @@ function files(verdict: string) {
     }),
   } as unknown as ChildSupply;
   const options = { directory, supply, logger: silent, keepMs: 1_000, databaseBytes: () => 0 };
-  return { directory, jobs, snapshots: new ProcessSnapshotFiles(options) };
+  const start = () => new ProcessSnapshotFiles(options);
+  return { directory, jobs, start, snapshots: start() };
 }
 
 async function fetched(snapshots: ProcessSnapshotFiles): Promise<Error | null> {
@@ -73,4 +84,63 @@ test("a fetched snapshot that fails verification is deleted, and the error gives
   const { directory, snapshots } = files("the digest differs");
   expect(await fetched(snapshots)).toMatchObject({ message: "the digest differs" });
   expect(readdirSync(directory.path)).toEqual([]);
+});
+
+/** Begins to receive a database whose content is "bytes". */
+async function receiveDatabase(snapshots: ProcessSnapshotFiles) {
+  let path = "";
+  const incoming = await completed<IncomingSnapshot>((done) => {
+    path = snapshots.receiveDatabase({ ...manifest, digest: hash("sha256", "bytes") }, done);
+  });
+  onTestFinished(() => incoming.abandon());
+  return {
+    path,
+    local: `${await completed<Uint8Array>((done) => incoming.read(0, 100, done))}`,
+    write: (offset: number, text: string) =>
+      new Promise((resolve) => incoming.write(offset, Buffer.from(text), resolve)),
+    finish: () => new Promise((resolve) => incoming.finish(resolve)),
+  };
+}
+
+test.each(["an interruption", "a restart"])(
+  "the download of a database continues with its partial file after %s",
+  async (event) => {
+    const { directory, snapshots, start } = files("");
+    await (await receiveDatabase(snapshots)).write(0, "byt");
+    if (event === "a restart") await directory.recover({ index: 0, term: 0 }, () => false);
+    const second = await receiveDatabase(event === "a restart" ? start() : snapshots);
+    expect(second.local).toBe("byt");
+    await second.write(3, "es and more");
+    expect(await second.finish()).toBeNull();
+    expect(readFileSync(second.path, "utf8")).toBe("bytes");
+    expect(readdirSync(directory.path)).toHaveLength(1);
+  },
+);
+
+test("a later download changes no file under the path of an earlier one, whether installed or not", async () => {
+  const { directory, snapshots } = files("");
+  const first = await receiveDatabase(snapshots);
+  await first.write(0, "bytes");
+  await first.finish();
+  const second = await receiveDatabase(snapshots);
+  expect(existsSync(first.path)).toBe(false);
+  await second.finish();
+  renameSync(second.path, directory.database);
+  await (await receiveDatabase(snapshots)).write(0, "other");
+  expect(readFileSync(directory.database, "utf8")).toBe("bytes");
+});
+
+test("an earlier download cannot write to the file that a later one has taken over", async () => {
+  const { snapshots } = files("");
+  const first = await receiveDatabase(snapshots);
+  await receiveDatabase(snapshots);
+  expect(await first.write(0, "late")).toMatchObject({ code: "EBADF" });
+});
+
+test("the download of a database starts over after its digest has differed", async () => {
+  const { snapshots } = files("");
+  const first = await receiveDatabase(snapshots);
+  await first.write(0, "wrong");
+  expect(await first.finish()).toMatchObject({ message: "the digest differs" });
+  expect((await receiveDatabase(snapshots)).local).toBe("");
 });
