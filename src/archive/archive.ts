@@ -23,7 +23,7 @@ import {
   encodeManifest,
   nameOfPiece,
 } from "./base-copy.ts";
-import { BaseReader } from "./base-reader.ts";
+import { BaseReader, type BaseSource, type LocalBytes } from "./base-reader.ts";
 import {
   decodeLogObject,
   indexText,
@@ -179,9 +179,9 @@ export class Archive {
   }
 
   /** Opens a base copy. The reader throws ArchiveDamaged, or a store error. */
-  openBase(manifest: BaseManifest): BaseReader {
+  openBase(manifest: BaseManifest, local?: LocalBytes): BaseReader {
     const folderOf = (copy: BaseManifest) => `${this.cluster}/base/${baseFolder(copy)}/`;
-    return new BaseReader(manifest, {
+    const source: BaseSource = {
       piece: (copy, at) =>
         this.#read(folderOf(copy), async (outside) =>
           decodePiece(copy, at, await outside(this.#get(folderOf(copy) + nameOfPiece(copy, at)))),
@@ -191,7 +191,8 @@ export class Archive {
         new ArchiveDamaged(
           `${this.#store.name}/${folderOf(manifest)} cannot be used: its pages do not match its manifest`,
         ),
-    });
+    };
+    return new BaseReader(manifest, source, local);
   }
 
   /**

@@ -1,5 +1,6 @@
 /** Reads the pack of a base copy. Callers need not know which copy of its chain stores a page. */
 
+import { hash } from "node:crypto";
 import type { CheckedPart, PackPart } from "../ports/snapshot.ts";
 import { type BaseManifest, damagedIds, hasNamed, MARKED_MAX, mapStart } from "./base-copy.ts";
 import {
@@ -23,23 +24,33 @@ export interface BaseSource {
   mismatch(): Error;
 }
 
+/** Returns local bytes that may be those of a range of the pack. They can be fewer, or wrong. */
+export type LocalBytes = (range: PackPart) => Promise<Buffer>;
+
 /**
  * Reads parts of a base copy. It downloads only their pieces, and each only once if the parts are
  * read in order. It holds one piece for each copy of the chain, and one of the map.
+ *
+ * Local bytes replace a download if they match their hash: that of a whole piece in a full copy,
+ * which may lack a map, and that of a page in an incremental one.
  */
 export class BaseReader {
   readonly manifest: BaseManifest;
+  /** How many local bytes have matched their hash. */
+  reusedBytes = 0;
   readonly #source: BaseSource;
+  readonly #local: LocalBytes | undefined;
   readonly #pages: PieceReader;
   readonly #map: PieceReader;
   readonly #parents = new Map<string, PieceReader>();
   #named: CheckedPart[] | null = null;
   #files: ReadonlyMap<number, MappedFile> | null = null;
 
-  constructor(manifest: BaseManifest, source: BaseSource) {
+  constructor(manifest: BaseManifest, source: BaseSource, local?: LocalBytes) {
     this.manifest = manifest;
     this.#source = source;
-    this.#pages = new PieceReader(source, manifest);
+    this.#local = local;
+    this.#pages = new PieceReader({ ...source, piece: (_, at) => this.#ownPiece(at) }, manifest);
     const ends = Array.from({ length: manifest.mapPieces }, (_, at) => (at + 1) * MAP_PIECE_BYTES);
     this.#map = new PieceReader(source, manifest, mapStart(manifest), ends);
   }
@@ -106,15 +117,31 @@ export class BaseReader {
     return this.#map.bytes({ offset: file.mapOffset + mapBytes(offset), bytes: length });
   }
 
-  async #assemble({ id, bytes }: MappedFile, offset: number): Promise<Buffer> {
+  async #ownPiece(at: number): Promise<Buffer> {
+    const { parents, pieces, pieceEnds } = this.manifest;
+    const [offset = 0, end = 0] = [pieceEnds[at - 1], pieceEnds[at]];
+    const local = parents.length === 0 && (await this.#local?.({ offset, bytes: end - offset }));
+    if (!local || hash("sha256", local) !== pieces[at])
+      return this.#source.piece(this.manifest, at);
+    this.reusedBytes += local.length;
+    return local;
+  }
+
+  async #assemble({ id, bytes, offset: start }: MappedFile, offset: number): Promise<Buffer> {
     const pages = Buffer.allocUnsafe(Math.min(STEP_BYTES, bytes - offset));
     const entries = await this.entries(id, { offset, bytes: pages.length });
+    const local = await this.#local?.({ offset: start + offset, bytes: pages.length });
     for (let at = 0; at < pages.length; at += PAGE_BYTES) {
       const entry = decodeEntry(entries, at / PAGE_BYTES);
       if (entry === null) throw this.#source.mismatch();
       const range = { offset: entry.offset, bytes: Math.min(PAGE_BYTES, pages.length - at) };
-      const page = await (await this.#pagesOf(entry.copy)).bytes(range);
-      if (hashPage(page) !== entry.hash) throw this.#source.mismatch();
+      let page = local?.subarray(at, at + range.bytes);
+      if (page !== undefined && hashPage(page) === entry.hash) {
+        this.reusedBytes += page.length;
+      } else {
+        page = await (await this.#pagesOf(entry.copy)).bytes(range);
+        if (hashPage(page) !== entry.hash) throw this.#source.mismatch();
+      }
       pages.set(page, at);
     }
     return pages;

@@ -4,13 +4,14 @@
  */
 
 import { mkdir, open, rm } from "node:fs/promises";
+import { basename } from "node:path";
 import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
 import { catalogPath, databasePath, databasesDirectory } from "../engine/shared/tables/catalog.ts";
 import { checkFile, findingText } from "../engine/supervisor/children/check-file.ts";
 import type { FileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import type { Extension } from "../model/extension.ts";
 import type { CheckedPart, CheckResult, PackPart } from "../ports/snapshot.ts";
-import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
+import { fileSize, PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
 import { type BaseManifest, baseFolder, isEssential } from "./base-copy.ts";
 import type { BaseReader } from "./base-reader.ts";
@@ -34,6 +35,19 @@ export type FetchedCopy =
   /** A piece that every restore needs is missing or corrupt. */
   | { readonly kind: "damagedObjects"; readonly problem: string };
 
+/** The files of an interrupted restore. They may be torn, rolled forward or unrelated. */
+export interface Leftovers {
+  /** Returns where an earlier download of the file with this name would be. */
+  pathOf(name: string): string;
+  /** Called after the download, with how many of its bytes came from these files. */
+  release(reusedBytes: number, total: number): Promise<void>;
+}
+
+/** A part of a pack, and the file that it is downloaded to. */
+interface PartFile extends PackPart {
+  readonly path: string;
+}
+
 export interface CopyTarget {
   /**
    * A file at this path is removed. The catalog and the databases go to its `databasesDirectory`.
@@ -47,6 +61,8 @@ export interface CopyTarget {
    * the default, also computes the digest again.
    */
   readonly copyCheck?: "checksums" | "pages" | "values" | undefined;
+  /** Without these, every wanted piece is downloaded. */
+  readonly leftovers?: Leftovers | undefined;
   wants(name: string, id: number): boolean;
   /** Called with the sizes of the wanted databases by name. It may throw to stop the restore. */
   readonly beforeFetch?: ((sizes: ReadonlyMap<string, number>) => Promise<void>) | undefined;
@@ -59,10 +75,12 @@ export async function fetchCopy(
   base: BaseManifest,
   target: CopyTarget,
 ): Promise<FetchedCopy> {
-  const { path, wants } = target;
+  const { path, wants, leftovers } = target;
   removeDatabaseFiles(path);
   await rm(databasesDirectory(path), { recursive: true, force: true });
-  const reader = archive.openBase(base);
+  let parts: PartFile[] = [];
+  const local = leftovers && ((range: PackPart) => readLeftovers(leftovers, parts, range));
+  const reader = archive.openBase(base, local);
   try {
     const all = [base.main, ...(await reader.named())];
     const wanted = all.filter(({ name, id }) => wants(name, id));
@@ -75,7 +93,7 @@ export async function fetchCopy(
     };
     await mkdir(databasesDirectory(path), PRIVATE_DIRECTORY);
     const files = wanted.map((part) => ({ ...part, path: databasePath(path, part.id) }));
-    const parts = [{ ...base.catalog, path: catalogPath(path) }, ...files];
+    parts = [{ ...base.catalog, path: catalogPath(path) }, ...files];
     const lost = new Map<string, string>();
     for (const part of parts.sort((one, other) => one.offset - other.offset)) {
       try {
@@ -85,6 +103,7 @@ export async function fetchCopy(
         lost.set(part.path, error.message);
       }
     }
+    await leftovers?.release(reader.reusedBytes, total);
     const databases: FetchedDatabase[] = [];
     for (const part of files) {
       const reason = lost.get(part.path);
@@ -119,6 +138,31 @@ async function download(
   } finally {
     await file.close();
   }
+}
+
+/**
+ * Reads what the leftovers have of a range of the pack, which may span several small files.
+ * @param parts sorted by offset
+ */
+async function readLeftovers(
+  leftovers: Leftovers,
+  parts: readonly PartFile[],
+  range: PackPart,
+): Promise<Buffer> {
+  const found: Buffer[] = [];
+  for (const { path, offset, bytes } of parts) {
+    const from = Math.max(0, range.offset - offset);
+    const to = Math.min(bytes, range.offset + range.bytes - offset);
+    if (from >= to) continue;
+    const earlier = leftovers.pathOf(basename(path));
+    if (fileSize(earlier) <= from) break;
+    const file = await open(earlier, "r");
+    const { buffer, bytesRead } = await file
+      .read(Buffer.allocUnsafe(to - from), { position: from })
+      .finally(() => file.close());
+    found.push(buffer.subarray(0, bytesRead));
+  }
+  return Buffer.concat(found);
 }
 
 /** Checks a file unless it is marked already. */

@@ -76,7 +76,7 @@ export interface AcceptedRisks {
 
 export interface RestoreOptions
   extends AcceptedRisks,
-    Pick<CopyTarget, "beforeFetch" | "copyCheck"> {
+    Pick<CopyTarget, "beforeFetch" | "copyCheck" | "leftovers"> {
   readonly target: RestoreTarget;
   /**
    * This becomes a link to main, and all files go to its `databasesDirectory`. A failure may leave

@@ -86,17 +86,30 @@ export function createDatabaseFile<T>(
   mayOverwrite: boolean,
   write: (part: string, signal: AbortSignal) => Promise<T>,
 ): Promise<T> {
-  // Replacing a link would move the database away from where the link points.
-  const path = mayOverwrite && existsSync(given) ? realpathSync(given) : given;
+  const path = followLink(given, mayOverwrite);
   const part = `${path}.${process.pid}.part`;
   const create = async (signal: AbortSignal) => {
     const result = await write(part, signal);
-    // Another program may have created the file in the meantime.
-    if (mayOverwrite) await removeLeftovers(path);
-    else checkTarget(path, false);
-    await renameDurably(part, path);
+    await publishDatabase(part, path, mayOverwrite);
     await removeDatabase(part);
     return result;
   };
   return withInterrupt("no file was written", create, () => removeDatabase(part));
+}
+
+/** Returns the file to write. Replacing a link would move the database away from its target. */
+export function followLink(path: string, mayOverwrite: boolean): string {
+  return mayOverwrite && existsSync(path) ? realpathSync(path) : path;
+}
+
+/** Durably gives a complete database its final name. */
+export async function publishDatabase(
+  part: string,
+  path: string,
+  mayOverwrite: boolean,
+): Promise<void> {
+  // Another program may have created the file in the meantime.
+  if (mayOverwrite) await removeLeftovers(path);
+  else checkTarget(path, false);
+  await renameDurably(part, path);
 }

@@ -1,11 +1,12 @@
 /**
  * Seeds the empty data directories of a new cluster from a SQLite file. On failure, all of them are
- * left empty.
+ * left empty, except for the download of a restore that can resume.
  */
 
 import { existsSync, readdirSync } from "node:fs";
 import { copyFile, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
+import type { Leftovers } from "../archive/fetch-copy.ts";
 import type { DatabaseSeed } from "../engine/offline/restored-seed.ts";
 import {
   checkSeed,
@@ -13,7 +14,7 @@ import {
   createCatalogSeed,
   finishSeed,
 } from "../engine/shared/copies/import-database.ts";
-import { DirectoryLock } from "../engine/shared/data-dir/directory-lock.ts";
+import { DirectoryLock, LOCK_FILE } from "../engine/shared/data-dir/directory-lock.ts";
 import { linkMain } from "../engine/shared/data-dir/main-link.ts";
 import { catalogOf } from "../engine/shared/data-dir/pack.ts";
 import { catalogPath, databasePath, databasesDirectory } from "../engine/shared/tables/catalog.ts";
@@ -24,7 +25,8 @@ import type { KnownExtension } from "../model/extension.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import { quoteName } from "../model/tokenizer.ts";
 import type { EntryId } from "../raft/entry.ts";
-import { PRIVATE_DIRECTORY, syncPath } from "../std/files.ts";
+import { PRIVATE_DIRECTORY, removeDirectory, syncPath } from "../std/files.ts";
+import { RESTORE_SCRATCH, withRestoreScratch } from "./restore-scratch.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { checkInterrupt, withInterrupt } from "./shutdown.ts";
 import { prepareDirectory } from "./start-checks.ts";
@@ -55,7 +57,16 @@ export interface Seed {
  * Produces the seed. It may create files in `scratch`, a temporary directory inside the first data
  * directory.
  */
-export type SeedSource = (scratch: string, signal: AbortSignal) => Promise<Seed>;
+export type SeedSource = (
+  scratch: string,
+  signal: AbortSignal,
+  leftovers?: Leftovers,
+) => Promise<Seed>;
+
+export interface SeedOptions {
+  /** Whether the source is a restore that continues an interrupted one. Defaults to false. */
+  readonly resumes?: boolean;
+}
 
 /**
  * This entry exists at the root of a file system, so a data directory that is a mount point is
@@ -70,39 +81,47 @@ export async function seedDirectories(
   given: DataDirectories,
   source: SeedSource,
   output: Output,
+  { resumes = false }: SeedOptions = {},
 ): Promise<string> {
   const places = new Map([...given].map(([id, dir]) => [id, resolve(dir)]));
-  const begun: string[] = [];
-  return withInterrupt(
-    "the data directories are empty",
-    async (signal) => {
-      const locks: DirectoryLock[] = [];
-      try {
-        for (const dir of places.values()) {
-          prepareDirectory(dir);
-          locks.push(DirectoryLock.take(dir));
-          begun.push(dir);
-        }
-        return await fill(places, source, output, signal);
-      } finally {
-        for (const lock of locks) lock.release();
+  const [first = ""] = places.values();
+  const seed = async (signal: AbortSignal) => {
+    const fillFrom = async (scratch: string, leftovers?: Leftovers) =>
+      fill(places, await source(scratch, signal, leftovers), scratch, output, signal);
+    if (!resumes) return fillFrom(await mkdtemp(join(first, "seed-")));
+    // An earlier attempt may have listed the nodes in another order.
+    for (const dir of places.values())
+      if (dir !== first) removeDirectory(join(dir, RESTORE_SCRATCH));
+    return withRestoreScratch(join(first, RESTORE_SCRATCH), output, signal, fillFrom);
+  };
+  const kept = `the data directories are ${resumes ? "not ready" : "empty"}`;
+  return withInterrupt(kept, async (signal) => {
+    const [locks, begun]: [DirectoryLock[], string[]] = [[], []];
+    try {
+      for (const [id, dir] of places) {
+        prepareDirectory(dir);
+        locks.push(DirectoryLock.take(dir));
+        // A restore that was running at the caller's check may have finished since.
+        if (resumes) requireEmpty(new Map([[id, dir]]), { resumes });
+        begun.push(dir);
       }
-    },
-    async () => {
+      return await seed(signal);
+    } catch (error) {
       for (const dir of begun) await empty(dir);
-    },
-  );
+      throw error;
+    } finally {
+      for (const lock of locks) lock.release();
+    }
+  });
 }
 
 async function fill(
   places: DataDirectories,
-  source: SeedSource,
+  { databases, catalog, at, settings, check, ...seed }: Seed,
+  scratch: string,
   output: Output,
   signal: AbortSignal,
 ): Promise<string> {
-  const [first = ""] = places.values();
-  const scratch = await mkdtemp(join(first, "seed-"));
-  const { databases, catalog, at, settings, check, ...seed } = await source(scratch, signal);
   const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
   for (const main of mains) await mkdir(databasesDirectory(main), PRIVATE_DIRECTORY);
@@ -166,9 +185,10 @@ export function checkImport(
 }
 
 /** Checks that all directories are empty or missing. @throws CliError otherwise */
-export function requireEmpty(places: DataDirectories): void {
+export function requireEmpty(places: DataDirectories, { resumes }: SeedOptions = {}): void {
+  const allowed = resumes ? [LOCK_FILE, RESTORE_SCRATCH] : [];
   for (const dir of places.values()) {
-    const [found] = existsSync(dir) ? namesIn(dir) : [];
+    const [found] = existsSync(dir) ? namesIn(dir).filter((name) => !allowed.includes(name)) : [];
     if (found === undefined) continue;
     const message =
       `${resolve(dir)} is not empty (${found}); a new cluster needs an empty or new directory for each node. ` +
@@ -179,9 +199,11 @@ export function requireEmpty(places: DataDirectories): void {
 
 /**
  * Deletes a directory's contents. This is safe because it was empty when this command locked it.
+ * A restore decides itself whether its scratch directory stays.
  */
 async function empty(dir: string): Promise<void> {
-  for (const name of namesIn(dir)) await rm(join(dir, name), { recursive: true, force: true });
+  for (const name of namesIn(dir))
+    if (name !== RESTORE_SCRATCH) await rm(join(dir, name), { recursive: true, force: true });
 }
 
 /** Lists a directory that may be a mount point. */

@@ -15,7 +15,7 @@ import {
   type RestoreTarget,
   timeOfCopy,
 } from "../../archive/coverage.ts";
-import type { CopyTarget } from "../../archive/fetch-copy.ts";
+import type { CopyTarget, Leftovers } from "../../archive/fetch-copy.ts";
 import {
   type AcceptedRisks,
   adviseRecheck,
@@ -44,7 +44,7 @@ import { groupTokens, listUsers } from "../../model/users.ts";
 import { invariant } from "../../std/invariant.ts";
 import { sleep } from "../../std/timers.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
-import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
+import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "../files.ts";
 import {
   archiveKeyOption,
   databaseOption,
@@ -53,10 +53,17 @@ import {
   parseInteger,
   parseTime,
 } from "../options.ts";
+import { RESTORE_SCRATCH, RESTORED_FILE, withRestoreScratch } from "../restore-scratch.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { contextOption } from "../saved-cluster.ts";
-import { type DataDirectories, requireEmpty, seedDirectories } from "../seed-directories.ts";
-import { checkInterrupt } from "../shutdown.ts";
+import {
+  type DataDirectories,
+  requireEmpty,
+  type SeedOptions,
+  type SeedSource,
+  seedDirectories,
+} from "../seed-directories.ts";
+import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatUsers } from "./user.ts";
 
 export interface TargetOptions {
@@ -235,7 +242,7 @@ async function restore(
 ): Promise<ExitCode> {
   const wanted = targetOf(options);
   const { node: places, extension = [] } = options;
-  if (places !== undefined) requireEmpty(places);
+  if (places !== undefined) requireEmpty(places, { resumes: true });
   const archive = await chooseArchive(url, options);
   const extensions = readExtensions(extension).map(learnNames);
   const target = await waitForTarget(archive, wanted, output);
@@ -260,7 +267,7 @@ async function restore(
       const message = "--keep-damaged writes only a file: repair it, and then use balsa import";
       throw new CliError(EXIT.usage, message);
     }
-    const restored = await restoreCluster(task, places, output);
+    const restored = await restoreCluster(task, places, output, { resumes: true });
     const nodes = `${places.size === 1 ? "node" : "nodes"} ${[...places.keys()].join(", ")}`;
     reportRestore(
       `${nodes} will start as a new cluster with the database`,
@@ -272,11 +279,29 @@ async function restore(
   }
   const path = resolve(file ?? "");
   checkTarget(path, options.force === true);
-  const database = options.database ?? MAIN;
-  const restored = await createDatabaseFile(path, options.force === true, (part, signal) =>
-    withFileWorker({ dir: dirname(path), extensions, signal, isScratch: true }, async (worker) => {
-      const result = await restoreFiles({ ...task, database, worker }, part, output, signal);
-      if (options.database === undefined) warnAboutNamed(countNamed(part), output);
+  const restored = await restoreToFile(task, path, options.force === true, output);
+  const isDamaged = restored.damaged.length > 0;
+  const what = isDamaged ? "the DAMAGED database" : "the database";
+  reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
+  if (!isDamaged) return EXIT.ok;
+  output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
+  return EXIT.failed;
+}
+
+/** Restores one database to a plain file, which gets its name only once it is complete. */
+function restoreToFile(
+  task: RestoreTask,
+  given: string,
+  mayOverwrite: boolean,
+  output: Output,
+): Promise<Restored> {
+  const { extensions, database = MAIN } = task;
+  const path = followLink(given, mayOverwrite);
+  const write = (part: string, leftovers: Leftovers | undefined, signal: AbortSignal) =>
+    withFileWorker({ dir: dirname(part), extensions, signal, isScratch: true }, async (worker) => {
+      const one = { ...task, database, worker, leftovers };
+      const result = await restoreFiles(one, part, output, signal);
+      if (task.database === undefined) warnAboutNamed(countNamed(part), output);
       extractDatabase(part, database);
       const isDamaged = result.damaged.length > 0;
       if (isDamaged) makePlainInPlace(part);
@@ -287,14 +312,15 @@ async function restore(
       if (warning === null) return result;
       output.err(`warning: ${warning}\n`);
       return { ...result, warnings: [...result.warnings, warning] };
+    });
+  return withInterrupt("no file was written", (signal) =>
+    withRestoreScratch(`${path}.${RESTORE_SCRATCH}`, output, signal, async (dir, leftovers) => {
+      const part = join(dir, RESTORED_FILE);
+      const restored = await write(part, leftovers, signal);
+      await publishDatabase(part, path, mayOverwrite);
+      return restored;
     }),
   );
-  const isDamaged = restored.damaged.length > 0;
-  const what = isDamaged ? "the DAMAGED database" : "the database";
-  reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
-  if (!isDamaged) return EXIT.ok;
-  output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
-  return EXIT.failed;
 }
 
 /**
@@ -315,7 +341,9 @@ export function reportLost(
     : EXIT.ok;
 }
 
-export interface RestoreTask extends AcceptedRisks, Pick<CopyTarget, "beforeFetch" | "copyCheck"> {
+export interface RestoreTask
+  extends AcceptedRisks,
+    Pick<CopyTarget, "beforeFetch" | "copyCheck" | "leftovers"> {
   readonly archive: Archive;
   readonly target: RestoreTarget;
   readonly database?: string | undefined;
@@ -339,13 +367,14 @@ export async function restoreCluster(
   task: RestoreTask,
   places: DataDirectories,
   output: Output,
+  options: SeedOptions = {},
 ): Promise<RestoredCluster> {
   let restored: Restored | undefined;
   const { archive, extensions } = task;
-  const source = (scratch: string, signal: AbortSignal) =>
+  const source: SeedSource = (scratch, signal, leftovers) =>
     withFileWorker({ dir: scratch, extensions, signal, isScratch: true }, async (worker) => {
-      const file = join(scratch, "restored.db");
-      const result = await restoreFiles({ ...task, worker }, file, output, signal);
+      const file = join(scratch, RESTORED_FILE);
+      const result = await restoreFiles({ ...task, worker, leftovers }, file, output, signal);
       const { databases, lost } = await prepareSeed(worker, file, result.lost);
       restored = { ...result, lost };
       const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
@@ -358,7 +387,7 @@ export async function restoreCluster(
       const settings = { ...DEFAULT_SETTINGS, users: result.settings.users };
       return { databases, catalog: catalogPath(file), at, digest, settings };
     });
-  await seedDirectories(places, source, output);
+  await seedDirectories(places, source, output, options);
   invariant(restored !== undefined, "the seed was restored");
   return { ...restored, users: groupTokens(listUsers(restored.settings.users)) };
 }

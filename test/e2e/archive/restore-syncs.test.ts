@@ -81,6 +81,6 @@ describe("after a power cut", { tags: ["power-cut"] }, () => {
     expect(readFileContent(join(root, "out.db")).digest).toBe(
       readFileContent(filesOf(cluster.writer.path).get("fork4") ?? "").digest,
     );
-    expect(synced.filter((path) => /\d+\.db|\.part$|\.rebuilt/.test(path))).toHaveLength(1);
+    expect(synced.filter((path) => /\d+\.db|restored\.db$|\.rebuilt/.test(path))).toHaveLength(1);
   });
 });

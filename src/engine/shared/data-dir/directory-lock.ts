@@ -13,6 +13,8 @@ import { messageOf } from "../../../std/error-message.ts";
 import { PRIVATE_FILE } from "../../../std/files.ts";
 import { bindingFailure, checkBindingVersion } from "../sqlite/native-binding.ts";
 
+export const LOCK_FILE = "node.lock";
+
 export class DirectoryLock {
   readonly #database: Database.Database;
 
@@ -26,7 +28,7 @@ export class DirectoryLock {
    */
   static take(dir: string): DirectoryLock {
     checkBindingVersion();
-    const path = join(dir, "node.lock");
+    const path = join(dir, LOCK_FILE);
     let database: Database.Database | undefined;
     try {
       const isNew = !existsSync(path);
