@@ -38,7 +38,7 @@ const NETWORK_UNIT = ["test/{client,libsql,rpc}/**/*.test.ts"];
 /** Unit tests that take several seconds each. `make e2e` runs them, so `make test` stays quick. */
 const SLOW_UNIT = [
   "test/sim/{fixed-seeds,read-lease}.test.ts",
-  "test/archive/{healing,incremental-copies,months,named-databases,restore,restore-work,resume,separate-databases}.test.ts",
+  "test/archive/{healing,images,incremental-copies,months,named-databases,restore,restore-work,resume,separate-databases}.test.ts",
   "test/log/{crash,power-cut,volume}.test.ts",
   "test/engine/writer/{files,state-machine}/*.test.ts",
   "test/engine/writer/{execution/transactions,request/database-limits}.test.ts",

@@ -1,7 +1,15 @@
 /** Compresses log objects and the pieces of base copies, in Node's thread pool. */
 
 import { promisify } from "node:util";
-import { brotliCompress, brotliDecompress, constants, gunzip, gunzipSync, gzip } from "node:zlib";
+import {
+  brotliCompress,
+  brotliDecompress,
+  constants,
+  createBrotliCompress,
+  gunzip,
+  gunzipSync,
+  gzip,
+} from "node:zlib";
 
 /** Each chunk of output waits for a turn of the event loop, so the default of 16 KiB is slow. */
 const CHUNK_BYTES = 1024 * 1024;
@@ -28,6 +36,13 @@ const PIECE_BYTES_MAX = 256 * 1024 * 1024;
 
 export function compressPiece(content: Uint8Array): Promise<Buffer> {
   return promisify(brotliCompress)(content, { params: BROTLI, chunkSize: CHUNK_BYTES });
+}
+
+/** Like `compressPiece`, without joining the content first. */
+export async function compressParts(parts: readonly Uint8Array[]): Promise<Buffer> {
+  const stream = createBrotliCompress({ params: BROTLI, chunkSize: CHUNK_BYTES });
+  for (const part of parts) stream.write(part);
+  return Buffer.concat(await stream.end().toArray());
 }
 
 /** Brotli has no checksum, so the caller must validate the result. */

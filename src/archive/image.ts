@@ -3,7 +3,7 @@
  * (docs/decisions/databases.md#copies).
  *
  * Each piece is Brotli-compressed, and has the requests of the upload, each after its length in
- * four bytes. The entry states how many pieces there are, and has the SHA-256 of their content.
+ * four bytes. The entry states how many pieces there are, and has the SHA-256 of all of them.
  */
 
 import { createHash, hash } from "node:crypto";
@@ -18,7 +18,7 @@ import { UploadRequestCodec } from "../wire/generated/codecs.ts";
 import type { Image, UploadRequest } from "../wire/generated/messages.ts";
 import { type PublishedImage, rangesOf } from "../wire/image-codec.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
-import { compressPiece, decompressPiece } from "./compression.ts";
+import { compressParts, decompressPiece } from "./compression.ts";
 
 const PIECE_BYTES = 4 * 1024 * 1024;
 const LENGTH_BYTES = 4;
@@ -49,12 +49,11 @@ export class ImageWriter implements ImageRecipient {
     this.#environment = environment;
   }
 
-  async write(_part: UploadRequest, encoded: Uint8Array): Promise<void> {
+  async write(request: Uint8Array): Promise<void> {
     const length = Buffer.alloc(LENGTH_BYTES);
-    length.writeUInt32BE(encoded.length);
-    this.#digest.update(length).update(encoded);
-    this.#buffered.push(length, encoded);
-    this.#bufferedBytes += encoded.length;
+    length.writeUInt32BE(request.length);
+    this.#buffered.push(length, request);
+    this.#bufferedBytes += request.length;
     if (this.#bufferedBytes >= PIECE_BYTES) await this.#cut();
   }
 
@@ -81,10 +80,13 @@ export class ImageWriter implements ImageRecipient {
 
   /** Compresses one piece at a time, because the log's syncs need the same thread pool. */
   async #cut(): Promise<void> {
-    const content = Buffer.concat(this.#buffered);
+    const content = this.#buffered;
     [this.#buffered, this.#bufferedBytes] = [[], 0];
     await this.#compressed;
-    const compressed = compressPiece(content);
+    const compressed = compressParts(content).then((stored) => {
+      this.#digest.update(stored);
+      return stored;
+    });
     const piece = this.#versions.length;
     const version = compressed.then((stored) => this.#put(piece, stored));
     this.#compressed = compressed.catch(() => {});
@@ -128,9 +130,8 @@ export async function fetchImage(
     const digest = createHash("sha256");
     for (let piece = 0; piece < pieces; piece += 1) {
       const ranges = await archive.readImagePiece(name, piece, async (stored) => {
-        const content = await decompressPiece(stored);
-        digest.update(content);
-        return rangesIn(content);
+        digest.update(stored);
+        return rangesIn(await decompressPiece(stored));
       });
       // A file can shrink during a move.
       for (const [offset, data] of ranges) if (offset < bytes) await writeFully(file, data, offset);

@@ -46,6 +46,9 @@ export interface Quarantine extends QuarantineRequest {
   readonly generation: number;
 }
 
+/** Why a copied database is quarantined on a node that has missed the transfer of its image. */
+export const NOT_RECEIVED = "this node has not received its file";
+
 /**
  * Builds the error of a node whose copy is out of service. With `fault`, it asks that node to
  * quarantine the database.

@@ -1,7 +1,7 @@
 /** Interfaces for database snapshots, and for transferring them between nodes. */
 
 import type { Configuration, EntryId, LogIndex, NodeId } from "../raft/entry.ts";
-import type { Image, UploadRequest } from "../wire/generated/messages.ts";
+import type { Image } from "../wire/generated/messages.ts";
 import type { LocalStatus } from "./node-service.ts";
 
 /**
@@ -80,11 +80,8 @@ export interface IncomingSnapshot {
 
 /** One of the places to which an uploaded file goes: this node, another one, or the archive. */
 export interface ImageRecipient {
-  /**
-   * Takes the next part, and resolves when there is room for another.
-   * @param encoded the same part as a balsa.v1.UploadRequest
-   */
-  write(part: UploadRequest, encoded: Uint8Array): Promise<void>;
+  /** Takes an encoded balsa.v1.UploadRequest, and resolves when there is room for another. */
+  write(request: Uint8Array): Promise<void>;
   /** Resolves when the whole file, which has this size, is stored durably. */
   finish(bytes: number): Promise<Partial<Image>>;
   /** Removes what has been stored, as far as possible. It never rejects. */
@@ -172,6 +169,11 @@ export interface SnapshotFiles {
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
   /** Like `offer`, for the file of one database instead of a pack. */
   offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
+  /**
+   * Copies the current file of a database to a path of the caller's, without any checksums.
+   * @returns false if the database is out of service
+   */
+  copyTo(database: string, path: string): Promise<boolean>;
   /** Updates the copy of a database that has this id. It fails if that copy is gone or in use. */
   refresh(id: string, database: string, done: Completion<RefreshedCopy>): void;
   /**

@@ -4,6 +4,7 @@
  */
 
 import type { ClusterStatus, NodeStatus } from "../client/index.ts";
+import { NOT_RECEIVED } from "../model/quarantine.ts";
 import type { NodeProcess } from "../server/node-process.ts";
 import type { Network } from "./network.ts";
 import { hasFailed, isUp } from "./test-node.ts";
@@ -46,6 +47,15 @@ export class ClusterView {
     return this.#members.filter(isUp).every(isConnected) ? leader : null;
   }
 
+  /** Whether a node is fetching a database that was copied without it. */
+  get isFetchingImage(): boolean {
+    return this.status.nodes.some(({ status }) =>
+      status?.problems.some(
+        ({ code, message }) => code === "DATABASE_REPAIRING" && message.includes(NOT_RECEIVED),
+      ),
+    );
+  }
+
   /** Whether the members have applied the whole log. A crashed member never counts as caught up. */
   get isCaughtUp(): boolean {
     const states = this.#members.flatMap((node) => {
@@ -53,7 +63,8 @@ export class ClusterView {
       return state !== null || isUp(node) || hasFailed(node) ? [state] : [];
     });
     const newest = Math.max(...states.map((state) => state?.lastIndex ?? 0));
-    return this.leader !== null && states.every((state) => state?.appliedIndex === newest);
+    const hasAll = states.every((state) => state?.appliedIndex === newest);
+    return this.leader !== null && hasAll && !this.isFetchingImage;
   }
 
   /** Returns the node's status, or null if it did not respond. */

@@ -620,6 +620,9 @@ export class TestCluster {
       throw new Error(`node ${down.id} cannot be compared: ${reason}`);
     }
     await this.#served(members);
+    await this.until("a node did not fetch a copied database", READY_MS_MAX, async () => {
+      return (await this.#view()).isFetchingImage ? null : true;
+    });
     const contents = await readContents(this.admin, { deadlineMs: READY_MS_MAX });
     const differing = compareContents(contents).filter(({ same }) => !same);
     if (differing.length === 0) return;

@@ -3,7 +3,7 @@
  * archive it.
  */
 
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -26,14 +26,25 @@ import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import { describe, packDatabases } from "../../src/engine/shared/copies/copy-databases.ts";
 import { readContents } from "../../src/engine/shared/data-dir/pack.ts";
+import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
+import {
+  Catalog,
+  catalogPath,
+  imagePath,
+  imagesDirectory,
+} from "../../src/engine/shared/tables/catalog.ts";
 import { checkCopy } from "../../src/engine/supervisor/snapshots/check-pack.ts";
 import type { Environment, Logger } from "../../src/ports/environment.ts";
 import type { LocalStatus } from "../../src/ports/node-service.ts";
 import type { CopyCheck, OutgoingSnapshot } from "../../src/ports/snapshot.ts";
+import { encodeCatalogChange, uploadName } from "../../src/wire/catalog-codec.ts";
+import type { CatalogChange } from "../../src/wire/generated/messages.ts";
+import { encodeUploadRequest, imageName } from "../../src/wire/image-codec.ts";
 import { freshPath, TestLeader } from "../engine/support/engine-harness.ts";
 import { inlineWorker } from "../engine/support/inline-worker.ts";
 import { writeSeed } from "../support/random.ts";
 
+const MIB = 1024 * 1024;
 export const CLUSTER = "0123456789abcdef0123456789abcdef";
 const START_MS = Date.UTC(2026, 0, 1);
 const SETTLE_TURNS_MAX = 20_000;
@@ -207,6 +218,7 @@ export class ArchivingNode {
       status: () => this.#status(),
       originIndex: () => this.originIndex,
       rebuilt: () => this.rebuilt(),
+      images: async (sinceMs) => (this.isBehind ? null : cluster.images(sinceMs)),
       isQuarantined: (id) => this.quarantined.includes(id),
       allReadIncremental: () => cluster.isUpgraded,
       intervalMs: cluster.intervalMs,
@@ -312,6 +324,59 @@ export class ArchivingCluster {
     this.digests.set(index, readFileContent(this.writer.path).digest);
     for (const node of this.nodes) if (!node.isBehind) node.applied = index;
     return index;
+  }
+
+  /**
+   * Uploads a file as an image, through the leader's archiver.
+   * @returns a function that publishes it, and returns the entry's index
+   */
+  async upload(verb: "create" | "replace", name: string, file: Buffer, isArchived = true) {
+    const { writer } = this;
+    const staging = uploadName(name, this.nowMs, `${writer.log.length}`);
+    const image = {
+      name: imageName(this.change({ verb: "create", name: staging }), staging),
+      holders: [],
+      pieces: 0,
+      sha256: "",
+      versions: "",
+    };
+    const recipient = isArchived ? this.node(this.leader).archiver.receiveImage(image.name) : null;
+    for (let offset = 0; offset < file.length; offset += MIB) {
+      const encoded = encodeUploadRequest({
+        data: file.subarray(offset, offset + MIB),
+        offsets: [offset],
+      });
+      await recipient?.write(encoded);
+    }
+    Object.assign(image, await recipient?.finish(file.length));
+    mkdirSync(imagesDirectory(writer.path), { recursive: true });
+    writeFileSync(imagePath(writer.path, image.name), file);
+    return {
+      publish: () => this.change({ verb, name, staging, image, bytes: file.length }),
+      abandon: () => this.change({ verb: "drop", name: staging }),
+    };
+  }
+
+  /** Changes the catalog in one entry, which all nodes apply. */
+  change(change: CatalogChange): number {
+    const { writer } = this;
+    writer.timeMs = this.nowMs;
+    const outcome = writer.execute(Uint8Array.from(encodeCatalogChange(change)), {
+      seed: writer.log.length,
+    });
+    if (outcome.kind !== "proposal") throw new Error(JSON.stringify(outcome));
+    writer.commit();
+    for (const node of this.nodes) if (!node.isBehind) node.applied = writer.log.length;
+    return writer.log.length;
+  }
+
+  /** See `ArchiverParts.images`. */
+  images(sinceMs: number) {
+    const { path, core } = this.writer;
+    const list = withDatabaseFile(catalogPath(path), { readonly: true }, (file) =>
+      new Catalog(file).listImages(sinceMs),
+    );
+    return { ...list, index: core.state.appliedIndex };
   }
 
   async copy(): Promise<OutgoingSnapshot> {

@@ -60,6 +60,8 @@ class MemoryFiles implements SnapshotFiles {
     return { open() {}, cancel() {} };
   }
 
+  copyTo = async () => false;
+
   offerChecked(_id: number, done: Completion<OutgoingSnapshot>): void {
     this.offer(0, null, done);
   }

@@ -74,6 +74,7 @@ export const COVERED = [
   "blobs taken back",
   "databases created",
   "databases loaded",
+  "images published",
   "main replaced",
   "databases dropped",
   "databases recovered",

@@ -89,6 +89,10 @@ export interface Store {
    * the catalog.
    */
   digests(from: number): { databases: DatabaseContent[]; next?: number | undefined } | null;
+  /** Durably stores an uploaded file. */
+  receiveImage?(name: string, data: Buffer): void;
+  /** How often all files have been lost or replaced. */
+  readonly losses?: number;
   /** Finds a database. */
   locate?(name: string): { readonly id: number; readonly path: string } | undefined;
   /** A database that crashes each writer or each content check that uses it. */

@@ -22,6 +22,8 @@ import type { Prng } from "./prng.ts";
 export type FileContents = ReadonlyMap<string, Buffer>;
 
 const watchers = new Map<string, NamedFiles>();
+/** By the path of a catalog, what to call when its WAL is synced. */
+export const catalogWatchers = new Map<string, () => void>();
 
 /**
  * Reports the engine's own calls to fsync, so that durability is observed, not assumed.
@@ -38,13 +40,17 @@ export function watchSyncs(): () => void {
   fs.fsyncSync = (file) => {
     const path = paths.get(file) ?? "";
     watchers.get(path)?.directorySynced();
-    if (path.endsWith("-wal")) watchers.get(dirname(path))?.synced(path.slice(0, -"-wal".length));
+    if (!path.endsWith("-wal")) return;
+    const database = path.slice(0, -"-wal".length);
+    watchers.get(dirname(path))?.synced(database);
+    catalogWatchers.get(database)?.();
   };
   syncBuiltinESMExports();
   return () => {
     Object.assign(fs, { openSync, fsyncSync });
     syncBuiltinESMExports();
     watchers.clear();
+    catalogWatchers.clear();
   };
 }
 

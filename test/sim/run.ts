@@ -19,6 +19,7 @@ import { WholeBlobs } from "./checkers/whole-blobs.ts";
 import { ClientHistory } from "./client-history.ts";
 import { Adversary, type Choice } from "./faults/adversary.ts";
 import type { Host } from "./host.ts";
+import { ImageClient } from "./image-client.ts";
 import { chooseCore, mendAll, mendCore } from "./liveness.ts";
 import { ModelStore } from "./model-engine.ts";
 import { watchSyncs } from "./named-files.ts";
@@ -191,6 +192,7 @@ class Simulation {
   readonly #clients: readonly SimSession[];
   readonly #catalog: CatalogClient | null;
   readonly #victim: VictimClient | null;
+  #images: ImageClient | null = null;
   readonly #parts: WorkloadParts;
   readonly #blobs = new WholeBlobs();
 
@@ -266,6 +268,12 @@ class Simulation {
     if (directory !== null && victim === null)
       clients.push(new PipeliningClient(this.#partsOf("pipeline")));
     this.#clients = clients;
+    if (hasNamed && victim === null) this.#addImages(clients);
+  }
+
+  #addImages(clients: SimSession[]): void {
+    this.#images = new ImageClient(this.#partsOf("images"), this.#world);
+    clients.push(this.#images);
   }
 
   /** Returns the parts for a client with its own random stream. */
@@ -315,6 +323,7 @@ class Simulation {
     demand(isSetUp(), "a healthy cluster creates databases", () => JSON.stringify(this.#indexes()));
     for (const client of this.#clients) client.stop();
     if (this.#victim !== null) this.#healVictim(this.#victim, world.victim ?? MAIN);
+    if (this.#images !== null) this.#spreadImages(this.#images);
     // A node that has installed a snapshot serves only after its writer has opened the files.
     const isServing = ({ life }: Host) => life?.node.status().unavailableReason === undefined;
     this.#until(CONVERGENCE_MS, () => this.#isQuiet() && this.#members().every(isServing));
@@ -369,6 +378,18 @@ class Simulation {
     const path = this.#members()[0]?.store.locate?.(name)?.path ?? "";
     withDatabaseFile(path, { readonly: true }, (file) =>
       victim.check(file.prepare("SELECT number FROM t").pluck().all()),
+    );
+  }
+
+  /** Every member must get each published image, unless all of its holders have lost it. */
+  #spreadImages(images: ImageClient): void {
+    const quarantined = () =>
+      this.#members().flatMap(({ life }) => life?.engine.health?.quarantined ?? [null]);
+    this.#until(CONVERGENCE_MS, () => this.#isQuiet());
+    for (const name of images.lost) this.#drop(name);
+    this.#until(HEALING_MS, () => this.#isQuiet() && quarantined().length === 0);
+    demand(quarantined().length === 0, "every node gets each image", () =>
+      JSON.stringify(quarantined()),
     );
   }
 

@@ -94,6 +94,11 @@ export abstract class SimSession {
     return code === "DATABASE_REPAIRING" && database === MAIN && this.parts.hasMainChanged();
   }
 
+  /** Whether the client expects this error, and does not retry after it. */
+  protected isRefusal(_code: string): boolean {
+    return false;
+  }
+
   protected later(delayMs: number, run: () => void): void {
     const { scheduler, random, paceMs = 0 } = this.parts;
     scheduler.after(Math.max(delayMs, paceMs) * (0.5 + random.next()), () => {
@@ -212,6 +217,7 @@ export abstract class SimSession {
         failed: ({ code, message, outcome }) =>
           once(() => {
             if (!isBalsaCode(code)) return finish(() => write.refused(true));
+            if (this.isRefusal(code)) return finish(() => write.refused(false));
             if (code === "SESSION_EXPIRED") return this.#beginAnew(write, mayGiveUp);
             if (!this.mayRetry(code)) throw new Error(`unexpected failure ${code}: ${message}`);
             if (outcome !== "not-applied") {

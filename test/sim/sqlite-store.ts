@@ -4,7 +4,7 @@
  * and each database to its last sync.
  */
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import Database from "better-sqlite3";
 import { DatabaseReaders } from "../../src/engine/reader/database-readers.ts";
@@ -17,6 +17,8 @@ import {
   catalogPath,
   databasePath,
   databasesDirectory,
+  imagePath,
+  imagesDirectory,
 } from "../../src/engine/shared/tables/catalog.ts";
 import { ContentSnapshot } from "../../src/engine/worker/content-snapshot.ts";
 import { storedIndex } from "../../src/engine/writer/files/file-faults.ts";
@@ -28,7 +30,7 @@ import { fileSize } from "../../src/std/files.ts";
 import { decodeConfiguration } from "../../src/wire/configuration-codec.ts";
 import { type BlobRow, LOOK_AT_BLOBS, LOST_CONTENTS } from "./checkers/whole-blobs.ts";
 import { type BlobsContent, type Content, CRASH, type SimSnapshot, type Store } from "./engine.ts";
-import { contentOf, type FileContents, NamedFiles } from "./named-files.ts";
+import { catalogWatchers, contentOf, type FileContents, NamedFiles } from "./named-files.ts";
 import type { Prng } from "./prng.ts";
 
 interface Pack {
@@ -46,12 +48,13 @@ export class SqliteStore implements Store {
   readonly #random: Prng;
   readonly #named: NamedFiles;
   readonly #openMax: number;
-  /** The catalog as of its last complete checkpoint. */
+  /** The catalog as of its last complete checkpoint or sync. */
   #checkpoint: Buffer | null = null;
   #kept: SimSnapshot | null = null;
   poison: Store["poison"];
   changed = "";
   hasMainChanged = false;
+  losses = 0;
   checkpointIndex: LogIndex = 0;
 
   /** @param openMax how many named databases stay open */
@@ -62,6 +65,9 @@ export class SqliteStore implements Store {
     this.#openMax = openMax;
     mkdirSync(dirname(this.#path));
     this.#named = new NamedFiles(databasesDirectory(this.#path));
+    catalogWatchers.set(this.#catalogPath, () => {
+      this.#checkpoint = contentOf(this.#catalogPath);
+    });
   }
 
   openWriter(engineVersion: string, isAfterCrash: boolean): WriterEngine {
@@ -142,7 +148,14 @@ export class SqliteStore implements Store {
     }
   }
 
+  receiveImage(name: string, data: Buffer): void {
+    mkdirSync(imagesDirectory(this.#path), { recursive: true });
+    writeFileSync(imagePath(this.#path, name), data);
+  }
+
   wipe(): void {
+    this.losses += 1;
+    rmSync(imagesDirectory(this.#path), { recursive: true, force: true });
     removeDatabaseFiles(this.#catalogPath);
     this.#named.replace(new Map());
     this.changed = "";
@@ -226,6 +239,7 @@ export class SqliteStore implements Store {
     const { catalog, named } = this.#kept.data as Pack;
     removeDatabaseFiles(this.#catalogPath);
     this.#named.replace(named);
+    this.losses += 1;
     writeFileSync(this.#catalogPath, catalog);
     this.#checkpoint = catalog;
     this.checkpointIndex = mark.index;

@@ -4,6 +4,7 @@
  */
 
 import { afterEach, expect, test } from "vitest";
+import type { CopyProgress } from "../../src/client/index.ts";
 import { cases, seed } from "../support/cases.ts";
 import { FaultCluster } from "../support/cluster.ts";
 import { gate } from "../support/gate.ts";
@@ -74,5 +75,48 @@ test("no database loses an acknowledged write when the power fails", {
     expect(await Promise.all(NAMES.map(count))).toEqual(NAMES.map(() => written));
     expect(await rowsOf(2 * round)).toBe(PARTS);
     expect(await interrupted).toContain(await rowsOf(2 * round + 1));
+  }
+});
+
+test("a fork is complete or absent after a power cut, and keeps its acknowledged writes", {
+  tags: ["power-cut"],
+  timeout: 600_000,
+}, async () => {
+  cluster = await FaultCluster.start({ nodes: 3, powerCut: { realSync: false } });
+  const db = cluster.connect({ deadlineMs: 60_000 });
+  await db.exec("CREATE TABLE t (n); CREATE TABLE pad AS SELECT randomblob(5e6)");
+  const valuesIn = async (name: string) =>
+    (await db.database(name).sql`SELECT n FROM t`.raw()).flat();
+  const source: number[] = [];
+  for (let round = 0; round < cases(12, 3); round += 1) {
+    const [name, interrupted] = [`fork-${round}`, `interrupted-${round}`];
+    await db.databases.create(name, { from: "main" });
+    const expected = [...source];
+    // The source must not lend this row to a fork that is redone.
+    await db.sql`INSERT INTO t VALUES (${source.push(source.length + 1)})`;
+    if (round % 3 > 0) {
+      // This is enough for a checkpoint, which changes the image itself.
+      await db
+        .database(name)
+        .exec('INSERT INTO t VALUES (-1); UPDATE pad SET "randomblob(5e6)" = randomblob(5e6)');
+      expected.push(-1);
+    }
+    const [copying, giveUp] = [gate(), new AbortController()];
+    const onCopyProgress = ({ bytes, totalBytes }: CopyProgress) =>
+      bytes === totalBytes && copying.open();
+    const forked = db.databases
+      .create(interrupted, { from: "main", onCopyProgress, signal: giveUp.signal })
+      .then(
+        () => true,
+        () => false,
+      );
+    await copying.opened;
+    await cluster.cutPower({ seed: seed + round, ...(round % 2 === 1 ? { keep: 0.5 } : {}) });
+    giveUp.abort();
+    for (const id of [1, 2, 3]) await cluster.restart(id);
+    await cluster.recovered();
+    expect(await valuesIn(name)).toEqual(expected);
+    if ((await forked) || (await db.databases.list()).includes(interrupted))
+      expect(await valuesIn(interrupted)).toEqual(source);
   }
 });

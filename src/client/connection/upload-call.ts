@@ -66,6 +66,11 @@ export class UploadCall {
     });
   }
 
+  /** Whether all requests have been acknowledged. */
+  get isIdle(): boolean {
+    return this.#pending.length === 0;
+  }
+
   /** Sends an encoded balsa.v1.UploadRequest, and resolves when there is room for another. */
   async send(request: Uint8Array): Promise<void> {
     if (this.#failure === null) this.#call.write(request);

@@ -102,7 +102,7 @@ export async function requireSpace(
   // A node reports the measurement that the previous request has started.
   await ask();
   await sleep(MEASURE_MS);
-  // A node copies the source of a fork first, and later the new database for backups and repairs.
+  // A node copies the new database for backups and repairs.
   const needed = 2 * bytes;
   const { clusterId } = client.options;
   for (const { status } of await ask()) {

@@ -5,7 +5,6 @@ import { CATALOG, isDatabaseName } from "../../model/databases.ts";
 import type { CatalogRead } from "../../ports/engine.ts";
 import { fileSize } from "../../std/files.ts";
 import { unreachable } from "../../std/invariant.ts";
-import { type ImageList, imageTag } from "../../wire/image-codec.ts";
 import { type Catalog, databasePath } from "../shared/tables/catalog.ts";
 import type { MoveTable } from "../shared/tables/move-table.ts";
 import type { ReadExecutor } from "./read-executor.ts";
@@ -35,10 +34,8 @@ export function answerFromCatalog(
       return catalog.limits.stored(query.name === CATALOG ? CATALOG : existing(query.name ?? ""));
     case "status":
       return statusOf(catalog, moves, query.prefix ?? "", mainPath);
-    case "images": {
-      const pending = catalog.hidden().map(({ name }) => imageTag(name));
-      return { published: catalog.images.since(query.sinceMs ?? 0), pending } satisfies ImageList;
-    }
+    case "images":
+      return catalog.listImages(query.sinceMs ?? 0);
     case "index":
       return null;
     case "tokens":

@@ -8,6 +8,7 @@ import { inspectFile } from "../shared/content/whole-file.ts";
 import {
   acceptFiles,
   copyAsBase,
+  copyAsImage,
   inspectCatalog,
   makeCopy,
 } from "../shared/copies/copy-databases.ts";
@@ -28,6 +29,7 @@ const JOBS = {
   makeCopy,
   refreshCopy,
   copyAsBase,
+  copyAsImage,
   inspectCatalog,
   acceptFiles,
   prepareRound,

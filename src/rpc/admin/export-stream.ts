@@ -18,7 +18,7 @@ export type ExportCall = ServerWritableStream<Buffer, Buffer>;
 
 const PIECE_BYTES = 256 * 1024;
 /** Timeout for the node to confirm that it is up to date. */
-export const READ_MS_MAX = 10_000;
+const READ_MS_MAX = 10_000;
 /**
  * The export is aborted if the client reads nothing for this long, so that the copy can be
  * released.
@@ -160,6 +160,6 @@ function write(call: ExportCall, message: Uint8Array): Promise<void> {
   });
 }
 
-export function unavailable(error: Error): never {
+function unavailable(error: Error): never {
   throw new BalsaError("UNAVAILABLE", error.message);
 }

@@ -10,8 +10,7 @@ import { BalsaError } from "../../model/errors.ts";
 import { databaseRepairing } from "../../model/quarantine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { NodeService } from "../../ports/node-service.ts";
-import type { ImageRecipient, OutgoingSnapshot, SnapshotFiles } from "../../ports/snapshot.ts";
-import { completed } from "../../std/completed.ts";
+import type { ImageRecipient, SnapshotFiles } from "../../ports/snapshot.ts";
 import { UploadRequestCodec, UploadResponseCodec } from "../../wire/generated/codecs.ts";
 import type { Image, UploadRequest } from "../../wire/generated/messages.ts";
 import { encodeUploadRequest, parseImageName } from "../../wire/image-codec.ts";
@@ -20,7 +19,7 @@ import { asFailure, holdOneMessage } from "../grpc-calls.ts";
 import type { NodeTls } from "../node-tls.ts";
 import { ImageFile } from "../snapshot/image-file.ts";
 import { ImageForwarder } from "../snapshot/image-forwarder.ts";
-import { currentIndex, READ_MS_MAX, unavailable } from "./export-stream.ts";
+import { currentIndex } from "./export-stream.ts";
 
 export type UploadCall = ServerDuplexStream<Buffer, Buffer>;
 
@@ -34,7 +33,7 @@ export interface UploadParts {
   readonly logger: Logger;
 }
 
-const FORK_PART_BYTES = 1024 * 1024;
+const FORK_PART_BYTES = 512 * 1024;
 const HEARTBEAT_MS = 1_000;
 
 /** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
@@ -74,10 +73,8 @@ class Upload {
   async take(message: Buffer): Promise<Image | null> {
     const request = UploadRequestCodec.decode(message);
     let image: Image | null = null;
-    if (this.#name === "") {
-      await this.#begin(request);
-      if (request.from !== undefined) image = await this.#fork(checkDatabaseName(request.from));
-    } else if (request.bytes === undefined) await this.#write(request, message);
+    if (this.#name === "") image = await this.#begin(request);
+    else if (request.bytes === undefined) await this.#write(message, request.data.length);
     else image = await this.#finish(request.bytes);
     this.respond(true, image ?? undefined);
     return image;
@@ -93,7 +90,12 @@ class Upload {
     await Promise.all(this.#recipients.map((recipient) => recipient.abandon()));
   }
 
-  async #begin({ image: name = "", isForwarded = false }: UploadRequest): Promise<void> {
+  /** @returns the image if this node supplies the file */
+  async #begin({
+    image: name = "",
+    isForwarded = false,
+    from,
+  }: UploadRequest): Promise<Image | null> {
     const { node, images, archiver } = this.#parts;
     if (images === null) throw new BalsaError("REFUSED", "this node accepts no files");
     if (parseImageName(name) === null)
@@ -101,43 +103,39 @@ class Upload {
     if (!isForwarded && !node.allApply(COMMAND_VERSION_IMAGE)) throw notUpgraded();
     this.#name = name;
     const archive = isForwarded ? null : archiver?.receiveImage(name);
-    if (archive != null) this.#recipients.push(archive);
-    this.#recipients.push(await ImageFile.create(images, name, node.status().id));
-    if (!isForwarded) this.#recipients.push(new ImageForwarder(name, this.#parts));
-  }
-
-  /** Sends a copy of a database that has all writes which have been acknowledged so far. */
-  async #fork(database: string): Promise<Image> {
-    const { node, snapshots } = this.#parts;
-    const { files } = snapshots;
-    if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
-    const atLeast = await currentIndex(node, READ_MS_MAX, database);
-    const copy = await completed<OutgoingSnapshot>((done) =>
-      files.offerOne(atLeast, database, done),
-    ).catch(unavailable);
-    try {
-      const { bytes, problem } = copy.manifest;
-      if (problem !== undefined) throw databaseRepairing(database);
-      this.#totalBytes = bytes;
-      for (let offset = 0; offset < bytes; offset += FORK_PART_BYTES) {
-        const length = Math.min(FORK_PART_BYTES, bytes - offset);
-        const data = await completed<Uint8Array>((done) => copy.read(offset, length, done));
-        if (data.length < length)
-          throw new BalsaError("UNAVAILABLE", "the database copy is truncated");
-        const encoded = encodeUploadRequest({ data, offsets: [offset] });
-        await this.#write(UploadRequestCodec.decode(encoded), encoded);
-        this.respond(false);
-      }
-      return await this.#finish(bytes);
-    } finally {
-      copy.release();
+    const copy = from === undefined ? undefined : await this.#copierOf(checkDatabaseName(from));
+    const file = await ImageFile.create(images, name, node.status().id, copy);
+    const others = isForwarded ? [] : [new ImageForwarder(name, this.#parts), archive ?? []].flat();
+    this.#recipients.push(file, ...others);
+    if (copy === undefined) return null;
+    this.#totalBytes = await file.size();
+    const buffer = Buffer.allocUnsafe(FORK_PART_BYTES);
+    while (this.#doneBytes < this.#totalBytes) {
+      const data = await file.read(buffer, this.#doneBytes);
+      await this.#write(
+        encodeUploadRequest({ data, offsets: [this.#doneBytes] }),
+        data.length,
+        others,
+      );
+      this.respond(false);
     }
+    return this.#finish(this.#totalBytes);
   }
 
-  async #write(part: UploadRequest, encoded: Buffer): Promise<void> {
+  /** Returns a function that copies a database with all writes that have been acknowledged. */
+  async #copierOf(database: string): Promise<(path: string) => Promise<void>> {
+    const { files } = this.#parts.snapshots;
+    if (files === null) throw new BalsaError("UNAVAILABLE", "the node is not ready or is stopping");
+    await currentIndex(this.#parts.node, undefined, database);
+    return async (path) => {
+      if (!(await files.copyTo(database, path))) throw databaseRepairing(database);
+    };
+  }
+
+  async #write(request: Buffer, bytes: number, recipients = this.#recipients): Promise<void> {
     if (this.#call.cancelled) throw new BalsaError("CANCELLED", "the client has disconnected");
-    await Promise.all(this.#recipients.map((recipient) => recipient.write(part, encoded)));
-    this.#doneBytes += part.data.length;
+    await Promise.all(recipients.map((recipient) => recipient.write(request)));
+    this.#doneBytes += bytes;
   }
 
   async #finish(bytes: number): Promise<Image> {

@@ -7,7 +7,8 @@ import type { ImageRecipient } from "../../ports/snapshot.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPath, writeFully } from "../../std/files.ts";
-import type { Image, UploadRequest } from "../../wire/generated/messages.ts";
+import { UploadRequestCodec } from "../../wire/generated/codecs.ts";
+import type { Image } from "../../wire/generated/messages.ts";
 import { rangesOf } from "../../wire/image-codec.ts";
 
 /** The file is synced in steps, because one large sync would delay those of the log. */
@@ -27,21 +28,49 @@ export class ImageFile implements ImageRecipient {
     this.#node = node;
   }
 
-  /** The writer deletes the file if it is never published. @param node this node's id */
-  static create(dir: string, name: string, node: NodeId): Promise<ImageFile> {
+  /**
+   * The writer deletes the file if it is never published.
+   * @param node this node's id
+   * @param fill creates the file with its whole content, which makes `write` unnecessary
+   */
+  static create(
+    dir: string,
+    name: string,
+    node: NodeId,
+    fill?: (path: string) => Promise<void>,
+  ): Promise<ImageFile> {
     return onDisk(node, async () => {
       // A missing data directory is never recreated.
       await mkdir(dir, PRIVATE_DIRECTORY).catch((error) => {
         if (error.code !== "EEXIST") throw error;
       });
       const path = join(dir, name);
-      return new ImageFile(await open(`${path}-part`, "wx", PRIVATE_FILE), path, node);
+      await fill?.(`${path}-part`);
+      return new ImageFile(
+        await open(`${path}-part`, fill ? "r+" : "wx", PRIVATE_FILE),
+        path,
+        node,
+      );
     });
   }
 
-  write(part: UploadRequest): Promise<void> {
+  async size(): Promise<number> {
+    return (await this.#file.stat()).size;
+  }
+
+  /** @returns the part of `buffer` that has been filled */
+  read(buffer: Buffer, offset: number): Promise<Buffer> {
+    return onDisk(this.#node, async () => {
+      const { bytesRead } = await this.#file.read(buffer, 0, buffer.length, offset);
+      if (bytesRead === 0) throw new Error("it is truncated");
+      return buffer.subarray(0, bytesRead);
+    });
+  }
+
+  write(request: Uint8Array): Promise<void> {
     return onDisk(this.#node, async () => {
       if (this.#unsyncedBytes === 0) await this.#requireSpace();
+      const part = UploadRequestCodec.decode(request);
       for (const [offset, data] of rangesOf(part)) await writeFully(this.#file, data, offset);
       this.#unsyncedBytes += part.data.length;
       if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;
@@ -52,7 +81,7 @@ export class ImageFile implements ImageRecipient {
 
   finish(bytes: number): Promise<Partial<Image>> {
     return onDisk(this.#node, async () => {
-      if ((await this.#file.stat()).size < bytes)
+      if ((await this.size()) < bytes)
         throw new BalsaError("PROTOCOL", "the uploaded file is incomplete");
       await this.#file.truncate(bytes);
       await this.#file.sync();

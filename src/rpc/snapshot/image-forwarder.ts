@@ -10,8 +10,7 @@ import type { NodeService } from "../../ports/node-service.ts";
 import type { ImageRecipient } from "../../ports/snapshot.ts";
 import type { NodeId } from "../../raft/entry.ts";
 import { messageOf } from "../../std/error-message.ts";
-import { withResolvers } from "../../std/with-resolvers.ts";
-import type { Image, UploadRequest } from "../../wire/generated/messages.ts";
+import type { Image } from "../../wire/generated/messages.ts";
 import { encodeUploadRequest } from "../../wire/image-codec.ts";
 import type { NodeTls } from "../node-tls.ts";
 
@@ -22,16 +21,22 @@ export interface ImageForwarderParts {
 }
 
 const SILENCE_MS = 10_000;
-/** The majority waits for the other members for this long, plus as long as it takes itself. */
+/**
+ * A majority waits for the other members for this long, plus this share of the upload's time.
+ * Fetching the database later costs a node several times as much.
+ */
 const GRACE_MS = 3_000;
+const WAITING_SHARE_MAX = 2 / 3;
+const CHECK_MS = 50;
 
 export class ImageForwarder implements ImageRecipient {
   readonly #logger: Logger;
   readonly #own: NodeId;
   readonly #voters: readonly NodeId[];
   readonly #calls = new Map<NodeId, UploadCall>();
-  /** How much longer the majority would wait for the other members. */
-  #graceMs = GRACE_MS;
+  readonly #beganMs = performance.now();
+  /** How long a majority has waited for the other members. */
+  #waitedMs = 0;
   #lastError: unknown = "they are not connected";
 
   constructor(name: string, { node, tls, logger }: ImageForwarderParts) {
@@ -55,8 +60,8 @@ export class ImageForwarder implements ImageRecipient {
     }
   }
 
-  write(_part: UploadRequest, encoded: Uint8Array): Promise<void> {
-    return this.#onAll((call) => call.send(encoded));
+  write(request: Uint8Array): Promise<void> {
+    return this.#onAll((call) => call.send(request));
   }
 
   async finish(bytes: number): Promise<Partial<Image>> {
@@ -77,44 +82,33 @@ export class ImageForwarder implements ImageRecipient {
 
   /** @throws BalsaError unless a majority has completed the step */
   async #onAll(step: (call: UploadCall) => Promise<void>): Promise<void> {
-    const beganMs = performance.now();
-    const done = new Set([this.#own]);
-    const hasMajority = () =>
-      this.#voters.filter((id) => done.has(id)).length > this.#voters.length / 2;
-    const majority = withResolvers<void>();
-    const run = async ([id, call]: [NodeId, UploadCall]) => {
-      await step(call).then(
-        () => done.add(id),
-        (error) => this.#leaveOut(id, error),
-      );
-      if (hasMajority()) majority.resolve();
-    };
-    if (hasMajority()) majority.resolve();
-    const all = Promise.all([...this.#calls].map(run));
-    await Promise.race([all, majority.promise]);
-    if (!hasMajority()) {
-      if (this.#lastError instanceof BalsaError && this.#lastError.code === "NO_SPACE")
-        throw this.#lastError;
-      const why = messageOf(this.#lastError);
-      throw new BalsaError(
-        "UNAVAILABLE",
-        `a majority of the nodes cannot receive the file: ${why}`,
-      );
-    }
-    const reachedMs = performance.now();
-    this.#graceMs += reachedMs - beganMs;
-    const timer = setTimeout(
-      () => {
-        const slow = new BalsaError("UNAVAILABLE", "it is much slower than the majority");
-        for (const [id, call] of this.#calls) if (!done.has(id)) call.close(slow);
-      },
-      Math.max(this.#graceMs, 0),
+    const timer = setInterval(() => this.#checkWaiting(), CHECK_MS);
+    await Promise.all(
+      [...this.#calls].map(([id, call]) => step(call).catch((error) => this.#leaveOut(id, error))),
     );
-    const { size } = this.#calls;
-    await all;
-    clearTimeout(timer);
-    this.#graceMs =
-      this.#calls.size < size ? GRACE_MS : this.#graceMs - (performance.now() - reachedMs);
+    clearInterval(timer);
+    if (this.#isMajority([...this.#calls.keys()])) return;
+    if (this.#lastError instanceof BalsaError && this.#lastError.code === "NO_SPACE")
+      throw this.#lastError;
+    const why = messageOf(this.#lastError);
+    throw new BalsaError("UNAVAILABLE", `a majority of the nodes cannot receive the file: ${why}`);
+  }
+
+  /** Gives up on the other members if a majority has had nothing to do for most of the time. */
+  #checkWaiting(): void {
+    const idle = [...this.#calls].flatMap(([id, call]) => (call.isIdle ? [id] : []));
+    if (!this.#isMajority(idle)) return;
+    this.#waitedMs += CHECK_MS;
+    if (this.#waitedMs < GRACE_MS + WAITING_SHARE_MAX * (performance.now() - this.#beganMs)) return;
+    this.#waitedMs = 0;
+    const slow = new BalsaError("UNAVAILABLE", "it is much slower than the majority");
+    for (const call of this.#calls.values()) if (!call.isIdle) call.close(slow);
+  }
+
+  /** Whether this node and the given ones are a majority. */
+  #isMajority(others: readonly NodeId[]): boolean {
+    const counted = this.#voters.filter((id) => id === this.#own || others.includes(id));
+    return counted.length > this.#voters.length / 2;
   }
 
   #leaveOut(id: NodeId, error: unknown): void {

@@ -617,7 +617,7 @@ export interface Image {
   readonly holders: readonly number[];
   /** the number of its objects in the archive, or 0 without one */
   readonly pieces: number;
-  /** of the content of these objects */
+  /** of these objects, before their encryption */
   readonly sha256: string;
   /** a digest of the versions that the store has given them */
   readonly versions: string;

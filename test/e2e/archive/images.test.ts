@@ -110,7 +110,7 @@ test("a fork, an import and a rewind take a few log entries, and each moment res
   expect(await restored("fork", last)).toEqual([1, 2, 4, 7]);
   expect(await restored("main", forked)).toEqual([]);
   expect(await restored("main", imported)).toEqual([1, 5]);
-  expect(await balsa("archive", "verify", "--archive", url)).toMatchObject({ code: 0 });
+  expect(await balsa("archive", "verify", url)).toMatchObject({ code: 0 });
   await expectClean();
   for (const node of cluster.nodes) expect(node.logTail(1_000)).not.toContain("quarantined");
 });
@@ -205,7 +205,7 @@ test("a lost image is reported, and a base copy replaces it and removes abandone
   await db.database("lost").archived(late);
   expect((await restored("lost")).slice(-3)).toEqual([8, 9, 10]);
   await expect(restored("lost", early)).rejects.toThrow("00002.br is missing");
-  expect(await balsa("archive", "verify", "--archive", url)).toMatchObject({
+  expect(await balsa("archive", "verify", url)).toMatchObject({
     code: 1,
     out: expect.stringContaining("00002.br is missing"),
   });

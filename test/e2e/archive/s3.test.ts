@@ -15,6 +15,7 @@ import { openStore } from "../../../src/archive/open-store.ts";
 import { parseS3Url, S3Store } from "../../../src/archive/s3-store.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
+import { expectMonths } from "../../archive/months-run.ts";
 import { expectRandomRun } from "../../archive/random-run.ts";
 import { expectStore } from "../../archive/store-contract.ts";
 import { balsa, killAll } from "../../cli/command.ts";
@@ -144,4 +145,13 @@ test("random entries can be restored exactly from a bucket after the archiving n
     const store = () => openStore(url.replace("/app", `/app${at}`));
     await expectRandomRun({ seed: seed + at, restores: cases(50, 10), store });
   }
+});
+
+test("over months, each moment restores exactly from a bucket, or is reported as lost", {
+  tags: ["soak"],
+  timeout: 1_800_000,
+}, async () => {
+  const url = await createBucket("months");
+  // Only runs with an even seed lose objects.
+  await expectMonths(2 * seed, () => openStore(url));
 });

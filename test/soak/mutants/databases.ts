@@ -208,4 +208,51 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     change: { begin: "scope = 'database';" },
     killedBy: ["rpc/access: is admitted over HTTP only"],
   },
+
+  // Files that travel beside the log (docs/decisions/databases.md#copies).
+  {
+    guards: ["P42"],
+    effect: "an image is published although a minority has it",
+    function: "checkImage",
+    change: { begin: "configuration = null;" },
+    killedBy: ["engine/writer/files/uploads: only a minority has it"],
+  },
+  {
+    guards: ["P42"],
+    effect: "a node deletes an image that it receives before its staging database exists",
+    function: "removeImages",
+    change: { begin: "applied = Number.POSITIVE_INFINITY;" },
+    killedBy: ["engine/writer/files/uploads: is kept until its staging database"],
+  },
+  {
+    guards: ["P42"],
+    effect: "a node that lacks an image serves an empty database",
+    function: "CatalogChanges.#createFile",
+    change: {
+      begin: `if (change.image && !existsSync(imagePath(this.#parts.mainPath, change.image.name)))
+        [change, staging] = [{ ...change, image: undefined }, null];`,
+    },
+    killedBy: ["engine/writer/files/uploads: is quarantined on a node that lacks it"],
+  },
+  {
+    guards: ["P42"],
+    effect: "a power cut makes a node publish an image again after later writes have changed it",
+    function: "WriterFiles.#syncPublication",
+    change: { call: "syncPathNow" },
+    killedBy: ["engine/writer/files/uploads: gets no write before"],
+  },
+  {
+    guards: ["P42"],
+    effect: "writes count as archived although the image of their database is not",
+    function: "findLostImage",
+    change: { begin: "return null;" },
+    killedBy: ["archive/images: count as archived only after"],
+  },
+  {
+    guards: ["P42"],
+    effect: "the archive loses an image that is about to be published",
+    function: "removeUnusedImages",
+    change: { call: "includes", becomes: "false" },
+    killedBy: ["archive/images: removal of abandoned images"],
+  },
 ];

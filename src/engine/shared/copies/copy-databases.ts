@@ -52,6 +52,16 @@ export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> 
   return describe(at, to);
 }
 
+/** Copies a database as the image for a fork. @returns false if it is out of service */
+export async function copyAsImage({
+  path,
+  database,
+  to,
+}: CopyRequest & { database: string }): Promise<boolean> {
+  await requireSpace(dirname(to), copyBytes(path, database));
+  return (await copyOne(path, database, to)).problem === undefined;
+}
+
 /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
 export async function copyAsBase({ path, to }: Pick<CopyRequest, "path" | "to">): Promise<void> {
   await copyDatabase(path, to);

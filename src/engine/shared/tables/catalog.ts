@@ -13,7 +13,7 @@ import { survivesRestore } from "../../../model/moves.ts";
 import type { Fault } from "../../../model/quarantine.ts";
 import type { Verdict } from "../../../ports/engine.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
-import { parseImageName } from "../../../wire/image-codec.ts";
+import { type ImageList, imageTag, parseImageName } from "../../../wire/image-codec.ts";
 import { ImageTable } from "./image-table.ts";
 import { LimitTable } from "./limit-table.ts";
 import { QUARANTINE_SCHEMA, QuarantineTable } from "./quarantine-table.ts";
@@ -221,6 +221,12 @@ export class Catalog {
   /** Returns the hidden databases. */
   hidden(): CatalogRow[] {
     return this.#rows("WHERE name GLOB '_*' ORDER BY name");
+  }
+
+  /** @param sinceMs the log time from which published images are listed */
+  listImages(sinceMs: number): ImageList {
+    const pending = this.hidden().map(({ name }) => imageTag(name));
+    return { published: this.images.since(sinceMs), pending };
   }
 
   ids(): number[] {

@@ -30,6 +30,7 @@ import type {
 } from "../../../ports/snapshot.ts";
 import type { EntryId, LogIndex } from "../../../raft/entry.ts";
 import { fileSize, PRIVATE_FILE, syncPath, writeFully } from "../../../std/files.ts";
+import { Semaphore } from "../../../std/semaphore.ts";
 import type { CopyRequest } from "../../shared/copies/copy-databases.ts";
 import { requireSpace } from "../../shared/data-dir/copy-space.ts";
 import { type ApartFile, apartDirectory, holesIn, listApart } from "../../shared/data-dir/pack.ts";
@@ -106,6 +107,7 @@ export class ProcessSnapshotFiles
   /** The copies that are being written, with their paths. */
   readonly #making = new Map<Copy["database"], { path: string; copy: Promise<Copy> }>();
   readonly #tasks = new Set<ProcessFileWorker>();
+  readonly #forks = new Semaphore(COPIES_MAX);
   #digests = 0;
   #idle: (() => void)[] = [];
   #incoming: IncomingFile | null = null;
@@ -173,6 +175,12 @@ export class ProcessSnapshotFiles
     // Each earlier request makes at most one copy, so this recursion ends.
     await other.copy.catch(() => undefined);
     return this.#offer(atLeast, id, database);
+  }
+
+  async copyTo(database: string, to: string): Promise<boolean> {
+    const request = { path: this.#options.directory.database, database, to };
+    await this.#forks.acquire();
+    return this.#run("copyAsImage", request).finally(() => this.#forks.release());
   }
 
   refresh(id: string, database: string, done: Completion<RefreshedCopy>): void {

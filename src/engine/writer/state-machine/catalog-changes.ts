@@ -2,7 +2,7 @@
  * Creates, replaces and drops databases: checks the change, and updates the catalog and the files.
  */
 
-import { existsSync, mkdirSync, readdirSync } from "node:fs";
+import { existsSync, linkSync, mkdirSync, readdirSync } from "node:fs";
 import { dirname, join } from "node:path";
 import {
   checkDatabaseName,
@@ -30,11 +30,10 @@ import { databasePath, databasesDirectory, imagePath } from "../../shared/tables
 import type { TokenTable } from "../../shared/tables/token-table.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { DatabaseCommits } from "../files/database-commits.ts";
-import { inodeOf } from "../files/file-faults.ts";
 import type { FileRemover } from "../files/file-remover.ts";
 import type { OpenDatabases, OpenDatabasesParts } from "../files/open-databases.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
-import { checkImage, linkImage, loadRows, removeImages, requireEarlier } from "./load-database.ts";
+import { adoptImage, checkImage, loadRows, removeImages, requireEarlier } from "./load-database.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 
 export interface CatalogChangesParts
@@ -54,6 +53,11 @@ export class CatalogChanges {
   readonly #parts: CatalogChangesParts;
   readonly #databases: OpenDatabases;
   #mayHaveUnlisted = true;
+  /**
+   * Whether the catalog's open transaction publishes an image. That must be on disk before any
+   * write changes the image, because it could not be published a second time.
+   */
+  isPublishing = false;
 
   constructor(parts: CatalogChangesParts) {
     this.#parts = parts;
@@ -145,8 +149,8 @@ export class CatalogChanges {
   }
 
   /**
-   * Creates a database on disk. An existing file is from an earlier attempt, and is replaced unless
-   * it is the image itself, which later entries may have changed.
+   * Creates a database on disk. An existing file is from an earlier attempt, whose later entries
+   * are all redone.
    * @param staging holds the content, unless the change has an image or is for an empty database
    * @param nowMs the log time, on the leader
    * @throws BalsaError PROTOCOL if the content does not match the change's digest
@@ -165,16 +169,17 @@ export class CatalogChanges {
       mkdirSync(dir, PRIVATE_DIRECTORY);
       syncPathNow(dirname(dir));
     }
-    const image = change.image && imagePath(this.#parts.mainPath, change.image.name);
-    if (image === undefined || !existsSync(image) || inodeOf(image) !== inodeOf(path)) {
-      this.#parts.remover.remove(path);
-      removeDatabaseFiles(path);
-      if (image !== undefined) linkImage(image, path, change);
-      else if (staging !== null) loadRows(staging.connection.database, path, change);
-    }
-    if (nowMs !== undefined && change.move !== undefined) requireEarlier(path, nowMs);
+    this.#parts.remover.remove(path);
+    removeDatabaseFiles(path);
+    const file =
+      change.image === undefined ? path : imagePath(this.#parts.mainPath, change.image.name);
+    if (file !== path) adoptImage(file, change);
+    else if (staging !== null) loadRows(staging.connection.database, path, change);
+    if (nowMs !== undefined && change.move !== undefined) requireEarlier(file, nowMs);
     // Closing the only connection moves everything into the file, and syncs it.
-    this.#parts.connect(path, id).close();
+    this.#parts.connect(file, id).close();
+    // The leader's entry may not be committed, so the image keeps its own name too.
+    if (file !== path) linkSync(file, path);
     syncPathNow(dir);
     this.#databases.stamp(id);
   }
@@ -184,6 +189,7 @@ export class CatalogChanges {
     const { catalog } = this.#parts;
     const { verb, name = "", staging } = change ?? {};
     this.#databases.written.add(name);
+    this.isPublishing ||= change?.image !== undefined;
     if (staging !== undefined) catalog.remove(this.#forget(staging));
     if (verb === "drop") this.#parts.tokens.replaceAll(name, []);
     if (verb === "create") catalog.add(name, id, change?.identity);
@@ -215,15 +221,13 @@ export class CatalogChanges {
   removeUnlisted(applied: LogIndex): boolean {
     const { mainPath, catalog, remover } = this.#parts;
     const dir = databasesDirectory(mainPath);
-    const images = removeImages(mainPath, catalog, applied, remover);
+    removeImages(mainPath, catalog, applied, remover);
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
     const listed = new Set(catalog.ids());
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
-      // A power cut has taken the entry that publishes the image, which now needs this WAL.
-      if (images.size > 0 && images.has(inodeOf(join(dir, `${id}.db`)))) continue;
       this.#databases.closed.remove(name);
       remover.remove(join(dir, name));
     }

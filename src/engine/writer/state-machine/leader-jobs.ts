@@ -91,6 +91,7 @@ export class LeaderJobs {
     if (isStep(job.action)) return this.#step(job);
     const refusal = this.#refusal(job);
     if (refusal !== null) return { kind: "failure", failure: refusal };
+    if (this.#files.changes.isPublishing) return { kind: "needsCommit" };
     let database: ReplicatedDatabase;
     try {
       database = this.#databaseOf(job);

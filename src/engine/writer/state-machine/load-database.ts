@@ -11,7 +11,6 @@ import {
   closeSync,
   existsSync,
   ftruncateSync,
-  linkSync,
   openSync,
   readdirSync,
   statSync,
@@ -21,6 +20,7 @@ import { join } from "node:path";
 import type { Database } from "better-sqlite3";
 import { STAGING_TABLE } from "../../../model/databases.ts";
 import { BalsaError } from "../../../model/errors.ts";
+import { NOT_RECEIVED } from "../../../model/quarantine.ts";
 import { type ClusterSettings, DEFAULT_SETTINGS } from "../../../model/settings.ts";
 import type { Configuration, LogIndex } from "../../../raft/entry.ts";
 import { PRIVATE_FILE, syncFileNow } from "../../../std/files.ts";
@@ -32,7 +32,6 @@ import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { type Catalog, imagePath, imagesDirectory } from "../../shared/tables/catalog.ts";
 import { encodeSettings } from "../../shared/tables/cluster-settings.ts";
 import { addOwnTables } from "../../shared/tables/meta-table.ts";
-import { inodeOf } from "../files/file-faults.ts";
 import type { FileRemover } from "../files/file-remover.ts";
 
 /** Only clients of earlier releases send so much through the log. It would hold the writer. */
@@ -76,39 +75,30 @@ export function requireEarlier(path: string, nowMs: number): void {
   );
 }
 
-/**
- * Makes an image the database at `path`. The image keeps its own name too, because the leader's
- * entry may not be committed, and a power cut may make any node apply it again.
- */
-export function linkImage(image: string, path: string, change: CatalogChange): void {
-  if (!existsSync(image)) throw new Error("this node has not received its file");
+/** Durably turns an image into a database, under its own name. It can be repeated. */
+export function adoptImage(image: string, change: CatalogChange): void {
+  if (!existsSync(image)) throw new Error(NOT_RECEIVED);
   adopt(image, change, DEFAULT_SETTINGS);
-  linkSync(image, path);
 }
 
 /**
  * Deletes the images whose staging databases are gone. A node can receive an image before it has
  * applied the entry that creates its staging database.
- * @returns the inodes of the remaining images
  */
 export function removeImages(
   mainPath: string,
   catalog: Pick<Catalog, "hidden">,
   applied: LogIndex,
   remover: Pick<FileRemover, "remove">,
-): Set<number | undefined> {
+): void {
   const dir = imagesDirectory(mainPath);
-  const kept = new Set<number | undefined>();
   const names = statSync(dir, { throwIfNoEntry: false })?.isDirectory() ? readdirSync(dir) : [];
   const pending = names.length === 0 ? [] : catalog.hidden().map(({ name }) => imageTag(name));
   for (const name of names) {
-    const image = parseImageName(name.replace(/-(part|journal|wal|shm)$/, ""));
-    if (image === null) continue;
-    if (image.index > applied || pending.includes(image.tag)) kept.add(inodeOf(join(dir, name)));
-    else remover.remove(join(dir, name));
+    const image = parseImageName(name.split("-", 2).join("-"));
+    if (image !== null && image.index <= applied && !pending.includes(image.tag))
+      remover.remove(join(dir, name));
   }
-  kept.delete(undefined);
-  return kept;
 }
 
 /**

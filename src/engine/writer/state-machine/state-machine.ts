@@ -380,7 +380,9 @@ export class StateMachine {
     if (difference !== null) return difference;
     if (command.untrusted === true) this.#files.distrust(command.database);
     this.#timeMs = Math.max(this.#timeMs, commitTimeOf(command));
-    if (command.writeOptions?.foreignKeys === false) this.#commit({ index, term });
+    const endsTransaction =
+      command.writeOptions?.foreignKeys === false || this.#files.changes.isPublishing;
+    if (endsTransaction) this.#commit({ index, term });
     return null;
   }
 

@@ -137,10 +137,17 @@ export class WriterFiles {
     this.commits.commit(last, catalog.applied.index);
     catalog.timeMs = timeMs;
     catalog.commit(last);
+    if (this.changes.isPublishing) this.#syncPublication();
     if (this.#committedMainId === databases.mainId) return;
     this.#committedMainId = databases.mainId;
     this.#linkMain();
     databases.openMain();
+  }
+
+  #syncPublication(): void {
+    const path = catalogPath(this.#options.path);
+    for (const each of [`${path}-wal`, dirname(path)]) syncPathNow(each);
+    this.changes.isPublishing = false;
   }
 
   /** Marks a database as untrusted, in the open transaction of the catalog. */

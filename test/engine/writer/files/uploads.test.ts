@@ -1,6 +1,6 @@
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import Database from "better-sqlite3";
-import { describe, expect, test } from "vitest";
+import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { removeDatabaseFiles } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import {
@@ -14,6 +14,7 @@ import { IdleUploads } from "../../../../src/engine/writer/files/uploads.ts";
 import { UPLOAD_IDLE_MS_MAX } from "../../../../src/model/databases.ts";
 import { copyName, DIRECTORY } from "../../../../src/model/moves.ts";
 import { votersOnly } from "../../../../src/raft/entry.ts";
+import * as files from "../../../../src/std/files.ts";
 import { encodeCatalogChange, mayBecome, uploadName } from "../../../../src/wire/catalog-codec.ts";
 import type { CatalogChange } from "../../../../src/wire/generated/messages.ts";
 import { imageName } from "../../../../src/wire/image-codec.ts";
@@ -106,7 +107,7 @@ describe.each([
   });
 
   test.each([0, 1])(
-    "keeps its later writes if a power cut takes the catalog back to %i entries before the upload",
+    "is published again if a power cut takes the catalog back to %i entries before the upload",
     (earlier) => {
       const upload = new Upload();
       const [path, { log }] = [upload.deliver(), upload.leader];
@@ -115,7 +116,7 @@ describe.each([
       before.checkpoint();
       const catalog = readFileSync(catalogPath(path));
       upload.publish(fields);
-      catchUp(before, log);
+      before.apply(log.slice(before.state.appliedIndex, -1));
       before.close();
       removeDatabaseFiles(catalogPath(path));
       writeFileSync(catalogPath(path), catalog);
@@ -128,6 +129,23 @@ describe.each([
     },
   );
 
+  test("gets no write before the catalog that lists it has been synced", () => {
+    const upload = new Upload();
+    const follower = upload.deliver();
+    const core = openCore({ path: follower });
+    const seen = new Map<string, unknown[]>();
+    const { syncPathNow } = files;
+    const spy = vi.spyOn(files, "syncPathNow").mockImplementation((synced) => {
+      for (const path of [upload.leader.path, follower])
+        if (synced === `${catalogPath(path)}-wal`) seen.set(path, valuesIn(path, fields.name));
+      syncPathNow(synced);
+    });
+    onTestFinished(() => spy.mockRestore());
+    upload.publish(fields);
+    catchUp(core, upload.leader.log);
+    expect([...seen.values()]).toEqual([[1], [1]]);
+  });
+
   test("is still there after an entry that has not been committed", () => {
     const upload = new Upload();
     const { leader } = upload;
@@ -136,7 +154,6 @@ describe.each([
     deposed.log.push(...leader.log);
     catchUp(deposed.core, leader.log);
     deposed.execute(upload.request(fields), { seed: 99 });
-    deposed.run("INSERT INTO t VALUES (99)", [], on(fields.name));
     deposed.core.close();
     upload.publish(fields);
     const follower = openCore({ path });
