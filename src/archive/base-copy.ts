@@ -78,7 +78,7 @@ export interface BaseManifest extends EngineIdentity {
    * from `madeAtMs` until the budget has caught up.
    */
   readonly debtMs?: number;
-  /** The folders of the earlier copies in its chain, from the full copy on. A full copy has none. */
+  /** The folders of the earlier copies in its chain, from the full one on. A full copy has none. */
   readonly parents: readonly string[];
   readonly bytes: number;
   /** Hex-encoded SHA-256 of the pack and of each piece. */

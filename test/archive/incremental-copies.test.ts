@@ -257,7 +257,7 @@ test("a parent whose pieces were replaced along with its manifest fails a restor
   );
 });
 
-test("a diverged node's copies from the day before its repair are avoided, and do not affect a copy that builds on them", async () => {
+test("a diverged node's copies of its last day are avoided, and do not affect a copy that builds on them", async () => {
   const good = await nextDay("INSERT INTO t (a) VALUES ('balance=1')");
   cluster.alterCopy = (path) => {
     const bytes = readFileSync(path);
@@ -356,7 +356,7 @@ test.each([
   [0.3, 2, 0],
   [1, 0, 0],
 ])(
-  "if each copy changes %d of the pages and %i days are kept, a month's copies take at most one more than a full copy each day, and at least %i are early",
+  "if %d of the pages change and %i days are kept, the archive stays within daily full copies, and %i or more are early",
   async (share, keepDays, earlyMin) => {
     const template = { ...(await newest()), bytes: MIB };
     let chain: BaseManifest[] = [];

@@ -65,9 +65,9 @@ export class ImageClient extends SimSession {
 
   #publish(name: string, staging: string): void {
     if (this.isStopped) return;
-    const { running, referee } = this.#world;
-    const hosts = running.filter(() => this.parts.random.chance(0.75));
-    const holders = hosts.map(({ id }) => id);
+    const { hosts, referee } = this.#world;
+    const reached = hosts.filter(({ life }) => life !== null && this.parts.random.chance(0.75));
+    const holders = reached.map(({ id }) => id);
     const { voters } = referee.configurations.last.configuration;
     if (voters.filter((id) => holders.includes(id)).length <= voters.length / 2)
       return this.later(50, () => this.#publish(name, staging));

@@ -384,7 +384,7 @@ class Simulation {
   /** Every member must get each published image, unless all of its holders have lost it. */
   #spreadImages(images: ImageClient): void {
     const quarantined = () =>
-      this.#members().flatMap(({ life }) => life?.engine.health?.quarantined ?? [null]);
+      this.#members().flatMap(({ life }) => life?.engine.health?.quarantined ?? []);
     this.#until(CONVERGENCE_MS, () => this.#isQuiet());
     for (const name of images.lost) this.#drop(name);
     this.#until(HEALING_MS, () => this.#isQuiet() && quarantined().length === 0);

@@ -16,7 +16,7 @@ export interface UploadCallOptions {
   readonly node: number | "any" | undefined;
   readonly cluster: string | undefined;
   readonly tls: ChannelTls | null;
-  /** The call fails if the node sends nothing for this long. It reports its progress every second. */
+  /** The call fails if the node, which reports every second, sends nothing for this long. */
   readonly silenceMs: number;
   onResponse?(response: UploadResponse): void;
 }
@@ -84,7 +84,7 @@ export class UploadCall {
     return this.#last;
   }
 
-  /** Ends the call. Unless it is complete, the node abandons the file, and waiting methods throw. */
+  /** Ends the call. The node abandons an incomplete file, and waiting methods throw. */
   close(error: unknown = new BalsaError("CANCELLED", "the upload was interrupted")): void {
     if (this.#failure !== null) return;
     this.#failure = { error };

@@ -91,7 +91,7 @@ export async function loadDatabase(
   });
 }
 
-/** @throws BalsaError NO_SPACE unless each node has room for a file of this size, and a copy of it */
+/** @throws BalsaError NO_SPACE unless each node has room for twice this many bytes */
 export async function requireSpace(
   client: Client,
   bytes: number,

@@ -8,7 +8,7 @@ import type { Database } from "./database.ts";
 export interface StatementPlan {
   /** The rows of EXPLAIN QUERY PLAN. */
   readonly steps: { id: number; parent: number; detail: string }[];
-  /** One for each scan of a large table and each skip-scan, and one if values may change the plan. */
+  /** One for each skip-scan or scan of a large table, and one if values may change the plan. */
   readonly warnings: string[];
 }
 
@@ -66,7 +66,8 @@ export async function explainStatement(given: Database, text: string): Promise<S
     if (table === undefined) continue;
     const purpose = isForForeignKey(table, text) ? `For the foreign key of ${table}, it` : "It";
     warnings.push(
-      `${purpose} searches the index ${index} once for each value of ${skipped} (a skip-scan). An index that begins with ${column} avoids that.`,
+      `${purpose} searches the index ${index} once for each value of ${skipped} (a skip-scan). ` +
+        `An index that begins with ${column} avoids that.`,
     );
   }
   const indexes = valueDependentIndexes(text, schema).join(" or ");

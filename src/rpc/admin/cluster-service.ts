@@ -30,7 +30,7 @@ import { asFailure, refuse, remainingMs } from "../grpc-calls.ts";
 import type { SnapshotTransfer } from "../snapshot/snapshot-transfer.ts";
 import { cancelActivity, listActivity } from "./activity-calls.ts";
 import { type ExportCall, serveExport } from "./export-stream.ts";
-import { serveUpload, type UploadCall, type UploadParts } from "./upload-stream.ts";
+import { type IncomingUpload, serveUpload, type UploadParts } from "./upload-stream.ts";
 
 /** Timeout for calls that do not specify one. */
 const DEFAULT_TIMEOUT_MS = 10_000;
@@ -97,7 +97,7 @@ export function clusterService(parts: ClusterServiceParts): UntypedServiceImplem
     }),
     ...checkCalls(node),
     export: (call: ExportCall) => serveExport(call, node, snapshots.files),
-    upload: (call: UploadCall) => serveUpload(call, parts),
+    upload: (call: IncomingUpload) => serveUpload(call, parts),
     changeMembers: unary(CLUSTER_METHODS.changeMembers, (request, call, { done, failed }) => {
       const change = withTimeout(checkChange(request), call);
       node.changeMembers(change, {

@@ -21,7 +21,7 @@ import { ImageFile } from "../snapshot/image-file.ts";
 import { ImageForwarder } from "../snapshot/image-forwarder.ts";
 import { currentIndex } from "./export-stream.ts";
 
-export type UploadCall = ServerDuplexStream<Buffer, Buffer>;
+export type IncomingUpload = ServerDuplexStream<Buffer, Buffer>;
 
 export interface UploadParts {
   readonly node: NodeService;
@@ -37,7 +37,7 @@ const FORK_PART_BYTES = 512 * 1024;
 const HEARTBEAT_MS = 1_000;
 
 /** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
-export async function serveUpload(call: UploadCall, parts: UploadParts): Promise<void> {
+export async function serveUpload(call: IncomingUpload, parts: UploadParts): Promise<void> {
   const upload = new Upload(call, parts);
   const heartbeat = setInterval(() => upload.respond(false), HEARTBEAT_MS);
   holdOneMessage(call);
@@ -57,14 +57,14 @@ export async function serveUpload(call: UploadCall, parts: UploadParts): Promise
 }
 
 class Upload {
-  readonly #call: UploadCall;
+  readonly #call: IncomingUpload;
   readonly #parts: UploadParts;
   readonly #recipients: ImageRecipient[] = [];
   #name = "";
   #doneBytes = 0;
   #totalBytes = 0;
 
-  constructor(call: UploadCall, parts: UploadParts) {
+  constructor(call: IncomingUpload, parts: UploadParts) {
     this.#call = call;
     this.#parts = parts;
   }

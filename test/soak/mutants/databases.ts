@@ -159,9 +159,9 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   },
   {
     guards: ["P42"],
-    effect: "an assembled file is loaded whatever its digest",
-    function: "takeAssembled",
-    change: { begin: "sha256 = file.digest;" },
+    effect: "the rows of a file are loaded whatever their digest",
+    function: "loadRows",
+    change: { call: "nextUploadDigest", becomes: "change.sha256" },
     killedBy: ["engine/shared/data-dir/packs: loading a file"],
   },
 

@@ -20,8 +20,8 @@ export const SHARD_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P45"],
     effect: "a moved database loses its sessions",
-    function: "adoptMoved",
-    change: { begin: "return adopt(path);" },
+    function: "load-database.ts adopt",
+    change: { begin: "move = undefined;" },
     killedBy: ["engine/writer/state-machine/ownership: retried on the target"],
   },
   {
