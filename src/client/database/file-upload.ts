@@ -20,11 +20,7 @@ import {
   nextUploadDigest,
   uploadName,
 } from "../../wire/catalog-codec.ts";
-import type {
-  CatalogChange,
-  UploadRequest,
-  UploadResponse,
-} from "../../wire/generated/messages.ts";
+import type { CatalogChange, UploadResponse } from "../../wire/generated/messages.ts";
 import { encodeUploadRequest, INTERRUPTED, imageName, splitPages } from "../../wire/image-codec.ts";
 import { routeTo } from "../admin/survey.ts";
 import { pauseMs, RETRY } from "../call/retry.ts";
@@ -39,8 +35,6 @@ export interface CopyProgress {
   readonly bytes: number;
   readonly totalBytes: number;
 }
-
-type Part = Pick<UploadRequest, "data" | "offsets">;
 
 /** How long a step may wait, whatever its deadline. */
 export const PATIENCE_MS_MAX = 120_000;
@@ -77,17 +71,15 @@ export class FileUpload {
   readonly #staging: string;
   /** The log index of the staging database's creation. */
   #index = 0;
-  /** The parts so far, until they are too many for the log. */
-  readonly #held: Part[] = [];
-  #heldBytes = 0;
+  /** The digest of the parts that have been written to the staging database. */
+  #sha256 = "";
   #call: UploadCall | null = null;
   #isForked = false;
   #bytes = 0;
   #keepalive: NodeJS.Timeout | undefined;
   /** Whether a part has failed, so that no other may follow. */
   hasFailed = false;
-  /** Called after each part of a small file that the cluster has stored. */
-  onStored = async (): Promise<void> => {};
+  readonly #beganMs = performance.now();
   readonly #abort = () => this.#call?.close();
 
   /** @param options the options of a call to main; `uploadName` describes the others */
@@ -113,18 +105,17 @@ export class FileUpload {
   }
 
   /**
-   * Adds or overwrites a part of the file.
+   * Adds or overwrites a part of the file. The first part decides which way all of them take.
    * @param offsets the positions of the equal pages of which `data` consists
    * @param bytes the size of the whole file
    */
-  write(data: Uint8Array, offsets: readonly number[], bytes: number): Promise<void> {
+  async write(data: Uint8Array, offsets: readonly number[], bytes: number): Promise<void> {
     this.#bytes = bytes;
-    this.#held.push({ data, offsets: [...offsets] });
-    this.#heldBytes += data.length;
-    return this.#sending(async () => {
-      if (Math.max(bytes, this.#heldBytes) <= LOGGED_FILE_BYTES_MAX) return;
+    if (this.#call === null && (this.#sha256 !== "" || bytes <= LOGGED_FILE_BYTES_MAX))
+      return this.#writeRows(splitPages(data, offsets));
+    await this.#sending(async () => {
       const call = this.#call ?? (await this.#open());
-      for (const part of this.#held.splice(0)) await call.send(encodeUploadRequest(part));
+      await call.send(encodeUploadRequest({ data, offsets }));
     });
   }
 
@@ -151,9 +142,8 @@ export class FileUpload {
   /** Makes the nodes use the file for this change, and drop the staging database. */
   async publish(change: CatalogChange, deadlineMsMin: number): Promise<void> {
     const call = this.#call;
-    const file = await (call === null
-      ? this.#writeRows()
-      : this.#sending(() => this.#finish(call)));
+    const file =
+      call === null ? { sha256: this.#sha256 } : await this.#sending(() => this.#finish(call));
     const batch = encodeCatalogChange({
       ...change,
       ...file,
@@ -224,25 +214,31 @@ export class FileUpload {
     }
   }
 
-  async #writeRows(): Promise<Pick<CatalogChange, "sha256">> {
-    await this.#run(
-      `CREATE TABLE ${STAGING_TABLE} (position INTEGER NOT NULL, data BLOB NOT NULL)`,
-    );
-    let sha256 = "";
-    for (const { data, offsets } of this.#held) {
-      const rows = splitPages(data, offsets);
+  async #writeRows(rows: readonly [offset: number, data: Uint8Array][]): Promise<void> {
+    try {
+      if (this.#sha256 === "")
+        await this.#run(
+          `CREATE TABLE ${STAGING_TABLE} (position INTEGER NOT NULL, data BLOB NOT NULL)`,
+        );
       await this.#run(
         `INSERT INTO ${STAGING_TABLE} VALUES ${rows.map(() => "(?, ?)")}`,
         ...rows.flat(),
       );
-      for (const [offset, page] of rows) sha256 = nextUploadDigest(sha256, offset, hashPart(page));
-      await this.onStored();
+    } catch (error) {
+      this.hasFailed = true;
+      throw error;
     }
-    return { sha256 };
+    for (const [offset, data] of rows)
+      this.#sha256 = nextUploadDigest(this.#sha256, offset, hashPart(data));
   }
 
+  /** A write may take as long as the upload so far, since the link may be slow. */
   async #run(sql: string, ...args: (number | Uint8Array)[]): Promise<void> {
-    const options = { ...this.#options, writeOptions: { database: this.#staging } };
-    await new Statement(this.client, sql, options).run(...args);
+    const patienceMs = Math.min(Math.round(performance.now() - this.#beganMs), PATIENCE_MS_MAX);
+    await new Statement(this.client, sql, {
+      ...this.#options,
+      deadlineMs: Math.max(this.#options.deadlineMs, patienceMs),
+      writeOptions: { database: this.#staging },
+    }).run(...args);
   }
 }

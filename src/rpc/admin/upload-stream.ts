@@ -11,6 +11,7 @@ import { databaseRepairing } from "../../model/quarantine.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type { NodeService } from "../../ports/node-service.ts";
 import type { ImageRecipient, SnapshotFiles } from "../../ports/snapshot.ts";
+import { withResolvers } from "../../std/with-resolvers.ts";
 import { UploadRequestCodec, UploadResponseCodec } from "../../wire/generated/codecs.ts";
 import type { Image, UploadRequest } from "../../wire/generated/messages.ts";
 import { encodeUploadRequest, parseImageName } from "../../wire/image-codec.ts";
@@ -35,6 +36,7 @@ export interface UploadParts {
 
 const FORK_PART_BYTES = 512 * 1024;
 const HEARTBEAT_MS = 1_000;
+const STALL_MS_MAX = 120_000;
 
 /** Resolves when the call has ended, whether or not it succeeded. Never rejects. */
 export async function serveUpload(call: IncomingUpload, parts: UploadParts): Promise<void> {
@@ -133,16 +135,32 @@ class Upload {
   }
 
   async #write(request: Buffer, bytes: number, recipients = this.#recipients): Promise<void> {
-    if (this.#call.cancelled) throw new BalsaError("CANCELLED", "the client has disconnected");
-    await Promise.all(recipients.map((recipient) => recipient.write(request)));
+    await this.#awaitAll(recipients.map((recipient) => recipient.write(request)));
     this.#doneBytes += bytes;
   }
 
   async #finish(bytes: number): Promise<Image> {
-    const results = await Promise.all(this.#recipients.map((recipient) => recipient.finish(bytes)));
+    const results = await this.#awaitAll(this.#recipients.map((one) => one.finish(bytes)));
     const holders = results.flatMap((result) => result.holders ?? []);
-    return Object.assign({ name: this.#name, pieces: 0, sha256: "", versions: "" }, ...results, {
-      holders,
-    });
+    const unarchived = { name: this.#name, pieces: 0, sha256: "", versions: "" };
+    return Object.assign(unarchived, ...results, { holders });
+  }
+
+  /** Waits for the recipients, unless the client disconnects or a disk or the archive hangs. */
+  async #awaitAll<T>(steps: readonly Promise<T>[]): Promise<T[]> {
+    const { promise: ended, reject } = withResolvers<never>();
+    const cancel = () => reject(new BalsaError("CANCELLED", "the client has disconnected"));
+    const timer = setTimeout(() => {
+      const message = `the nodes or the archive have stored nothing of the file for ${STALL_MS_MAX} ms`;
+      reject(new BalsaError("DEADLINE_EXCEEDED", message));
+    }, STALL_MS_MAX);
+    if (this.#call.cancelled) cancel();
+    this.#call.once("cancelled", cancel);
+    try {
+      return await Promise.race([ended, Promise.all(steps)]);
+    } finally {
+      clearTimeout(timer);
+      this.#call.off("cancelled", cancel);
+    }
   }
 }

@@ -14,7 +14,7 @@ import {
   requireSpace,
   sizeOfDatabase,
 } from "../../client/database/load-database.ts";
-import { CATALOG, LOGGED_FILE_BYTES_MAX } from "../../model/databases.ts";
+import { CATALOG } from "../../model/databases.ts";
 import { copyName, type MoveRecord } from "../../model/moves.ts";
 import { performance } from "../../std/timers.ts";
 import { activation, limitsChange, moveChange, ticketOf } from "../../wire/catalog-codec.ts";
@@ -75,6 +75,9 @@ export interface MoveTask {
 const LEASE_MS = 8_000;
 const RENEWAL_MS = 500;
 
+/** A smaller database is not copied in advance, because that would hardly shorten its pause. */
+const COPY_AHEAD_BYTES_MIN = 1024 * 1024;
+
 /** @throws BalsaError DATABASE_MOVED if the source does not own the database */
 export function moveDatabase(task: MoveTask, options: MoveOptions): Promise<void> {
   return startingOver(task.target.options, () => attemptMove(task, options));
@@ -98,7 +101,6 @@ async function attemptMove(
   const renew = async () => {
     if (performance.now() >= renewAtMs) await freeze();
   };
-  upload.onStored = renew;
   const onProgress = (progress: CopyProgress) => {
     onCopyProgress?.(progress);
     return renew();
@@ -120,8 +122,7 @@ async function attemptMove(
     await requireSpace(target.client, bytes, target.options);
     onStep("copy");
     await upload.begin();
-    // A small file is sent only when it is published.
-    if (bytes > LOGGED_FILE_BYTES_MAX) await copyAhead(() => copy(bytes, true));
+    if (bytes >= COPY_AHEAD_BYTES_MIN) await copyAhead(() => copy(bytes, true));
     onStep("freeze");
     await freeze();
     onStep("catch-up");
