@@ -35,9 +35,11 @@ const FALLBACKS: { readonly [name: string]: string } = {
 export const LIST_LENGTHS_MAX: { readonly [field: string]: number } = {
   "ChangeMembersRequest.steps": 1_000,
   "ClientFrame.requests": 100_000,
+  "Image.holders": 1_000,
   "Move.tokens": 1_000,
   "Replay.stepRowids": 1_000,
   "Replay.stepTimesMs": 1_000_000,
+  "UploadRequest.offsets": 100_000,
   "VouchRequest.ids": 1_000,
   "Watch.tables": 10_000,
 };

@@ -7,13 +7,15 @@
  */
 
 import { createHash, hash } from "node:crypto";
-import { open } from "node:fs/promises";
+import { existsSync } from "node:fs";
+import { mkdir, open, readFile, rm, writeFile } from "node:fs/promises";
+import { join } from "node:path";
 import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Environment } from "../ports/environment.ts";
 import type { ImageRecipient } from "../ports/snapshot.ts";
 import { messageOf } from "../std/error-message.ts";
-import { PRIVATE_FILE, writeFully } from "../std/files.ts";
+import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { UploadRequestCodec } from "../wire/generated/codecs.ts";
 import type { Image, UploadRequest } from "../wire/generated/messages.ts";
 import { type PublishedImage, rangesOf } from "../wire/image-codec.ts";
@@ -57,8 +59,13 @@ export class ImageWriter implements ImageRecipient {
     if (this.#bufferedBytes >= PIECE_BYTES) await this.#cut();
   }
 
-  async finish(): Promise<Partial<Image>> {
+  async flush(): Promise<void> {
     if (this.#bufferedBytes > 0) await this.#cut();
+    await Promise.all(this.#versions);
+  }
+
+  async finish(): Promise<Partial<Image>> {
+    await this.flush();
     const versions = await Promise.all(this.#versions);
     return {
       pieces: versions.length,
@@ -110,29 +117,70 @@ export class ImageWriter implements ImageRecipient {
   }
 }
 
+/** Where a restore that can resume keeps the pieces of an image until it has all of them. */
+export function pieceCacheOf(restorePath: string): string {
+  return `${restorePath}.pieces`;
+}
+
+export interface ImageTarget {
+  readonly image: Image;
+  readonly bytes: number;
+  readonly path: string;
+  /** A `pieceCacheOf`, which is used only if it exists. */
+  readonly cache: string;
+  fetched(bytes: number, total: number): Promise<void>;
+}
+
 /**
  * Downloads an image to a new file.
  * @returns why that is impossible, or null
  * @throws a store error or a local disk error
  */
-export async function fetchImage(
-  archive: Archive,
-  { name, pieces, sha256 }: Image,
-  bytes: number,
-  path: string,
-  fetched: (bytes: number, total: number) => Promise<void>,
-): Promise<string | null> {
+export async function fetchImage(archive: Archive, target: ImageTarget): Promise<string | null> {
+  const { image, path, cache } = target;
   const advice = "Choose a point before it was copied, or after the next base copy";
-  if (pieces === 0) return `its file was copied by a node that was not archiving. ${advice}`;
+  if (image.pieces === 0) return `its file was copied by a node that was not archiving. ${advice}`;
+  const kept = existsSync(cache) ? join(cache, image.name) : null;
+  const isResumed = kept !== null && existsSync(kept);
+  let problem: string | null = null;
+  try {
+    await download(archive, target, kept);
+  } catch (error) {
+    removeDatabaseFiles(path);
+    if (!(error instanceof ArchiveDamaged)) throw error;
+    problem = `${error.message}. ${advice}`;
+  }
+  if (kept !== null) await rm(kept, { recursive: true, force: true });
+  // The damage may be in a piece that an earlier attempt has left.
+  return problem !== null && isResumed ? fetchImage(archive, target) : problem;
+}
+
+/** @param kept the directory that has the pieces of earlier attempts, and gets the others */
+async function download(
+  archive: Archive,
+  { image: { name, pieces, sha256 }, bytes, path, fetched }: ImageTarget,
+  kept: string | null,
+): Promise<void> {
+  const digest = createHash("sha256");
+  const decode = async (stored: Buffer) => ({
+    stored,
+    ranges: rangesIn(await decompressPiece(stored)),
+  });
+  if (kept !== null) await mkdir(kept, { recursive: true, mode: PRIVATE_DIRECTORY });
   removeDatabaseFiles(path);
   const file = await open(path, "wx", PRIVATE_FILE);
   try {
-    const digest = createHash("sha256");
     for (let piece = 0; piece < pieces; piece += 1) {
-      const ranges = await archive.readImagePiece(name, piece, async (stored) => {
-        digest.update(stored);
-        return rangesIn(await decompressPiece(stored));
-      });
+      const local = kept && join(kept, `${piece}`);
+      // A missing or torn piece is downloaded again.
+      const found = local
+        ? await readFile(local)
+            .then(decode)
+            .catch(() => null)
+        : null;
+      const { stored, ranges } = found ?? (await archive.readImagePiece(name, piece, decode));
+      if (local && found === null) await writeFile(local, stored, { mode: PRIVATE_FILE });
+      digest.update(stored);
       // A file can shrink during a move.
       for (const [offset, data] of ranges) if (offset < bytes) await writeFully(file, data, offset);
       await fetched(Math.round((bytes * (piece + 1)) / pieces), bytes);
@@ -140,11 +188,6 @@ export async function fetchImage(
     if (digest.digest("hex") !== sha256)
       throw new ArchiveDamaged(`${archive.cluster}/image/${name}/ does not match its log entry`);
     await file.truncate(bytes);
-    return null;
-  } catch (error) {
-    removeDatabaseFiles(path);
-    if (error instanceof ArchiveDamaged) return `${error.message}. ${advice}`;
-    throw error;
   } finally {
     await file.close();
   }

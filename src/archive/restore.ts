@@ -60,7 +60,7 @@ import {
   findingIn,
   isVerified,
 } from "./fetch-copy.ts";
-import { fetchImage } from "./image.ts";
+import { fetchImage, pieceCacheOf } from "./image.ts";
 import { type KnownDamage, type ReadLimit, readLog } from "./log-reader.ts";
 
 /** Risks that the user has accepted. Each defaults to false. */
@@ -494,13 +494,13 @@ async function restoreFromPlan(
   const { damage, plan, options, search, wants } = attempt;
   const { path, extensions, allowOtherEngine = false } = options;
   const guard = new EngineGuard(plan.base, ownEngine(extensions), allowOtherEngine);
-  const isUnlimited = options.rollForwardLimit === false;
+  const download = { cache: pieceCacheOf(path), fetched: options.events.fetched };
   const rollForward = new RollForwardClient(options.worker, path, {
     index: plan.base.index,
     skipped,
     wants,
-    fetchImage: (...image) => fetchImage(attempt.archive, ...image, options.events.fetched),
-    isUnlimited,
+    fetchImage: (target) => fetchImage(attempt.archive, { ...target, ...download }),
+    isUnlimited: options.rollForwardLimit === false,
   });
   try {
     const end = await applyLog(attempt, rollForward, guard);

@@ -5,12 +5,14 @@
  *   node.lock    held by the running attempt
  *   seed-<id>/   the files of one attempt
  *   leftovers/   the database files of earlier attempts, which are only read
+ *   pieces/      the part of an image that an earlier attempt has downloaded
  */
 
 import { existsSync, lstatSync, mkdirSync, mkdtempSync, readdirSync, renameSync } from "node:fs";
 import { rm, rmdir } from "node:fs/promises";
 import { basename, join } from "node:path";
 import type { Leftovers } from "../archive/fetch-copy.ts";
+import { pieceCacheOf } from "../archive/image.ts";
 import { isAboutContent } from "../archive/restore.ts";
 import { DirectoryLock, LOCK_FILE } from "../engine/shared/data-dir/directory-lock.ts";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
@@ -24,9 +26,10 @@ export const RESTORE_SCRATCH = "balsa-restore";
 export const RESTORED_FILE = "restored.db";
 const ATTEMPT_PREFIX = "seed-";
 const LEFTOVERS = "leftovers";
+const PIECES = "pieces";
 
 /**
- * Calls `restore` with an empty directory inside `dir`. Afterwards `dir` is removed, unless a retry
+ * Calls `restore` with a new directory inside `dir`. Afterwards `dir` is removed, unless a retry
  * can use its files.
  * @throws CliError if another restore is using `dir`, or it belongs to another user
  */
@@ -40,7 +43,10 @@ export async function withRestoreScratch<T>(
   let isKept = false;
   try {
     const leftovers = collectLeftovers(dir) ? openLeftovers(dir, output) : undefined;
-    return await restore(mkdtempSync(join(dir, ATTEMPT_PREFIX)), leftovers);
+    const attempt = mkdtempSync(join(dir, ATTEMPT_PREFIX));
+    mkdirSync(join(dir, PIECES), { recursive: true, mode: PRIVATE_DIRECTORY });
+    renameSync(join(dir, PIECES), pieceCacheOf(join(attempt, RESTORED_FILE)));
+    return await restore(attempt, leftovers);
   } catch (error) {
     isKept = (signal.aborted || mayRetry(error)) && collectLeftovers(dir);
     if (isKept)
@@ -105,6 +111,9 @@ function collectLeftovers(dir: string): boolean {
       mkdirSync(kept, { recursive: true, mode: PRIVATE_DIRECTORY });
       renameSync(path, to);
     }
+    const [cache, pieces] = [pieceCacheOf(restored), join(dir, PIECES)];
+    if (existsSync(cache) && readdirSync(cache).length > 0 && !existsSync(pieces))
+      renameSync(cache, pieces);
     removeDirectory(join(dir, attempt));
   }
   return existsSync(kept);

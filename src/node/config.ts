@@ -18,6 +18,7 @@ import type {
 } from "../ports/snapshot.ts";
 import type { Transport } from "../ports/transport.ts";
 import type { NodeId } from "../raft/entry.ts";
+import type { PeerVersions } from "./membership/peer-directory.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
 
 export interface NodeOptions {
@@ -290,6 +291,8 @@ export interface NodeParts {
   readonly fetcher: SnapshotFetcher;
   readonly environment: Environment;
   readonly logger: Logger;
+  /** If omitted, a restart forgets which versions the peers run. */
+  readonly peerVersions?: PeerVersions;
   /** If omitted, free space is not checked. */
   readonly disk?: DataDisk;
   /** If omitted, the database cannot be compacted. */

@@ -121,7 +121,7 @@ export class Node implements NodeService {
     this.metrics = new NodeMetrics(environment);
     this.#availability = new Availability(logger, () => this.#notify());
     this.#admission = new AdmissionControl(config.limits);
-    this.#peers = new PeerDirectory(config, (peers) => transport.setPeers(peers));
+    this.#peers = new PeerDirectory(config, (all) => transport.setPeers(all), parts.peerVersions);
     this.#raft = new RaftLoop({
       log,
       transport,

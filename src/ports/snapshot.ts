@@ -82,6 +82,8 @@ export interface IncomingSnapshot {
 export interface ImageRecipient {
   /** Takes an encoded balsa.v1.UploadRequest, and resolves when there is room for another. */
   write(request: Uint8Array): Promise<void>;
+  /** Resolves when the parts so far are stored, so that `finish` has little left to do. */
+  flush(): Promise<void>;
   /** Resolves when the whole file, which has this size, is stored durably. */
   finish(bytes: number): Promise<Partial<Image>>;
   /** Removes what has been stored, as far as possible. It never rejects. */

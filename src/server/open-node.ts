@@ -43,6 +43,7 @@ import type { ImageList } from "../wire/image-codec.ts";
 import { convertDirectory } from "./convert-directory.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
+import { PeerVersionFile } from "./peer-version-file.ts";
 import { ProcedureFile } from "./procedure-file.ts";
 
 /** An idle writer process uses about 90 MiB. */
@@ -206,6 +207,7 @@ function createNode(
   const node: Node = new Node(config, {
     ...{ log, engine, compactor: engine, environment, fetcher: snapshots, ...network },
     ...{ contentReader: files, checker: files, disk: reserve, ...hooksOf(archiver) },
+    peerVersions: new PeerVersionFile(join(config.dir, "peers.json")),
     proceduresVersion: () => procedures?.version ?? null,
     problems: () => [
       ...(archiver?.problems() ?? []),

@@ -13,7 +13,7 @@ import { FileSeal } from "../engine/shared/data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../engine/shared/data-dir/directory-lock.ts";
 import { catalogOf } from "../engine/shared/data-dir/pack.ts";
 import { SnapshotDirectory } from "../engine/shared/data-dir/snapshot-directory.ts";
-import { CATALOG_FILE, catalogPath } from "../engine/shared/tables/catalog.ts";
+import { CATALOG_FILE, catalogPath, imagePath } from "../engine/shared/tables/catalog.ts";
 import { StateMachine } from "../engine/writer/state-machine/state-machine.ts";
 import { FsDisk } from "../log/fs-disk.ts";
 import { checkDirectoryVersion, loadIdentity } from "../log/identity-store.ts";
@@ -25,9 +25,10 @@ import { BalsaError } from "../model/errors.ts";
 import { demandMatchingLog, holdsEntry } from "../node/consensus/restore-raft.ts";
 import type { EngineState } from "../ports/engine.ts";
 import type { Identity, Log } from "../ports/log.ts";
-import { type EntryId, votersOnly } from "../raft/entry.ts";
+import { type Entry, type EntryId, votersOnly } from "../raft/entry.ts";
 import { decodeChange } from "../raft/membership.ts";
 import { highestId } from "../raft/quorum.ts";
+import { decodeCommand } from "../wire/log-codec.ts";
 import { convertDirectory } from "./convert-directory.ts";
 
 const READ_BYTES = 2 ** 20;
@@ -37,6 +38,8 @@ export interface RecoveredNode {
   readonly clusterId: string;
   /** The index of the last log entry. All entries are kept, including uncommitted ones. */
   readonly lastIndex: number;
+  /** The databases of which this node has no usable file. */
+  readonly lacking: readonly string[];
 }
 
 /**
@@ -92,8 +95,10 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     // Update the database before the log, so that the command can be rerun after a crash between
     // the two.
     const engine = new StateMachine({ path, takeStamps: () => stamps });
+    let lacking: string[];
     try {
       demandMatchingLog(log, engine.state);
+      lacking = lackingIn(path, log, engine);
       const { appliedIndex, appliedTerm, originIndex } = engine.state;
       if (originIndex > lastIndex) {
         const message =
@@ -122,7 +127,7 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
     const clusterId = successorId(previousId, randomBytes(8).toString("hex"));
     const identity: Identity = { ...log.identity, clusterId, members: [id], votesFrom: 0 };
     await durably(log, (done) => log.setIdentity(identity, done));
-    return { id, clusterId, lastIndex };
+    return { id, clusterId, lastIndex, lacking };
   } finally {
     await new Promise<void>((resolve) => log.close(resolve));
   }
@@ -131,14 +136,31 @@ async function recover(dir: string, acceptChangedFile: boolean): Promise<Recover
 /** Includes the members that were added by entries that the database has not applied. */
 function highestIdOf(log: Log, { configuration, appliedIndex }: EngineState): number {
   let highest = highestId(configuration ?? votersOnly(log.identity.members));
-  for (let next = appliedIndex + 1; next <= log.lastIndex(); ) {
-    for (const { kind, payload } of log.entries(next, log.lastIndex() + 1, READ_BYTES)) {
-      const steps = kind === "configuration" ? (decodeChange(payload)?.steps ?? []) : [];
-      highest = Math.max(highest, ...steps.map(({ id }) => id));
-      next += 1;
-    }
+  for (const { kind, payload } of entriesAfter(log, appliedIndex)) {
+    const steps = kind === "configuration" ? (decodeChange(payload)?.steps ?? []) : [];
+    highest = Math.max(highest, ...steps.map(({ id }) => id));
   }
   return highest;
+}
+
+/** Returns the quarantined databases, and those whose images this node has missed. */
+function lackingIn(path: string, log: Log, { health, state }: StateMachine): string[] {
+  const names = new Set(health.quarantined.map(({ name }) => name));
+  for (const { kind, payload } of entriesAfter(log, state.appliedIndex)) {
+    const action = kind === "command" ? decodeCommand(payload).action : null;
+    const { verb, name = "", image } = (action?.kind === "catalog" && action.change) || {};
+    if (verb === "drop" || verb === "replace") names.delete(name);
+    if (image !== undefined && !existsSync(imagePath(path, image.name))) names.add(name);
+  }
+  return [...names].sort();
+}
+
+function* entriesAfter(log: Log, index: number): Generator<Entry> {
+  for (let next = index + 1; next <= log.lastIndex(); ) {
+    const entries = log.entries(next, log.lastIndex() + 1, READ_BYTES);
+    yield* entries;
+    next += entries.length;
+  }
 }
 
 function fileChangedError(path: string, what: string): BalsaError {

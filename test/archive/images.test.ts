@@ -5,6 +5,7 @@ import Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { ArchiveKey } from "../../src/archive/encryption/archive-keys.ts";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
+import { encodeUploadRequest, imageName } from "../../src/wire/image-codec.ts";
 import { filesOf } from "../engine/support/named-harness.ts";
 import { ArchivingCluster } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -89,6 +90,14 @@ test.each([
     expect(await cluster.bases()).toHaveLength(2);
   },
 );
+
+test("after a flush, the archive has all parts of an image so far", async () => {
+  const recipient = cluster.node(1).archiver.receiveImage(imageName(1, "_staging"));
+  await recipient?.write(encodeUploadRequest({ data: FILE.subarray(0, 4096), offsets: [0] }));
+  expect(imageKeys()).toHaveLength(0);
+  await recipient?.flush();
+  expect(imageKeys()).toHaveLength(1);
+});
 
 test("a base copy is followed by the removal of abandoned images, but not of other ones", async () => {
   const published = (await cluster.upload("create", "copy", FILE)).publish();

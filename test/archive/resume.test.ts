@@ -2,6 +2,7 @@
 
 import {
   chmodSync,
+  copyFileSync,
   existsSync,
   mkdirSync,
   readdirSync,
@@ -11,6 +12,7 @@ import {
   writeFileSync,
 } from "node:fs";
 import { basename, dirname, join } from "node:path";
+import Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
@@ -49,7 +51,7 @@ async function restore(args: string[], failsAt?: RegExp, { dir } = cluster) {
   const spy = vi.spyOn(DirectoryStore.prototype, "get");
   spy.mockImplementation(async function (this: DirectoryStore, key) {
     if (failsAt?.test(key)) throw new Error("the bucket is gone");
-    if (/\/base\/.*\/\d+\.(br|gz)$/.test(key)) pieces.push(basename(key).slice(4, 5));
+    if (/\/(base|image)\/.*\/\d+\.(br|gz)$/.test(key)) pieces.push(basename(key).slice(4, 5));
     return get.call(this, key);
   });
   const result = await balsa("restore", `file://${dir}`, ...args).finally(() => spy.mockRestore());
@@ -193,5 +195,28 @@ test.each(["a link", "open to others"])(
     else chmodSync(dir, 0o777);
     expect((await restore([file, "--latest"])).err).toContain("is not a private directory");
     expect(readdirSync(dir)).toEqual([]);
+  },
+);
+
+test.each([
+  ["intact", () => {}, "3"],
+  ["torn", (pieces: string) => writeFileSync(join(pieces, "1"), ""), "2,3"],
+  ["wrong", (pieces: string) => copyFileSync(join(pieces, "0"), join(pieces, "1")), "3,1,2,3"],
+])(
+  "a restore resumes the download of an image whose kept pieces are %s",
+  async (_, alter, expected) => {
+    await archiveRows(1);
+    const image = new Database(":memory:")
+      .exec("CREATE TABLE t AS SELECT randomblob(1e7) AS a")
+      .serialize();
+    (await cluster.upload("replace", "main", image)).publish();
+    await cluster.pass(3_000);
+    expect((await restore([file, "--latest"], /\/image\/.*3\.br$/)).code).not.toBe(0);
+    const [name = ""] = readdirSync(join(scratch, "pieces"));
+    alter(join(scratch, "pieces", name));
+    // The first piece is that of the base copy, whose catalog the roll-forward has changed.
+    expect(await restore([file, "--latest"])).toMatchObject({ code: 0, pieces: `1,${expected}` });
+    expect(readFileContent(file).digest).toBe(readFileContent(cluster.writer.path).digest);
+    expect(readdirSync(home)).toEqual(["out.db"]);
   },
 );

@@ -33,10 +33,17 @@ export function define(command: Command, output: Output): void {
 async function recover(options: RecoverOptions, output: Output): Promise<void> {
   const { dir, yes, acceptChangedFile = false } = options;
   if (yes !== true) throw new CliError(EXIT.usage, WARNING);
-  const { id, clusterId, lastIndex } = await recoverNode(dir, acceptChangedFile).catch(failLocally);
+  const { id, clusterId, lastIndex, lacking } = await recoverNode(dir, acceptChangedFile).catch(
+    failLocally,
+  );
   output.out([
     `node ${id} is the only member of the new cluster ${clusterId}, with all log entries up to ${lastIndex}.\n`,
     `Start it as before or with --peers ${id}=HOST:PORT, then add nodes with balsa machine add or balsa member add.\n`,
     "Do not start the other nodes with their old directories, and restart your apps.\n",
   ]);
+  for (const name of lacking)
+    output.err(
+      `warning: node ${id} has no usable file of database "${name}". Before you empty the other nodes' directories, ` +
+        `get it with balsa export --dir DIR --database ${name} FILE, and then use balsa database import --replace\n`,
+    );
 }

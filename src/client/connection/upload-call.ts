@@ -6,8 +6,9 @@ import { clearTimeout, setTimeout } from "../../std/timers.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import type { ChannelTls } from "../../tls/credentials.ts";
 import { UploadResponseCodec } from "../../wire/generated/codecs.ts";
-import type { UploadResponse } from "../../wire/generated/messages.ts";
+import type { UploadRequest, UploadResponse } from "../../wire/generated/messages.ts";
 import { CLUSTER_METHODS } from "../../wire/generated/methods.ts";
+import { encodeUploadRequest } from "../../wire/image-codec.ts";
 import { fromGrpc, isServiceError, metadataFor, same } from "../../wire/status.ts";
 import { openChannel, STREAM_OPTIONS } from "./channel.ts";
 
@@ -78,8 +79,9 @@ export class UploadCall {
     await this.#awaitPending(WINDOW_BYTES);
   }
 
-  /** Waits until all requests have been acknowledged. @returns the last acknowledgment */
-  async flush(): Promise<UploadResponse | null> {
+  /** Sends a request, and returns its acknowledgment. */
+  async request(fields: Partial<UploadRequest>): Promise<UploadResponse | null> {
+    await this.send(encodeUploadRequest(fields));
     await this.#awaitPending(0);
     return this.#last;
   }

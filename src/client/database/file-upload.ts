@@ -20,7 +20,7 @@ import {
   nextUploadDigest,
   uploadName,
 } from "../../wire/catalog-codec.ts";
-import type { CatalogChange, UploadResponse } from "../../wire/generated/messages.ts";
+import type { CatalogChange, Image, UploadResponse } from "../../wire/generated/messages.ts";
 import { encodeUploadRequest, INTERRUPTED, imageName, splitPages } from "../../wire/image-codec.ts";
 import { routeTo } from "../admin/survey.ts";
 import { pauseMs, RETRY } from "../call/retry.ts";
@@ -69,12 +69,13 @@ export class FileUpload {
   readonly client: Client;
   readonly #options: ResolvedCallOptions;
   readonly #staging: string;
-  /** The log index of the staging database's creation. */
-  #index = 0;
+  /** It is known once the staging database has been created. */
+  #imageName = "";
   /** The digest of the parts that have been written to the staging database. */
   #sha256 = "";
   #call: UploadCall | null = null;
-  #isForked = false;
+  /** The result of the transfer, once it is complete. */
+  #image: Image | undefined;
   #bytes = 0;
   #keepalive: NodeJS.Timeout | undefined;
   /** Whether a part has failed, so that no other may follow. */
@@ -97,7 +98,8 @@ export class FileUpload {
 
   async begin(): Promise<void> {
     const create = encodeCatalogChange({ verb: "create", name: this.#staging });
-    ({ index: this.#index } = await this.client.write(create, this.#options));
+    const { index } = await this.client.write(create, this.#options);
+    this.#imageName = imageName(index, this.#staging);
     let count = 0;
     const keepAlive = () => this.#run(`PRAGMA user_version = ${++count}`).catch(() => {});
     this.#keepalive = setInterval(keepAlive, KEEPALIVE_MS).unref();
@@ -114,7 +116,9 @@ export class FileUpload {
     if (this.#call === null && (this.#sha256 !== "" || bytes <= LOGGED_FILE_BYTES_MAX))
       return this.#writeRows(splitPages(data, offsets));
     await this.#sending(async () => {
+      const isFirst = this.#call === null;
       const call = this.#call ?? (await this.#open());
+      if (isFirst) await call.send(encodeUploadRequest({ image: this.#imageName }));
       await call.send(encodeUploadRequest({ data, offsets }));
     });
   }
@@ -125,18 +129,18 @@ export class FileUpload {
     expectedBytes: number,
     onProgress: (progress: CopyProgress) => void,
   ): Promise<void> {
-    this.#isForked = true;
     return this.#sending(async () => {
-      const call = await this.#open(from, ({ doneBytes, totalBytes }) =>
+      const call = await this.#open(({ doneBytes, totalBytes }) =>
         onProgress({ bytes: doneBytes, totalBytes: totalBytes || expectedBytes }),
       );
-      this.#bytes = (await call.flush())?.totalBytes ?? 0;
+      const response = await call.request({ image: this.#imageName, from });
+      [this.#image, this.#bytes] = [response?.image, response?.totalBytes ?? 0];
     });
   }
 
-  /** Waits until the leader has taken all parts that have been sent. */
+  /** Waits until the nodes and the archive have stored all parts that have been sent. */
   async awaitParts(): Promise<void> {
-    await this.#sending(async () => this.#call?.flush());
+    await this.#sending(async () => this.#call?.request({ flush: true }));
   }
 
   /** Makes the nodes use the file for this change, and drop the staging database. */
@@ -168,7 +172,7 @@ export class FileUpload {
     this.#call?.close();
   }
 
-  async #open(from?: string, onResponse = (_: UploadResponse) => {}): Promise<UploadCall> {
+  async #open(onResponse = (_: UploadResponse) => {}): Promise<UploadCall> {
     const { tls, clusterId } = this.client.options;
     const { nodes } = await this.client.status(this.#options);
     const [leader] = nodes
@@ -187,15 +191,11 @@ export class FileUpload {
       onResponse,
     });
     if (this.#options.signal?.aborted === true) this.#abort();
-    await this.#call.send(
-      encodeUploadRequest({ image: imageName(this.#index, this.#staging), from }),
-    );
     return this.#call;
   }
 
   async #finish(call: UploadCall): Promise<Pick<CatalogChange, "image">> {
-    if (!this.#isForked) await call.send(encodeUploadRequest({ bytes: this.#bytes }));
-    const { image } = (await call.flush()) ?? {};
+    const image = this.#image ?? (await call.request({ bytes: this.#bytes }))?.image;
     if (image === undefined) throw new BalsaError("PROTOCOL", "the leader has not stored the file");
     return { image };
   }

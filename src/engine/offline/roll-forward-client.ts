@@ -28,7 +28,7 @@ export interface RollForwardScope {
   /** Whether to roll forward a database that is created later. */
   wants(name: string, id: number): boolean;
   /** Writes a published image to `path`. @returns why that is impossible, or null */
-  fetchImage(image: Image, bytes: number, path: string): Promise<string | null>;
+  fetchImage(target: { image: Image; bytes: number; path: string }): Promise<string | null>;
   /** Whether an entry may take any time and memory. */
   readonly isUnlimited?: boolean;
 }
@@ -192,7 +192,7 @@ export class RollForwardClient {
     if (rebuiltIndex >= this.#scope.index) return repairedText(rebuiltIndex);
     if (change?.image === undefined) return null;
     const path = imagePath(this.#path, change.image.name);
-    return this.#scope.fetchImage(change.image, change.bytes ?? 0, path);
+    return this.#scope.fetchImage({ image: change.image, bytes: change.bytes ?? 0, path });
   }
 
   /**

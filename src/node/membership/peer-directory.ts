@@ -24,6 +24,13 @@ export interface PeerDirectoryOptions {
   readonly peers: ReadonlyMap<NodeId, string>;
 }
 
+/** The highest `Command.version` that each peer has reported. */
+export interface PeerVersions {
+  get(id: NodeId): number | undefined;
+  set(id: NodeId, version: number): void;
+  delete(id: NodeId): void;
+}
+
 /**
  * How many incarnations and dialed addresses are kept for each id. A peer can claim any number of
  * them.
@@ -58,7 +65,7 @@ export class PeerDirectory {
    */
   readonly #advertisedAt = new Map<NodeId, Map<string, string>>();
   readonly #engineVersions = new Map<NodeId, string | null>();
-  readonly #commandVersions = new Map<NodeId, number>();
+  readonly #commandVersions: PeerVersions;
   /**
    * Nodes that an operator is adding. The transport connects to them before they become members.
    */
@@ -72,8 +79,10 @@ export class PeerDirectory {
   constructor(
     options: PeerDirectoryOptions,
     setPeers: (peers: ReadonlyMap<NodeId, readonly string[]>) => void,
+    commandVersions: PeerVersions = new Map(),
   ) {
     this.#options = options;
+    this.#commandVersions = commandVersions;
     this.#setPeers = setPeers;
     this.#addresses.set(options.id, options.advertise);
   }

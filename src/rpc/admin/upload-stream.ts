@@ -76,6 +76,8 @@ class Upload {
     const request = UploadRequestCodec.decode(message);
     let image: Image | null = null;
     if (this.#name === "") image = await this.#begin(request);
+    else if (request.flush === true)
+      await this.#awaitAll(this.#recipients.map((one) => one.flush()));
     else if (request.bytes === undefined) await this.#write(message, request.data.length);
     else image = await this.#finish(request.bytes);
     this.respond(true, image ?? undefined);

@@ -73,10 +73,13 @@ export class ImageFile implements ImageRecipient {
       const part = UploadRequestCodec.decode(request);
       for (const [offset, data] of rangesOf(part)) await writeFully(this.#file, data, offset);
       this.#unsyncedBytes += part.data.length;
-      if (this.#unsyncedBytes < UNSYNCED_BYTES_MAX) return;
-      this.#unsyncedBytes = 0;
-      await this.#file.datasync();
+      if (this.#unsyncedBytes >= UNSYNCED_BYTES_MAX) await this.flush();
     });
+  }
+
+  flush(): Promise<void> {
+    this.#unsyncedBytes = 0;
+    return onDisk(this.#node, () => this.#file.datasync());
   }
 
   finish(bytes: number): Promise<Partial<Image>> {

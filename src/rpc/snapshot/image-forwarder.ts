@@ -64,11 +64,12 @@ export class ImageForwarder implements ImageRecipient {
     return this.#onAll((call) => call.send(request));
   }
 
+  flush(): Promise<void> {
+    return this.#onAll((call) => call.request({ flush: true }));
+  }
+
   async finish(bytes: number): Promise<Partial<Image>> {
-    await this.#onAll(async (call) => {
-      await call.send(encodeUploadRequest({ bytes }));
-      await call.flush();
-    });
+    await this.#onAll((call) => call.request({ bytes }));
     const holders = [...this.#calls.keys()];
     await this.abandon();
     return { holders };
@@ -81,7 +82,7 @@ export class ImageForwarder implements ImageRecipient {
   }
 
   /** @throws BalsaError unless a majority has completed the step */
-  async #onAll(step: (call: UploadCall) => Promise<void>): Promise<void> {
+  async #onAll(step: (call: UploadCall) => Promise<unknown>): Promise<void> {
     const timer = setInterval(() => this.#checkWaiting(), CHECK_MS);
     await Promise.all(
       [...this.#calls].map(([id, call]) => step(call).catch((error) => this.#leaveOut(id, error))),

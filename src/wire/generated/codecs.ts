@@ -2484,6 +2484,8 @@ function UploadRequest$encode(m,w,q){
     w.uint32(48).uint32(m.checksum)
   if(m.bytes!==undefined)
     w.uint32(56).uint64(m.bytes)
+  if(m.flush!==undefined)
+    w.uint32(64).bool(m.flush)
   return w
 }
 function UploadRequest$decode(r,l,e,n){
@@ -2500,7 +2502,7 @@ function UploadRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={image:undefined,isForwarded:undefined,from:undefined,data:NO_BYTES,offsets:[],checksum:0,bytes:undefined}
+  m={image:undefined,isForwarded:undefined,from:undefined,data:NO_BYTES,offsets:[],checksum:0,bytes:undefined,flush:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2529,12 +2531,12 @@ function UploadRequest$decode(r,l,e,n){
             throw RangeError("index out of range")
           r.len=c2
           while(r.pos<c2)
-            m.offsets.push(r.uint64())
+            checkListLength(m.offsets,100000,"UploadRequest.offsets").push(r.uint64())
           if(r.pos!==c2)
             throw RangeError("index out of range")
           r.len=c
         }else
-          m.offsets.push(r.uint64())
+          checkListLength(m.offsets,100000,"UploadRequest.offsets").push(r.uint64())
         break
       }
       case 48:{
@@ -2543,6 +2545,10 @@ function UploadRequest$decode(r,l,e,n){
       }
       case 56:{
         m.bytes=r.uint64()
+        break
+      }
+      case 64:{
+        m.flush=r.bool()
         break
       }
       default:
@@ -3748,12 +3754,12 @@ function Image$decode(r,l,e,n){
             throw RangeError("index out of range")
           r.len=c2
           while(r.pos<c2)
-            m.holders.push(r.uint64())
+            checkListLength(m.holders,1000,"Image.holders").push(r.uint64())
           if(r.pos!==c2)
             throw RangeError("index out of range")
           r.len=c
         }else
-          m.holders.push(r.uint64())
+          checkListLength(m.holders,1000,"Image.holders").push(r.uint64())
         break
       }
       case 24:{

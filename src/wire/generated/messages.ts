@@ -428,6 +428,8 @@ export interface UploadRequest {
   /** the CRC-32 of data */
   readonly checksum: number;
   readonly bytes?: number | undefined;
+  /** instead of data: acknowledge this only once the data so far is stored */
+  readonly flush?: boolean | undefined;
 }
 
 /** Each request is acknowledged in order. In between, the node reports its progress every second. */

@@ -138,6 +138,17 @@ test("a follower that hangs during a fork is left out, and fetches the database"
   expect(await valuesIn(cluster.connectTo(follower.id).database("hung"))).toEqual([1, 2, 3, 4]);
 });
 
+test("a fork works after a restart of the cluster from which one member has not returned", async () => {
+  await cluster.stopNodes();
+  for (const id of [1, 2]) cluster.node(id).start();
+  await cluster.ready();
+  await db.databases.create("survivors", { from: "big" });
+  cluster.node(3).start();
+  await cluster.ready();
+  await cluster.caughtUp();
+  await expectClean();
+});
+
 test("a fork fails unless a majority can store it", async () => {
   const leader = await cluster.leader();
   const dirs = cluster.nodes
@@ -211,4 +222,23 @@ test("a lost image is reported, and a base copy replaces it and removes abandone
   });
   await until("the abandoned image is still there", () => !existsSync(abandoned));
   expect(await restored("fork", early)).toEqual([1, 2, 4, 7]);
+});
+
+test("balsa recover warns about a database whose image the node has missed", async () => {
+  const leader = await cluster.leader();
+  const missing = cluster.nodes.find(({ id }) => id !== leader.id) ?? leader;
+  // The node can store neither the image nor the copy for a repair.
+  for (const dir of ["images", "snapshots"].map((name) => join(missing.dir, name))) {
+    rmSync(dir, { recursive: true, force: true });
+    writeFileSync(dir, "");
+  }
+  await db.databases.create("missed", { from: "big" });
+  await until("the node has not noticed", () => missing.logTail(20).includes('"missed"'));
+  await cluster.stopNodes();
+  rmSync(join(missing.dir, "snapshots"));
+  const { code, err } = await balsa("recover", "--dir", missing.dir, "--yes");
+  expect([code, err.match(/no usable file of database "\w+"/g)]).toEqual([
+    0,
+    ['no usable file of database "missed"'],
+  ]);
 });

@@ -318,7 +318,7 @@ test("--explain shows a plan, and points out the scan of a large table until it 
     "CREATE TABLE tag AS SELECT id FROM account; ALTER TABLE tag ADD entry REFERENCES entry",
   );
   expect(await explain("DELETE FROM entry WHERE id = 0")).toMatch(/table tag.*foreign key/);
-  await db.exec(`CREATE TABLE label (kind, account REFERENCES account);
+  await db.exec(`CREATE TABLE label (kind, account INTEGER REFERENCES account);
     CREATE INDEX by_kind ON label (kind, account);
     INSERT INTO label SELECT id % 3, id FROM account WHERE id <= 1500; ANALYZE label`);
   expect(await explain("DELETE FROM account WHERE id = 0")).toMatch(

@@ -220,7 +220,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   {
     guards: ["P42"],
     effect: "a node deletes an image that it receives before its staging database exists",
-    function: "removeImages",
+    function: "obsoleteImages",
     change: { begin: "applied = Number.POSITIVE_INFINITY;" },
     killedBy: ["engine/writer/files/uploads: is kept until its staging database"],
   },
@@ -236,10 +236,17 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
   },
   {
     guards: ["P42"],
-    effect: "a power cut makes a node publish an image again after later writes have changed it",
-    function: "WriterFiles.#syncPublication",
+    effect: "a power cut takes the publication of an image that has been deleted",
+    function: "CatalogChanges.removeImages",
     change: { call: "syncPathNow" },
     killedBy: ["engine/writer/files/uploads: gets no write before"],
+  },
+  {
+    guards: ["P42"],
+    effect: "a node publishes an image again after later writes have changed it",
+    function: "WriterFiles.commit",
+    change: { call: "removeImages", becomes: "this.changes.isPublishing = false" },
+    killedBy: ["engine/writer/files/uploads: is not published a second time"],
   },
   {
     guards: ["P42"],

@@ -26,14 +26,26 @@ import type {
 } from "../../../wire/generated/messages.ts";
 import { keepAsideFiles } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
-import { databasePath, databasesDirectory, imagePath } from "../../shared/tables/catalog.ts";
+import {
+  catalogPath,
+  databasePath,
+  databasesDirectory,
+  imagePath,
+  imagesDirectory,
+} from "../../shared/tables/catalog.ts";
 import type { TokenTable } from "../../shared/tables/token-table.ts";
 import type { ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { DatabaseCommits } from "../files/database-commits.ts";
 import type { FileRemover } from "../files/file-remover.ts";
 import type { OpenDatabases, OpenDatabasesParts } from "../files/open-databases.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
-import { adoptImage, checkImage, loadRows, removeImages, requireEarlier } from "./load-database.ts";
+import {
+  adoptImage,
+  checkImage,
+  loadRows,
+  obsoleteImages,
+  requireEarlier,
+} from "./load-database.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
 
 export interface CatalogChangesParts
@@ -54,8 +66,8 @@ export class CatalogChanges {
   readonly #databases: OpenDatabases;
   #mayHaveUnlisted = true;
   /**
-   * Whether the catalog's open transaction publishes an image. That must be on disk before any
-   * write changes the image, because it could not be published a second time.
+   * Whether the catalog's open transaction publishes an image. `removeImages` must precede
+   * any write to its database, or the changed file might be published a second time.
    */
   isPublishing = false;
 
@@ -213,23 +225,36 @@ export class CatalogChanges {
   }
 
   /**
-   * Deletes the files and images that are not in the catalog. All commits of the catalog must be on
-   * disk, or it might list them again.
+   * Durably deletes the images that have been published or abandoned. The catalog must have no open
+   * transaction, and is synced first, since it could otherwise need them again.
    * @param applied the index of the catalog
+   */
+  removeImages(applied: LogIndex): void {
+    const { mainPath, catalog, remover } = this.#parts;
+    this.isPublishing = false;
+    const images = obsoleteImages(mainPath, catalog, applied);
+    if (images.length === 0) return;
+    const wal = `${catalogPath(mainPath)}-wal`;
+    for (const path of [wal, dirname(wal)]) syncPathNow(path);
+    for (const image of images) remover.remove(image);
+    syncPathNow(imagesDirectory(mainPath));
+  }
+
+  /**
+   * Deletes the files that are not in the catalog. All commits of the catalog must be on disk, or
+   * it might list them again.
    * @returns whether a database may have been dropped since the last call
    */
-  removeUnlisted(applied: LogIndex): boolean {
-    const { mainPath, catalog, remover } = this.#parts;
-    const dir = databasesDirectory(mainPath);
-    removeImages(mainPath, catalog, applied, remover);
+  removeUnlisted(): boolean {
+    const dir = databasesDirectory(this.#parts.mainPath);
     if (!this.#mayHaveUnlisted || !existsSync(dir)) return false;
     this.#mayHaveUnlisted = false;
-    const listed = new Set(catalog.ids());
+    const listed = new Set(this.#parts.catalog.ids());
     for (const name of readdirSync(dir)) {
       const id = /^(\d+)\.db(-\w+)*$/.exec(name)?.[1];
       if (id === undefined || listed.has(Number(id))) continue;
       this.#databases.closed.remove(name);
-      remover.remove(join(dir, name));
+      this.#parts.remover.remove(join(dir, name));
     }
     return true;
   }

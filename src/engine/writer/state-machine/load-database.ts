@@ -32,7 +32,6 @@ import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { type Catalog, imagePath, imagesDirectory } from "../../shared/tables/catalog.ts";
 import { encodeSettings } from "../../shared/tables/cluster-settings.ts";
 import { addOwnTables } from "../../shared/tables/meta-table.ts";
-import type { FileRemover } from "../files/file-remover.ts";
 
 /** Only clients of earlier releases send so much through the log. It would hold the writer. */
 const ROWS_BYTES_MAX = 64 * 1024 * 1024;
@@ -82,23 +81,22 @@ export function adoptImage(image: string, change: CatalogChange): void {
 }
 
 /**
- * Deletes the images whose staging databases are gone. A node can receive an image before it has
- * applied the entry that creates its staging database.
+ * Returns the paths of the images whose staging databases are gone. A node can receive an image
+ * before it has applied the entry that creates its staging database.
  */
-export function removeImages(
+export function obsoleteImages(
   mainPath: string,
   catalog: Pick<Catalog, "hidden">,
   applied: LogIndex,
-  remover: Pick<FileRemover, "remove">,
-): void {
+): string[] {
   const dir = imagesDirectory(mainPath);
   const names = statSync(dir, { throwIfNoEntry: false })?.isDirectory() ? readdirSync(dir) : [];
   const pending = names.length === 0 ? [] : catalog.hidden().map(({ name }) => imageTag(name));
-  for (const name of names) {
+  return names.flatMap((name) => {
     const image = parseImageName(name.split("-", 2).join("-"));
-    if (image !== null && image.index <= applied && !pending.includes(image.tag))
-      remover.remove(join(dir, name));
-  }
+    const isObsolete = image !== null && image.index <= applied && !pending.includes(image.tag);
+    return isObsolete ? [join(dir, name)] : [];
+  });
 }
 
 /**

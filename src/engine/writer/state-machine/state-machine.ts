@@ -453,7 +453,8 @@ export class StateMachine {
     if (commits.sync() && connection.space.isAmple()) this.#commit(catalog.applied);
     this.#maintain();
     if (!connection.checkpoint()) return { complete: false };
-    if (changes.removeUnlisted(catalog.applied.index)) this.#hasDroppedInWal = true;
+    changes.removeImages(catalog.applied.index);
+    if (changes.removeUnlisted()) this.#hasDroppedInWal = true;
     if (this.#hasDroppedInWal && connection.wal.truncateUnlessRead()) this.#hasDroppedInWal = false;
     return { complete: isMainCopied };
   }

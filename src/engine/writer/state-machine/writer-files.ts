@@ -123,6 +123,8 @@ export class WriterFiles {
       commits,
       begin,
     });
+    // An earlier writer may have died just after it had published an image.
+    changes.removeImages(this.catalog.applied.index);
     this.#committedMainId = databases.mainId;
     this.#linkMain();
   }
@@ -137,17 +139,11 @@ export class WriterFiles {
     this.commits.commit(last, catalog.applied.index);
     catalog.timeMs = timeMs;
     catalog.commit(last);
-    if (this.changes.isPublishing) this.#syncPublication();
+    if (this.changes.isPublishing) this.changes.removeImages(last.index);
     if (this.#committedMainId === databases.mainId) return;
     this.#committedMainId = databases.mainId;
     this.#linkMain();
     databases.openMain();
-  }
-
-  #syncPublication(): void {
-    const path = catalogPath(this.#options.path);
-    for (const each of [`${path}-wal`, dirname(path)]) syncPathNow(each);
-    this.changes.isPublishing = false;
   }
 
   /** Marks a database as untrusted, in the open transaction of the catalog. */

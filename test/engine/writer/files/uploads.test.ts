@@ -1,4 +1,4 @@
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
 import { removeDatabaseFiles } from "../../../../src/engine/shared/data-dir/pack.ts";
@@ -11,6 +11,7 @@ import {
   imagesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
 import { IdleUploads } from "../../../../src/engine/writer/files/uploads.ts";
+import { CatalogChanges } from "../../../../src/engine/writer/state-machine/catalog-changes.ts";
 import { UPLOAD_IDLE_MS_MAX } from "../../../../src/model/databases.ts";
 import { copyName, DIRECTORY } from "../../../../src/model/moves.ts";
 import { votersOnly } from "../../../../src/raft/entry.ts";
@@ -78,6 +79,17 @@ const valuesIn = (path: string, name = "b") =>
   withDatabaseFile(filesOf(path).get(name) ?? "", { readonly: true }, (file) =>
     file.prepare("SELECT n FROM t").pluck().all(),
   );
+
+/** Runs code that dies right after the commit which publishes an image. */
+function crashAfterPublishing(run: () => void): void {
+  const spy = vi.spyOn(CatalogChanges.prototype, "removeImages").mockImplementation(() => {
+    throw new Error("crashed");
+  });
+  onTestFinished(() => spy.mockRestore());
+  expect(run).toThrow("crashed");
+  spy.mockRestore();
+}
+
 const imagesOf = (path: string) => readdirSync(imagesDirectory(path));
 
 describe.each([
@@ -116,7 +128,7 @@ describe.each([
       before.checkpoint();
       const catalog = readFileSync(catalogPath(path));
       upload.publish(fields);
-      before.apply(log.slice(before.state.appliedIndex, -1));
+      crashAfterPublishing(() => before.apply(log.slice(before.state.appliedIndex)));
       before.close();
       removeDatabaseFiles(catalogPath(path));
       writeFileSync(catalogPath(path), catalog);
@@ -126,6 +138,30 @@ describe.each([
       catchUp(after, log);
       expect(valuesIn(path, fields.name)).toEqual([1, 2]);
       expect(contentsOf(path)).toEqual(contentsOf(upload.leader.path));
+    },
+  );
+
+  test.each([false, true])(
+    "is not published a second time by a node that starts over (after a crash: %s)",
+    (crashes) => {
+      const upload = new Upload();
+      const [path, { log }] = [upload.deliver(), upload.leader];
+      upload.publish(fields);
+      let core = openCore({ path });
+      if (crashes) {
+        crashAfterPublishing(() => core.apply(log));
+        core.close();
+        core = openCore({ path });
+      }
+      catchUp(core, log);
+      core.close();
+      // A node that has lost its log sets these files aside.
+      removeDatabaseFiles(catalogPath(path));
+      rmSync(path);
+      rmSync(databasesDirectory(path), { recursive: true });
+      const restarted = openFaultyCore({ path });
+      catchUp(restarted, log);
+      expect(faultsOf(restarted)).toContain("has not received its file");
     },
   );
 
