@@ -22,8 +22,16 @@ const COPY = "build/statistics/";
 /** The load pauses at both ends of a turn, so that no request is under way during a switch. */
 const TURN_MS = 125;
 const PAUSE_MS = 12;
-/** A round is four turns: off, on, on, off. */
-const IS_ON = `((Math.floor(Date.now() / ${TURN_MS}) + 1) & 2) !== 0`;
+
+/**
+ * A round is four turns: off, on, on, off, or the reverse. Followers and checkpoints defer work, so
+ * the first turn after a pause is cheaper, and both orders must count equally.
+ */
+function isOn(turn: number): boolean {
+  const isReversed = Math.imul(Math.floor(turn / 4), 0x9e3779b1) & (1 << 20);
+  return Boolean((turn + 1) & 2) !== Boolean(isReversed);
+}
+const IS_ON = `(${isOn})(Math.floor(Date.now() / ${TURN_MS}))`;
 
 /** The start of a chunk's name, a line in it, and the line's replacement. */
 const PATCHES = [
@@ -46,7 +54,9 @@ const PATCHES = [
 ] as const;
 
 type Call = (caller: number, turn: number) => Promise<unknown>;
-type Round = { readonly [state in "on" | "off"]: { cpuUs: number; calls: number } };
+type Round = { readonly [state in "on" | "off"]: { cpuUs: number; calls: number } } & {
+  readonly beginsOn: boolean;
+};
 
 export async function statistics(
   settings: Settings,
@@ -103,10 +113,10 @@ async function measureRound(cluster: TestCluster, call: Call): Promise<Round> {
   const children = cluster.nodes.flatMap(({ pid }) => processesOf(pid ?? 0));
   const pids = [process.pid, ...children.map(({ pid }) => pid)];
   const cpuMs = () => pids.reduce((sum, pid) => sum + exactCpuMs(pid), 0);
-  const round = { on: { cpuUs: 0, calls: 0 }, off: { cpuUs: 0, calls: 0 } };
   const first = Math.ceil(Date.now() / TURN_MS / 4) * 4;
-  for (const [at, sum] of [round.off, round.on, round.on, round.off].entries()) {
-    const startMs = (first + at) * TURN_MS;
+  const round = { on: { cpuUs: 0, calls: 0 }, off: { cpuUs: 0, calls: 0 }, beginsOn: isOn(first) };
+  for (let turn = first; turn < first + 4; turn += 1) {
+    const [startMs, sum] = [turn * TURN_MS, isOn(turn) ? round.on : round.off];
     await sleep(startMs + PAUSE_MS - Date.now());
     const beforeMs = cpuMs();
     await closedLoop(CALLERS, (startMs + TURN_MS - PAUSE_MS - Date.now()) / 1_000, (...args) => {
@@ -118,21 +128,25 @@ async function measureRound(cluster: TestCluster, call: Call): Promise<Round> {
   return round;
 }
 
-/** The ratio is the geometric mean of the rounds' ratios, and `error` is two standard errors. */
+/**
+ * The ratio is the geometric mean of the rounds' ratios, with equal weight for both orders. `error`
+ * is two standard errors.
+ */
 function summarize(all: readonly Round[]) {
   const mean = (values: number[]) => values.reduce((sum, each) => sum + each, 0) / values.length;
+  const logCost = ({ cpuUs, calls }: Round["on"]) => Math.log(cpuUs / calls);
   // The time of a process that exits during a round is lost.
   const rounds = all.filter(({ on, off }) => [on, off].every((one) => one.calls * one.cpuUs > 0));
-  const [on = [], off = []] = (["on", "off"] as const).map((state) =>
-    rounds.map((round) => Math.log(round[state].cpuUs / round[state].calls)),
-  );
-  const ratios = on.map((each, at) => each - (off[at] ?? 0));
-  const ratio = mean(ratios);
-  const variance = mean(ratios.map((each) => (each - ratio) ** 2));
+  const orders = [true, false].map((order) => {
+    const own = rounds.filter(({ beginsOn }) => beginsOn === order);
+    const ratios = own.map(({ on, off }) => logCost(on) - logCost(off));
+    const ratio = mean(ratios);
+    return { ratio, variance: mean(ratios.map((each) => (each - ratio) ** 2)) / ratios.length };
+  });
   return {
-    cpuUsOn: rounded(Math.exp(mean(on))),
-    cpuUsOff: rounded(Math.exp(mean(off))),
-    ratio: Math.exp(ratio).toFixed(3),
-    error: (2 * Math.sqrt(variance / ratios.length)).toFixed(3),
+    cpuUs: rounded(Math.exp(mean(rounds.flatMap(({ on, off }) => [on, off].map(logCost))))),
+    ratio: Math.exp(mean(orders.map(({ ratio }) => ratio))).toFixed(3),
+    error: (2 * Math.sqrt(mean(orders.map(({ variance }) => variance)) / 2)).toFixed(3),
+    byOrder: orders.map(({ ratio }) => Math.exp(ratio).toFixed(3)).join(" and "),
   };
 }
