@@ -354,6 +354,7 @@ export class Node implements NodeService {
       driver: this.#driver,
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
       isDiskTight: () => this.#disk.isTight,
+      hasImages: () => this.#integrity.databases.hasImages,
       replaced: () => this.#integrity.replaced(),
       refuseVacuum: () => this.#refuseRequest() ?? refuseVacuum(this.#raft.status()),
       pause: (why) => {

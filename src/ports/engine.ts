@@ -209,6 +209,8 @@ export interface DatabaseHealth {
   readonly rebuiltIndex: LogIndex;
   /** The id of the database that this repair concerns, if there was one. */
   readonly rebuiltId?: number | undefined;
+  /** Set once an entry has published an image, so that the log alone cannot rebuild the data. */
+  readonly hasImages?: true | undefined;
 }
 
 /** A request to return a quarantined database to service, by applying its saved entries. */

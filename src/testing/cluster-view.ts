@@ -3,8 +3,8 @@
  * or partitioned.
  */
 
+import { missingImages } from "../client/admin/missing-images.ts";
 import type { ClusterStatus, NodeStatus } from "../client/index.ts";
-import { NOT_RECEIVED } from "../model/quarantine.ts";
 import type { NodeProcess } from "../server/node-process.ts";
 import type { Network } from "./network.ts";
 import { hasFailed, isUp } from "./test-node.ts";
@@ -49,11 +49,7 @@ export class ClusterView {
 
   /** Whether a node is fetching a database that was copied without it. */
   get isFetchingImage(): boolean {
-    return this.status.nodes.some(({ status }) =>
-      status?.problems.some(
-        ({ code, message }) => code === "DATABASE_REPAIRING" && message.includes(NOT_RECEIVED),
-      ),
-    );
+    return this.status.nodes.flatMap(missingImages).length > 0;
   }
 
   /** Whether the members have applied the whole log. A crashed member never counts as caught up. */

@@ -14,7 +14,7 @@ import { openChannel, STREAM_OPTIONS } from "./channel.ts";
 
 export interface UploadCallOptions {
   readonly endpoint: string;
-  readonly node: number | "any" | undefined;
+  readonly node: number;
   readonly cluster: string | undefined;
   readonly tls: ChannelTls | null;
   /** The call fails if the node, which reports every second, sends nothing for this long. */

@@ -175,13 +175,17 @@ export class FileUpload {
   async #open(onResponse = (_: UploadResponse) => {}): Promise<UploadCall> {
     const { tls, clusterId } = this.client.options;
     const { nodes } = await this.client.status(this.#options);
-    const [leader] = nodes
-      .flatMap(({ status }) => (status?.role === "leader" ? [status] : []))
+    // The client may reach only a follower, which then relays the call.
+    const [via] = nodes
+      .flatMap(({ status }) => (status !== null && status.leader !== 0 ? [status] : []))
       .filter((status) => status.clusterId === (clusterId ?? status.clusterId))
-      .sort((one, other) => other.term - one.term);
-    if (leader === undefined) throw new BalsaError("NO_LEADER", "the cluster has no leader");
+      .sort(
+        (one, other) =>
+          other.term - one.term || Number(other.role === "leader") - Number(one.role === "leader"),
+      );
+    if (via === undefined) throw new BalsaError("NO_LEADER", "the cluster has no leader");
     this.#call?.close();
-    const { endpoint, node, cluster } = routeTo(nodes, leader);
+    const [{ endpoint, cluster }, node] = [routeTo(nodes, via), via.leader];
     this.#call = new UploadCall({
       endpoint,
       node,

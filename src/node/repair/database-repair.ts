@@ -142,6 +142,10 @@ export class DatabaseRepair {
     return this.#health;
   }
 
+  get hasImages(): boolean {
+    return this.#health.hasImages === true;
+  }
+
   isQuarantined(id: number): boolean {
     return this.#health.quarantined.some((one) => one.id === id);
   }

@@ -31,6 +31,8 @@ export interface CompactionParts {
   wallMs(): number;
   /** Whether disk space is so low that the tail should be shortened. */
   isDiskTight?(): boolean;
+  /** Whether the log has published files that it does not contain. */
+  hasImages?(): boolean;
   /** Returns the entries that the archive still needs, or null if there are none. */
   archiveHold?(): LogHold | null;
 }
@@ -83,8 +85,10 @@ export class Compaction {
     if (this.#isBusy) return;
     if (this.#isExpiryDue()) return this.#expire();
     if (this.#checkpoint <= base) return;
-    if (this.#expired <= base && this.#beforeTail(SLACK) <= base) return;
-    const wanted = Math.min(Math.max(this.#expired, this.#beforeTail(1)), this.#checkpoint);
+    // Without the first entry, an empty node fetches a snapshot, which has the images' databases.
+    const due = Math.max(this.#expired, this.#parts.hasImages?.() === true ? 1 : 0);
+    if (due <= base && this.#beforeTail(SLACK) <= base) return;
+    const wanted = Math.min(Math.max(due, this.#beforeTail(1)), this.#checkpoint);
     const index = this.#keepForArchive(this.#keepForFollowers(wanted, base));
     if (index <= base) return;
     this.#isBusy = true;

@@ -30,6 +30,7 @@ export interface StorageMaintenanceParts {
   readonly driver: WriterDriver;
   archiveHold(): LogHold | null;
   isDiskTight(): boolean;
+  hasImages?(): boolean;
   /** Called after a snapshot from another node has replaced the database. */
   replaced(): void;
   /** Returns the reason that this node cannot be vacuumed now, or null if it can. */
@@ -72,6 +73,7 @@ export class StorageMaintenance {
       wallMs,
       archiveHold,
       isDiskTight,
+      hasImages: () => parts.hasImages?.() === true,
     });
     this.#restore = new SnapshotRestore({
       environment,

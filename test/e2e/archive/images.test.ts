@@ -224,7 +224,24 @@ test("a lost image is reported, and a base copy replaces it and removes abandone
   expect(await restored("fork", early)).toEqual([1, 2, 4, 7]);
 });
 
-test("balsa recover warns about a database whose image the node has missed", async () => {
+test("a client that reaches only a follower can fork", async () => {
+  const leader = await cluster.leader();
+  const follower = cluster.nodes.find(({ id }) => id !== leader.id) ?? leader;
+  await cluster
+    .connectTo(follower.id)
+    .databases.create("relayed", { from: "fork", deadlineMs: 60_000 });
+  expect(await valuesIn(db.database("relayed"))).toEqual([1, 2, 4, 7]);
+});
+
+test("a new member has the copied databases when it becomes a voter", async () => {
+  const { id } = await cluster.add();
+  const log = cluster.node(id).logTail(1_000);
+  expect(log).toContain("fetched a snapshot");
+  expect(log).not.toContain("quarantined");
+  await cluster.remove(id);
+});
+
+test("a node that has missed an image keeps the others from being removed, and makes balsa recover warn", async () => {
   const leader = await cluster.leader();
   const missing = cluster.nodes.find(({ id }) => id !== leader.id) ?? leader;
   // The node can store neither the image nor the copy for a repair.
@@ -234,6 +251,9 @@ test("balsa recover warns about a database whose image the node has missed", asy
   }
   await db.databases.create("missed", { from: "big" });
   await until("the node has not noticed", () => missing.logTail(20).includes('"missed"'));
+  await expect(
+    cluster.admin.changeMembers({ steps: [{ kind: "remove", id: leader.id }] }),
+  ).rejects.toThrow("Wait until it has fetched");
   await cluster.stopNodes();
   rmSync(join(missing.dir, "snapshots"));
   const { code, err } = await balsa("recover", "--dir", missing.dir, "--yes");

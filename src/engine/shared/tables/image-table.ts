@@ -22,6 +22,11 @@ export class ImageTable {
     this.#database = database;
   }
 
+  get exists(): boolean {
+    const select = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_image'";
+    return this.#database.prepare(select).get() !== undefined;
+  }
+
   add({ name, versions }: Image, timeMs: number): void {
     this.#database.exec(IMAGE_SCHEMA);
     this.#database
@@ -31,8 +36,7 @@ export class ImageTable {
 
   /** Returns the images that were published at or after a log time. */
   since(timeMs: number): PublishedImage[] {
-    const exists = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_image'";
-    if (this.#database.prepare(exists).get() === undefined) return [];
+    if (!this.exists) return [];
     const select =
       "SELECT name, time_ms AS timeMs, versions FROM main.balsa_image WHERE time_ms >= ?";
     return this.#database.prepare<[number], PublishedImage>(select).safeIntegers(false).all(timeMs);

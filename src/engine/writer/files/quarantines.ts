@@ -108,7 +108,7 @@ export class Quarantines {
     this.#unsaved.clear();
   }
 
-  /** Call this when a file has been set aside. */
+  /** Call this when a file has been set aside, or an image has been published. */
   listAgain(): void {
     this.#health = null;
   }
@@ -129,7 +129,8 @@ export class Quarantines {
     const setAside = files.filter(({ id, path }) => this.has(id) || !isBeforeSnapshot(path));
     this.#obsolete = files.filter((file) => !setAside.includes(file)).map(({ path }) => path);
     const quarantined = [...this.#all.values()];
-    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId };
+    const hasImages = this.#catalog.images.exists || undefined;
+    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId, hasImages };
     return this.#health;
   }
 }

@@ -200,7 +200,10 @@ export class Ownership {
   #record({ change, id, rebuiltIndex }: CatalogAction, timeMs: number): void {
     const { name = "", move } = change ?? {};
     const { moves, databases, tokens } = this.#parts;
-    if (change?.image !== undefined) this.#parts.catalog.images.add(change.image, timeMs);
+    if (change?.image !== undefined) {
+      this.#parts.catalog.images.add(change.image, timeMs);
+      databases.quarantines.listAgain();
+    }
     if (rebuiltIndex !== undefined) return databases.quarantines.rebuilt(id, rebuiltIndex);
     if (change?.verb === "limit")
       return this.#parts.catalog.limits.set(name, JSON.parse(change.limits ?? "{}"));
