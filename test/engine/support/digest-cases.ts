@@ -10,6 +10,13 @@ import Database from "better-sqlite3";
 
 type Digest = (database: Database.Database) => string;
 
+const SQLITE_MINOR = Number(
+  new Database(":memory:")
+    .prepare<[], string>("SELECT sqlite_version()")
+    .pluck()
+    .get()
+    ?.split(".")[1],
+);
 const ENCODINGS = ["UTF-8", "UTF-16le", "UTF-16be"];
 const LARGE = 16 * 1024 * 1024;
 const REPLACEMENT = "char(65533)";
@@ -70,7 +77,8 @@ const inEveryTable = (rows: string) =>
 /** Each digest covers all scripts in all encodings. */
 export const DIGEST_CASES: { readonly [title: string]: [digest: string, ...scripts: string[]] } = {
   "random values under every kind of key": [
-    "71129c139fcf7c2c",
+    // Since SQLite 3.54, these scripts store other text in UTF-16. A given file has one digest.
+    SQLITE_MINOR < 54 ? "71129c139fcf7c2c" : "b8bf53db3043897a",
     ...Array.from({ length: 20 }, (_, seed) => randomScript(seed)),
   ],
   "many batches of rows before and after U+FFFD": [
