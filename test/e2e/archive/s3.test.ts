@@ -153,5 +153,5 @@ test("over months, each moment restores exactly from a bucket, or is reported as
 }, async () => {
   const url = await createBucket("months");
   // Only runs with an even seed lose objects.
-  await expectMonths(2 * seed, () => openStore(url));
+  await expectMonths(2 * seed, () => new S3Store(parseS3Url(url)));
 });
