@@ -38,11 +38,28 @@ export function compressPiece(content: Uint8Array): Promise<Buffer> {
   return promisify(brotliCompress)(content, { params: BROTLI, chunkSize: CHUNK_BYTES });
 }
 
-/** Like `compressPiece`, without joining the content first. */
-export async function compressParts(parts: readonly Uint8Array[]): Promise<Buffer> {
-  const stream = createBrotliCompress({ params: BROTLI, chunkSize: CHUNK_BYTES });
-  for (const part of parts) stream.write(part);
-  return Buffer.concat(await stream.end().toArray());
+/**
+ * Like `compressPiece`, for content that arrives in parts. It releases each part at once, because
+ * buffers that wait for a whole piece cost the node a full garbage collection every few pieces.
+ */
+export class PieceCompressor {
+  readonly #stream = createBrotliCompress({ params: BROTLI, chunkSize: CHUNK_BYTES });
+  readonly #output = this.#stream.toArray();
+
+  /** The size of the parts that have been compressed. */
+  get bytes(): number {
+    return this.#stream.bytesWritten;
+  }
+
+  async write(part: Uint8Array): Promise<void> {
+    // Only the output reports a failure.
+    await Promise.race([new Promise((resolve) => this.#stream.write(part, resolve)), this.#output]);
+  }
+
+  async end(): Promise<Buffer> {
+    this.#stream.end();
+    return Buffer.concat(await this.#output);
+  }
 }
 
 /** Brotli has no checksum, so the caller must validate the result. */

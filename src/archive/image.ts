@@ -20,7 +20,7 @@ import { UploadRequestCodec } from "../wire/generated/codecs.ts";
 import type { Image, UploadRequest } from "../wire/generated/messages.ts";
 import { type PublishedImage, rangesOf } from "../wire/image-codec.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
-import { compressParts, decompressPiece } from "./compression.ts";
+import { decompressPiece, PieceCompressor } from "./compression.ts";
 
 const PIECE_BYTES = 4 * 1024 * 1024;
 const LENGTH_BYTES = 4;
@@ -40,9 +40,7 @@ export class ImageWriter implements ImageRecipient {
   readonly #digest = createHash("sha256");
   /** The version of each piece, once it is stored. */
   readonly #versions: Promise<string>[] = [];
-  #buffered: Uint8Array[] = [];
-  #bufferedBytes = 0;
-  #compressed: Promise<unknown> = Promise.resolve();
+  #piece: PieceCompressor | null = null;
   #isAbandoned = false;
 
   constructor(archive: Archive, name: string, environment: Pick<Environment, "after">) {
@@ -54,13 +52,14 @@ export class ImageWriter implements ImageRecipient {
   async write(request: Uint8Array): Promise<void> {
     const length = Buffer.alloc(LENGTH_BYTES);
     length.writeUInt32BE(request.length);
-    this.#buffered.push(length, request);
-    this.#bufferedBytes += request.length;
-    if (this.#bufferedBytes >= PIECE_BYTES) await this.#cut();
+    this.#piece ??= new PieceCompressor();
+    const piece = this.#piece;
+    await Promise.all([piece.write(length), piece.write(request)]);
+    if (piece.bytes >= PIECE_BYTES) await this.#cut(piece);
   }
 
   async flush(): Promise<void> {
-    if (this.#bufferedBytes > 0) await this.#cut();
+    if (this.#piece !== null) await this.#cut(this.#piece);
     await Promise.all(this.#versions);
   }
 
@@ -85,18 +84,11 @@ export class ImageWriter implements ImageRecipient {
     }
   }
 
-  /** Compresses one piece at a time, because the log's syncs need the same thread pool. */
-  async #cut(): Promise<void> {
-    const content = this.#buffered;
-    [this.#buffered, this.#bufferedBytes] = [[], 0];
-    await this.#compressed;
-    const compressed = compressParts(content).then((stored) => {
-      this.#digest.update(stored);
-      return stored;
-    });
-    const piece = this.#versions.length;
-    const version = compressed.then((stored) => this.#put(piece, stored));
-    this.#compressed = compressed.catch(() => {});
+  async #cut(piece: PieceCompressor): Promise<void> {
+    this.#piece = null;
+    const stored = await piece.end();
+    this.#digest.update(stored);
+    const version = this.#put(this.#versions.length, stored);
     // A later call reports the failure.
     version.catch(() => {});
     this.#versions.push(version);
