@@ -6,7 +6,7 @@ import { FileChanged } from "../../src/engine/shared/sqlite/engine-fault.ts";
 import { NO_WAL, type WalSize } from "../../src/engine/writer/database/wal-state.ts";
 import { type LockedConnection, RowLocks } from "../../src/engine/writer/locks/row-locks.ts";
 import { CATALOG, CATALOG_ID, databaseNameOf } from "../../src/model/databases.ts";
-import { BalsaError, SqlError, toFailure } from "../../src/model/errors.ts";
+import { BalsaError, type Failure, SqlError, toFailure } from "../../src/model/errors.ts";
 import {
   type ClusterSettings,
   DEFAULT_SETTINGS,
@@ -274,6 +274,11 @@ export class ModelWriter implements WriterEngine {
 
   /** Continues a transaction that has fallen back to the database's lock. */
   #step(job: ExecuteJob, action: StepAction): ExecuteOutcome {
+    const failure = action.kind === "rollback" ? null : this.#otherEngine();
+    if (failure !== null) {
+      this.#held = null;
+      return { kind: "aborted", failure };
+    }
     const held = this.#held;
     if (held !== null && action.kind === "run") {
       const mark = this.#undo.length;
@@ -332,11 +337,15 @@ export class ModelWriter implements WriterEngine {
     }
   }
 
-  #refusal(job: ExecuteJob): ExecuteOutcome | null {
+  #otherEngine(): Failure | null {
     const { engineVersion: cluster } = this.#file.state.settings;
-    if (cluster !== null && cluster !== this.#engineVersion) {
-      return fail(new BalsaError("NO_LEADER", otherEngineText(this.#engineVersion, cluster)));
-    }
+    if (cluster === null || cluster === this.#engineVersion) return null;
+    return toFailure(new BalsaError("NO_LEADER", otherEngineText(this.#engineVersion, cluster)));
+  }
+
+  #refusal(job: ExecuteJob): ExecuteOutcome | null {
+    const failure = this.#otherEngine();
+    if (failure !== null) return { kind: "failure", failure };
     if (job.session === 0) return null;
     const session = this.#file.state.sessions.get(job.session);
     if (session === undefined) return fail(new BalsaError("SESSION_EXPIRED", "no such session"));

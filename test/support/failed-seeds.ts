@@ -36,6 +36,8 @@ export const FAILED_SEEDS = {
     2858912, 2860092,
     // The simulator stopped its administrator before the victim's database had been created.
     60500172,
+    // The model let a transaction commit after the cluster's engine version had changed.
+    72000148,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.

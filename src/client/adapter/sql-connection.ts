@@ -64,8 +64,6 @@ export class SqlConnection {
   #isOver = false;
   #transition: Promise<void> | null = null;
   #isBeginning = false;
-  /** The `locking` option of the last transaction, unless it has used the database's default. */
-  locking: TransactionOptions["locking"];
   /** Number of statements waiting for the transition. */
   #waiting = 0;
   #open: HeldTransaction | null = null;
@@ -400,7 +398,6 @@ export class SqlConnection {
     this.#attempts = attemptsIn(options);
     if (isReadOnly) options.readOnly = true;
     if (isImmediate) options.locking = "database";
-    this.locking = options.locking;
     // Resume in a later turn, so that a read outside this connection does not wait for a
     // transaction that is awaiting it.
     const begun = HeldTransaction.begin(this.#db, options, isImmediate).then(async (open) => {

@@ -46,6 +46,7 @@ beforeAll(async () => {
   other = cluster.connect();
   new Sqlite(join(cluster.dir, "bank.db")).exec(`PRAGMA journal_mode = WAL; ${SCHEMA}`).close();
   sqlite3.useCluster("bank.db", { endpoints: cluster.endpoints, consistency: "session" });
+  sqlite3.useCluster("rows.db", { endpoints: cluster.endpoints, locking: "rows" });
 });
 afterAll(() => cluster.stop());
 
@@ -74,8 +75,8 @@ function afterWrite(transact: Transact): Transact {
   return (body) => transact((send) => send(TAKE_LOCK).then(() => body(send)));
 }
 
-function openSqlite3(): Send {
-  const db = new sqlite3.Database("bank.db");
+function openSqlite3(name = "bank.db"): Send {
+  const db = new sqlite3.Database(name);
   onTestFinished(() => new Promise<void>((resolve) => db.close(() => resolve())));
   return (text) =>
     new Promise((resolve, reject) => {
@@ -251,12 +252,16 @@ describe.each([
   });
 });
 
-it.each(["BEGIN IMMEDIATE", "BEGIN"])(
-  "in balsa/sqlite3, a write that holds up a read of the transaction after %s fails with SQLITE_BUSY",
-  async (begin) => {
-    const [send, shared] = [openSqlite3(), openSqlite3()];
+it.each([
+  ["after BEGIN IMMEDIATE", "bank.db", ["BEGIN IMMEDIATE", TAKE_LOCK]],
+  ["after BEGIN", "bank.db", ["BEGIN", TAKE_LOCK]],
+  ["with row locks", "rows.db", ["BEGIN", READ]],
+])(
+  "in balsa/sqlite3, a write that holds up a read of the transaction %s fails with SQLITE_BUSY",
+  async (_, name, first) => {
+    const [send, shared] = [openSqlite3(name), openSqlite3(name)];
     const before = Number(await shared(READ));
-    for (const text of [begin, TAKE_LOCK]) await send(text);
+    for (const text of first) await send(text);
     const write = shared("UPDATE account SET balance = -1").catch(({ code }) => code);
     await send(`UPDATE account SET balance = ${Number(await shared(READ)) + 1}`);
     // A write that holds up nothing waits for the commit.

@@ -4,6 +4,7 @@
  * (docs/decisions/writes.md#row-locks).
  */
 
+import { UNLIKELY } from "./lock-order.ts";
 import type { Lock } from "./lock-set.ts";
 
 /** How long new transactions lock the database, before they try row locks again. */
@@ -19,22 +20,26 @@ const WEIGHT = 1 / 8;
 export class LockHistory {
   /** For each table, the share of recent reads whose transaction then wrote what it had read. */
   readonly #writeRates = new Map<string, number>();
-  /** The keys whose last holder only read them, oldest first. */
-  readonly #onlyRead = new Set<string>();
+  /** For each key, whether its last reader then wrote it. The oldest keys come first. */
+  readonly #wasWritten = new Map<string, boolean>();
   /** The recent requests that have gained from row locks, minus those that have not. */
   #balance = 0;
   #fallbackUntilMs = Number.NEGATIVE_INFINITY;
 
   /** Estimates how likely a transaction that reads this key is to write it too, from 0 to 1. */
   writeRate(key: string, table: string): number {
-    return this.#onlyRead.has(key) ? 0 : (this.#writeRates.get(table) ?? 0);
+    const wasWritten = this.#wasWritten.get(key);
+    if (wasWritten === true) return 1;
+    const rate = this.#writeRates.get(table) ?? 0;
+    // Among keys that were only read, their tables decide.
+    return wasWritten === false ? rate * UNLIKELY : rate;
   }
 
   /** Records that a transaction writes something that it has read. */
   upgraded(key: string, table: string): void {
     const rate = this.#writeRates.get(table) ?? 0;
     this.#writeRates.set(table, rate + (1 - rate) * WEIGHT);
-    this.#onlyRead.delete(key);
+    this.#remember(key, true);
     if (this.#writeRates.size > REMEMBERED_MAX) this.#writeRates.clear();
   }
 
@@ -43,9 +48,13 @@ export class LockHistory {
     if (mode === "intent" || writes) return;
     const rate = this.#writeRates.get(table);
     if (rate !== undefined) this.#writeRates.set(table, rate * (1 - WEIGHT));
-    this.#onlyRead.add(key);
-    if (this.#onlyRead.size <= REMEMBERED_MAX) return;
-    for (const old of [...this.#onlyRead].slice(0, REMEMBERED_MAX / 2)) this.#onlyRead.delete(old);
+    this.#remember(key, false);
+  }
+
+  #remember(key: string, wasWritten: boolean): void {
+    const keys = this.#wasWritten;
+    if (keys.set(key, wasWritten).size <= REMEMBERED_MAX) return;
+    for (const old of [...keys.keys()].slice(0, REMEMBERED_MAX / 2)) keys.delete(old);
   }
 
   isFallingBack(timeMs: number): boolean {

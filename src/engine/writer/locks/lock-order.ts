@@ -45,6 +45,8 @@ function overtakes(later: QueuePlace, earlier: QueuePlace): boolean {
 
 /** The risk of passing a request that is only queueing. */
 export const NO_RISK = 0;
+/** A read whose transaction has at most this chance of writing the row is taken to be harmless. */
+export const UNLIKELY = 0.01;
 
 /**
  * Ranks how likely a request is to change the holder's results if it ignores the holder's lock.
@@ -69,5 +71,7 @@ export function riskOf(
   if (needed.mode === "row") risk += 4;
   // A transaction that only reads commits first, and the holder notices nothing.
   const chance = needed.writes ? 1 : writeRate;
-  return chance === 0 ? risk : risk + 8 + chance;
+  if (chance > UNLIKELY) risk += 8;
+  // The chance itself breaks ties.
+  return risk + chance;
 }

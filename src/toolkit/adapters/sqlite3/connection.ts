@@ -86,7 +86,7 @@ export class Sqlite3Connection {
   readonly #isReadOnly: boolean;
   readonly #events: EventEmitter;
   readonly #scheduler: Pick<Scheduler, "busyMs" | "queuedReads">;
-  /** Null unless the open transaction has asked for the database's lock. */
+  /** Null unless the open transaction has asked for a lock. */
   #holder: LockHolder | null = null;
 
   /**
@@ -227,7 +227,7 @@ export class Sqlite3Connection {
 
   /** Returns what a statement must wait for before it is sent, or null. See `WriteLock`. */
   #takeTurn(sql: string): Promise<unknown> | null {
-    const { lock, options } = this.#cluster;
+    const { lock } = this.#cluster;
     if (this.#holder !== null) {
       this.#holder.idleSinceMs = Infinity;
       return null;
@@ -237,8 +237,7 @@ export class Sqlite3Connection {
       const isBlocking = () => this.#scheduler.queuedReads > 0;
       return routeOf(sql) === "read" ? null : lock.beforeWrite(this.#scheduler.busyMs, isBlocking);
     }
-    const isFirst = control.kind === "none" && (this.sql.locking ?? options.locking) !== "rows";
-    if (!isFirst && !(control.kind === "begin" && control.isImmediate)) return null;
+    if (control.kind !== "none" && !(control.kind === "begin" && control.isImmediate)) return null;
     this.#holder = lock.hold();
     return this.#holder.ready;
   }

@@ -3,7 +3,8 @@
  * queued behind a write that waits for the transaction. Sequelize has such a shared connection.
  *
  * As in SQLite, the write fails with SQLITE_BUSY. That is safe only if it has not been sent, so the
- * writes and the transactions of one file's connections take their turns here.
+ * writes and the transactions of one file's connections take their turns here. That includes
+ * transactions with row locks, because only the leader knows which writes they would block.
  */
 
 import { clearTimeout, nextTurn, performance, setTimeout, sleep } from "../../../std/timers.ts";
@@ -16,7 +17,7 @@ const CHECK_MS = 100;
 /** After SQLITE_BUSY, new transactions wait this long, so that a retry does not meet them too. */
 const RETRY_MS = 300;
 
-/** A transaction that has the database's lock, or has asked for it. */
+/** A transaction that has locks, or has asked for them. */
 export interface LockHolder {
   /** False while it is waiting for `ready`. */
   hasAsked: boolean;
@@ -29,7 +30,7 @@ export interface LockHolder {
 }
 
 export class WriteLock {
-  /** In the order in which they get the lock. */
+  /** In the order of their first statements. */
   readonly #holders = new Set<LockHolder>();
   /** Each resolves when a waiting write has been sent or has failed. */
   readonly #writes = new Set<Promise<unknown>>();

@@ -104,6 +104,18 @@ test.for<[string, string, Clash, Clash]>([
     [read(1, "updated"), read(1, "updated")],
     [read(2, "often"), read(2, "often")],
   ],
+  [
+    "a read of a row that no transaction writes",
+    "one that was last only read in an updated table",
+    [read(1), read(1)],
+    [read(8, "updated"), read(8, "updated")],
+  ],
+  [
+    "a read of an unknown row",
+    "one of a row in its table that was last updated",
+    [read(2, "updated"), read(2, "updated")],
+    [read(9, "updated"), read(9, "updated")],
+  ],
 ])("in a deadlock, %s goes ahead rather than %s, whichever comes first", ([, , weak, strong]) => {
   for (const isWeakFirst of [true, false]) {
     reset();
