@@ -127,7 +127,7 @@ export class Node implements NodeService {
       transport,
       environment,
       idleStatus: () => idleStatus(id, this.#members.identity.members),
-      diskFacts: () => this.#disk.facts,
+      diskFacts: () => ({ ...this.#disk.facts, heldImages: this.#integrity.databases.heldImages }),
       expectsEntry: () => this.#driver.leader.isBusy,
       revealed: () => this.#driver.revealed,
     });
@@ -170,16 +170,7 @@ export class Node implements NodeService {
       readers: engine.readers,
     });
     this.activity = this.#createActivity();
-    this.#members = new Members(config, parts, {
-      peers: this.#peers,
-      raft: this.#raft,
-      driver: this.#driver,
-      availability: this.#availability,
-      isStopped: () => this.#stopped,
-      notLeader: () => this.#notLeader(),
-      formed: () => this.#startRaft(),
-      withdraw: this.#withdraw,
-    });
+    this.#members = this.#createMembers();
     this.#versions = this.#createEngineVersions();
     this.#disk = this.#createDiskSpace();
     this.#handover = this.#createHandover();
@@ -190,6 +181,20 @@ export class Node implements NodeService {
   }
 
   // --- components --------------------------------------------------------------------------------
+
+  #createMembers(): Members {
+    return new Members(this.#config, this.#parts, {
+      peers: this.#peers,
+      raft: this.#raft,
+      driver: this.#driver,
+      availability: this.#availability,
+      isStopped: () => this.#stopped,
+      notLeader: () => this.#notLeader(),
+      formed: () => this.#startRaft(),
+      withdraw: this.#withdraw,
+      images: () => this.#integrity.databases,
+    });
+  }
 
   #createWriterDriver(): WriterDriver {
     const { log, engine, environment, logger } = this.#parts;
@@ -354,7 +359,7 @@ export class Node implements NodeService {
       driver: this.#driver,
       archiveHold: () => (this.#disk.isNearlyLow ? null : (this.#parts.archiveHold?.() ?? null)),
       isDiskTight: () => this.#disk.isTight,
-      hasImages: () => this.#integrity.databases.hasImages,
+      hasImages: () => this.#integrity.databases.imageCount > 0,
       replaced: () => this.#integrity.replaced(),
       refuseVacuum: () => this.#refuseRequest() ?? refuseVacuum(this.#raft.status()),
       pause: (why) => {

@@ -209,8 +209,8 @@ export interface DatabaseHealth {
   readonly rebuiltIndex: LogIndex;
   /** The id of the database that this repair concerns, if there was one. */
   readonly rebuiltId?: number | undefined;
-  /** Set once an entry has published an image, so that the log alone cannot rebuild the data. */
-  readonly hasImages?: true | undefined;
+  /** How many images the log has published, if any. The log alone cannot rebuild those. */
+  readonly imageCount?: number | undefined;
 }
 
 /** A request to return a quarantined database to service, by applying its saved entries. */

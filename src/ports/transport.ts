@@ -23,7 +23,10 @@ export interface FormRequest extends Form {
 }
 
 /** The state of the sender's disk. */
-export type DiskFacts = Pick<RaftMessages, "lowSpace" | "logWrites" | "capacityBytes">;
+export type DiskFacts = Pick<
+  RaftMessages,
+  "lowSpace" | "logWrites" | "capacityBytes" | "heldImages"
+>;
 
 /** Information about the sender that is included in each frame. */
 export interface MessageFacts extends DiskFacts {

@@ -3,7 +3,7 @@
  * or partitioned.
  */
 
-import { missingImages } from "../client/admin/missing-images.ts";
+import { isMissingImage } from "../client/admin/health.ts";
 import type { ClusterStatus, NodeStatus } from "../client/index.ts";
 import type { NodeProcess } from "../server/node-process.ts";
 import type { Network } from "./network.ts";
@@ -49,7 +49,7 @@ export class ClusterView {
 
   /** Whether a node is fetching a database that was copied without it. */
   get isFetchingImage(): boolean {
-    return this.status.nodes.flatMap(missingImages).length > 0;
+    return this.status.problems.some(isMissingImage);
   }
 
   /** Whether the members have applied the whole log. A crashed member never counts as caught up. */

@@ -17,9 +17,10 @@ export interface SenderFacts {
   readonly clockMs: number;
   /** Whether the sender's disk is full or nearly full. */
   readonly lowSpace: boolean;
-  /** These two fields are documented in RaftMessages. */
+  /** These fields are documented in RaftMessages. */
   readonly logWrites?: number | undefined;
   readonly capacityBytes?: number | undefined;
+  readonly heldImages?: number | undefined;
 }
 
 export interface RaftBatch extends SenderFacts {
@@ -187,11 +188,11 @@ export function writeRaftBatch(
   writer: MessageWriter,
   messages: readonly Message[],
   from: number,
-  { clockMs, lowSpace, logWrites, capacityBytes }: SenderFacts,
+  { clockMs, lowSpace, logWrites, capacityBytes, heldImages }: SenderFacts,
   bytesMax: number,
 ): number {
   const begin = writer.length;
-  const head = { group: 0, messages: [], clockMs, lowSpace, logWrites, capacityBytes };
+  const head = { group: 0, messages: [], clockMs, lowSpace, logWrites, capacityBytes, heldImages };
   RaftMessagesCodec.write(head, writer);
   for (let at = from; at < messages.length; at += 1) {
     const message = messages[at] as Message;

@@ -37,6 +37,7 @@ let configured: Configuration[];
 let unavailable: string;
 let dialed: ReadonlyMap<number, readonly string[]>;
 let identity: Identity;
+let images: { imageCount: number; heldImages: number | undefined };
 
 beforeEach(() => {
   clock = new Clock();
@@ -45,6 +46,7 @@ beforeEach(() => {
   dismissed = [];
   reportedMoves = [];
   answer = "accepted";
+  images = { imageCount: 0, heldImages: undefined };
   identity = {
     nodeId: 1,
     incarnation: "one",
@@ -77,6 +79,7 @@ beforeEach(() => {
     logger: silent,
     peers,
     identity: () => identity,
+    images: () => images,
     raft: {
       status: () => status,
       progress: () => progress,
@@ -333,6 +336,57 @@ describe("a change requested by an operator", () => {
     );
     clock.advance(1);
   }
+
+  test.for([
+    ["a follower has not applied the copy", 2, 2, 2, 1],
+    ["a follower is fetching it", 2, 2, 2, undefined],
+    ["the leader is fetching it", 2, undefined, 2, 2],
+    ["a new leader has not applied the copy", 1, 1, 2, 1],
+  ] as const)("a node that has a copied database is not removed while %s", (given) => {
+    const [, imageCount, heldImages, ofRemoved, ofOther] = given;
+    images = { imageCount, heldImages };
+    peers.reportedImages(2, ofRemoved);
+    peers.reportedImages(3, ofOther);
+    ask([{ kind: "remove", id: 2 }]);
+    clock.advance(5_000);
+    membership.sweep();
+    expect([proposed, outcome]).toMatchObject([
+      [],
+      { outcome: "not-applied", message: expect.stringContaining("has not fetched all") },
+    ]);
+    ask([{ kind: "remove", id: 2 }]);
+    images = { imageCount: 2, heldImages: 2 };
+    peers.reportedImages(3, 2);
+    membership.sweep();
+    expect(steps()).toEqual([{ kind: "remove", id: 2 }]);
+  });
+
+  test.for([
+    ["the node that lacks it", 3],
+    ["a node that is down", 2],
+  ] as const)("a missing copy of a database does not delay the removal of %s", ([, id]) => {
+    images = { imageCount: 1, heldImages: 1 };
+    peers.reportedImages(2, 1);
+    if (id === 2) peers.gone(2);
+    ask([{ kind: "remove", id }]);
+    expect(steps()).toEqual([{ kind: "remove", id }]);
+  });
+
+  test("a learner with the whole log is promoted only once it has the copied databases", () => {
+    images = { imageCount: 2, heldImages: 2 };
+    sendHello(4, "blank");
+    ask([{}]);
+    commit();
+    sendHello(4, "formed");
+    progress = [learner(4, { isCaughtUp: true })];
+    const kinds = [undefined, 1, 2].map((count) => {
+      peers.reportedImages(4, count);
+      clock.advance(1_000);
+      membership.sweep();
+      return steps()[0]?.kind;
+    });
+    expect(kinds).toEqual(["addLearner", "addLearner", "addVoter"]);
+  });
 
   test("a node can be added before it starts, as a learner without a known disk", () => {
     ask([{}], { beforeStart: true });

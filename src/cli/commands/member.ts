@@ -143,8 +143,8 @@ async function untilVoter(
       throw new CliError(EXIT.failed, `node ${id} was removed before it caught up`);
     }
     if (member.role === "voter") return;
-    const copying = statusOfNode(await admin.status(), id)?.copying;
-    deadline.observe(member.matchIndex, copying);
+    const { copying, appliedIndex = 0 } = statusOfNode(await admin.status(), id) ?? {};
+    deadline.observe(member.matchIndex + appliedIndex, copying);
     hasBegun ||= member.matchIndex > 0 || copying !== undefined;
     const state = member.connected
       ? `has ${member.matchIndex} of ${lastIndex} log entries`

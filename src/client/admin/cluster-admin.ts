@@ -37,7 +37,6 @@ import { MEMBER_STEP_KIND_VALUES } from "../../wire/generated/tags.ts";
 import { FATAL_CODES } from "../call/retry.ts";
 import { type ConnectOptions, resolveConnectOptions } from "../options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../options/url.ts";
-import { requireImagesElsewhere } from "./missing-images.ts";
 import {
   type ClusterStatements,
   type StatementsOptions,
@@ -197,11 +196,7 @@ export class ClusterAdmin {
     return (await this.#findLeader()).status;
   }
 
-  async #findLeader(): Promise<{
-    readonly status: NodeStatus;
-    readonly route: NodeRoute;
-    readonly nodes: readonly EndpointStatus[];
-  }> {
+  async #findLeader(): Promise<{ readonly status: NodeStatus; readonly route: NodeRoute }> {
     const deadline = performance.now() + this.#deadlineMs;
     for (;;) {
       const nodes = ofOneCluster((await this.status()).nodes, this.#endpoints);
@@ -213,11 +208,7 @@ export class ClusterAdmin {
         // A leader of release 0.3.0 reports only the current members, and a follower may know more.
         const ids = nodes.map(({ status }) => status?.highestId ?? 0);
         const highestId = Math.max(...ids, ...found.status.members.map(({ id }) => id));
-        return {
-          status: { ...found.status, highestId },
-          route: routeTo(nodes, found.status),
-          nodes,
-        };
+        return { status: { ...found.status, highestId }, route: routeTo(nodes, found.status) };
       }
       const [first] = nodes;
       const isHopeless = nodes.every(({ error }) => error !== null && FATAL_CODES.has(error.code));
@@ -250,11 +241,9 @@ export class ClusterAdmin {
     const request = { steps: wire, expected, beforeStart };
     const added = wire.filter(({ kind }) => kind === "add" && beforeStart !== true);
     const removed = wire.filter(({ kind }) => kind === "remove").map(({ id }) => id);
-    const found = added.length + removed.length === 0 ? null : await this.#findLeader();
-    const leader = found?.status ?? null;
+    const leader = added.length + removed.length === 0 ? null : await this.leader();
     const ids = leader?.members.map(({ id }) => id) ?? [];
     const isCurrent = expected === undefined || expected === leader?.configurationIndex;
-    if (removed.length > 0) requireImagesElsewhere(found?.nodes ?? [], removed);
     // A transfer lets open transactions finish. If it fails, the leader can still remove itself.
     if (leader !== null && removed.includes(leader.id) && isCurrent) {
       const remaining = leader.members.filter(({ id }) => !removed.includes(id));

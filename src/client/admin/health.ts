@@ -12,6 +12,7 @@ import {
   type ProblemCode,
   problem,
 } from "../../model/problems.ts";
+import { NOT_RECEIVED } from "../../model/quarantine.ts";
 import type { MemberStatus, StatusResponse } from "../../wire/generated/messages.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 
@@ -130,7 +131,7 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
     }
     if (member.role !== "voter") continue;
     voters += 1;
-    if (found !== null || isOut) continue;
+    if (found !== null || isOut || own?.problems.some(isMissingImage) === true) continue;
     if (isSilent) unknown += 1;
     else working += 1;
   }
@@ -257,6 +258,11 @@ function unevenProcedures(answers: readonly Answer[], view: Answer): Problem[] {
 /** Whether a node cannot count toward a majority, although it responds. */
 export function isDisabled({ unavailableReason, problems }: Answer): boolean {
   return unavailableReason !== undefined || problems.some(({ code }) => DISABLING.includes(code));
+}
+
+/** Whether a node is still fetching a database that was copied without it. */
+export function isMissingImage({ code, message }: Problem): boolean {
+  return code === "DATABASE_REPAIRING" && message.includes(NOT_RECEIVED);
 }
 
 function isAmong(silences: readonly Silence[], address: string | undefined): boolean {

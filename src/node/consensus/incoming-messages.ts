@@ -18,7 +18,7 @@ import type { RaftLoop } from "./raft-loop.ts";
 
 export interface IncomingMessagesParts {
   readonly raft: Pick<RaftLoop, "isStarted" | "status">;
-  readonly peers: Pick<PeerDirectory, "isMember">;
+  readonly peers: Pick<PeerDirectory, "isMember" | "reportedImages">;
   readonly rollbacks: Pick<RollbackDetection, "received">;
   readonly disk: Pick<DiskSpace, "peerReported">;
   readonly clock: Pick<LogClock, "peerReported">;
@@ -40,6 +40,7 @@ export function incomingMessages(
       return;
     }
     disk.peerReported(from, facts);
+    peers.reportedImages(from, facts.heldImages);
     clock.peerReported(from, facts.clockMs, nowMs);
     const committed = raft.isStarted ? driver.applicableIndex : 0;
     for (const one of messages) {

@@ -12,14 +12,14 @@ import type { NodeConfig, NodeParts } from "../config.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import { Formation } from "./formation.ts";
-import { Membership } from "./membership.ts";
+import { Membership, type MembershipParts } from "./membership.ts";
 import { OtherClusters } from "./other-clusters.ts";
 import type { PeerDirectory } from "./peer-directory.ts";
 import { PeerTrust } from "./peer-trust.ts";
 import { Revocations } from "./revocations.ts";
 import { RollbackDetection } from "./rollback-detection.ts";
 
-interface MembersParts {
+interface MembersParts extends Pick<MembershipParts, "images"> {
   readonly peers: PeerDirectory;
   readonly raft: RaftLoop;
   readonly driver: WriterDriver;
@@ -45,8 +45,9 @@ export class Members {
   constructor(
     { id, electionMs, peers: listed, members }: NodeConfig,
     { environment, logger, log, transport }: NodeParts,
-    { peers, raft, driver, availability, isStopped, notLeader, formed, withdraw }: MembersParts,
+    parts: MembersParts,
   ) {
+    const { peers, raft, driver, availability, isStopped, notLeader, formed, withdraw } = parts;
     this.#id = id;
     this.#raft = raft;
     this.identity = log.identity;
@@ -76,6 +77,7 @@ export class Members {
       electionMs,
       driver,
       notLeader,
+      images: parts.images,
       setUnavailable: (reason) => availability.set("removed", reason),
     });
     this.revocations = new Revocations({ ...view, transport, trust: this.trust });

@@ -30,6 +30,8 @@ export interface MembershipParts {
   readonly transport: Pick<Transport, "sendForm" | "sendFormResult">;
   readonly raft: Pick<RaftLoop, "status" | "progress" | "proposeConfiguration">;
   readonly driver: Pick<WriterDriver, "configure">;
+  /** This node's own images. See `DatabaseRepair`. */
+  images(): { readonly imageCount: number; readonly heldImages: number | undefined };
   identity(): Identity;
   notLeader(): Failure;
   /** Sets the reason why this node is not serving. Pass null to clear it. */
@@ -350,7 +352,33 @@ export class Membership {
    * depends on it (trap C8).
    */
   #isCaughtUp(id: NodeId): boolean {
-    return this.#parts.raft.progress().find((peer) => peer.id === id)?.isCaughtUp === true;
+    const progress = this.#parts.raft.progress().find((peer) => peer.id === id);
+    return progress?.isCaughtUp === true && this.#hasImages(id);
+  }
+
+  /**
+   * Whether a member has the copied databases, which it does not get with the log
+   * (docs/decisions/databases.md#copies). A new leader may not have applied the last copy itself.
+   */
+  #hasImages(id: NodeId): boolean {
+    const { id: own, peers, raft, images } = this.#parts;
+    const { imageCount, heldImages = 0 } = images();
+    const heldBy = (member: NodeId) => (member === own ? heldImages : peers.heldImagesOf(member));
+    const present = memberIds(raft.status().configuration).filter((one) => this.#isPresent(one));
+    return heldBy(id) >= Math.max(imageCount, ...present.map(heldBy));
+  }
+
+  /**
+   * Returns the voters that must fetch copied databases before a running node may be removed, since
+   * it may be the last to have them. A majority of the remaining voters is enough.
+   */
+  #awaitedVoters({ steps }: ChangeMembersRequest): NodeId[] {
+    const removed = steps.flatMap(({ kind, id }) => (kind === "remove" ? [id] : []));
+    if (!removed.some((id) => this.#isPresent(id))) return [];
+    const { voters } = this.#parts.raft.status().configuration;
+    const remaining = voters.filter((id) => !removed.includes(id));
+    const lacking = remaining.filter((id) => !this.#hasImages(id));
+    return lacking.length < remaining.length / 2 ? [] : lacking;
   }
 
   #propose(steps: readonly ChangeStep[], nowMs: number, what: string): void {
@@ -380,15 +408,22 @@ export class Membership {
       this.#resolve(pending, failure("LEADERSHIP_LOST", message, outcome));
     } else if (this.#parts.environment.monotonicMs() >= pending.deadlineAtMs) {
       const why =
-        proposed === null ? this.#absent(pending.call) : "the change has not been committed yet";
+        proposed === null ? this.#obstacle(pending.call) : "the change has not been committed yet";
       const message = `the deadline passed: ${why}`;
       this.#resolve(pending, failure("DEADLINE_EXCEEDED", message, outcome));
     } else if (proposed === null) this.#begin(pending);
   }
 
-  #absent({ steps }: ChangeMembersRequest): string {
+  /** Explains why a change has not been proposed. */
+  #obstacle(call: ChangeMembersRequest): string {
     const { peers } = this.#parts;
-    const absent = steps.filter(({ kind, id }) => kind === "add" && peers.view(id) === null);
+    const awaited = this.#awaitedVoters(call);
+    if (awaited.length > 0)
+      return (
+        `node ${awaited.join(" and ")} has not fetched all databases yet, and the node to be removed may be the last to have them; ` +
+        "keep it running, and try again when balsa status shows no problem"
+      );
+    const absent = call.steps.filter(({ kind, id }) => kind === "add" && peers.view(id) === null);
     const names = absent.map(({ id, address }) => `node ${id} at ${address}`);
     return names.length === 0
       ? "another change was in progress"
@@ -418,6 +453,7 @@ export class Membership {
       const reason = `node ${ids} has not caught up with the leader and cannot be promoted yet`;
       return this.#resolve(pending, refused(reason));
     }
+    if (this.#awaitedVoters(call).length > 0) return;
     const { configuration } = this.#parts.raft.status();
     const steps = call.steps.map((step) => this.#step(step));
     const change = { transition: "auto", steps } as const;

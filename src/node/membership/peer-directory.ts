@@ -66,6 +66,8 @@ export class PeerDirectory {
   readonly #advertisedAt = new Map<NodeId, Map<string, string>>();
   readonly #engineVersions = new Map<NodeId, string | null>();
   readonly #commandVersions: PeerVersions;
+  /** What each peer has reported since its last hello. See `RaftMessages.held_images`. */
+  readonly #heldImages = new Map<NodeId, number>();
   /**
    * Nodes that an operator is adding. The transport connects to them before they become members.
    */
@@ -103,6 +105,7 @@ export class PeerDirectory {
     this.#memoryBytes.set(peer.id, peer.memoryBytes || Number.POSITIVE_INFINITY);
     this.#engineVersions.set(peer.id, peer.engineVersion || null);
     this.#commandVersions.set(peer.id, peer.commandVersion ?? 0);
+    this.#heldImages.delete(peer.id);
     this.#dial();
     return before !== undefined && before !== incarnation;
   }
@@ -134,7 +137,7 @@ export class PeerDirectory {
   forget(peer: NodeId): void {
     if (this.isMember(peer) || this.#invited.has(peer) || this.#options.peers.has(peer)) return;
     const identities = [this.#incarnations, this.#admittedAt, this.#latest];
-    const facts = [this.#memoryBytes, this.#addresses, this.#advertisedAt];
+    const facts = [this.#memoryBytes, this.#addresses, this.#advertisedAt, this.#heldImages];
     const versions = [this.#engineVersions, this.#commandVersions];
     for (const map of [...identities, ...facts, ...versions]) map.delete(peer);
   }
@@ -252,6 +255,14 @@ export class PeerDirectory {
   /** Whether a peer has reported that it can apply entries with this `Command.version`. */
   canApply(id: NodeId, version: number): boolean {
     return (this.#commandVersions.get(id) ?? 0) >= version;
+  }
+
+  reportedImages(id: NodeId, count = 0): void {
+    this.#heldImages.set(id, count);
+  }
+
+  heldImagesOf(id: NodeId): number {
+    return this.#heldImages.get(id) ?? 0;
   }
 
   /**

@@ -142,8 +142,15 @@ export class DatabaseRepair {
     return this.#health;
   }
 
-  get hasImages(): boolean {
-    return this.#health.hasImages === true;
+  get imageCount(): number {
+    return this.#health.imageCount ?? 0;
+  }
+
+  /** See `RaftMessages.held_images`. A database that no node can supply does not matter. */
+  get heldImages(): number | undefined {
+    if (this.#health.imageCount === undefined) return undefined;
+    for (const outage of this.#outages.values()) if (!this.#isBroken(outage)) return undefined;
+    return this.#health.imageCount;
   }
 
   isQuarantined(id: number): boolean {

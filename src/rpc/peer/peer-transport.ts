@@ -537,7 +537,7 @@ export class PeerTransport implements Transport {
   }
 
   #deliver(peer: NodeId, batch: RaftBatch, incarnation: string): void {
-    const { group, messages, clockMs, lowSpace, logWrites, capacityBytes } = batch;
+    const { group, messages, clockMs, lowSpace, logWrites, capacityBytes, heldImages } = batch;
     if (group !== 0) {
       this.#stray(peer, messages.length);
       return;
@@ -548,7 +548,7 @@ export class PeerTransport implements Transport {
       ? messages
       : messages.filter((message) => message.from === peer && message.to === id);
     if (kept.length < messages.length) this.#stray(peer, messages.length - kept.length);
-    const facts = { clockMs, lowSpace, logWrites, capacityBytes, incarnation };
+    const facts = { clockMs, lowSpace, logWrites, capacityBytes, heldImages, incarnation };
     if (kept.length > 0) this.#events?.messages(peer, kept, facts);
   }
 

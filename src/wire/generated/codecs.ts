@@ -7451,6 +7451,8 @@ function RaftMessages$encode(m,w,q){
     w.uint32(40).uint64(m.logWrites)
   if(m.capacityBytes!==undefined)
     w.uint32(48).uint64(m.capacityBytes)
+  if(m.heldImages!==undefined)
+    w.uint32(56).uint64(m.heldImages)
   return w
 }
 function RaftMessages$decode(r,l,e,n){
@@ -7467,7 +7469,7 @@ function RaftMessages$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={group:0,messages:[],clockMs:0,lowSpace:false,logWrites:undefined,capacityBytes:undefined}
+  m={group:0,messages:[],clockMs:0,lowSpace:false,logWrites:undefined,capacityBytes:undefined,heldImages:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -7495,6 +7497,10 @@ function RaftMessages$decode(r,l,e,n){
       }
       case 48:{
         m.capacityBytes=r.uint64()
+        break
+      }
+      case 56:{
+        m.heldImages=r.uint64()
         break
       }
       default:

@@ -1211,6 +1211,8 @@ export interface RaftMessages {
   readonly logWrites?: number | undefined;
   /** maximum size of the sender's database, or absent if no limit is known */
   readonly capacityBytes?: number | undefined;
+  /** how many images the sender's log has published, or absent while it is fetching a database */
+  readonly heldImages?: number | undefined;
 }
 
 export interface RaftMessage {

@@ -234,10 +234,15 @@ test("a client that reaches only a follower can fork", async () => {
 });
 
 test("a new member has the copied databases when it becomes a voter", async () => {
+  // The nodes still have the copy from the last backup, which is older than this fork.
+  await db.databases.create("latest", { from: "big" });
+  const index = (await cluster.admin.leader()).commitIndex;
   const { id } = await cluster.add();
-  const log = cluster.node(id).logTail(1_000);
-  expect(log).toContain("fetched a snapshot");
-  expect(log).not.toContain("quarantined");
+  const { problems, nodes } = await cluster.status();
+  expect(problems.filter(({ code }) => code.startsWith("DATABASE_"))).toEqual([]);
+  expect(
+    nodes.find(({ status }) => status?.id === id)?.status?.appliedIndex,
+  ).toBeGreaterThanOrEqual(index);
   await cluster.remove(id);
 });
 
@@ -251,9 +256,10 @@ test("a node that has missed an image keeps the others from being removed, and m
   }
   await db.databases.create("missed", { from: "big" });
   await until("the node has not noticed", () => missing.logTail(20).includes('"missed"'));
-  await expect(
-    cluster.admin.changeMembers({ steps: [{ kind: "remove", id: leader.id }] }),
-  ).rejects.toThrow("Wait until it has fetched");
+  expect((await cluster.status()).canLose).toBe(0);
+  const holder = cluster.nodes.find((node) => ![leader, missing].includes(node));
+  const removal = await run("member", "remove", "--id", `${holder?.id}`, "--deadline-ms", "2000");
+  expect(removal.err).toContain(`node ${missing.id} has not fetched all databases yet`);
   await cluster.stopNodes();
   rmSync(join(missing.dir, "snapshots"));
   const { code, err } = await balsa("recover", "--dir", missing.dir, "--yes");

@@ -262,4 +262,11 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     change: { call: "includes", becomes: "false" },
     killedBy: ["archive/images: removal of abandoned images"],
   },
+  {
+    guards: ["P42"],
+    effect: "the last node that has a copied database is removed",
+    function: "Membership.#hasImages",
+    change: { begin: "return true;" },
+    killedBy: ["node/membership: a node that has a copied database is not removed"],
+  },
 ];

@@ -22,9 +22,14 @@ export class ImageTable {
     this.#database = database;
   }
 
-  get exists(): boolean {
+  get #exists(): boolean {
     const select = "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_image'";
     return this.#database.prepare(select).get() !== undefined;
+  }
+
+  count(): number {
+    if (!this.#exists) return 0;
+    return Number(this.#database.prepare("SELECT count(*) FROM main.balsa_image").pluck().get());
   }
 
   add({ name, versions }: Image, timeMs: number): void {
@@ -36,7 +41,7 @@ export class ImageTable {
 
   /** Returns the images that were published at or after a log time. */
   since(timeMs: number): PublishedImage[] {
-    if (!this.exists) return [];
+    if (!this.#exists) return [];
     const select =
       "SELECT name, time_ms AS timeMs, versions FROM main.balsa_image WHERE time_ms >= ?";
     return this.#database.prepare<[number], PublishedImage>(select).safeIntegers(false).all(timeMs);

@@ -129,8 +129,8 @@ export class Quarantines {
     const setAside = files.filter(({ id, path }) => this.has(id) || !isBeforeSnapshot(path));
     this.#obsolete = files.filter((file) => !setAside.includes(file)).map(({ path }) => path);
     const quarantined = [...this.#all.values()];
-    const hasImages = this.#catalog.images.exists || undefined;
-    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId, hasImages };
+    const imageCount = this.#catalog.images.count() || undefined;
+    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId, imageCount };
     return this.#health;
   }
 }
