@@ -24,7 +24,7 @@ function receive(term: number): string | undefined {
   const log = { firstIndex: () => 1, lastIndex: () => 0, term: () => 0 };
   const received = incomingMessages({ environment: { monotonicMs: () => 0 }, log } as never, {
     raft: { isStarted: true, status: () => ({ currentTerm: CURRENT_TERM }) as never },
-    peers: { isMember: () => true },
+    peers: { isMember: () => true, reportedImages: vi.fn() },
     rollbacks: { received: vi.fn() },
     disk: { peerReported: vi.fn() },
     clock: { peerReported: vi.fn() },
