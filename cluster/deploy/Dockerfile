@@ -15,10 +15,11 @@ COPY --from=package /source/balsa-*.tgz balsa.tgz
 # On Node 24, npm installs a version of better-sqlite3 with prebuilt binaries, so the image needs no compiler.
 RUN npm install --ignore-scripts --no-audit --no-fund ./balsa.tgz && rm balsa.tgz && npm cache clean --force
 RUN install -d -o 1000 -g 1000 /data
-ENV NODE_ENV=production BALSA_DIR=/data PATH=/balsa/node_modules/.bin:$PATH
+ENV NODE_ENV=production BALSA_DIR=/data BALSA_LISTEN_HOST=0.0.0.0 PATH=/balsa/node_modules/.bin:$PATH
 # This is the user "node". It is given as a number because Kubernetes can verify runAsNonRoot only for numeric ids.
 USER 1000
 VOLUME /data
 # Collect garbage on a single thread, because V8's helper threads cost more than they save on a container's few cores.
 ENTRYPOINT ["node", "--single-threaded-gc", "/balsa/node_modules/balsa/dist/cli/main.js"]
-CMD ["serve"]
+# This refuses to start without --insecure, and says why.
+CMD ["cluster"]

@@ -1,24 +1,48 @@
-# Runs three nodes in containers that are reachable only from this machine. See cluster/README.md.
+# A small app beside three nodes, for development. See docs/guides/docker.md.
 name: balsa
 
-x-node: &node
-  build:
-    context: ../..
-    dockerfile: cluster/deploy/Dockerfile
+x-container: &container # Built from the Dockerfile in this directory. A registry may have another image of that name.
   image: balsa
+  pull_policy: never
   # Reaps the processes that a killed node leaves behind.
   init: true
   restart: unless-stopped
+
+x-node: &node
+  <<: *container
+  command: [serve]
   # A node needs up to ten seconds to stop, which is also the default limit.
   stop_grace_period: 15s
+  healthcheck:
+    test:
+      [
+        CMD,
+        node,
+        -e,
+        "fetch('http://127.0.0.1:4001/readyz').then(({ ok }) => process.exit(ok ? 0 : 1))",
+      ]
+    interval: 5s
 
 x-environment: &environment
   BALSA_PEERS: 1=node1:4001,2=node2:4001,3=node3:4001
+  BALSA_ENDPOINTS: node1:4001,node2:4001,node3:4001
   BALSA_LISTEN: 0.0.0.0:4001
-  # The Compose network is private, so it does not need TLS.
+  # Every container on this network has full access, and so has whoever reaches a published port.
   BALSA_INSECURE: "1"
 
 services:
+  app:
+    <<: *container
+    # The image has Node and the package balsa, so the example needs no image of its own.
+    entrypoint: [node, /balsa/app.mjs]
+    volumes: ["./compose-app.mjs:/balsa/app.mjs:ro"]
+    environment:
+      DATABASE_URL: balsa://node1:4001,node2:4001,node3:4001
+    ports: ["127.0.0.1:3000:3000"]
+    depends_on:
+      node1: { condition: service_healthy }
+      node2: { condition: service_healthy }
+      node3: { condition: service_healthy }
   node1:
     <<: *node
     environment: { <<: *environment, BALSA_ID: "1" }

@@ -41,13 +41,14 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
     serve: ["start one node", () => import("./commands/serve.ts")],
     cert: ["create or renew TLS certificates", () => import("./commands/cert.ts")],
   },
-  "Deploy to machines:": {
+  "Deploy to machines or Kubernetes:": {
     init: ["prepare a production cluster", () => import("./commands/init.ts")],
     install: ["set up this machine's node", () => import("./commands/install.ts")],
     machine: ["add, replace or remove a machine", () => import("./commands/machine.ts")],
     renew: ["change settings, and renew the certificates", () => import("./commands/renew.ts")],
     rotate: ["replace all secrets after a leak", () => import("./commands/rotate.ts")],
     rebuild: ["start a lost cluster from its archive", () => import("./commands/rebuild.ts")],
+    pod: ["the steps that the Helm chart runs", () => import("./commands/pod.ts")],
   },
   "Use the database:": {
     shell: ["run SQL interactively, or from a file", () => import("./commands/shell.ts")],
@@ -150,16 +151,11 @@ export async function runProgram(
     const { endpoints, deadlineMs } = options;
     output.err(`waiting for ${endpoints.join(", ")}; --deadline-ms is ${deadlineMs}\n`);
   };
-  const program = newProgram(streams, isJson).hook("preAction", (_program, command) => {
+  const program = newProgram(streams, isJson).hook("preAction", async (_program, command) => {
     running = command;
     const flags = command.options.flatMap(({ long }) => long ?? []);
     for (const warning of variableWarnings(process.env, flags)) output.err(`warning: ${warning}\n`);
-    const { name, machines = [] } = useSavedCluster(command)?.record ?? {};
-    setRenewal(name === undefined ? renewalOf(command.opts()) : "folder");
-    if (name !== undefined) {
-      output.err(`cluster ${name} (${machinesText(machines)})\n`);
-      isSilent = true;
-    }
+    if (await enterContext(command, output)) isSilent = true;
     if (!isTerminal || command.opts()["endpoints"] === undefined) return;
     timer = setTimeout(() => void explainSilence(command.opts()), SILENCE_MS);
   });
@@ -205,6 +201,19 @@ export async function runProgram(
     clearTimeout(timer);
     output.progress(null);
   }
+}
+
+/** Lets the command use the folder of `balsa init`. @returns whether it has one */
+async function enterContext(command: Command, output: Output): Promise<boolean> {
+  const { record } = useSavedCluster(command) ?? {};
+  setRenewal(record === undefined ? renewalOf(command.opts()) : "folder");
+  if (record === undefined) return false;
+  output.err(`cluster ${record.name} (${machinesText(record.machines)})\n`);
+  const isOutside = record.namespace !== undefined && !record.certificate.startsWith("node-");
+  // Only the commands that call the nodes have a deadline.
+  if (isOutside && command.opts()["deadlineMs"] !== undefined)
+    await (await import("./kubernetes/port-forward.ts")).forwardPorts(record);
+  return true;
 }
 
 /** Creates the root command. With `isJson`, commander's own error output is suppressed. */

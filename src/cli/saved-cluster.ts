@@ -21,6 +21,8 @@ export const SAVED_FILES = {
   archiveCredentials: "archive-credentials",
   archiveCa: "archive-ca.pem",
   procedures: "procedures.mjs",
+  /** The first data, until the cluster has formed. */
+  seed: "seed.db",
 } as const;
 
 /** The files that not every cluster has, with the variable that gives a node the path of each. */
@@ -67,7 +69,10 @@ export interface ClusterRecord {
   readonly machines: readonly Machine[];
   /** Ids are never reused, because that would make old certificates valid again. */
   readonly nextId: number;
+  /** The URL, or "" if a cluster in Kubernetes has no backup. */
   readonly archive: string;
+  /** Where the Helm chart runs the machines, if they are in Kubernetes. */
+  readonly namespace?: string | undefined;
   /** The paths are relative to the folder. */
   readonly extensions: readonly ExtensionOptions[];
   /** Environment variables for all nodes. */
@@ -164,7 +169,7 @@ export function formerSourceOf({ founding }: ClusterRecord): string | null {
 
 /** Formats machines for a message, without the default port. */
 export function machinesText(machines: readonly Machine[]): string {
-  return machines.map(({ address }) => address.replace(/:4001$/, "")).join(", ");
+  return machines.map(({ address }) => address.replace(/(\.[^.]+\.svc)?:4001$/, "")).join(", ");
 }
 
 /**
@@ -202,7 +207,7 @@ export function useSavedCluster(command: Command): SavedCluster | null {
     tlsCa: ca,
     // A user who sets a token expects to have only that token's role.
     ...(process.env["BALSA_TOKEN"] ? {} : { tlsCert: cert, tlsKey: key }),
-    archive: record.archive,
+    archive: record.archive || undefined,
     archiveKey: join(dir, SAVED_FILES.archiveKey),
     extension: savedExtensions(saved),
   };
@@ -210,7 +215,7 @@ export function useSavedCluster(command: Command): SavedCluster | null {
   const archive: string = command.args.find((arg) => /^s3:/.test(arg)) ?? named ?? record.archive;
   for (const [name, value] of Object.entries(values))
     if (has(name) && !isGiven(name)) command.setOptionValueWithSource(name, value, "config");
-  command.setOptionValue("saved", saved).setOptionValue("savedArchive", variable ?? record.archive);
+  command.setOptionValue("saved", saved).setOptionValue("savedArchive", variable ?? values.archive);
   const bucketOf = (url: string) => /^s3:\/\/[^/?]*/.exec(url)?.[0];
   // A command without a key, such as `renew --archive`, reads only the folder's own archive.
   const readsAnother = has("archiveKey") && bucketOf(archive) !== bucketOf(record.archive);

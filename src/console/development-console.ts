@@ -10,7 +10,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { outsideDatabase } from "../model/database-tokens.ts";
 import { type Failure, failure } from "../model/errors.ts";
 import { ANONYMOUS, type Role } from "../model/users.ts";
-import { type Address, formatAddress } from "../rpc/addresses.ts";
+import type { Address } from "../rpc/addresses.ts";
 import { isAllowedHost } from "../rpc/http/allowed-hosts.ts";
 import { isToken } from "../tls/token.ts";
 import { type ClientLease, ClientPool, type ConsoleTarget } from "./caller-clients.ts";
@@ -79,8 +79,8 @@ export class DevelopmentConsole {
   }
 
   get url(): string {
-    const { address: host, port } = this.#server.address() as AddressInfo;
-    return `http://${formatAddress({ host, port })}/console/`;
+    const { port } = this.#server.address() as AddressInfo;
+    return `http://127.0.0.1:${port}/console/`;
   }
 
   /**

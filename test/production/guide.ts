@@ -7,6 +7,7 @@ import type { ClusterStatus } from "../../src/client/index.ts";
 import { until } from "../cli/command.ts";
 import { compileExtension } from "../support/extension.ts";
 import { type Block, blocksOf, blocksRunBy, commandsOf } from "../support/guide-blocks.ts";
+import { runSteps, type Step } from "../support/steps.ts";
 import { App } from "./app.ts";
 import { Leaks } from "./leaks.ts";
 import { type Machines, PROJECT, SHARED_ARCHIVE } from "./machines.ts";
@@ -49,29 +50,17 @@ function countCommands(...blocks: Block[]): number {
 }
 
 /** @returns whether all steps have passed */
-export async function followGuide(machines: Machines): Promise<boolean> {
-  let [passed, failed] = [0, 0];
-  const step = async (title: string, run: () => Promise<unknown>) => {
-    const startMs = performance.now();
-    console.log(`\n${title}`);
-    await run();
-    passed += 1;
-    console.log(`  ok, ${Math.round((performance.now() - startMs) / 1_000)} s`);
-  };
-  await runSteps(machines, step).catch(async (error) => {
-    failed += 1;
-    console.log("  FAILED:", error);
-    for (const name of [...FIRST, "db-4"].filter((one) => machines.isOn(one)))
-      console.log(await machines.run(name, "journalctl -u balsa -n 15").catch(String));
-  });
-  console.log(`\n${passed} passed, ${failed} failed`);
-  return failed === 0;
+export function followGuide(machines: Machines): Promise<boolean> {
+  return runSteps(
+    (step) => allSteps(machines, step),
+    async () => {
+      for (const name of [...FIRST, "db-4"].filter((one) => machines.isOn(one)))
+        console.log(await machines.run(name, "journalctl -u balsa -n 15").catch(String));
+    },
+  );
 }
 
-async function runSteps(
-  machines: Machines,
-  step: (title: string, run: () => Promise<unknown>) => Promise<void>,
-): Promise<void> {
+async function allSteps(machines: Machines, step: Step): Promise<void> {
   const leaks = new Leaks(machines);
   let app!: App;
   let orders: unknown;

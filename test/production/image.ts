@@ -1,13 +1,8 @@
 /** Builds the machines' disk image: Debian with systemd, SSH, Node 24 and a full npm cache. */
 
-import { execFileSync } from "node:child_process";
-import { createHash } from "node:crypto";
-import { existsSync, mkdirSync, mkdtempSync, renameSync, rmSync } from "node:fs";
-import { join } from "node:path";
 import manifest from "../../package.json" with { type: "json" };
+import { cachedLayer } from "../support/cached-layer.ts";
 import { NODE_24 } from "../support/npm-packages.ts";
-
-const CACHE = new URL("../../build/production", import.meta.url).pathname;
 
 const DEBIAN = `debootstrap --variant=minbase \
   --include=systemd,systemd-sysv,dbus,openssh-server,procps,iproute2,sudo,curl bookworm "$PWD"`;
@@ -35,26 +30,4 @@ export function buildImage(tarball: string): string[] {
   const debian = cachedLayer("debian", DEBIAN, "", {});
   const dependencies = JSON.stringify(manifest.dependencies);
   return [cachedLayer("software", SOFTWARE, dependencies, { TARBALL: tarball }), debian];
-}
-
-/** Runs a script in an empty directory, unless it has already run with the same `key`. */
-function cachedLayer(name: string, script: string, key: string, env: object): string {
-  const hash = createHash("sha256").update(script).update(key).digest("hex");
-  const dir = join(CACHE, `${name}-${hash.slice(0, 8)}`);
-  if (existsSync(dir)) return dir;
-  console.log(`building ${dir}, which takes a few minutes`);
-  mkdirSync(CACHE, { recursive: true });
-  const cwd = mkdtempSync(`${dir}.part-`);
-  try {
-    // With a mount namespace of its own, an interrupted debootstrap leaves nothing mounted.
-    execFileSync("unshare", ["--mount", "bash", "-ec", `umask 022; chmod 755 .; ${script}`], {
-      cwd,
-      env: { ...process.env, ...env },
-      stdio: ["ignore", "ignore", "inherit"],
-    });
-    if (!existsSync(dir)) renameSync(cwd, dir);
-  } finally {
-    rmSync(cwd, { recursive: true, force: true });
-  }
-  return dir;
 }

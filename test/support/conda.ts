@@ -13,3 +13,5 @@ export async function installFromConda(dir: string, name: string): Promise<strin
   await promisify(execFile)("micromamba", argv, { timeout: 300_000 });
   return join(dir, "bin");
 }
+
+export const HELM = "kubernetes-helm=4.2";

@@ -12,6 +12,8 @@ import { dashboard } from "./dashboard.ts";
 export function monitoringFiles(): { readonly [name: string]: string } {
   return {
     "alerts.yml": alertRules(),
+    // A chart can read only its own files.
+    "../kubernetes/alerts.yml": alertRules(),
     "dashboard.json": `${JSON.stringify(dashboard(), null, 2)}\n`,
   };
 }

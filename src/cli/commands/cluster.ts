@@ -11,7 +11,7 @@ import type { DevelopmentConsole } from "../../console/development-console.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { formatExtension } from "../../model/extension.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
-import { formatAddress, parseAddress } from "../../rpc/addresses.ts";
+import { type Address, formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import {
   formatLogRecord,
   LOG_LEVELS,
@@ -44,6 +44,8 @@ interface ClusterOptions {
   readonly dir: string;
   /** Port of the first node. The other nodes use consecutive ports. */
   readonly port: number;
+  readonly listenHost: string;
+  readonly insecure?: boolean;
   readonly logLevel: string;
   readonly extension?: readonly ExtensionOptions[];
   readonly procedures?: string;
@@ -57,6 +59,7 @@ interface ClusterOptions {
 }
 
 const HOST = "127.0.0.1";
+const ANY_HOST = "0.0.0.0";
 const CONSOLE_PORT = 4000;
 const CERTIFICATE_DAYS = 365;
 /**
@@ -92,6 +95,16 @@ export function define(command: Command, output: Output, finish: Finish): void {
     )
     .addOption(
       new Option(
+        "--listen-host <host>",
+        "0.0.0.0 also accepts connections from outside a container",
+      )
+        .env("BALSA_LISTEN_HOST")
+        .choices([HOST, ANY_HOST])
+        .default(HOST),
+    )
+    .option("--insecure", "allow that, although whoever connects has full access")
+    .addOption(
+      new Option(
         "--console-port <port>",
         `port of the web console (default: ${CONSOLE_PORT}, or any free port if it is in use)`,
       )
@@ -118,9 +131,11 @@ export function define(command: Command, output: Output, finish: Finish): void {
 
 async function runCluster(options: ClusterOptions, output: Output): Promise<ExitCode> {
   const ports = Array.from({ length: options.nodes }, (_, at) => options.port + at);
+  const host = options.listenHost;
+  if (host !== HOST) checkInsecure(options, output);
   for (const port of ports) {
     const advice = "stop the program that is using it, or choose other ports with --port";
-    await checkFree({ host: HOST, port }, advice);
+    await checkFree({ host, port }, advice);
   }
   const consolePort = options.console ? await chooseConsolePort(options, ports) : null;
   for (const at of ports.keys()) prepareDirectory(join(options.dir, `${at + 1}`));
@@ -133,11 +148,33 @@ async function runCluster(options: ClusterOptions, output: Output): Promise<Exit
   try {
     for (const [at, port] of ports.entries()) await network?.add(at + 1, port);
     const cluster = new Cluster(options, ports, network, output);
-    if (network !== null && consolePort !== null) await cluster.openConsole(network, consolePort);
+    if (network !== null && consolePort !== null)
+      await cluster.openConsole(network, { host, port: consolePort });
     return await cluster.run();
   } finally {
     await network?.close();
   }
+}
+
+/** A container cannot see where its ports are published, so the user has to confirm the risk. */
+function checkInsecure(
+  { insecure, port, nodes, consolePort = CONSOLE_PORT }: ClusterOptions,
+  output: Output,
+): void {
+  const last = port + nodes - 1;
+  const ranges =
+    consolePort === port - 1 ? [`${consolePort}-${last}`] : [`${consolePort}`, `${port}-${last}`];
+  const publish = ranges.map((range) => `-p ${HOST}:${range}:${range}`).join(" ");
+  const risk =
+    `anyone who can reach the ports ${ranges.join(" and ")}, including other containers on the same network, ` +
+    "can read, change and delete all data, and stop the nodes";
+  if (insecure === true)
+    return output.err([`warning: ${risk}.\n`, `Publish them only on loopback: ${publish}\n`]);
+  throw new CliError(EXIT.usage, [
+    `a development cluster has no passwords: ${risk}. To accept that, and publish them only on loopback, run:\n`,
+    `  docker run ${publish} IMAGE cluster --insecure\n`,
+    "For a single node, use the command serve. For production, see docs/guides/kubernetes.md",
+  ]);
 }
 
 /** Returns the console's port, or 0 for any free port. */
@@ -206,13 +243,16 @@ class Cluster {
       const vacuum = autoVacuum === undefined ? [] : ["--auto-vacuum", autoVacuum];
       const accept = options.acceptChangedFile === true ? ["--accept-changed-file"] : [];
       const tls = this.#certificates === null ? [] : tlsFlags(this.#certificates, `node-${id}`);
-      const args = [...extensions, ...procedures, ...archive, ...vacuum, ...accept, ...tls];
+      const listen = formatAddress({ ...parseAddress(endpoint), host: options.listenHost });
+      const open = ["--listen", listen, ...(options.tls === true ? [] : ["--insecure"])];
+      const access = [...tls, ...(listen === endpoint ? [] : open)];
+      const args = [...extensions, ...procedures, ...archive, ...vacuum, ...accept, ...access];
       const log = (line: string) => this.#onLine(id, line);
       return new LinkedNode({ id, endpoint, dir, log, peers, args }, network);
     });
   }
 
-  async openConsole(network: Network, port: number): Promise<void> {
+  async openConsole(network: Network, address: Address): Promise<void> {
     const { DevelopmentConsole } = await import("../../console/development-console.ts");
     const faults = new NodeFaults({
       nodes: this.#nodes,
@@ -224,7 +264,7 @@ class Cluster {
     const tls = dir === null ? null : { ca: certificateOf(dir, `client-${FIRST_ADMIN}`).ca };
     this.#faults = faults;
     this.#console = new DevelopmentConsole({ endpoints: this.#endpoints, tls }, faults);
-    await this.#console.listen({ host: HOST, port });
+    await this.#console.listen(address);
   }
 
   /** Starts the nodes, and resolves when all of them have exited. */

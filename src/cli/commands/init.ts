@@ -3,7 +3,7 @@
 import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
-import type { Command } from "commander";
+import { type Command, InvalidArgumentError } from "commander";
 import { copySeed } from "../../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
@@ -15,7 +15,6 @@ import {
   installText,
   issueAdmin,
   parseMachines,
-  SEED_FILE,
   saveCluster,
   writePrivateFile,
 } from "../deploy/cluster-folder.ts";
@@ -27,6 +26,7 @@ import {
   writeArchiveKey,
 } from "../deploy/folder-changes.ts";
 import { renameDurably, requireLocalSpace } from "../files.ts";
+import { addressIn } from "../kubernetes/addresses.ts";
 import { shellWord } from "../options.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { type ClusterRecord, NO_HISTORY, SAVED_FILES, SAVED_FORMAT } from "../saved-cluster.ts";
@@ -35,7 +35,8 @@ import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface InitOptions extends FolderChanges {
   readonly dir: string;
-  readonly archive: string;
+  readonly archive?: string | false;
+  readonly kubernetes?: string;
   readonly from?: string;
 }
 
@@ -43,11 +44,17 @@ export function define(command: Command, output: Output): void {
   command
     .description("prepare a production cluster: write one file for each machine")
     .argument("<machines...>", "host names, usually three; the default port is 4001", parseMachines)
-    .requiredOption(
+    .option(
       "--archive <url>",
       "an empty location for the encrypted backup: s3://BUCKET/PREFIX?region=REGION, or file:///DIR that all machines share",
       parseArchive,
     )
+    .option(
+      "--kubernetes <namespace>",
+      "run the machines as pods, with the Helm chart",
+      parseNamespace,
+    )
+    .option("--no-archive", "with --kubernetes: run without any backup")
     .option("--from <file>", "SQLite file with the first data (default: an empty database)")
     .option("--dir <folder>", "new folder for the files, which names the cluster", "production");
   changeOptions(command)
@@ -55,7 +62,26 @@ export function define(command: Command, output: Output): void {
     .action((addresses, options) => init(addresses, options, output).catch(failLocally));
 }
 
-async function init(addresses: string[], options: InitOptions, output: Output): Promise<void> {
+function parseNamespace(text: string): string {
+  if (/^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$/.test(text)) return text;
+  throw new InvalidArgumentError("Expected the name of a namespace, such as shop.");
+}
+
+function checkOptions({ archive, kubernetes, from }: InitOptions): void {
+  if (archive === undefined || (archive === false && kubernetes === undefined)) {
+    const without = kubernetes === undefined ? "" : ", or choose to have none with --no-archive";
+    throw new CliError(EXIT.usage, `name a location for the backup with --archive URL${without}`);
+  }
+  if (kubernetes !== undefined && from !== undefined) {
+    const advice = `leave out --from, and once the pods run, use balsa database import main ${shellWord(from)} --replace`;
+    throw new CliError(EXIT.usage, `a Secret is too small for a database: ${advice}`);
+  }
+}
+
+async function init(names: string[], options: InitOptions, output: Output): Promise<void> {
+  checkOptions(options);
+  const namespace = options.kubernetes;
+  const addresses = names.map((name) => addressIn({ namespace }, name));
   const dir = resolve(options.dir);
   requireNew(dir);
   const machines = addresses.map((address, at) => ({ id: at + 1, address }));
@@ -77,7 +103,8 @@ async function init(addresses: string[], options: InitOptions, output: Output): 
       writtenAtMs: 0,
       machines,
       nextId: machines.length + 1,
-      archive: options.archive,
+      archive: options.archive || "",
+      namespace,
       extensions: [],
       optionalFiles: [],
       founding: { kind: "file" },
@@ -88,8 +115,9 @@ async function init(addresses: string[], options: InitOptions, output: Output): 
     await saveCluster(part, null, record);
     await checkInterrupt(signal);
     await renameDurably(part, dir);
+    return record;
   };
-  await withInterrupt("no folder was created", create, async () =>
+  const record = await withInterrupt("no folder was created", create, async () =>
     rmSync(part, { recursive: true, force: true }),
   );
   excludeFromImages(dir, output);
@@ -100,7 +128,7 @@ async function init(addresses: string[], options: InitOptions, output: Output): 
       `and without ${SAVED_FILES.certificates}/ca.key no machine can be added.\n`,
     "Anyone who has the folder, or a machine's file, can read and change all data.\n",
     "\n",
-    installText(dir, machines),
+    installText({ dir, record }),
   ]);
 }
 
@@ -124,7 +152,7 @@ async function saveSeed(
   output: Output,
   signal: AbortSignal,
 ): Promise<void> {
-  const seed = join(dir, SEED_FILE);
+  const seed = join(dir, SAVED_FILES.seed);
   if (from === undefined) {
     createPrivateFile(seed);
     withDatabaseFile(seed, {}, (file) => file.exec("CREATE TABLE t (a); DROP TABLE t; VACUUM"));

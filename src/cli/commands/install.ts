@@ -52,6 +52,7 @@ import {
 import { editsRefusal, findEdits, requireKeys, requireRevision } from "../deploy/machine-edits.ts";
 import { checkMachineFile, type MachineFile, withMachineFile } from "../deploy/machine-file.ts";
 import {
+  authorityOf,
   checkClock,
   checkFileSystem,
   checkNames,
@@ -139,6 +140,8 @@ class Installer {
 
   constructor(file: MachineFile, options: InstallOptions, output: Output) {
     checkMachineFile(file);
+    if (file.record.namespace !== undefined)
+      throw new CliError(EXIT.usage, "the file is of a cluster in Kubernetes, which Helm installs");
     this.#file = file;
     this.#options = options;
     this.#output = output;
@@ -376,7 +379,9 @@ class Installer {
     const path = savedTls({ dir: configDir, record: file.record }).cert;
     const { fingerprint256 } = new X509Certificate(readFileSync(path));
     const endMs = performance.now() + START_MS_MAX;
-    while ((await probeNode(address, file))?.certificate?.fingerprint256 !== fingerprint256) {
+    while (
+      (await probeNode(address, authorityOf(file)))?.certificate?.fingerprint256 !== fingerprint256
+    ) {
       if (
         performance.now() > endMs ||
         (isService && serviceProperty("SubState") === "auto-restart")

@@ -9,14 +9,22 @@ import {
   folderOptions,
   installText,
   parseMachine,
+  parseMachines,
   saveCluster,
   UPDATE_COPY,
   warnOfStrangers,
   withFolderAdmin,
   withMembers,
 } from "../deploy/cluster-folder.ts";
+import { addressIn, podMachines, podOf } from "../kubernetes/addresses.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { type Machine, machinesText } from "../saved-cluster.ts";
+import {
+  type ClusterRecord,
+  type Machine,
+  machinesText,
+  readSavedCluster,
+  type SavedCluster,
+} from "../saved-cluster.ts";
 
 /** The addresses of the machines to add and to remove. */
 interface MachineChange {
@@ -25,24 +33,61 @@ interface MachineChange {
 }
 
 export function define(machine: Command, output: Output): void {
-  machine.description("add, replace or remove a machine of a cluster from balsa init");
+  machine.description("add, replace or remove machines of a cluster from balsa init");
   const add = (name: string, description: string) =>
     folderOptions(machine.command(name).description(description));
-  add("add", "write the file for one more machine, which joins when it is installed")
-    .argument("<machine>", "its host name", parseMachine)
-    .action((address, options) => change({ add: address, remove: null }, options, output));
+  add("add", "write the files for more machines, which join when they are installed")
+    .argument("<machines...>", "their host names", parseMachines)
+    .action((all: string[], options) =>
+      changeAll(
+        all.map((add) => ({ add, remove: null })),
+        options,
+        output,
+      ),
+    );
   add("replace", "remove a dead machine, and write the file for its replacement")
     .argument("<dead>", "host name of the dead machine", parseMachine)
     .argument("<new>", "host name of its replacement, which may be the same", parseMachine)
-    .action((remove, address, options) => change({ add: address, remove }, options, output));
-  add("remove", "remove a machine from the cluster")
-    .argument("<machine>", "its host name", parseMachine)
-    .action((remove, options) => change({ add: null, remove }, options, output));
+    .action((remove, add, options) => changeAll([{ add, remove }], options, output));
+  add("remove", "remove machines from the cluster")
+    .argument("<machines...>", "their host names", parseMachines)
+    .action((all: string[], options) =>
+      changeAll(
+        all.map((remove) => ({ add: null, remove })),
+        options,
+        output,
+      ),
+    );
+}
+
+async function changeAll(given: readonly MachineChange[], options: FolderOptions, output: Output) {
+  let saved = folderOf(options);
+  const { dir, record: before } = saved;
+  const complete = (name: string | null) => name && addressIn(before, name);
+  const changes = given.map(({ add, remove }) => ({
+    add: complete(add),
+    remove: complete(remove),
+  }));
+  for (const wanted of changes) {
+    await change(wanted, saved, options, output);
+    saved = readSavedCluster(dir) ?? saved;
+  }
+  const { machines, namespace } = saved.record;
+  const added = machines.filter(({ address }) => changes.some(({ add }) => add === address));
+  const hosts = machines.map(({ address }) => address).join(",");
+  if (namespace === undefined)
+    output.out(`Running apps follow the change. Update the hosts in their URL to ${hosts}\n`);
+  output.out(UPDATE_COPY);
+  if (added.length > 0 || namespace !== undefined) output.out(["\n", installText(saved, added)]);
 }
 
 /** The members come from the cluster, so a repeated or interrupted command changes them once. */
-function change(wanted: MachineChange, options: FolderOptions, output: Output): Promise<void> {
-  const saved = folderOf(options);
+function change(
+  wanted: MachineChange,
+  saved: SavedCluster,
+  options: FolderOptions,
+  output: Output,
+): Promise<void> {
   return withFolderAdmin(saved, options, async (admin) => {
     const unusedId = await compareWithArchive(saved, output);
     const { members, configurationIndex: expected, highestId } = await admin.leader();
@@ -83,24 +128,24 @@ function change(wanted: MachineChange, options: FolderOptions, output: Output): 
     const kept = before.machines.filter(({ id }) => id !== removed?.id);
     warnOfStrangers({ ...before, machines: kept }, saved.record, output);
     const record = withMembers(before, [...kept, ...added]);
-    const toInstall = record.machines.filter(({ address }) => address === wanted.add);
     await saveCluster(saved.dir, saved.record, record);
-    if (gone !== undefined) {
-      const stop = "If it is running or comes back, run there: sudo systemctl disable --now balsa";
-      output.out([
-        `Removed node ${gone.id} on ${machinesText([gone])}. ${stop}\n`,
-        "Its disk still has your data, the keys to all past and future backups, and a certificate with which it can pose " +
-          "as a node to apps whose URL names it. Erase the disk. If you cannot, rotate the secrets: " +
-          "docs/operating/runbooks.md#a-secret-has-leaked\n",
-      ]);
-    }
-    const hosts = record.machines.map(({ address }) => address).join(",");
-    output.out([
-      `Running apps follow the change. Update the hosts in their URL to ${hosts}\n`,
-      UPDATE_COPY,
-    ]);
-    if (toInstall.length > 0) output.out(["\n", installText(saved.dir, toInstall)]);
+    if (gone !== undefined) output.out(removalText(gone, record));
   });
+}
+
+function removalText(gone: Machine, record: ClusterRecord): string[] {
+  const removed = `Removed node ${gone.id} on ${machinesText([gone])}.`;
+  const [pod] = podMachines({ ...record, machines: [gone] });
+  if (pod !== undefined) {
+    const command = `kubectl delete pvc data-${podOf(pod)} --namespace ${record.namespace}`;
+    return [`${removed} After the rollout, delete its volume: ${command}\n`];
+  }
+  return [
+    `${removed} If it is running or comes back, run there: sudo systemctl disable --now balsa\n`,
+    "Its disk still has your data, the keys to all past and future backups, and a certificate with which it can pose " +
+      "as a node to apps whose URL names it. Erase the disk. If you cannot, rotate the secrets: " +
+      "docs/operating/runbooks.md#a-secret-has-leaked\n",
+  ];
 }
 
 /** Keeps a mistyped name from removing a good copy of the data while another one is missing. */

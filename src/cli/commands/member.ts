@@ -42,7 +42,8 @@ export function define(member: Command, output: Output): void {
     "add",
     "add a node that was started with --join; it becomes a voter once it has caught up",
     "for the new node to make progress",
-    30_000,
+    // DNS commonly remembers for 30 seconds that the new node's name did not exist.
+    60_000,
   )
     .addOption(id())
     .requiredOption(

@@ -11,10 +11,12 @@ import {
   issueAdmin,
   parseMachines,
   saveCluster,
+  stopCommand,
   UPDATE_COPY,
   withFolderAdmin,
 } from "../deploy/cluster-folder.ts";
 import { parseArchive } from "../deploy/folder-changes.ts";
+import { addressIn } from "../kubernetes/addresses.ts";
 import { parseTime } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { type Founding, machinesText, possibleAddresses } from "../saved-cluster.ts";
@@ -47,9 +49,11 @@ export function define(command: Command, output: Output): void {
     .action((addresses, options) => rebuild(addresses, options, output));
 }
 
-async function rebuild(addresses: string[], options: RebuildOptions, output: Output) {
+async function rebuild(names: string[], options: RebuildOptions, output: Output) {
   const saved = folderOf(options);
   const { dir, record: before } = saved;
+  const addresses = names.map((name) => addressIn(before, name));
+  if (before.archive === "") throw new CliError(EXIT.failed, "the cluster has no backup");
   if ((options.at ?? 0) > Date.now())
     throw new CliError(EXIT.usage, "--at is in the future: check its date and time zone");
   await issueAdmin(dir);
@@ -59,7 +63,7 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
     const message =
       `the cluster is still running on ${running.map(({ endpoint }) => endpoint).join(", ")}. To undo a mistake, use ` +
       "balsa database rewind, and for a dead machine balsa machine replace. To give up these nodes and the writes " +
-      "that are not archived yet, first run on each: sudo systemctl disable --now balsa";
+      `that are not archived yet, first run ${stopCommand(before)}`;
     throw new CliError(EXIT.failed, message);
   }
   const unusedId = await compareWithArchive(saved, output);
@@ -82,5 +86,5 @@ async function rebuild(addresses: string[], options: RebuildOptions, output: Out
   const machines = addresses.map((address, at) => ({ id: firstId + at, address }));
   const nextId = firstId + machines.length;
   await saveCluster(dir, before, { ...before, machines, nextId, founding });
-  output.out([installText(dir, machines), `Then restart your apps. ${UPDATE_COPY}`]);
+  output.out([installText(saved, machines), `Then restart your apps. ${UPDATE_COPY}`]);
 }

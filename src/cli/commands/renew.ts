@@ -25,7 +25,7 @@ import {
 import { failLocally, type Output } from "../result.ts";
 
 interface RenewOptions extends FolderOptions, FolderChanges {
-  readonly archive: string;
+  readonly archive?: string;
   readonly supersede?: string;
 }
 
@@ -63,11 +63,11 @@ async function renew(options: RenewOptions, output: Output): Promise<void> {
     withRunningMembers(saved, options, output),
     compareWithArchive(saved, output),
   ]);
-  const record = await applyChanges(dir, { ...current, archive: options.archive }, options);
+  const record = await applyChanges(dir, { ...current, archive: options.archive ?? "" }, options);
   warnOfStrangers(record, before, output);
   await saveCluster(dir, before, record);
   excludeFromImages(dir, output);
   if (JSON.stringify(record.extensions) !== JSON.stringify(before.extensions))
     output.out(STOP_FIRST);
-  output.out([installText(dir, record.machines), UPDATE_COPY]);
+  output.out([installText({ dir, record }), UPDATE_COPY]);
 }

@@ -199,7 +199,7 @@ class Rotator {
     const { dir, record: before } = this.#saved;
     await issueAdmin(dir);
     await saveCluster(dir, before, record);
-    this.#output.out([UPDATE_COPY, installText(dir, record.machines), next]);
+    this.#output.out([UPDATE_COPY, installText({ dir, record }), next]);
   }
 
   /**
@@ -223,7 +223,7 @@ class Rotator {
     if (missing.length === 0) return record;
     throw new CliError(EXIT.failed, [
       `balsa rotate ${step} is not in effect on ${machinesText(missing)}. If a machine is dead, replace or remove it.\n`,
-      installText(this.#saved.dir, missing),
+      installText(this.#saved, missing),
     ]);
   }
 

@@ -9,6 +9,7 @@ import { hashToken } from "../../tls/token.ts";
 import type { UserToken } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
 import { Rotation } from "../deploy/rotation.ts";
+import { serviceAddress } from "../kubernetes/addresses.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
@@ -91,7 +92,10 @@ async function createToken(name: string, options: TokenOptions, output: Output):
     );
   const ca = readAuthority(options);
   await withAdmin(options, async (admin) => {
-    const endpoints = (await admin.leader()).members.flatMap(({ address }) => address ?? []);
+    const service = serviceAddress(options.saved?.record ?? {});
+    const { members } = await admin.leader();
+    const endpoints =
+      service === null ? members.flatMap(({ address }) => address ?? []) : [service];
     const token = await admin.addToken(name, expires);
     output.out(`${formatAppUrl(endpoints, token, ca)}\n`);
     noteToken(token, options, output);

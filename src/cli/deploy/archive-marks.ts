@@ -7,7 +7,7 @@ import { openStore } from "../../archive/open-store.ts";
 import { ObjectMissing } from "../../archive/store.ts";
 import { isAddress } from "../../client/options/options.ts";
 import type { ClusterRecord, Machine } from "../saved-cluster.ts";
-import type { MachineSettings } from "./machine-file.ts";
+import type { MachineOfCluster } from "./machine-file.ts";
 
 const MACHINES = "machines/";
 export const MOVED = "moved-to";
@@ -36,7 +36,7 @@ export async function installedAddresses(archive: string): Promise<string[]> {
 }
 
 /** Keeps an old copy of the folder from using an archive that the cluster has left. */
-export async function markMove(from: string, { machine, record }: MachineSettings): Promise<void> {
+export async function markMove(from: string, { machine, record }: MachineOfCluster): Promise<void> {
   await openStore(from).put(MOVED, Buffer.from(`${record.archive}\n${machine.address}\n`));
   // Both URLs may name the same place.
   await openStore(record.archive).remove(MOVED);
@@ -61,7 +61,7 @@ export async function readFolderMark(record: ClusterRecord): Promise<FolderMark 
 
 /** @param isMove whether the machine has used another location so far */
 export async function markFolder(
-  { machine, record }: MachineSettings,
+  { machine, record }: MachineOfCluster,
   before: FolderMark | null,
   isMove: boolean,
 ): Promise<void> {

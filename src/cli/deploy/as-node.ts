@@ -16,13 +16,21 @@ import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { CliError, EXIT, type ExitCode, type Output } from "../result.ts";
 import {
+  type ClusterRecord,
   formerSourceOf,
   SAVED_FILES,
   type SavedCluster,
   savedExtensions,
 } from "../saved-cluster.ts";
 import { onStopSignals } from "../shutdown.ts";
-import { MOVED, markFolder, markMove, readFolderMark, readMove } from "./archive-marks.ts";
+import {
+  type FolderMark,
+  MOVED,
+  markFolder,
+  markMove,
+  readFolderMark,
+  readMove,
+} from "./archive-marks.ts";
 import { sharedVariables } from "./configuration.ts";
 import { planFirstStart } from "./first-start.ts";
 import { proceduresFault } from "./folder-changes.ts";
@@ -124,12 +132,7 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   );
   const mark = isReachable ? await readFolderMark(file.record) : null;
   requireRevision(file.record, mark?.revision);
-  if (task.hasUnknownKey && mark?.revision !== file.record.revisions.at(-1)) {
-    const message =
-      `the other nodes could not read what this one encrypts. Add a new key as the last line of ${SAVED_FILES.archiveKey}, ` +
-      "and install that on all machines before you move it to the first line";
-    throw new CliError(EXIT.failed, message);
-  }
+  if (task.hasUnknownKey) requireKnownKey(file.record, mark);
   if (!hasData) await checkShared(file, peersOf(file));
   else if (formerArchive !== null) await checkShared(file, await movedPeers(formerArchive, file));
   const start = hasData
@@ -156,6 +159,15 @@ export async function prepareAsNode(task: NodeTask, output: Output): Promise<Exi
   return status;
 }
 
+/** Refuses a key that a machine has never had, unless another machine already encrypts with it. */
+export function requireKnownKey({ revisions }: ClusterRecord, mark: FolderMark | null): void {
+  if (mark?.revision === revisions.at(-1)) return;
+  const message =
+    `the other nodes could not read what this one encrypts. Add a new key as the last line of ${SAVED_FILES.archiveKey}, ` +
+    "and install that on all machines before you move it to the first line";
+  throw new CliError(EXIT.failed, message);
+}
+
 async function checkCode(staged: SavedCluster): Promise<void> {
   readExtensions(savedExtensions(staged)).map(learnNames);
   const path = sharedVariables(staged)["BALSA_PROCEDURES"];
@@ -173,7 +185,7 @@ async function movedPeers(from: string, file: MachineFile) {
 }
 
 /** @throws CliError if `markMove` has marked the archive, or it has another key */
-async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
+export async function requireOwnArchive({ dir, record }: SavedCluster): Promise<void> {
   const store = openStore(record.archive, undefined, join(dir, SAVED_FILES.archiveKey));
   const [cluster] = (await store.folders()).filter(isClusterId);
   try {

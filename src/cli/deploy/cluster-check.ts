@@ -2,7 +2,7 @@
 
 import { connect } from "node:net";
 import { isDisabled } from "../../client/admin/health.ts";
-import type { ClusterStatus } from "../../client/index.ts";
+import type { ClusterAdmin, ClusterStatus } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { nodeName } from "../../model/problems.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
@@ -24,6 +24,14 @@ export interface Baseline {
 
 /** Asks the given nodes and their members, with the certificate of a folder or a machine. */
 export function statusAs(saved: SavedCluster, endpoints: string[]): Promise<ClusterStatus> {
+  return withAdminAs(saved, endpoints, (admin) => admin.patientStatus());
+}
+
+export function withAdminAs<T>(
+  saved: SavedCluster,
+  endpoints: string[],
+  run: (admin: ClusterAdmin) => Promise<T>,
+): Promise<T> {
   const { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved);
   const options = {
     endpoints,
@@ -33,7 +41,7 @@ export function statusAs(saved: SavedCluster, endpoints: string[]): Promise<Clus
     tlsKey,
     usesCertificate: true,
   };
-  return withAdmin(options, (admin) => admin.patientStatus());
+  return withAdmin(options, run);
 }
 
 export interface ClusterSurvey extends ClusterStatus {
@@ -70,8 +78,8 @@ export function statusOf({ nodes }: ClusterStatus, id: number | undefined) {
   return nodes.find(({ status }) => status?.id === id)?.status ?? null;
 }
 
-function peersIn({ nodes }: ClusterStatus, own: Machine) {
-  return nodes.flatMap(({ status }) => (status !== null && status.id !== own.id ? status : []));
+function peersIn({ nodes }: ClusterStatus, own: Machine | null) {
+  return nodes.flatMap(({ status }) => (status !== null && status.id !== own?.id ? status : []));
 }
 
 /** Whether a node serves, and keeps up with the leader. */
@@ -84,10 +92,15 @@ export function isWorking(cluster: ClusterStatus, id: number): boolean {
 /**
  * Requires that the nodes which accept this machine's certificates also accept the new ones.
  *
+ * @param own null if the check is for all machines
  * @param before the status with the installed certificates
  * @param after the status with the new ones
  */
-export function requireTrust(own: Machine, before: ClusterStatus, after: ClusterStatus): void {
+export function requireTrust(
+  own: Machine | null,
+  before: ClusterStatus,
+  after: ClusterStatus,
+): void {
   const cut = peersIn(before, own).filter(({ id }) => statusOf(after, id) === null);
   if (cut.length === 0) return;
   const message =

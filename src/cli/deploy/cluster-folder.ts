@@ -23,6 +23,8 @@ import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts
 import { hostsOf } from "../../tls/identity.ts";
 import { type ConnectionOptions, withAdmin } from "../connection-options.ts";
 import { renameDurably } from "../files.ts";
+import { serviceAddress } from "../kubernetes/addresses.ts";
+import { CHART_FILE, chartFileText, helmText } from "../kubernetes/chart-file.ts";
 import { DAY_MS, parseInteger, shellWord } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import {
@@ -46,7 +48,6 @@ import {
   writeMachineFile,
 } from "./machine-file.ts";
 
-export const SEED_FILE = "seed.db";
 export const ADMIN_CERTIFICATE = "client-admin";
 const AUTHORITY_KEY = `${SAVED_FILES.certificates}/ca.key`;
 const CERTIFICATE_DAYS = 365;
@@ -206,6 +207,7 @@ async function issue(
   machines: readonly Machine[],
   clients: string[] = [],
   former: readonly Machine[] = [],
+  service: string | null = null,
 ) {
   const dir = join(folder, SAVED_FILES.certificates);
   const hostOf = ({ address }: Machine) => parseAddress(address).host;
@@ -219,7 +221,12 @@ async function issue(
   const shared = first.filter(
     (host) => others.every((hosts) => hosts.includes(host)) && !former.map(hostOf).includes(host),
   );
-  const hostsFor = (machine: Machine) => [hostOf(machine), ...(issuedFor(machine) ?? shared)];
+  const always = service === null ? [] : [parseAddress(service).host];
+  const hostsFor = (machine: Machine) => [
+    hostOf(machine),
+    ...always,
+    ...(issuedFor(machine) ?? shared),
+  ];
   const nodes = new Map(machines.map((machine) => [machine.id, hostsFor(machine)]));
   for (const { path } of await writeCertificates({ dir, nodes, clients, days: CERTIFICATE_DAYS })) {
     chmodSync(path, PRIVATE_FILE);
@@ -242,18 +249,20 @@ export async function saveCluster(
   await requireEarlierKeys(dir, changed);
   const writtenAtMs = Math.max(Date.now(), changed.writtenAtMs + 1);
   const record = { ...withRevision({ dir, record: changed }), writtenAtMs };
-  await issue(dir, record.machines, [], before?.machines);
+  await issue(dir, record.machines, [], before?.machines, serviceAddress(record));
   await writePrivateFile(join(dir, SAVED_FILES.record), `${JSON.stringify(record, null, 2)}\n`);
   for (const former of before?.machines ?? []) {
     if (record.machines.some(({ id }) => id === former.id)) continue;
     const own = ["pem", "key"].map((end) => `${SAVED_FILES.certificates}/node-${former.id}.${end}`);
     for (const name of [fileNameOf(former), ...own]) rmSync(join(dir, name), { force: true });
   }
-  const seed = record.founding?.kind === "file" ? join(dir, SEED_FILE) : null;
-  if (seed === null) rmSync(join(dir, SEED_FILE), { force: true });
+  const seed = record.founding?.kind === "file" ? join(dir, SAVED_FILES.seed) : null;
+  if (seed === null) rmSync(join(dir, SAVED_FILES.seed), { force: true });
   const keyFiles = [SAVED_FILES.archiveKey, SAVED_FILES.formerKeys].map((name) => join(dir, name));
   const keys = keyFiles.filter(existsSync).map((path) => readFileSync(path, "utf8"));
   const allKeys = formerSourceOf(record) === null ? undefined : keys.join("\n");
+  if (record.namespace !== undefined)
+    await writePrivateFile(join(dir, CHART_FILE), chartFileText({ dir, record }, allKeys));
   const paths: string[] = [];
   for (const machine of record.machines) {
     const own = { ...record, certificate: `node-${machine.id}` };
@@ -350,8 +359,17 @@ function fileNameOf({ address }: Machine): string {
 
 export const UPDATE_COPY = "Update your safe copy of the folder.\n";
 
+/** Completes the advice "run …" to stop all nodes. */
+export function stopCommand({ namespace }: ClusterRecord): string {
+  return namespace === undefined
+    ? "on each: sudo systemctl disable --now balsa"
+    : `kubectl scale statefulset --selector app.kubernetes.io/name=balsa --replicas 0 --namespace ${namespace}`;
+}
+
 /** Tells the user what to do with the machines' files. */
-export function installText(dir: string, machines: readonly Machine[]): string[] {
+export function installText(saved: SavedCluster, machines = saved.record.machines): string[] {
+  const { dir, record } = saved;
+  if (record.namespace !== undefined) return helmText(saved);
   const lines = machines.map((machine) => {
     const path = shellWord(relative(".", join(dir, fileNameOf(machine))));
     return `  ssh root@${parseAddress(machine.address).host} balsa install - < ${path}\n`;

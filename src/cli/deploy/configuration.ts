@@ -74,10 +74,13 @@ export function sharedVariables(saved: SavedCluster): Variables {
   const { dir, record } = saved;
   const extensions = savedExtensions(saved).map(formatExtension).join(":");
   const files = record.optionalFiles.map((name) => [OPTIONAL_FILES[name], join(dir, name)]);
-  return {
-    BALSA_TLS_CA: savedTls(saved).ca,
+  const archive = {
     BALSA_ARCHIVE: record.archive,
     BALSA_ARCHIVE_KEY: join(dir, SAVED_FILES.archiveKey),
+  };
+  return {
+    BALSA_TLS_CA: savedTls(saved).ca,
+    ...(record.archive === "" ? {} : archive),
     ...(extensions === "" ? {} : { BALSA_EXTENSIONS: extensions }),
     ...Object.fromEntries(files),
     ...record.settings,

@@ -34,7 +34,7 @@ import {
   readMove,
 } from "./archive-marks.ts";
 import { statusAs } from "./cluster-check.ts";
-import type { MachineFile } from "./machine-file.ts";
+import type { MachineFile, MachineOfCluster } from "./machine-file.ts";
 import { nearestExisting, peersOf } from "./preflight.ts";
 
 export interface FirstStart {
@@ -45,7 +45,7 @@ export interface FirstStart {
 }
 
 interface FirstStartParts {
-  readonly file: MachineFile;
+  readonly file: MachineOfCluster & Pick<MachineFile, "seed" | "extractSeed">;
   /** A folder with the file's keys, certificates and extensions. */
   readonly staged: SavedCluster;
   readonly dataDir: string;
@@ -79,6 +79,7 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
   const { founding } = record;
   if (founding === null) throw outdated("it was written for a running one");
   const open = async (url: string, keys: string) => {
+    if (url === "") return { name: "", archives: [] };
     const store = openStore(url, undefined, join(staged.dir, keys));
     const clusters = (await store.folders()).filter(isClusterId);
     return { name: store.name, archives: clusters.map((id) => new Archive(store, id)) };
@@ -131,7 +132,10 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
 }
 
 /** @throws CliError if a cluster is running that has no place for this node */
-async function isMemberOfRunningCluster(file: MachineFile, staged: SavedCluster): Promise<boolean> {
+async function isMemberOfRunningCluster(
+  file: MachineOfCluster,
+  staged: SavedCluster,
+): Promise<boolean> {
   const { id, address: ownAddress } = file.machine;
   const { record } = file;
   // The folder of a rebuild may be an old copy, which does not know the latest machines.

@@ -88,6 +88,8 @@ export async function applyChanges(
   record: ClusterRecord,
   changes: FolderChanges,
 ): Promise<ClusterRecord> {
+  if (record.namespace !== undefined && record.archive.startsWith("file:"))
+    throw usage("pods share no directory, so the archive must be a bucket: s3://BUCKET/PREFIX");
   const kept = (changes.remove ?? []).reduce(without, record);
   const settings = { ...kept.settings, ...Object.fromEntries((changes.set ?? []).map(setting)) };
   checkSettings(settings);

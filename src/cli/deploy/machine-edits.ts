@@ -22,7 +22,10 @@ import type { Installation } from "./installation.ts";
  * Requires that the file has each of the machine's archive keys. Only a key that the folder keeps
  * for a former archive may go. `--discard` does not override this.
  */
-export function requireKeys({ dir, record }: SavedCluster, { variables }: Installation): void {
+export function requireKeys(
+  { dir, record }: SavedCluster,
+  { variables }: Pick<Installation, "variables">,
+): void {
   const path = variables["BALSA_ARCHIVE_KEY"];
   const kept = keyIdsIn(join(dir, SAVED_FILES.archiveKey));
   const isMove = variables["BALSA_ARCHIVE"] !== record.archive;

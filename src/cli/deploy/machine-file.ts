@@ -35,9 +35,12 @@ import {
 } from "../saved-cluster.ts";
 import { isExtensionPath, isPlainValue, settingFault } from "./configuration.ts";
 
-export interface MachineSettings {
+export interface MachineOfCluster {
   readonly machine: Machine;
   readonly record: ClusterRecord;
+}
+
+export interface MachineSettings extends MachineOfCluster {
   /** The machine's other configuration files in base64, by relative path. */
   readonly files: { readonly [path: string]: string };
   /** The keys of all locations, for a rebuild from a former one. They are not installed. */

@@ -19,7 +19,7 @@ import { namesIn } from "../seed-directories.ts";
 import { storedIdentity } from "../start-checks.ts";
 import { machineMark } from "./archive-marks.ts";
 import { archiveDirectory, type Installation, programPaths, USER } from "./installation.ts";
-import type { MachineSettings } from "./machine-file.ts";
+import type { MachineOfCluster, MachineSettings } from "./machine-file.ts";
 
 const PROBE_MS = 2_000;
 /** Less than this may be the resolution and the delay of a response. */
@@ -167,9 +167,12 @@ interface Probe {
   readonly certificate: X509Certificate | undefined;
 }
 
-/** Returns null unless a node of the file's CA runs at the address. */
-export function probeNode(address: string, { files }: MachineSettings): Promise<Probe | null> {
-  const ca = Buffer.from(files[`${SAVED_FILES.certificates}/ca.pem`] ?? "", "base64");
+export function authorityOf({ files }: MachineSettings): Buffer {
+  return Buffer.from(files[`${SAVED_FILES.certificates}/ca.pem`] ?? "", "base64");
+}
+
+/** Returns null unless a node of this CA runs at the address. */
+export function probeNode(address: string, ca: Buffer): Promise<Probe | null> {
   const signal = AbortSignal.timeout(PROBE_MS);
   return new Promise((resolve) => {
     get(`https://${address}/livez`, { ca, signal, agent: false }, (response) => {
@@ -185,11 +188,13 @@ export async function runningAmong(
   machines: readonly Machine[],
   settings: MachineSettings,
 ): Promise<Machine[]> {
-  const probes = await Promise.all(machines.map(({ address }) => probeNode(address, settings)));
+  const probes = await Promise.all(
+    machines.map(({ address }) => probeNode(address, authorityOf(settings))),
+  );
   return machines.filter((_, at) => probes[at] !== null);
 }
 
-export function peersOf({ machine, record }: MachineSettings): Machine[] {
+export function peersOf({ machine, record }: MachineOfCluster): Machine[] {
   return record.machines.filter(({ id }) => id !== machine.id);
 }
 
@@ -203,7 +208,8 @@ export async function checkClock(settings: MachineSettings, output: Output): Pro
       `this machine's clock is ${seconds(aheadMs)} behind the one that wrote the file: ${fix}`,
     );
   const compare = async (peer: Machine) => {
-    const skewMs = ((await probeNode(peer.address, settings))?.timeMs ?? Date.now()) - Date.now();
+    const skewMs =
+      ((await probeNode(peer.address, authorityOf(settings)))?.timeMs ?? Date.now()) - Date.now();
     if (Math.abs(skewMs) <= SKEW_MS_MAX) return;
     refuse(`the clocks here and on ${machinesText([peer])} differ by ${seconds(skewMs)}: ${fix}`);
   };
@@ -229,7 +235,7 @@ export async function checkShared(
 
 /** Lists the archive and, if `mayWrite`, writes and deletes an object, and leaves a marker. */
 export async function checkArchive(
-  { machine, record }: MachineSettings,
+  { machine, record }: MachineOfCluster,
   mayWrite: boolean,
 ): Promise<void> {
   const store = openStore(record.archive);

@@ -10,6 +10,16 @@ import { hostOf, resolveHost } from "../../std/host-lookup.ts";
 /** The scheme of the targets that this resolver handles, as in `balsa:HOST:PORT`. */
 export const HOST_SCHEME = "balsa";
 
+/** Returns the local port that leads to a HOST:PORT, or null if it is reached directly. */
+type Tunnel = (address: string) => Promise<number> | null;
+
+let tunnel: Tunnel = () => null;
+
+/** Redirects all later connections of this process. TLS still checks the original host. */
+export function setTunnel(given: Tunnel): void {
+  tunnel = given;
+}
+
 /**
  * Resolves once per channel. That is enough, because a channel that fails to connect is replaced.
  */
@@ -49,14 +59,18 @@ async function endpointsOf(
 ): Promise<experimental.StatusOr<experimental.Endpoint[]>> {
   const name = hostOf(target);
   const port = Number(target.slice(target.lastIndexOf(":") + 1));
+  const local = tunnel(target);
   try {
+    if (local !== null)
+      return { ok: true, value: [{ addresses: [{ host: "127.0.0.1", port: await local }] }] };
     const found = await resolveHost(name);
     return {
       ok: true,
       value: found.map(({ address }) => ({ addresses: [{ host: address, port }] })),
     };
   } catch (error) {
-    const details = `DNS cannot resolve ${name} (${messageOf(error)})`;
+    const reason = messageOf(error);
+    const details = local === null ? `DNS cannot resolve ${name} (${reason})` : reason;
     return { ok: false, error: { code: status.UNAVAILABLE, details, metadata: new Metadata() } };
   }
 }
