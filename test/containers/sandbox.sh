@@ -90,7 +90,7 @@ create_network() {
 }
 
 start_docker() {
-  daemon dockerd --data-root "$DOCKER_ROOT" --storage-driver overlay2 "$@"
+  daemon "$@" --data-root "$DOCKER_ROOT" --storage-driver overlay2
   await docker info
 }
 
@@ -219,10 +219,13 @@ inside() {
   [[ $mode == build ]] || create_network
   case $mode in
     build)
-      start_docker --bridge none --iptables=false --ip-forward=false
+      # Only the containers share this machine's network, since dockerd would delete its bridge.
+      daemon containerd
+      await ctr version
+      start_docker unshare --net dockerd --containerd /run/containerd/containerd.sock
       build_base_images
       ;;
-    docker) start_docker ;;
+    docker) start_docker dockerd ;;
     kubernetes)
       start_control_plane
       start_machine
@@ -239,5 +242,5 @@ else
   echo ready
   cat > /dev/null
   # Docker would otherwise keep the state of its containers for the next run.
-  [[ $mode == kubernetes ]] || { kill $(< /run/docker.pid) && wait; }
+  [[ $mode == kubernetes ]] || { kill $(< /run/docker.pid) && wait $!; }
 fi
