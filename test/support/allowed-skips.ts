@@ -41,7 +41,7 @@ export const ALLOWED_SKIPS = [
   },
   needsProgram("go", "to run Porcupine"),
   needsProgram("apt-get", "to download Prometheus"),
-  needsProgram("micromamba", "to download an S3 server and actionlint"),
+  needsProgram("micromamba", "to download an S3 server, Helm and actionlint"),
 ];
 
 /** Tests with this tag are not part of any run but `make soak`. */

@@ -16,7 +16,7 @@ async function make(command: string, options: string): Promise<string> {
   return (await promisify(exec)(text, { cwd: ROOT })).stdout;
 }
 
-test("the README's other commands are those that .ci/run and image.test.ts run", () => {
+test("the README's other commands are those that .ci/run and the Dockerfile run", () => {
   expect(others).toEqual([expect.stringMatching(/^make test /), "npm ci", "npm pack --silent"]);
 });
 
