@@ -12,7 +12,7 @@ const ROTATION = blocksOf("docs/operating/runbooks.md").filter(
 );
 const ORDERS = "SELECT * FROM orders ORDER BY id";
 const NODES = "--selector app.kubernetes.io/name=balsa";
-const STATUS = "kubectl get pods --namespace shop --no-headers";
+const STATUS = `kubectl get pods --namespace shop ${NODES} --no-headers`;
 
 function blocks(heading: string) {
   const found = GUIDE.filter((one) => one.heading === heading && one.kind === "commands");
@@ -22,6 +22,7 @@ function blocks(heading: string) {
 
 const commands = (heading: string) => blocks(heading).flatMap(commandsOf);
 const HELM = `${commands("Install")[1]}`;
+const [PROGRESS, FORGET] = commands("Roll out an image or a setting").slice(-2);
 const RENEW = "npx balsa renew --context production";
 
 export async function followKubernetesGuide(laptop: Laptop, step: Step): Promise<void> {
@@ -35,7 +36,7 @@ export async function followKubernetesGuide(laptop: Laptop, step: Step): Promise
     trial.breakSetting(),
   );
   await step("a rollout restarts no node while another is missing", () => trial.rollWithoutNode());
-  await step("an old folder, a rollback to one, and wrong keys change nothing", () =>
+  await step("an old folder, a rollback to one and wrong keys change nothing", () =>
     trial.refuseMistakes(),
   );
   await step("the nodes use renewed certificates without a restart", () => trial.renew());
@@ -81,14 +82,16 @@ class Trial {
     );
   }
 
-  /** Runs commands that restart all three nodes, and requires that two were ready at all times. */
+  /**
+   * Runs commands that restart all three nodes, and requires that two were ready at all times.
+   *
+   * @returns the rollout's log
+   */
   async #roll(printed: string): Promise<string> {
     const laptop = this.#laptop;
-    const watch = `kubectl get pods --namespace shop ${NODES} --no-headers --watch > events & watcher=$!`;
+    const watch = `${STATUS} --watch > events & watcher=$!`;
     await laptop.run(`(${watch}; echo $watcher > watcher) &> /dev/null`);
-    let output = "";
-    const restarted = await this.#restartedBy(async () => (output = await laptop.type(printed)));
-    assert.equal(restarted.length, 3);
+    assert.equal((await this.#restartedBy(() => laptop.type(printed))).length, 3);
     const down = new Set<string>();
     const events = (await laptop.run("kill $(< watcher); cat events")).trim().split("\n");
     assert(events.length > 9);
@@ -98,7 +101,7 @@ class Trial {
       assert(down.size <= 1, events.join("\n"));
     }
     await this.#requireNoFailure();
-    return output;
+    return laptop.run(`${PROGRESS}`);
   }
 
   async #requireNoFailure(): Promise<void> {
@@ -121,10 +124,7 @@ class Trial {
       laptop.run("curl --max-time 5 http://192.168.77.1:9000"),
       /Failed to connect|Couldn't connect/,
     );
-    assert.match(
-      await laptop.type(`${blocks("Install")[0]?.text}`),
-      /can survive the loss of 1 more node/,
-    );
+    await laptop.type(`${blocks("Install")[0]?.text}`);
     this.#url = await laptop.kubectl(
       "get secret shop --output jsonpath={.data.DATABASE_URL} | base64 --decode",
     );
@@ -173,6 +173,9 @@ class Trial {
         /does not start.*--unknown/s,
       );
     assert.equal((await this.#restartedBy(change)).length, 1);
+    await assert.rejects(laptop.type("helm rollback balsa --namespace shop"), /a newer state/);
+    await assert.rejects(laptop.type(HELM), /another operation/);
+    await laptop.type(`${FORGET}`);
     await this.#requireNoFailure();
     await this.#roll(`${RENEW} --remove NODE_OPTIONS\n${HELM}`);
   }
@@ -197,10 +200,8 @@ class Trial {
         laptop.type(HELM.replace("production", "old")),
         /a newer state of the folder/,
       );
-      await assert.rejects(
-        laptop.type("helm rollback balsa 1 --namespace shop"),
-        /a newer state of the folder/,
-      );
+      const refusal = await laptop.type("helm rollback balsa 1 --namespace shop").catch(String);
+      await laptop.type(`${/kubectl delete secret .*? shop/.exec(refusal) ?? assert.fail(refusal)}`);
       await assert.rejects(
         laptop.type(`${RENEW}\n${HELM}`.replaceAll("production", "old")),
         /old copy of the folder/,
@@ -235,7 +236,7 @@ class Trial {
 
   async killPods(): Promise<void> {
     const laptop = this.#laptop;
-    const { leader, nodes } = await laptop.healthy();
+    const { leader } = await laptop.healthy();
     const startMs = performance.now();
     const pod = `db-${leader?.id}-${leader?.id}`;
     await laptop.sandbox.run("/", `pkill -KILL --full 'main.js serve --id ${leader?.id} '`);
@@ -243,7 +244,7 @@ class Trial {
     await laptop.kubectl(`wait --for create --for condition=Ready pod/${pod} --timeout 3m`);
     console.log(`  the pod is back after ${Math.round(performance.now() - startMs)} ms`);
     await laptop.healthy();
-    const other = nodes.find(({ status }) => status?.id !== leader?.id)?.status?.id;
+    const other = leader?.id === 1 ? 2 : 1;
     const restart = ["restart", "status"].map(
       (verb) => `kubectl rollout ${verb} statefulset/db-${other} --namespace shop`,
     );

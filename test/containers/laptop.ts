@@ -116,7 +116,7 @@ export class Laptop {
 
   async startApp(url: string): Promise<void> {
     await this.run("kubectl delete --ignore-not-found pod/app secret/app");
-    await this.run("kubectl create secret generic app --from-file DATABASE_URL=/dev/stdin", url);
+    await this.run("kubectl create secret generic app --from-file DATABASE_URL=<(cat)", url);
     await this.run("kubectl create --filename -", JSON.stringify(APP_POD));
     await this.until("kubectl logs app", /acknowledged/);
   }

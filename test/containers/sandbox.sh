@@ -94,12 +94,15 @@ start_docker() {
   await docker info
 }
 
-# Builds stand-ins for the images that would come from a registry.
-build_base_images() {
-  ! docker image inspect pause:1 &>/dev/null || return 0
+# This and the next function make stand-ins for the images that would come from a registry.
+import_base_image() {
+  ! docker image inspect node:24-bookworm-slim &>/dev/null || return 0
   tar -C "$NODE_IMAGE" -c . | docker import - node:24-bookworm-slim \
     --change 'ENV PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' \
     --change 'ENV NODE_EXTRA_CA_CERTS=/usr/local/etc/ca-certificates.crt'
+}
+
+build_base_images() {
   docker build --network host --quiet --tag node:24-bookworm - <<END
 FROM node:24-bookworm-slim
 RUN apt-get update && apt-get install --yes --no-install-recommends gcc libc6-dev
@@ -219,10 +222,11 @@ inside() {
   [[ $mode == build ]] || create_network
   case $mode in
     build)
-      # Only the containers share this machine's network, since dockerd would delete its bridge.
-      daemon containerd
-      await ctr version
-      start_docker unshare --net dockerd --containerd /run/containerd/containerd.sock
+      start_docker unshare --net dockerd
+      import_base_image
+      # Only the containers get this machine's network, whose bridge dockerd would delete.
+      docker run --rm --network host node:24-bookworm-slim true
+      mount --bind /proc/self/ns/net /run/docker/netns/default
       build_base_images
       ;;
     docker) start_docker dockerd ;;

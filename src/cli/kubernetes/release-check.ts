@@ -22,6 +22,8 @@ import { podMachines } from "./addresses.ts";
 import { type KubernetesApi, setHeld } from "./api.ts";
 
 const ROLLOUT_JOB = "balsa-rollout";
+/** Helm keeps a rollback whose hook has failed as pending, and then refuses upgrades. */
+const PENDING = "owner=helm,name=balsa,status=pending-rollback";
 
 function refuse(why: string): never {
   throw new CliError(EXIT.failed, `nothing was changed: ${why}`);
@@ -61,7 +63,8 @@ function requireSuccessor(coming: SavedCluster, { dir, record: before }: SavedCl
   if (record.writtenAtMs < before.writtenAtMs)
     refuse(
       "a newer state of the folder has been rolled out, with other certificates, settings or nodes. " +
-        "Use the current folder. To take a change back, make the opposite change there, and run helm upgrade",
+        "Use the current folder. To take a change back, make the opposite change there, and run helm upgrade. " +
+        `If this was a rollback, first make Helm forget it: kubectl delete secret --selector ${PENDING} --namespace ${record.namespace}`,
     );
   requireRevision(record, before.revisions.at(-1));
   const keys = join(dir, SAVED_FILES.archiveKey);

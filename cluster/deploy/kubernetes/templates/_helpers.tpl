@@ -86,7 +86,7 @@ roleRef: { apiGroup: rbac.authorization.k8s.io, kind: Role, name: {{ .name }} }
 subjects: [{ kind: ServiceAccount, name: {{ .name }}, namespace: {{ quote .folder.namespace }} }]
 {{- end }}
 
-{{/* A Job that Helm waits for, and whose log it prints. The caller appends the volumes. */}}
+{{/* A Job that Helm waits for, and whose log it prints after a failure. The caller appends the volumes. */}}
 {{- define "balsa.hook" -}}
 apiVersion: batch/v1
 kind: Job
@@ -94,8 +94,8 @@ metadata:
   name: {{ .name }}
   annotations:
     helm.sh/hook: {{ .when }}-install,{{ .when }}-upgrade,{{ .when }}-rollback
-    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
-    helm.sh/hook-output-log-policy: hook-succeeded,hook-failed
+    helm.sh/hook-delete-policy: before-hook-creation{{ if eq .when "pre" }},hook-succeeded{{ end }}
+    helm.sh/hook-output-log-policy: hook-failed
 spec:
   backoffLimit: 0
   activeDeadlineSeconds: 86400
