@@ -39,7 +39,10 @@ export class Sandbox {
       stdio: ["pipe", "pipe", openSync(log, "w")],
       detached: true,
     });
+    const ended = once(child, "exit");
     for await (const _ of child.stdout ?? []) return new Sandbox(child, env);
+    // It needs its directory to clean up.
+    await ended;
     throw new Error(`${mode} has not started:\n${readFileSync(log, "utf8")}`);
   }
 
