@@ -183,10 +183,10 @@ class Trial {
   async rollWithoutNode(): Promise<void> {
     const laptop = this.#laptop;
     await laptop.run("kubectl cordon machine; kubectl delete pod db-1-1 --namespace shop");
-    const helm = `${HELM} --set patienceSeconds=10 --set resources.requests.cpu=90m --set tolerations[0].operator=Exists`;
-    // The hooks may use the cordoned machine, and so could new pods, but this one asks for too much.
+    // The hooks may use the cordoned machine, but a node's new pod asks for too many cores.
+    const values = "patienceSeconds=10,tolerations[0].operator=Exists,resources.requests.cpu=900";
     const change = () =>
-      assert.rejects(laptop.type(helm.replace("90m", "900")), /db-1 is not ready/);
+      assert.rejects(laptop.type(`${HELM} --set ${values}`), /db-1 is not ready/);
     assert.deepEqual(await this.#restartedBy(change), ["db-1-1"]);
     await laptop.run("kubectl uncordon machine");
     assert.deepEqual(await this.#restartedBy(() => laptop.type(HELM)), ["db-1-1"]);
@@ -201,7 +201,9 @@ class Trial {
         /a newer state of the folder/,
       );
       const refusal = await laptop.type("helm rollback balsa 1 --namespace shop").catch(String);
-      await laptop.type(`${/kubectl delete secret .*? shop/.exec(refusal) ?? assert.fail(refusal)}`);
+      await laptop.type(
+        `${/kubectl delete secret .*? shop/.exec(refusal) ?? assert.fail(refusal)}`,
+      );
       await assert.rejects(
         laptop.type(`${RENEW}\n${HELM}`.replaceAll("production", "old")),
         /old copy of the folder/,
@@ -219,7 +221,10 @@ class Trial {
 
   async renew(): Promise<void> {
     const laptop = this.#laptop;
-    const script = `tls.connect(4001, { rejectUnauthorized: false }, function () { console.log(this.getPeerX509Certificate().toString()); this.destroy(); })`;
+    const script = `const socket = tls.connect(4001, { rejectUnauthorized: false }, () => {
+      console.log(socket.getPeerX509Certificate().toString());
+      socket.destroy();
+    })`;
     assert.deepEqual(
       await this.#restartedBy(() => laptop.type(`${blocks("Renew the certificates")[0]?.text}`)),
       [],

@@ -493,6 +493,15 @@ test("a cluster from balsa init starts, and the commands that maintain it work",
   await succeeds("restart your apps", "rebuild", first, "--yes", ...context);
 });
 
+test("the chart's steps seed a volume, and need a folder for Kubernetes", async () => {
+  const [folder, volume] = [join(home, "pods"), join(home, "volume")];
+  await balsa("init", "db", "--kubernetes", "shop", "--no-archive", "--dir", folder);
+  const prepare = ["--pod", "db-1", "--volume", volume, "--context", folder];
+  expect((await balsa("pod", "prepare", ...prepare)).out).toContain("start a new cluster");
+  for (const step of ["check --installed none", "roll --patience-seconds 1"])
+    expect((await balsa("pod", ...step.split(" "))).err).toContain("only the Helm chart");
+});
+
 test("the tests in this file have run every command and subcommand", async () => {
   const hasRun = (command: string[]) =>
     [...commandLines, ...inProcessLines].some((argv) =>

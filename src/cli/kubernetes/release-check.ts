@@ -23,7 +23,8 @@ import { type KubernetesApi, setHeld } from "./api.ts";
 
 const ROLLOUT_JOB = "balsa-rollout";
 /** Helm keeps a rollback whose hook has failed as pending, and then refuses upgrades. */
-const PENDING = "owner=helm,name=balsa,status=pending-rollback";
+const FORGET_ROLLBACK =
+  "kubectl delete secret --selector owner=helm,name=balsa,status=pending-rollback";
 
 function refuse(why: string): never {
   throw new CliError(EXIT.failed, `nothing was changed: ${why}`);
@@ -64,7 +65,7 @@ function requireSuccessor(coming: SavedCluster, { dir, record: before }: SavedCl
     refuse(
       "a newer state of the folder has been rolled out, with other certificates, settings or nodes. " +
         "Use the current folder. To take a change back, make the opposite change there, and run helm upgrade. " +
-        `If this was a rollback, first make Helm forget it: kubectl delete secret --selector ${PENDING} --namespace ${record.namespace}`,
+        `If this was a rollback, first make Helm forget it: ${FORGET_ROLLBACK} --namespace ${record.namespace}`,
     );
   requireRevision(record, before.revisions.at(-1));
   const keys = join(dir, SAVED_FILES.archiveKey);
@@ -91,7 +92,8 @@ async function checkCluster(coming: SavedCluster, installed: SavedCluster | null
     running.some(({ id, clusterId }) => clusterId && !isKept(id))
   )
     refuse(
-      `the folder is for a rebuild, but nodes of the old cluster are running. To cancel the rebuild, run balsa renew. To give them up, run ${stopCommand(record)}`,
+      `the folder is for a rebuild, but nodes of the old cluster are running. ` +
+        `To cancel the rebuild, run balsa renew. To give them up, run ${stopCommand(record)}`,
     );
   const view = withOld ?? withNew;
   const members = statusOf(view, view.leader?.id)?.members;

@@ -420,7 +420,8 @@ export class Membership {
     const awaited = this.#awaitedVoters(call);
     if (awaited.length > 0)
       return (
-        `node ${awaited.join(" and ")} has not fetched all databases yet, and the node to be removed may be the last to have them; ` +
+        `node ${awaited.join(" and ")} has not fetched all databases yet, ` +
+        "and the node to be removed may be the last to have them; " +
         "keep it running, and try again when balsa status shows no problem"
       );
     const absent = call.steps.filter(({ kind, id }) => kind === "add" && peers.view(id) === null);
