@@ -44,6 +44,9 @@ export async function followKubernetesGuide(laptop: Laptop, step: Step): Promise
   await step("a node copies the data to a new volume", () => trial.deleteVolume());
   await step("the cluster grows, shrinks, and grows with new volumes", () => trial.scale());
   await step("a machine is replaced by one of the same name", () => trial.replaceMachine());
+  await step("larger volumes and another change still restart one node at a time", () =>
+    trial.enlargeVolumes(),
+  );
   await step("an undo brings deleted rows back", () => trial.undo());
   await step("all secrets are replaced, and no request has failed so far", () => trial.rotate());
   await step("kubectl scale and a reinstall lose nothing", () => trial.reinstall());
@@ -177,6 +180,12 @@ class Trial {
     await assert.rejects(laptop.type(HELM), /another operation/);
     await laptop.type(`${FORGET}`);
     await this.#requireNoFailure();
+    const other = (await laptop.run(STATUS)).match(/^\S+(?= +1\/1)/m);
+    await laptop.type(`kubectl delete pod ${other} --namespace shop`);
+    await laptop.kubectl(`wait --for create --for condition=Ready pod/${other} --timeout 1m`);
+    // The cluster has had no majority meanwhile.
+    await laptop.checkWrites();
+    await laptop.startApp(this.#url);
     await this.#roll(`${RENEW} --remove NODE_OPTIONS\n${HELM}`);
   }
 
@@ -298,6 +307,12 @@ class Trial {
     assert.deepEqual(await this.#restartedBy(replace), ["db-3-8"]);
     await laptop.healthy();
     await this.#requireNoFailure();
+  }
+
+  async enlargeVolumes(): Promise<void> {
+    const laptop = this.#laptop;
+    await laptop.run("echo 'storage: { size: 20Gi }' >> balsa.yaml; sed -i s/100m/90m/ balsa.yaml");
+    await this.#roll(`${blocks("Larger volumes")[0]?.text}`);
   }
 
   async undo(): Promise<void> {

@@ -1,6 +1,6 @@
 /**
  * Runs before Helm changes anything. It refuses a folder that would harm the cluster, and holds the
- * StatefulSets, which would otherwise restart all nodes at once.
+ * StatefulSets that the last rollout has released.
  */
 
 import { join } from "node:path";
@@ -50,8 +50,10 @@ export async function holdNodes({ record }: SavedCluster, api: KubernetesApi): P
   await api.delete("jobs", ROLLOUT_JOB);
   for (const { name, id } of podMachines(record)) {
     const set = await api.get("statefulsets", name);
+    if (set === null) continue;
     // The replacement of a machine may have its name, and must not start from its template.
-    if (set !== null) await setHeld(api, name, set.spec.ordinals?.start === id);
+    if (set.spec.ordinals?.start !== id) await api.delete("statefulsets", name);
+    else await setHeld(api, name, true);
   }
 }
 

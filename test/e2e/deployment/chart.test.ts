@@ -173,8 +173,10 @@ test("the pods' commands form a cluster with the folder's procedures", {
       mkdirSync(dirname(path), { recursive: true });
       writeFileSync(path, content, { mode: 0o440 });
     }
-    const { data } = find(all, "Secret", pod.containers[0].envFrom[0].secretRef.name);
-    const variables = Object.keys(data).map((name) => [name, moved(atob(data[name]))]);
+    const variables = pod.containers[0].env.map(({ name, valueFrom }: Manifest) => {
+      const { data } = find(all, "Secret", valueFrom.secretKeyRef.name);
+      return [name, moved(atob(data[valueFrom.secretKeyRef.key]))];
+    });
     expect(variables).toContainEqual(["NOTE", "a: #b"]);
     const argv = [process.execPath, MAIN, ...args(pod).map(moved)];
     return machines.run(`db-${id}.shop.svc`, Object.fromEntries(variables), argv);

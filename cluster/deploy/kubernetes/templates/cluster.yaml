@@ -11,28 +11,39 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: { name: balsa, annotations: {{ toJson .Values.serviceAccountAnnotations }} }
 ---
+# For the hooks.
 apiVersion: v1
 kind: Secret
 metadata: { name: balsa-files }
 data: {{ toJson $folder.files }}
 ---
-# A setting may be a secret, such as a proxy's password.
+# For the nodes. A setting may be a secret too, such as a proxy's password.
 apiVersion: v1
 kind: Secret
-metadata: { name: balsa-variables }
+metadata: { name: balsa-revision-{{ $folder.revision }} }
 data:
+  {{- toYaml $folder.files | nindent 2 }}
   {{- range $name, $value := $folder.variables }}
   {{ quote $name }}: {{ b64enc $value | quote }}
   {{- end }}
-{{- with $folder.code }}
+  {{- range $path, $content := $folder.code }}
+  {{ sha256sum $path | quote }}: {{ quote $content }}
+  {{- end }}
+{{- /* A node that the rollout has not reached must be able to restart with what it has now. */}}
+{{- $earlier := dict }}
+{{- range $folder.nodes }}
+{{- $pod := lookup "v1" "Pod" $.Release.Namespace (printf "%s-%d" .name (int .id)) }}
+{{- $name := printf "balsa-revision-%s" (dig "metadata" "annotations" "balsa/revision" $folder.revision $pod) }}
+{{- with (lookup "v1" "Secret" $.Release.Namespace $name).data }}
+{{- $_ := set $earlier $name . }}
+{{- end }}
+{{- end }}
+{{- range $name, $data := omit $earlier (printf "balsa-revision-%s" $folder.revision) }}
 ---
 apiVersion: v1
 kind: Secret
-metadata: { name: balsa-code }
-data:
-  {{- range $path, $content := . }}
-  {{ sha256sum $path | quote }}: {{ quote $content }}
-  {{- end }}
+metadata: { name: {{ $name }} }
+data: {{ toJson $data }}
 {{- end }}
 {{- if gt (len $folder.nodes) 2 }}
 ---

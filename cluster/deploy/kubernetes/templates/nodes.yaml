@@ -1,4 +1,5 @@
 {{- $folder := include "balsa.folder" . | fromJson }}
+{{- $revision := printf "balsa-revision-%s" $folder.revision }}
 {{- range $node := $folder.nodes }}
 {{- $id := int $node.id }}
 ---
@@ -20,7 +21,7 @@ metadata: { name: balsa-node-{{ $id }} }
 data:
   {{- include "balsa.certificates" (dict "folder" $folder "node" $node) | nindent 2 }}
 ---
-# The hooks set `replicas` and `updateStrategy`, so Helm must not own those fields.
+# The rollout sets `replicas`, so Helm must not own that field.
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -32,6 +33,8 @@ spec:
   ordinals: { start: {{ $id }} }
   # This lets a rollout replace a pod that is not ready.
   podManagementPolicy: Parallel
+  # The pod keeps its template until the rollout lowers this.
+  updateStrategy: { type: RollingUpdate, rollingUpdate: { partition: 1 } }
   selector:
     matchLabels: { {{ include "balsa.nodeLabel" $ }}, balsa/machine: {{ quote $node.name }} }
   template:
@@ -70,7 +73,11 @@ spec:
         - name: balsa
           {{- include "balsa.container" $ | nindent 10 }}
           args: [serve, --id, "{{ $id }}", --dir, /data/node, --listen, "0.0.0.0:4001", --join-if-empty]
-          envFrom: [{ secretRef: { name: balsa-variables } }]
+          env:
+            {{- range $name, $_ := $folder.variables }}
+            - name: {{ quote $name }}
+              valueFrom: { secretKeyRef: { name: {{ $revision }}, key: {{ quote $name }} } }
+            {{- end }}
           ports: [{ name: balsa, containerPort: 4001 }]
           resources: {{ toJson $.Values.resources }}
           volumeMounts: *mounts
@@ -96,9 +103,9 @@ spec:
           projected:
             defaultMode: 0440
             sources:
-              {{- include "balsa.sources" (dict "files" "balsa-files" "certificates" (printf "balsa-node-%d" $id)) | nindent 14 }}
+              {{- include "balsa.sources" (dict "files" $revision "certificates" (printf "balsa-node-%d" $id)) | nindent 14 }}
               {{- range $path, $_ := $folder.code }}
-              - secret: { name: balsa-code, items: [{ key: {{ sha256sum $path | quote }}, path: {{ quote $path }} }] }
+              - secret: { name: {{ $revision }}, items: [{ key: {{ sha256sum $path | quote }}, path: {{ quote $path }} }] }
               {{- end }}
   volumeClaimTemplates:
     - apiVersion: v1
