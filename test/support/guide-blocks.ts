@@ -135,7 +135,7 @@ function adviceFor(block: Block, before: readonly Block[], after: readonly Block
 function isRunBy({ place, text }: Block, file: string): boolean {
   if (!existsSync(join(ROOT, file))) return false;
   const source = readFileSync(join(ROOT, file), "utf8");
-  if (source.includes(`blocksRunBy("${place.split(":")[0]}"`)) return true;
+  if (source.replace(/\s/g, "").includes(`blocksRunBy("${place.split(":")[0]}"`)) return true;
   // An excerpt may omit lines and add comments.
   let rest = source;
   return text.split("\n").every((line) => {
