@@ -9,7 +9,7 @@ import { describe, expect, test } from "vitest";
 import { BALSA_CODES } from "../src/model/errors.ts";
 import { PROBLEMS } from "../src/model/problems.ts";
 import { checkOptions, type NodeOptions } from "../src/node/config.ts";
-import { blocksOf, GUIDES, untestedBlocks } from "./support/guide-blocks.ts";
+import { blocksOf, GUIDES, untestedBlocks } from "./support/documents/guide-blocks.ts";
 
 const ROOT = new URL("..", import.meta.url).pathname;
 

@@ -10,7 +10,12 @@ import { describe, expect, test } from "vitest";
 import manifest from "../package.json" with { type: "json" };
 import { MUTANTS } from "./soak/mutants/mutants.ts";
 import { type Mutant, mutate } from "./soak/mutants/mutation.ts";
-import { guardFindings, readGuardRows, testFindings, trapIds } from "./support/guard-table.ts";
+import {
+  guardFindings,
+  readGuardRows,
+  testFindings,
+  trapIds,
+} from "./support/documents/guard-table.ts";
 import {
   type Finding,
   folderOrder,
@@ -23,8 +28,8 @@ import {
   type Rule,
   synchronousCore,
   typeNameClashes,
-} from "./support/house-rules.ts";
-import { readSourceFiles, sourceFile } from "./support/source-file.ts";
+} from "./support/documents/house-rules.ts";
+import { readSourceFiles, sourceFile } from "./support/documents/source-file.ts";
 
 const ROOT = new URL("..", import.meta.url).pathname;
 

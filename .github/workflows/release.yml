@@ -29,7 +29,7 @@ jobs:
         run: |
           npm ci
           npm run build
-          npx vitest run test/engine/shared/sqlite/hooks.test.ts test/engine/shared/content/row-hash.test.ts
+          npx vitest run test/engine/shared/sqlite/hooks.test.ts test/engine/shared/content/row-hash.slow.test.ts
       - uses: actions/upload-artifact@v4
         with:
           name: extension-${{ matrix.runner }}

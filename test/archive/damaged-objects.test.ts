@@ -11,8 +11,8 @@ import { type RestoreTarget, readCoverage } from "../../src/archive/coverage.ts"
 import { LogObjectWriter } from "../../src/archive/log-object.ts";
 import { hasProblems } from "../../src/archive/verify.ts";
 import { BalsaError } from "../../src/model/errors.ts";
-import { cases, seed } from "../support/cases.ts";
-import { randomOf } from "../support/random.ts";
+import { cases, seed } from "../support/runner/cases.ts";
+import { randomOf } from "../support/runner/random.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 const ENTRIES = 12;

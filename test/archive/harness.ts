@@ -42,7 +42,7 @@ import type { CatalogChange } from "../../src/wire/generated/messages.ts";
 import { encodeUploadRequest, imageName } from "../../src/wire/image-codec.ts";
 import { freshPath, TestLeader } from "../engine/support/engine-harness.ts";
 import { inlineWorker } from "../engine/support/inline-worker.ts";
-import { writeSeed } from "../support/random.ts";
+import { writeSeed } from "../support/runner/random.ts";
 
 const MIB = 1024 * 1024;
 export const CLUSTER = "0123456789abcdef0123456789abcdef";

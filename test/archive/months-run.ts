@@ -14,8 +14,8 @@ import { readFileContent } from "../../src/engine/shared/content/content-digest.
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import { BalsaError } from "../../src/model/errors.ts";
 import { change, filesOf, on } from "../engine/support/named-harness.ts";
-import { cases } from "../support/cases.ts";
-import { randomOf } from "../support/random.ts";
+import { cases } from "../support/runner/cases.ts";
+import { randomOf } from "../support/runner/random.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 
 const DAY_MS = 86_400_000;

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { EntryRanges, type PlannedBase, planCoverage } from "../../src/archive/planner.ts";
-import { randomOf } from "../support/random.ts";
+import { randomOf } from "../support/runner/random.ts";
 
 const copy = (index: number, missing: PlannedBase["missing"] = null) => ({ index, missing });
 const range = (first: number, last: number) => ({ first, last });

@@ -6,7 +6,7 @@
 import { expect } from "vitest";
 import { readCoverage } from "../../src/archive/coverage.ts";
 import type { ObjectStore } from "../../src/archive/store.ts";
-import { randomOf } from "../support/random.ts";
+import { randomOf } from "../support/runner/random.ts";
 import { ArchivingCluster, type ArchivingNode } from "./harness.ts";
 
 const STEPS = 60;

@@ -20,7 +20,7 @@ import type { Entry } from "../../src/raft/entry.ts";
 import { encodeChange } from "../../src/raft/membership.ts";
 import { encodeCommand, encodeNodeAction, type LoggedAction } from "../../src/wire/log-codec.ts";
 import { encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
-import { writeSeed } from "../support/random.ts";
+import { writeSeed } from "../support/runner/random.ts";
 
 const COMMAND = {
   timeMs: Date.UTC(2026, 0, 2, 3, 4, 5, 678),

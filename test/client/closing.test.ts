@@ -4,7 +4,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
 import { trackedBy } from "../../src/client/options/options.ts";
 import { ConnectionTracker } from "../../src/client/tracking/connection-tracker.ts";
-import { gate } from "../support/gate.ts";
+import { gate } from "../support/runner/gate.ts";
 import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 
 const CLOSED = { code: "CLOSED", outcome: "not-applied" };

@@ -8,8 +8,8 @@ import { BalsaError } from "../../src/model/errors.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
 import type { RequestBody, ResponseBody } from "../../src/wire/sql-codec.ts";
 import { encodeStatement } from "../../src/wire/statement-codec.ts";
-import { headerOf } from "../support/header.ts";
-import { encodeServerFrame } from "../support/sql-frames.ts";
+import { headerOf } from "../support/data/header.ts";
+import { encodeServerFrame } from "../support/data/sql-frames.ts";
 import { FakeCluster, type FakeNode, type FakeStream, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;

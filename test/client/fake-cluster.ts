@@ -26,8 +26,8 @@ import {
 } from "../../src/wire/statement-codec.ts";
 import { CLUSTER_ID_KEY, metadataFor, NODE_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
-import { headerOf } from "../support/header.ts";
-import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
+import { headerOf } from "../support/data/header.ts";
+import { decodeClientFrame, encodeServerFrame } from "../support/data/sql-frames.ts";
 
 export type Body<K extends Request["body"]["kind"]> = Extract<Request["body"], { kind: K }>;
 

@@ -7,7 +7,7 @@ import type { CallOwner, Carrier } from "../../src/client/call/call.ts";
 import { LeaseWitness, noteNodeInProcess } from "../../src/client/call/lease-witness.ts";
 import { AllRowsCall, type ReadTerms } from "../../src/client/call/read-call.ts";
 import type { Consistency } from "../../src/model/statement.ts";
-import { bundled } from "../support/bundle.ts";
+import { bundled } from "../support/clusters/bundle.ts";
 
 const aConnection = () => ({ lease: new LeaseWitness() }) as Carrier;
 

@@ -10,7 +10,7 @@ import { connect } from "../../src/client/index.ts";
 import { nextTurn, performance } from "../../src/std/timers.ts";
 import { BalsaDialect } from "../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../src/toolkit/adapters/prisma/index.ts";
-import { gate } from "../support/gate.ts";
+import { gate } from "../support/runner/gate.ts";
 import { TransactionCluster } from "./transaction-cluster.ts";
 
 const WRITE = "DELETE FROM t";

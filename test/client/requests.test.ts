@@ -5,7 +5,7 @@ import { BalsaError, connect, type Database } from "../../src/client/index.ts";
 import { RowChunkWriter } from "../../src/wire/result-codec.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
 import { decodeStatement } from "../../src/wire/statement-codec.ts";
-import { headerOf } from "../support/header.ts";
+import { headerOf } from "../support/data/header.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;

@@ -6,7 +6,7 @@ import { WINDOW } from "../../src/client/call/session.ts";
 import type { NumberedCall } from "../../src/client/call/write-call.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import { UnorderedQueue } from "../../src/client/write-order/unordered-queue.ts";
-import { gate } from "../support/gate.ts";
+import { gate } from "../support/runner/gate.ts";
 import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 
 let cluster: TransactionCluster;

@@ -11,9 +11,9 @@ import { existsSync } from "node:fs";
 import { homedir } from "node:os";
 import { delimiter, join } from "node:path";
 import { messageOf } from "../../src/std/error-message.ts";
-import { GuideRunner } from "../support/guide.ts";
-import { type Block, blocksOf, GUIDES } from "../support/guide-blocks.ts";
-import { packBalsa } from "../support/npm-packages.ts";
+import { GuideRunner } from "../support/documents/guide.ts";
+import { type Block, blocksOf, GUIDES } from "../support/documents/guide-blocks.ts";
+import { packBalsa } from "../support/programs/npm-packages.ts";
 import type { Tally } from "./tally.ts";
 
 const CACHE = join(process.env["XDG_CACHE_HOME"] || join(homedir(), ".cache"), "balsa-compat");

@@ -10,7 +10,7 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { startVitest, type TestCase, type Vitest } from "vitest/node";
 import { TestCluster } from "../../src/testing/cluster.ts";
-import { installPackages } from "../support/npm-packages.ts";
+import { installPackages } from "../support/programs/npm-packages.ts";
 import { clear } from "./clear.ts";
 import { SUITES, type Suite } from "./suites.ts";
 import { addTallies, formatTally, type Tally } from "./tally.ts";

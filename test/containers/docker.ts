@@ -4,8 +4,8 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import manifest from "../../package.json" with { type: "json" };
 import { until } from "../cli/command.ts";
-import { blocksRunBy } from "../support/guide-blocks.ts";
-import type { Step } from "../support/steps.ts";
+import { blocksRunBy } from "../support/documents/guide-blocks.ts";
+import type { Step } from "../support/runner/steps.ts";
 import type { Sandbox } from "./sandbox.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;

@@ -1,8 +1,8 @@
 /** Follows docs/guides/kubernetes.md as printed, and makes the usual mistakes in between. */
 
 import assert from "node:assert/strict";
-import { blocksOf, blocksRunBy, commandsOf } from "../support/guide-blocks.ts";
-import type { Step } from "../support/steps.ts";
+import { blocksOf, blocksRunBy, commandsOf } from "../support/documents/guide-blocks.ts";
+import type { Step } from "../support/runner/steps.ts";
 import { NEXT_IMAGE } from "./docker.ts";
 import type { Laptop } from "./laptop.ts";
 

@@ -2,9 +2,9 @@
 
 import { execFileSync } from "node:child_process";
 import { join } from "node:path";
-import { cachedLayer } from "../support/cached-layer.ts";
-import { HELM } from "../support/conda.ts";
-import { NODE_24 } from "../support/npm-packages.ts";
+import { cachedLayer } from "../support/programs/cached-layer.ts";
+import { HELM } from "../support/programs/conda.ts";
+import { NODE_24 } from "../support/programs/npm-packages.ts";
 
 const ROOT = new URL("../..", import.meta.url).pathname;
 

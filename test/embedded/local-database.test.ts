@@ -10,7 +10,7 @@ import { loadExtensions, readExtensions } from "../../src/engine/shared/sqlite/e
 import { Catalog, catalogPath, databasePath } from "../../src/engine/shared/tables/catalog.ts";
 import { MAIN_ID } from "../../src/model/databases.ts";
 import type { BalsaError } from "../../src/model/errors.ts";
-import { compileExtension } from "../support/extension.ts";
+import { compileExtension } from "../support/data/extension.ts";
 
 describe("local reads of a node's database file", () => {
   let dir: string;

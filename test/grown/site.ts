@@ -5,9 +5,9 @@ import { lstatSync, readdirSync } from "node:fs";
 import { join } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
+import { descendantsOf, pssMib } from "../../cluster/bench/processes.ts";
 import { ClusterAdmin } from "../../src/client/index.ts";
 import { NodeProcess } from "../../src/server/node-process.ts";
-import { descendantsOf, pssMib } from "../bench/processes.ts";
 import { MAIN } from "../cli/command.ts";
 
 const POLL_MS = 200;

@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { LogCorruptionError, LogOpenError } from "../../src/log/errors.ts";
 import type { EntryKind } from "../../src/raft/entry.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 import { Bench, caught, contentOf, DIR, describeEntry, entry, hard, Model } from "./harness.ts";
 
 const SMALL = { segmentBytes: 1024, cacheBytes: 0 };

@@ -5,7 +5,7 @@ import { expect, test } from "vitest";
 import { PooledBuffer } from "../../src/log/batch.ts";
 import { RecentEntries } from "../../src/log/recent-entries.ts";
 import type { Entry } from "../../src/raft/entry.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 const BYTES_MAX = 400_000;
 const RECORD_BYTES = 256;

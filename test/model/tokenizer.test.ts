@@ -5,7 +5,7 @@ import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { shapeOf } from "../../src/engine/shared/statement/statement-shape.ts";
 import { splitStatements, statementTexts, tokenize } from "../../src/model/tokenizer.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 const kinds = (text: string) =>
   tokenize(text).map(({ kind, start, end }) => [kind, text.slice(start, end)]);

@@ -7,7 +7,7 @@ import { Node } from "../../src/node/node.ts";
 import type { Environment } from "../../src/ports/environment.ts";
 import type { TransportEvents } from "../../src/ports/transport.ts";
 import { heartbeat } from "../raft/raft-harness.ts";
-import { writeSeed } from "../support/random.ts";
+import { writeSeed } from "../support/runner/random.ts";
 import { FakeEngine, FakeLog, silent } from "./fakes.ts";
 
 const MEMBERS = new Map([1, 2, 3].map((id) => [id, `127.0.0.1:${4000 + id}`]));

@@ -5,9 +5,14 @@ import { join } from "node:path";
 import { shellWord } from "../../src/cli/options.ts";
 import type { ClusterStatus } from "../../src/client/index.ts";
 import { until } from "../cli/command.ts";
-import { compileExtension } from "../support/extension.ts";
-import { type Block, blocksOf, blocksRunBy, commandsOf } from "../support/guide-blocks.ts";
-import { runSteps, type Step } from "../support/steps.ts";
+import { compileExtension } from "../support/data/extension.ts";
+import {
+  type Block,
+  blocksOf,
+  blocksRunBy,
+  commandsOf,
+} from "../support/documents/guide-blocks.ts";
+import { runSteps, type Step } from "../support/runner/steps.ts";
 import { App } from "./app.ts";
 import { Leaks } from "./leaks.ts";
 import { type Machines, PROJECT, SHARED_ARCHIVE } from "./machines.ts";

@@ -1,8 +1,8 @@
 /** Builds the machines' disk image: Debian with systemd, SSH, Node 24 and a full npm cache. */
 
 import manifest from "../../package.json" with { type: "json" };
-import { cachedLayer } from "../support/cached-layer.ts";
-import { NODE_24 } from "../support/npm-packages.ts";
+import { cachedLayer } from "../support/programs/cached-layer.ts";
+import { NODE_24 } from "../support/programs/npm-packages.ts";
 
 const DEBIAN = `debootstrap --variant=minbase \
   --include=systemd,systemd-sysv,dbus,openssh-server,procps,iproute2,sudo,curl bookworm "$PWD"`;

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { spawnSync } from "node:child_process";
 import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
-import { S3_SECOND_SECRET, S3_SECRET } from "../support/s3-server.ts";
+import { S3_SECOND_SECRET, S3_SECRET } from "../support/programs/s3-server.ts";
 import { HOSTS, type Machines, PROJECT } from "./machines.ts";
 
 const SAMPLE_MS = 200;

@@ -3,10 +3,10 @@
 import { copyFileSync, mkdirSync, mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, join } from "node:path";
-import { blocksRunBy } from "../support/guide-blocks.ts";
-import { offerBucket, writeProjectFiles } from "../support/guide-project.ts";
-import { packBalsa } from "../support/npm-packages.ts";
-import { S3Server } from "../support/s3-server.ts";
+import { blocksRunBy } from "../support/documents/guide-blocks.ts";
+import { offerBucket, writeProjectFiles } from "../support/documents/guide-project.ts";
+import { packBalsa } from "../support/programs/npm-packages.ts";
+import { S3Server } from "../support/programs/s3-server.ts";
 import { buildImage } from "./image.ts";
 import { HOSTS, Machines, PROJECT } from "./machines.ts";
 

@@ -1,7 +1,7 @@
 /** Tests the consensus core under random schedules. Each run is reproducible from its seed. */
 
 import { expect, test } from "vitest";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 import { RandomCluster } from "./random-cluster.ts";
 
 const SEEDS = cases(400);

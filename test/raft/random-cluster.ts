@@ -22,7 +22,7 @@ import {
 import type { Message } from "../../src/raft/message.ts";
 import { isVoter } from "../../src/raft/quorum.ts";
 import { DEFAULT_RAFT_OPTIONS, Raft } from "../../src/raft/raft.ts";
-import { randomOf } from "../support/random.ts";
+import { randomOf } from "../support/runner/random.ts";
 import { MemoryLog } from "./interaction-node.ts";
 import { check, checkMatching, isDurable, Ledger } from "./random-laws.ts";
 

@@ -1,4 +1,4 @@
-/** Tests that nodes only connect if their platforms match. See also peer-transport.test.ts. */
+/** Tests that nodes only connect if their platforms match. See also peer-transport.slow.test.ts. */
 
 import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
@@ -8,7 +8,7 @@ import { formatAddress } from "../../src/rpc/addresses.ts";
 import { describeExtensions } from "../../src/rpc/peer/extension-sets.ts";
 import { ownPlatform, platformConflict } from "../../src/rpc/peer/platform.ts";
 import { encodePeerFrame, PEER_VERSION } from "../../src/wire/peer-codec.ts";
-import { bundled } from "../support/bundle.ts";
+import { bundled } from "../support/clusters/bundle.ts";
 import { bindListener, closeEverything, eventually, helloOf, startPeerNode } from "./loopback.ts";
 
 afterEach(closeEverything);

@@ -14,7 +14,7 @@ import {
   settings,
   TYPES,
   uint32,
-} from "../support/http2-frames.ts";
+} from "../support/data/http2-frames.ts";
 import { FakeNode, serve } from "./fake-node.ts";
 import { closeEverything, closeLater } from "./loopback.ts";
 

@@ -15,7 +15,7 @@ import { ProcessUsageReader } from "../../src/server/metrics/process-usage.ts";
 import { EventCounter, Histogram } from "../../src/std/metrics.ts";
 import { Clock } from "../node/fakes.ts";
 import { FakeNode } from "../rpc/fake-node.ts";
-import { parseMetrics } from "../support/prometheus-text.ts";
+import { parseMetrics } from "../support/programs/prometheus-text.ts";
 
 const clock = new Clock();
 

@@ -6,7 +6,7 @@
  */
 
 import type { Environment, Logger, Timer } from "../../src/ports/environment.ts";
-import { writeSeed } from "../support/random.ts";
+import { writeSeed } from "../support/runner/random.ts";
 import type { Prng } from "./prng.ts";
 import type { Scheduler } from "./scheduler.ts";
 

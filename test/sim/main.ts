@@ -4,7 +4,7 @@
  */
 
 import { Command, InvalidArgumentError, Option } from "commander";
-import { isSeedWorker, serveSeeds, wholeNumber } from "../support/seed-workers.ts";
+import { isSeedWorker, serveSeeds, wholeNumber } from "../support/runner/seed-workers.ts";
 import { OPTIONAL } from "./faults/adversary.ts";
 import { runMany } from "./many-seeds.ts";
 import { ENGINES, type SimEngineKind, type SimOptions, type SimReport, simulate } from "./run.ts";

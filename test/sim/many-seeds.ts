@@ -1,6 +1,6 @@
 /** Runs many seeds with one worker process per core, and aggregates their reports. */
 
-import { runSeeds } from "../support/seed-workers.ts";
+import { runSeeds } from "../support/runner/seed-workers.ts";
 import { COVERED, Coverage } from "./coverage.ts";
 import type { SimReport } from "./run.ts";
 

@@ -32,7 +32,7 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
-import { headerOf } from "../support/header.ts";
+import { headerOf } from "../support/data/header.ts";
 import type { Content, SimReader, SimSnapshot, Store } from "./engine.ts";
 import { MODEL_PLANNER, ModelHistory } from "./model-locks.ts";
 import type { Prng } from "./prng.ts";

@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
 import { MAIN } from "../../src/model/databases.ts";
 import { encodeCatalogChange } from "../../src/wire/catalog-codec.ts";
-import { type InjectedFault, injectFault } from "../support/injected-faults.ts";
+import { type InjectedFault, injectFault } from "../support/faults/injected-faults.ts";
 import { BlobClient } from "./blob-client.ts";
 import { CatalogClient, MainReplacer } from "./catalog-client.ts";
 import { demand } from "./checkers/violation.ts";

@@ -13,8 +13,8 @@ import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import { balsa } from "../cli/command.ts";
-import { untilDropped } from "../support/log-compaction.ts";
-import { writeOnce } from "../support/write-once.ts";
+import { untilDropped } from "../support/clusters/log-compaction.ts";
+import { writeOnce } from "../support/clusters/write-once.ts";
 
 const CLIENT = new URL("../../dist/client/index.js", import.meta.url).href;
 const REPLACED = "the database was replaced by a snapshot";

@@ -4,9 +4,9 @@
  */
 
 import { afterEach, expect, it } from "vitest";
-import { cases, isSoak, seed } from "../support/cases.ts";
-import { type Action, Churn } from "../support/churn.ts";
-import { Load } from "../support/load.ts";
+import { type Action, Churn } from "../support/faults/churn.ts";
+import { Load } from "../support/histories/load.ts";
+import { cases, isSoak, seed } from "../support/runner/cases.ts";
 
 const LONG_MS = 3 * 60_000;
 

@@ -5,11 +5,11 @@
 
 import { setTimeout as pause } from "node:timers/promises";
 import { afterEach, describe, expect, it } from "vitest";
-import { cases, seed } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { Load } from "../support/load.ts";
-import { untilDropped } from "../support/log-compaction.ts";
-import type { RewindOptions } from "../support/power-cut.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import { untilDropped } from "../support/clusters/log-compaction.ts";
+import type { RewindOptions } from "../support/faults/power-cut.ts";
+import { Load } from "../support/histories/load.ts";
+import { cases, seed } from "../support/runner/cases.ts";
 
 const TAIL = 40;
 

@@ -26,9 +26,9 @@ import {
   recover,
 } from "../engine/support/named-harness.ts";
 import { copyOf, expectConverted, oldDirectory } from "../releases/old-directory.ts";
-import { bundled } from "../support/bundle.ts";
-import { isSoak, seed } from "../support/cases.ts";
-import { PowerCut, type RewindOptions } from "../support/power-cut.ts";
+import { bundled } from "../support/clusters/bundle.ts";
+import { PowerCut, type RewindOptions } from "../support/faults/power-cut.ts";
+import { isSoak, seed } from "../support/runner/cases.ts";
 
 const OPTIONS = { tags: ["power-cut"], timeout: 600_000 };
 const CUTS: readonly RewindOptions[] = [{}, { keep: 0.5, names: "all", seed }];
@@ -50,7 +50,7 @@ const PRELUDE = `
  */
 const APPLY = `
   const { default: Database } = await import("better-sqlite3");
-  const { StrictStateMachine } = await import("${bundled("test/support/strict-state-machine.ts")}");
+  const { StrictStateMachine } = await import("${bundled("test/support/clusters/strict-state-machine.ts")}");
   const core = new StrictStateMachine({ path: input.path, openLimit: { count: 1, keptWals: input.keptWals } });
   let reader;
   let floor = 0;

@@ -5,10 +5,10 @@
 
 import { afterEach, expect, test } from "vitest";
 import type { CopyProgress } from "../../src/client/index.ts";
-import { cases, seed } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { gate } from "../support/gate.ts";
-import { untilDropped } from "../support/log-compaction.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import { untilDropped } from "../support/clusters/log-compaction.ts";
+import { cases, seed } from "../support/runner/cases.ts";
+import { gate } from "../support/runner/gate.ts";
 
 const NAMES = ["main", "a", "b", "c", "d"];
 const PARTS = 200;

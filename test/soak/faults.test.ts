@@ -4,10 +4,10 @@
  */
 
 import { afterEach, expect, it } from "vitest";
-import { cases, isSoak, seed } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { Load } from "../support/load.ts";
-import { FAULT_NAMES, type FaultName, Nemesis } from "../support/nemesis.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import { FAULT_NAMES, type FaultName, Nemesis } from "../support/faults/nemesis.ts";
+import { Load } from "../support/histories/load.ts";
+import { cases, isSoak, seed } from "../support/runner/cases.ts";
 
 let cluster: FaultCluster;
 

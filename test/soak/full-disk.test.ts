@@ -6,10 +6,10 @@
 import { statSync } from "node:fs";
 import { afterEach, describe, expect, it } from "vitest";
 import { BalsaError, type Database } from "../../src/client/index.ts";
-import { isSoak } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { balsa } from "../support/fault-table.ts";
-import { SmallDisk } from "../support/small-disk.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import { balsa } from "../support/faults/fault-table.ts";
+import { SmallDisk } from "../support/faults/small-disk.ts";
+import { isSoak } from "../support/runner/cases.ts";
 
 const MIB = 1024 * 1024;
 /** Room for a few log segments of 16 MiB and the database. */

@@ -13,13 +13,13 @@ import { createAuthority, issueCertificate } from "../../src/tls/certificate.ts"
 import { certificateOf, writeCertificates } from "../../src/tls/certificate-files.ts";
 import { clientRole } from "../../src/tls/identity.ts";
 import { createToken } from "../../src/tls/token.ts";
-import { seed } from "../support/cases.ts";
-import { randomOf } from "../support/random.ts";
+import { cases, seed } from "../support/runner/cases.ts";
+import { randomOf } from "../support/runner/random.ts";
 import { ATTACKS } from "./hostile-ports/attacks.ts";
 import { integer, pick, type Target } from "./hostile-ports/connections.ts";
 
 const ATTACKERS = 6;
-const SOAK_MS = 180_000;
+const ATTACK_MS = cases(180_000);
 const REPORT_MS = 60_000;
 const MARKER = "the-secret-that-no-attacker-may-read";
 /** Every metric starts with this text. */
@@ -83,7 +83,7 @@ function resourcesOf(pid: number | null): Resources {
 class Run {
   readonly #callers: Callers;
   readonly #writer: SecurityOptions;
-  readonly #end = performance.now() + SOAK_MS;
+  readonly #end = performance.now() + ATTACK_MS;
   readonly attacks = new Map<string, number>();
   readonly findings: string[] = [];
   #attackers = ATTACKERS;
@@ -174,7 +174,7 @@ class Run {
 
 test("attacks on the ports cannot stop a node, depose the leader, read rows or change anything", {
   tags: ["soak"],
-  timeout: SOAK_MS + 600_000,
+  timeout: ATTACK_MS + 600_000,
 }, async () => {
   // A long election timeout keeps other load on this machine from deposing the leader.
   cluster = await TestCluster.start({

@@ -5,11 +5,11 @@
  */
 
 import { afterEach, describe, expect, it } from "vitest";
-import { cases, isSoak, seed } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { Load } from "../support/load.ts";
-import type { RewindOptions } from "../support/power-cut.ts";
-import { randomOf } from "../support/random.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import type { RewindOptions } from "../support/faults/power-cut.ts";
+import { Load } from "../support/histories/load.ts";
+import { cases, isSoak, seed } from "../support/runner/cases.ts";
+import { randomOf } from "../support/runner/random.ts";
 
 let cluster: FaultCluster;
 

@@ -22,7 +22,7 @@ export -f run_part
 # The other end-to-end files do the same in a soak as in CI. The unit tests come last, because they can use every core.
 parts() {
   find test/soak -name '*.test.ts' | sort
-  grep -rlE 'support/cases\.ts|shard-harness|module-tag soak|"soak"' test/e2e --include '*.test.ts' | sort
+  { find test/e2e -name '*.soak.test.ts' && grep -rlE 'runner/cases\.ts|shard-harness' test/e2e --include '*.test.ts'; } | sort -u
   echo '--project=unit*'
 }
 

@@ -5,10 +5,10 @@
  */
 
 import { afterEach, expect, it } from "vitest";
-import { Bank } from "../support/bank.ts";
-import { cases, isSoak, seed } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { FAULT_NAMES, type FaultName, Nemesis } from "../support/nemesis.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import { FAULT_NAMES, type FaultName, Nemesis } from "../support/faults/nemesis.ts";
+import { Bank } from "../support/histories/bank.ts";
+import { cases, isSoak, seed } from "../support/runner/cases.ts";
 
 let cluster: FaultCluster;
 

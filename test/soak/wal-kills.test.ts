@@ -9,10 +9,10 @@ import { setTimeout as pause } from "node:timers/promises";
 import Sqlite from "better-sqlite3";
 import { afterEach, expect, it } from "vitest";
 import { BalsaError, type Database } from "../../src/client/index.ts";
-import { cases, isSoak, seed } from "../support/cases.ts";
-import { FaultCluster } from "../support/cluster.ts";
-import { childrenOf } from "../support/process-tree.ts";
-import { randomOf } from "../support/random.ts";
+import { FaultCluster } from "../support/clusters/cluster.ts";
+import { childrenOf } from "../support/clusters/process-tree.ts";
+import { cases, isSoak, seed } from "../support/runner/cases.ts";
+import { randomOf } from "../support/runner/random.ts";
 
 const KILLS = ["child", "node", "all", "child"];
 const MIB = 1024 * 1024;

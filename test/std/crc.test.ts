@@ -4,7 +4,7 @@ import { crc32 } from "node:zlib";
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { checksum, checksumOfAscii } from "../../src/std/crc.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 test("the checksum is CRC-32 for any bytes, offsets and parts", () => {
   const bytes = fc.uint8Array({ maxLength: 700, size: "max" });

@@ -2,7 +2,7 @@
 
 import { expect, test } from "vitest";
 import { CancellableQueue } from "../../src/std/deque.ts";
-import { randomOf } from "../support/random.ts";
+import { randomOf } from "../support/runner/random.ts";
 
 interface Item {
   readonly id: number;

@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { AnswerFrames } from "../../src/wire/answer-frames.ts";
 import { decodeServerFrame, type ServerResponse } from "../../src/wire/sql-codec.ts";
-import { encodeServerFrame } from "../support/sql-frames.ts";
+import { encodeServerFrame } from "../support/data/sql-frames.ts";
 
 const UINT = fc.oneof(fc.nat(), fc.maxSafeNat());
 const bytes = (length: number) => new Uint8Array(length).fill(7);

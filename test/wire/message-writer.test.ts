@@ -4,7 +4,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { MessageReader } from "../../src/wire/message-reader.ts";
 import { MessageWriter } from "../../src/wire/message-writer.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 test("strings of any length and character set survive a round trip", () => {
   const writer = new MessageWriter();

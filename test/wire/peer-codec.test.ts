@@ -12,7 +12,7 @@ import {
   encodeRaftFrames,
   PEER_MAGIC,
 } from "../../src/wire/peer-codec.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 import { messageType } from "./schema.ts";
 
 const schema = messageType("PeerFrame");

@@ -6,7 +6,7 @@ import { mayBeNumbered } from "../../src/model/args.ts";
 import type { StatementWithArgs } from "../../src/model/statement.ts";
 import { PlainBatchReader } from "../../src/wire/plain-batch.ts";
 import { decodeBatch, encodeBatch, encodeScript } from "../../src/wire/statement-codec.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 const VALUE = fc.oneof(
   fc.constant(null),

@@ -12,7 +12,7 @@ import { MessageReader } from "../../src/wire/message-reader.ts";
 import { MessageWriter } from "../../src/wire/message-writer.ts";
 import { decodePeerFrame, encodeRaftFrames } from "../../src/wire/peer-codec.ts";
 import { type RaftBatch, toRaftBatch, writeRaftBatch } from "../../src/wire/raft-codec.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 const uint = fc.oneof(
   fc.nat(300),

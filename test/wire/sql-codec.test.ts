@@ -36,10 +36,10 @@ import {
   encodeStatement,
 } from "../../src/wire/statement-codec.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
-import { cases } from "../support/cases.ts";
-import { headerOf } from "../support/header.ts";
-import { writeSeed } from "../support/random.ts";
-import { decodeClientFrame, encodeServerFrame } from "../support/sql-frames.ts";
+import { headerOf } from "../support/data/header.ts";
+import { decodeClientFrame, encodeServerFrame } from "../support/data/sql-frames.ts";
+import { cases } from "../support/runner/cases.ts";
+import { writeSeed } from "../support/runner/random.ts";
 import { messageType } from "./schema.ts";
 
 const INT64 = fc.bigInt({ min: -(2n ** 63n), max: 2n ** 63n - 1n });

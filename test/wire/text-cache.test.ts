@@ -3,7 +3,7 @@
 import fc from "fast-check";
 import { expect, test } from "vitest";
 import { TextCache } from "../../src/wire/text-cache.ts";
-import { cases } from "../support/cases.ts";
+import { cases } from "../support/runner/cases.ts";
 
 test("a cached string matches its bytes even if other strings share its slot", () => {
   // Use short strings from a small alphabet, so that hashes collide and strings repeat.

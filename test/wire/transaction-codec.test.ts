@@ -7,7 +7,7 @@ import {
   encodeReplay,
   withContext,
 } from "../../src/wire/transaction-codec.ts";
-import { writeSeed } from "../support/random.ts";
+import { writeSeed } from "../support/runner/random.ts";
 
 const RESULT = encodePlainResult(1, 5);
 

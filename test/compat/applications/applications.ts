@@ -14,8 +14,8 @@ import { dirname, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import manifest from "../../../package.json" with { type: "json" };
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { cachedPackages, NODE_24 } from "../../support/npm-packages.ts";
-import { storedRows } from "../../support/stored-rows.ts";
+import { storedRows } from "../../support/data/stored-rows.ts";
+import { cachedPackages, NODE_24 } from "../../support/programs/npm-packages.ts";
 import { type Tally, tallyComparisons } from "../tally.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");

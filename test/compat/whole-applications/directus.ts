@@ -5,7 +5,7 @@
 
 import { cpSync } from "node:fs";
 import { join } from "node:path";
-import { cachedPackages } from "../../support/npm-packages.ts";
+import { cachedPackages } from "../../support/programs/npm-packages.ts";
 import { ADMIN, type WholeApplication } from "./instance.ts";
 
 const ID = {

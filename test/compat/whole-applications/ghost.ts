@@ -8,7 +8,7 @@ import { execFile } from "node:child_process";
 import { cpSync, mkdirSync, symlinkSync } from "node:fs";
 import { join } from "node:path";
 import { promisify } from "node:util";
-import { cachedPackages, compileAddon } from "../../support/npm-packages.ts";
+import { cachedPackages, compileAddon } from "../../support/programs/npm-packages.ts";
 import { ADMIN, type Instance, type WholeApplication } from "./instance.ts";
 
 const VERSION = "6.65.0";

@@ -4,7 +4,7 @@
  */
 
 import { deepStrictEqual } from "node:assert";
-import { cachedPackages } from "../../support/npm-packages.ts";
+import { cachedPackages } from "../../support/programs/npm-packages.ts";
 import { ADMIN, type WholeApplication } from "./instance.ts";
 
 /** The package is a library without a command, so a project supplies the HTTP server. */

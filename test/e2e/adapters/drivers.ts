@@ -19,7 +19,7 @@ import {
 } from "../../../src/toolkit/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
-import { cachedPackages } from "../../support/npm-packages.ts";
+import { cachedPackages } from "../../support/programs/npm-packages.ts";
 
 type Send = (sql: string, args?: readonly unknown[]) => Promise<unknown>;
 

@@ -20,9 +20,9 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
-import { isSoak } from "../../support/cases.ts";
-import { gate } from "../../support/gate.ts";
-import { writerOf } from "../../support/process-tree.ts";
+import { writerOf } from "../../support/clusters/process-tree.ts";
+import { isSoak } from "../../support/runner/cases.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 const CALLERS = 16;
 const KILLS = isSoak ? 10 : 1;

@@ -19,7 +19,12 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import manifest from "../../../package.json" with { type: "json" };
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { cachedPackages, linkModules, packBalsa, unpackBalsa } from "../../support/npm-packages.ts";
+import {
+  cachedPackages,
+  linkModules,
+  packBalsa,
+  unpackBalsa,
+} from "../../support/programs/npm-packages.ts";
 import { oldOrms } from "./drivers.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");

@@ -17,10 +17,10 @@ import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
-import { endFallback, untilBlocked } from "../../support/blocked.ts";
-import { cases } from "../../support/cases.ts";
-import { gate } from "../../support/gate.ts";
-import { randomOf } from "../../support/random.ts";
+import { endFallback, untilBlocked } from "../../support/clusters/blocked.ts";
+import { cases } from "../../support/runner/cases.ts";
+import { gate } from "../../support/runner/gate.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 const ACCOUNTS = 10;
 const CALLERS = 16;

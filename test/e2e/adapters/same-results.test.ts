@@ -15,7 +15,7 @@ import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
-import { storedRows } from "../../support/stored-rows.ts";
+import { storedRows } from "../../support/data/stored-rows.ts";
 import { type Driver, originals, PAIRS, type Pair } from "./drivers.ts";
 
 type Step =

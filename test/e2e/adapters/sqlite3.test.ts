@@ -10,7 +10,7 @@ import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import sqlite3, { type Database } from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { clear } from "../../compat/clear.ts";
-import { compileExtension } from "../../support/extension.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 import { originals } from "./drivers.ts";
 
 /** Creates a callback that records its label, its error and its results. */

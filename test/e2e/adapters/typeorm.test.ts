@@ -9,7 +9,7 @@ import { withRowLocks } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
-import { gate } from "../../support/gate.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 const id = { type: Number, primary: true, generated: true } as const;
 const townOf = (name: object) => {

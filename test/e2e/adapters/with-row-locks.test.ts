@@ -32,8 +32,8 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
-import { endFallback, untilBlocked } from "../../support/blocked.ts";
-import { gate } from "../../support/gate.ts";
+import { endFallback, untilBlocked } from "../../support/clusters/blocked.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 let cluster: TestCluster;
 /** An unrelated client. */

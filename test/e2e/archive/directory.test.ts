@@ -10,7 +10,7 @@ import { readFileContent } from "../../../src/engine/shared/content/content-dige
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
+import { RICH_ROWS, RICH_SCHEMA } from "../../support/data/rich-database.ts";
 
 let home = "";
 let url = "";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, killAll } from "../../cli/command.ts";
-import { SmallDisk } from "../../support/small-disk.ts";
+import { SmallDisk } from "../../support/faults/small-disk.ts";
 
 const MIB = 1024 * 1024;
 

@@ -12,7 +12,7 @@ import { ArchivingCluster } from "../../archive/harness.ts";
 import { MAIN } from "../../cli/command.ts";
 import { freshPath } from "../../engine/support/engine-harness.ts";
 import { change, contentsOf, filesOf, load, on } from "../../engine/support/named-harness.ts";
-import { PowerCut } from "../../support/power-cut.ts";
+import { PowerCut } from "../../support/faults/power-cut.ts";
 
 /** Archives databases that are in the base copy, that the log creates, and that it loads. */
 async function archiveDatabases(): Promise<ArchivingCluster> {

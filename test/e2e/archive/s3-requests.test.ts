@@ -15,7 +15,7 @@ import { ObjectMissing } from "../../../src/archive/store.ts";
 import { connect } from "../../../src/client/index.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
-import { bundled } from "../../support/bundle.ts";
+import { bundled } from "../../support/clusters/bundle.ts";
 
 const KEYS = { accessKeyId: "id", secretAccessKey: "SECRET" };
 const CONTENT = Buffer.from("content");

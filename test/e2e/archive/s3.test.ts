@@ -19,8 +19,8 @@ import { expectMonths } from "../../archive/months-run.ts";
 import { expectRandomRun } from "../../archive/random-run.ts";
 import { expectStore } from "../../archive/store-contract.ts";
 import { balsa, killAll } from "../../cli/command.ts";
-import { cases, seed } from "../../support/cases.ts";
-import { S3_KEY, S3_SECRET, S3Server } from "../../support/s3-server.ts";
+import { S3_KEY, S3_SECRET, S3Server } from "../../support/programs/s3-server.ts";
+import { cases, seed } from "../../support/runner/cases.ts";
 
 const ENVIRONMENT = { AWS_ACCESS_KEY_ID: S3_KEY, AWS_SECRET_ACCESS_KEY: S3_SECRET };
 

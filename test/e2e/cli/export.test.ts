@@ -13,7 +13,7 @@ import {
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { killAll, RunningCommand, until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
+import { RICH_ROWS, RICH_SCHEMA } from "../../support/data/rich-database.ts";
 
 let home = "";
 let cluster: TestCluster;

@@ -14,7 +14,7 @@ import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand, until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { ConsoleClient } from "../../console/console-client.ts";
-import { compileExtension } from "../../support/extension.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 
 let home = "";
 let pure = "";

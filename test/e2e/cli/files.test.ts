@@ -9,7 +9,7 @@ import { Database, Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { migrate, tryMigrations } from "../../../src/toolkit/migrate/index.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { blocksRunBy } from "../../support/guide-blocks.ts";
+import { blocksRunBy } from "../../support/documents/guide-blocks.ts";
 
 const MIB = 2 ** 20;
 let cluster: TestCluster;

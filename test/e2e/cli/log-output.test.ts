@@ -2,7 +2,7 @@
 
 import { spawnSync } from "node:child_process";
 import { expect, test } from "vitest";
-import { bundled } from "../../support/bundle.ts";
+import { bundled } from "../../support/clusters/bundle.ts";
 
 const WRITER = bundled("src/server/logging/log-writer.ts");
 const SCRIPT = `

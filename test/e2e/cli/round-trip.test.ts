@@ -11,15 +11,15 @@ import { quoteName } from "../../../src/model/tokenizer.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa, balsaWithInput } from "../../cli/in-process.ts";
-import { cases, seed } from "../../support/cases.ts";
 import {
   exactContent,
   type Feature,
   type OddDatabase,
   oddDatabase,
   type Readable,
-} from "../../support/odd-database.ts";
-import { randomOf } from "../../support/random.ts";
+} from "../../support/data/odd-database.ts";
+import { cases, seed } from "../../support/runner/cases.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 /** A generated database, which is in the cluster and, written by better-sqlite3, in `file`. */
 interface Source extends OddDatabase {

@@ -6,7 +6,7 @@ import { afterEach, expect, test } from "vitest";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
+import { RICH_ROWS, RICH_SCHEMA } from "../../support/data/rich-database.ts";
 
 let cluster: TestCluster | null = null;
 

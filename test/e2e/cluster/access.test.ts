@@ -17,7 +17,6 @@ import { createAuthority, issueCertificate } from "../../../src/tls/certificate.
 import { certificateOf, tlsFlags, writeCertificates } from "../../../src/tls/certificate-files.ts";
 import { nodeRole } from "../../../src/tls/identity.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { isSoak } from "../../support/cases.ts";
 import {
   type Ask,
   askArchive,
@@ -36,7 +35,8 @@ import {
   askUnaryWrite,
   askWrite,
   SERVED,
-} from "../../support/endpoints.ts";
+} from "../../support/clusters/endpoints.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 type Result = RegExp | typeof SERVED;
 type Expected = { readonly [caller: string]: Result };

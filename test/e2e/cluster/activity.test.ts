@@ -9,7 +9,7 @@ import { runProgram } from "../../../src/cli/program.ts";
 import { type Activity, ClusterAdmin, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { tlsFlags } from "../../../src/tls/certificate-files.ts";
-import { gate } from "../../support/gate.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 const ENDLESS = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT";
 /** Long timeouts prevent reconnects, which would change the client's address and request ids. */

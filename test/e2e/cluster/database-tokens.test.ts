@@ -31,7 +31,7 @@ import {
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { fromGrpc, metadataFor, same } from "../../../src/wire/status.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const OUTSIDE = outsideDatabase("acme");
 /** What a token for acme might try to name. */

@@ -16,7 +16,7 @@ import { subscribe } from "../../../src/client/index.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions } from "../../../src/embedded/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { leasedReads } from "../../support/prometheus-text.ts";
+import { leasedReads } from "../../support/programs/prometheus-text.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 /** Import the built module, because the node's worker thread cannot run TypeScript. */

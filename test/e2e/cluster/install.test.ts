@@ -28,7 +28,7 @@ import {
   NODE_24,
   packBalsa,
   unpackBalsa,
-} from "../../support/npm-packages.ts";
+} from "../../support/programs/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const run = promisify(execFile);

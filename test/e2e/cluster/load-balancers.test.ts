@@ -19,9 +19,9 @@ import { ClusterAdmin, connect, type Database } from "../../../src/client/index.
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { migrate } from "../../../src/toolkit/migrate/index.ts";
 import { balsa as run } from "../../cli/in-process.ts";
-import { cases, isSoak } from "../../support/cases.ts";
-import { blocksRunBy } from "../../support/guide-blocks.ts";
-import { type LoadBalancer, startBalancer } from "../../support/load-balancer.ts";
+import { blocksRunBy } from "../../support/documents/guide-blocks.ts";
+import { type LoadBalancer, startBalancer } from "../../support/programs/load-balancer.ts";
+import { cases, isSoak } from "../../support/runner/cases.ts";
 
 const deadlineMs = 60_000;
 const WAIT = { timeout: deadlineMs, interval: 300 };

@@ -13,9 +13,9 @@ import { networkOf, TestCluster } from "../../../src/testing/cluster.ts";
 import { LINKS_FILE } from "../../../src/testing/node-preload.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
-import { isSoak } from "../../support/cases.ts";
-import { Load } from "../../support/load.ts";
-import { untilDropped } from "../../support/log-compaction.ts";
+import { untilDropped } from "../../support/clusters/log-compaction.ts";
+import { Load } from "../../support/histories/load.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");

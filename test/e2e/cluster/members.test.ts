@@ -11,7 +11,7 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { encodePeerFrame, PEER_MAGIC, PEER_VERSION } from "../../../src/wire/peer-codec.ts";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const FORGED_ROUNDS = 20;
 /** Some tests assert that there was no election, which a busy machine could otherwise cause. */

@@ -10,8 +10,8 @@ import { METRICS } from "../../../src/server/metrics/metric-list.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { downloadPrometheus } from "../../support/prometheus.ts";
-import { parseMetrics } from "../../support/prometheus-text.ts";
+import { downloadPrometheus } from "../../support/programs/prometheus.ts";
+import { parseMetrics } from "../../support/programs/prometheus-text.ts";
 
 const ALERTS = fileURLToPath(
   new URL("../../../cluster/deploy/monitoring/alerts.yml", import.meta.url),

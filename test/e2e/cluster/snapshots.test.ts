@@ -7,8 +7,8 @@ import { afterEach, beforeEach, describe, expect, it } from "vitest";
 import { exportDatabase } from "../../../src/client/admin/database-export.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { FaultCluster } from "../../support/cluster.ts";
-import { untilDropped } from "../../support/log-compaction.ts";
+import { FaultCluster } from "../../support/clusters/cluster.ts";
+import { untilDropped } from "../../support/clusters/log-compaction.ts";
 
 const TAIL = 100;
 const MIB = 1024 * 1024;

@@ -7,7 +7,7 @@ import { afterEach, expect, it } from "vitest";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
-import { cases, isSoak } from "../../support/cases.ts";
+import { cases, isSoak } from "../../support/runner/cases.ts";
 
 const WRITERS = 16;
 const READERS = 4;

@@ -10,7 +10,7 @@ import { afterAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Transaction } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { assertNoStaleReads, record, TestCluster } from "../../../src/testing/index.ts";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 test("a test cluster finds its leader even if that node was added with add()", async () => {
   const cluster = await TestCluster.start({ nodes: 1 });

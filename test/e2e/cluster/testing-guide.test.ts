@@ -6,9 +6,14 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { cases } from "../../support/cases.ts";
-import { fakeTimersProgram } from "../../support/fake-timers-program.ts";
-import { cachedPackages, linkModules, packBalsa, unpackBalsa } from "../../support/npm-packages.ts";
+import { fakeTimersProgram } from "../../support/clusters/fake-timers-program.ts";
+import {
+  cachedPackages,
+  linkModules,
+  packBalsa,
+  unpackBalsa,
+} from "../../support/programs/npm-packages.ts";
+import { cases } from "../../support/runner/cases.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const TIMEOUT_MS = 300_000;

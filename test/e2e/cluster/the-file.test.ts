@@ -9,7 +9,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { RICH_ROWS, RICH_SCHEMA } from "../../support/rich-database.ts";
+import { RICH_ROWS, RICH_SCHEMA } from "../../support/data/rich-database.ts";
 
 const BINDING = createRequire(import.meta.url).resolve("better-sqlite3");
 

@@ -12,8 +12,8 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { createAuthority } from "../../../src/tls/certificate.ts";
 import { certificateOf, writeCertificates } from "../../../src/tls/certificate-files.ts";
-import { isSoak } from "../../support/cases.ts";
-import { askRead, servedCertificate } from "../../support/endpoints.ts";
+import { askRead, servedCertificate } from "../../support/clusters/endpoints.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 /** Import the built module, because the node's worker thread cannot run TypeScript. */

@@ -19,7 +19,7 @@ import {
 } from "vitest";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 import { violations } from "./accessibility.ts";
 import {
   launchChromium,

@@ -15,10 +15,10 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { COSTLY_COLUMN } from "../../engine/support/file-faults.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
-import { isSoak } from "../../support/cases.ts";
-import { corruptIndex } from "../../support/damage.ts";
-import { compileExtension } from "../../support/extension.ts";
-import { openFilesOf, writerOf } from "../../support/process-tree.ts";
+import { openFilesOf, writerOf } from "../../support/clusters/process-tree.ts";
+import { compileExtension } from "../../support/data/extension.ts";
+import { corruptIndex } from "../../support/faults/damage.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const WAIT_MS = 60_000;
 let home = "";

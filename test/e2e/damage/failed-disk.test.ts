@@ -8,9 +8,9 @@ import { readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
 import { afterEach, describe, expect, it } from "vitest";
-import { isSoak } from "../../support/cases.ts";
-import { FaultCluster } from "../../support/cluster.ts";
-import { Load } from "../../support/load.ts";
+import { FaultCluster } from "../../support/clusters/cluster.ts";
+import { Load } from "../../support/histories/load.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const MAIN = fileURLToPath(new URL("../../../dist/cli/main.js", import.meta.url));
 const LIMIT_MS = 60_000;

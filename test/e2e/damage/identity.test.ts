@@ -10,8 +10,8 @@ import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
-import { isSoak } from "../../support/cases.ts";
-import { damageLog } from "../../support/damage.ts";
+import { damageLog } from "../../support/faults/damage.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 /** Waits until the status of node `id` satisfies `condition`. */
 function statusWhere(

@@ -3,8 +3,8 @@
 import { execFileSync } from "node:child_process";
 import { readdirSync } from "node:fs";
 import { afterEach, expect, it } from "vitest";
-import { FaultCluster } from "../../support/cluster.ts";
-import { childrenOf } from "../../support/process-tree.ts";
+import { FaultCluster } from "../../support/clusters/cluster.ts";
+import { childrenOf } from "../../support/clusters/process-tree.ts";
 
 const LIMIT_MS = 60_000;
 let cluster: FaultCluster;

@@ -7,7 +7,7 @@ import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { isAlive, killAll, RunningCommand, until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { childrenOf } from "../../support/process-tree.ts";
+import { childrenOf } from "../../support/clusters/process-tree.ts";
 
 /** Three seconds, expressed in hours. */
 const SECONDS = 3 / 3_600;

@@ -9,8 +9,8 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { compileExtension } from "../../support/extension.ts";
-import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
+import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 
 let site: InstalledCluster;
 

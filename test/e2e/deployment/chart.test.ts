@@ -14,9 +14,9 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import manifest from "../../../package.json" with { type: "json" };
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, killAll, MAIN } from "../../cli/command.ts";
-import { HELM, installFromConda } from "../../support/conda.ts";
-import { Machines } from "../../support/network-namespaces.ts";
-import { installPackages } from "../../support/npm-packages.ts";
+import { Machines } from "../../support/faults/network-namespaces.ts";
+import { HELM, installFromConda } from "../../support/programs/conda.ts";
+import { installPackages } from "../../support/programs/npm-packages.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const CHART = join(ROOT, "cluster/deploy/kubernetes");

@@ -4,8 +4,8 @@ import { exec } from "node:child_process";
 import { promisify } from "node:util";
 import { expect, test } from "vitest";
 import { allCities } from "../../../cluster/demo/cities.ts";
-import { isSoak } from "../../support/cases.ts";
-import { blocksRunBy, commandsOf } from "../../support/guide-blocks.ts";
+import { blocksRunBy, commandsOf } from "../../support/documents/guide-blocks.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 

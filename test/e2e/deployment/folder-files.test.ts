@@ -11,8 +11,8 @@ import {
   withMachineFile,
   writeMachineFile,
 } from "../../../src/cli/deploy/machine-file.ts";
-import { compileExtension } from "../../support/extension.ts";
-import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
+import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 
 let site: InstalledCluster;
 let original: MachineSettings;

@@ -9,7 +9,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { writeCertificates } from "../../../src/tls/certificate-files.ts";
-import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
+import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
 
 let site: InstalledCluster;
 

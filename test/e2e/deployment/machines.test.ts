@@ -24,10 +24,10 @@ import { ClusterAdmin, connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { certificateOf } from "../../../src/tls/certificate-files.ts";
-import { isSoak } from "../../support/cases.ts";
-import { compileExtension } from "../../support/extension.ts";
-import { blocksOf } from "../../support/guide-blocks.ts";
-import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
+import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
+import { compileExtension } from "../../support/data/extension.ts";
+import { blocksOf } from "../../support/documents/guide-blocks.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 let site: InstalledCluster;
 let url = "";

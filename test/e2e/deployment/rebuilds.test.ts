@@ -8,7 +8,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { InstalledCluster, refused } from "../../support/installed-cluster.ts";
+import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
 
 let site: InstalledCluster;
 let url: string;

@@ -6,7 +6,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { installFromConda } from "../../support/conda.ts";
+import { installFromConda } from "../../support/programs/conda.ts";
 
 const WORKFLOWS = new URL("../../../.github/workflows", import.meta.url).pathname;
 

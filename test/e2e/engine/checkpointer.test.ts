@@ -16,8 +16,8 @@ import {
   WatchedWriter,
 } from "../../engine/support/toy-engine.ts";
 import { job, SILENT } from "../../engine/support/toy-processes.ts";
-import { PowerCut } from "../../support/power-cut.ts";
-import { writeSeed } from "../../support/random.ts";
+import { PowerCut } from "../../support/faults/power-cut.ts";
+import { writeSeed } from "../../support/runner/random.ts";
 
 const ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)";
 const WAL_BYTES_MAX = 4_000_000;

@@ -16,7 +16,7 @@ import {
   WatchedWriter,
 } from "../../engine/support/toy-engine.ts";
 import { job } from "../../engine/support/toy-processes.ts";
-import { writeSeed } from "../../support/random.ts";
+import { writeSeed } from "../../support/runner/random.ts";
 
 const ENDLESS = "WITH RECURSIVE c(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM c)";
 

@@ -10,8 +10,8 @@ import { afterAll, expect, test } from "vitest";
 import { compileHooks } from "../../../src/engine/shared/sqlite/hooks-binary.ts";
 import { DIGEST_CASES } from "../../engine/support/digest-cases.ts";
 import { HOOKS_CHECKS } from "../../engine/support/hooks-checks.ts";
-import { bundled } from "../../support/bundle.ts";
-import { compileExtension } from "../../support/extension.ts";
+import { bundled } from "../../support/clusters/bundle.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "balsa-hooks-"));
 afterAll(() => rmSync(dir, { recursive: true }));

@@ -7,7 +7,7 @@ import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { readExtensions } from "../../../src/engine/shared/sqlite/extension-files.ts";
 import { checkExtensions } from "../../../src/engine/supervisor/children/extension-check.ts";
 import type { ExtensionOptions } from "../../../src/model/extension.ts";
-import { compileExtension } from "../../support/extension.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 
 const SILENT = { debug() {}, info() {}, warn() {}, error() {} };
 let dir = "";

@@ -15,7 +15,7 @@ import { SNAPSHOT_CHUNK_BYTES } from "../../../src/wire/snapshot-sizes.ts";
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { freshDirectory, WatchedQuery, WatchedWriter } from "../../engine/support/toy-engine.ts";
 import { job, SILENT } from "../../engine/support/toy-processes.ts";
-import { writeSeed } from "../../support/random.ts";
+import { writeSeed } from "../../support/runner/random.ts";
 
 interface Bench {
   readonly dir: string;

@@ -4,10 +4,10 @@ import { existsSync } from "node:fs";
 import { basename, dirname } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import manifest from "../../../package.json" with { type: "json" };
-import { isSoak } from "../../support/cases.ts";
-import { GuideRunner } from "../../support/guide.ts";
-import { type Block, blocksOf, GUIDES } from "../../support/guide-blocks.ts";
-import { packBalsa } from "../../support/npm-packages.ts";
+import { GuideRunner } from "../../support/documents/guide.ts";
+import { type Block, blocksOf, GUIDES } from "../../support/documents/guide-blocks.ts";
+import { packBalsa } from "../../support/programs/npm-packages.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const MODULES = new URL("../../../node_modules", import.meta.url).pathname;
 

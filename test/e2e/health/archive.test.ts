@@ -5,7 +5,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll } from "vitest";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
-import { testFaults } from "../../support/fault-table.ts";
+import { testFaults } from "../../support/faults/fault-table.ts";
 
 const dir = mkdtempSync(join(tmpdir(), "balsa-archive-faults-"));
 const args = ["--archive", `file://${dir}`, "--archive-interval-ms", "100"];

@@ -5,7 +5,7 @@ import { join } from "node:path";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
 import { issueCertificate } from "../../../src/tls/certificate.ts";
 import { nodeRole } from "../../../src/tls/identity.ts";
-import { balsa, testFaults } from "../../support/fault-table.ts";
+import { balsa, testFaults } from "../../support/faults/fault-table.ts";
 
 /** Issues a new certificate for node 3 and overwrites its files. */
 async function issue({ dir }: TestCluster, host: string, days: number): Promise<void> {

@@ -13,7 +13,7 @@ import { clusterFetch } from "../../../src/libsql/index.ts";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
 import { certificateOf, tlsFlags } from "../../../src/tls/certificate-files.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
-import { testFaults } from "../../support/fault-table.ts";
+import { testFaults } from "../../support/faults/fault-table.ts";
 
 const LIMIT_MS = 60_000;
 /** With this minimum every ordinary disk counts as full. */

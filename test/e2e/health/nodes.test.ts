@@ -6,8 +6,8 @@ import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
-import { balsa, testFaults } from "../../support/fault-table.ts";
-import { childrenOf, writerOf } from "../../support/process-tree.ts";
+import { childrenOf, writerOf } from "../../support/clusters/process-tree.ts";
+import { balsa, testFaults } from "../../support/faults/fault-table.ts";
 
 /** One SIGUSR2 sets the process's clock a minute ahead, and the next one sets it back. */
 const CLOCK = `const now = Date.now; let off = 0; Date.now = () => now() + off;

@@ -17,8 +17,8 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import * as codec from "../../../src/wire/result-codec.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
-import { isSoak, seed } from "../../support/cases.ts";
-import { randomOf } from "../../support/random.ts";
+import { isSoak, seed } from "../../support/runner/cases.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 let cluster: TestCluster;
 let db: Database;

@@ -17,7 +17,7 @@ import { TestCluster as OwnCluster } from "../../../src/testing/cluster.ts";
 import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/command.ts";
 import { unpackProgram, VERSIONS } from "../../releases/stored-data.ts";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 const WAIT_MS = 90_000;
 const WRITES_PER_STEP = 20;

@@ -7,7 +7,7 @@ import type { Database } from "balsa";
 import { connectShards, type MoveProgress, ShardAdmin } from "balsa/shards";
 import { TestCluster } from "balsa/testing";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 import { killMoverAt, LEDGER, LedgerLoad, ownersOf } from "./shard-harness.ts";
 
 const STEPS = [

@@ -6,7 +6,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import type { Database } from "balsa";
 import type { MoveProgress, ShardAdmin } from "balsa/shards";
 import { expect, onTestFinished } from "vitest";
-import { isSoak } from "../../support/cases.ts";
+import { isSoak } from "../../support/runner/cases.ts";
 
 export const LEDGER = "CREATE TABLE ledger (id INTEGER PRIMARY KEY, n INTEGER)";
 /** The pause between the writes of one caller, which leaves CPU time for the move. */

@@ -14,8 +14,8 @@ import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { cases } from "../../support/cases.ts";
-import { runTestProgram } from "../../support/test-program.ts";
+import { cases } from "../../support/runner/cases.ts";
+import { runTestProgram } from "../../support/runner/test-program.ts";
 import { killMoverAt, LEDGER, LedgerLoad, ownersOf } from "./shard-harness.ts";
 
 const NAMES = Array.from({ length: 8 }, (_, at) => `t${at}`);

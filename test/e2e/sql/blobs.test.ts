@@ -10,9 +10,9 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
 import type { Database, Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { isSoak } from "../../support/cases.ts";
-import { gate } from "../../support/gate.ts";
-import { peakOf } from "../../support/process-tree.ts";
+import { peakOf } from "../../support/clusters/process-tree.ts";
+import { isSoak } from "../../support/runner/cases.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 const CLIENT = join(import.meta.dirname, "../../../dist/client/index.js");
 const KIB = 1024;

@@ -3,12 +3,12 @@
 import { spawnSync } from "node:child_process";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { processesOf } from "../../../cluster/bench/processes.ts";
 import { connect, type Database } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
-import { processesOf } from "../../bench/processes.ts";
 import { filesOf } from "../../engine/support/named-harness.ts";
 
 let cluster: TestCluster;

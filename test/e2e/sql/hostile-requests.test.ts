@@ -6,7 +6,7 @@
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import type { BalsaError, Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { childrenOf, ticksOf } from "../../support/process-tree.ts";
+import { childrenOf, ticksOf } from "../../support/clusters/process-tree.ts";
 
 const MIB = 1024 * 1024;
 const MEMORY_BYTES = 160 * MIB;

@@ -16,8 +16,8 @@ import {
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { isSoak } from "../../support/cases.ts";
-import { randomOf } from "../../support/random.ts";
+import { isSoak } from "../../support/runner/cases.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 const CLIENT = new URL("../../../dist/client/index.js", import.meta.url).href;
 const FILES = {

@@ -8,8 +8,8 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { childrenOf, peakOf } from "../../support/process-tree.ts";
-import { leasedReads } from "../../support/prometheus-text.ts";
+import { childrenOf, peakOf } from "../../support/clusters/process-tree.ts";
+import { leasedReads } from "../../support/programs/prometheus-text.ts";
 
 const CLIENT = join(import.meta.dirname, "../../../dist/client/index.js");
 /** This query returns an endless result of about 100 bytes per row. */

@@ -8,7 +8,7 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { ALONE, ANYWHERE, examplesOf, REFUSED, WORKS } from "../../support/sql-page.ts";
+import { ALONE, ANYWHERE, examplesOf, REFUSED, WORKS } from "../../support/documents/sql-page.ts";
 
 const ZONES = ["America/New_York", "Asia/Kolkata", "Pacific/Chatham"];
 

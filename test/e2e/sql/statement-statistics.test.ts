@@ -10,8 +10,8 @@ import { INVALID_SQL } from "../../../src/model/normalize-sql.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
-import { gate } from "../../support/gate.ts";
-import { randomOf } from "../../support/random.ts";
+import { gate } from "../../support/runner/gate.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 const SCHEMA = `CREATE TABLE account (id INTEGER PRIMARY KEY, n INT CHECK (n >= 0));
   CREATE TABLE entry (id INTEGER PRIMARY KEY, note TEXT);

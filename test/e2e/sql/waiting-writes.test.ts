@@ -3,7 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { gate } from "../../support/gate.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 const PENDING_WRITES = 64;
 const PATIENT = { deadlineMs: 60_000, idleMs: 60_000, totalMs: 60_000 };

@@ -4,11 +4,11 @@ import { isDeepStrictEqual } from "node:util";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { type Database, SqlError, type Statement, subscribe } from "../../../src/client/index.ts";
 import { RunningCommand } from "../../cli/command.ts";
-import { isSoak, seed } from "../../support/cases.ts";
-import { FaultCluster } from "../../support/cluster.ts";
-import { type FaultName, Nemesis } from "../../support/nemesis.ts";
-import { randomOf } from "../../support/random.ts";
-import { RandomSchema } from "../../support/random-schema.ts";
+import { FaultCluster } from "../../support/clusters/cluster.ts";
+import { RandomSchema } from "../../support/data/random-schema.ts";
+import { type FaultName, Nemesis } from "../../support/faults/nemesis.ts";
+import { isSoak, seed } from "../../support/runner/cases.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 /**
  * Shorter than the interval at which a watch reruns its query anyway, which would hide a missed

@@ -27,8 +27,8 @@ import {
   encodeStatement,
   withConnection,
 } from "../../../src/wire/statement-codec.ts";
-import { writeSeed } from "../../support/random.ts";
-import { StrictStateMachine } from "../../support/strict-state-machine.ts";
+import { StrictStateMachine } from "../../support/clusters/strict-state-machine.ts";
+import { writeSeed } from "../../support/runner/random.ts";
 
 /**
  * Use an in-memory file system if there is one, because these tests do not depend on real disks.

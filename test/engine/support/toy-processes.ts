@@ -7,8 +7,8 @@ import { fileURLToPath } from "node:url";
 import type { ExecuteJob } from "../../../src/ports/engine.ts";
 import type { Logger } from "../../../src/ports/environment.ts";
 import type { Entry } from "../../../src/raft/entry.ts";
-import { bundled } from "../../support/bundle.ts";
-import { writeSeed } from "../../support/random.ts";
+import { bundled } from "../../support/clusters/bundle.ts";
+import { writeSeed } from "../../support/runner/random.ts";
 
 export const SILENT: Logger = { debug() {}, info() {}, warn() {}, error() {} };
 

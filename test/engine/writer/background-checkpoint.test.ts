@@ -18,7 +18,11 @@ import Database from "better-sqlite3";
 import { describe, expect, it, onTestFinished } from "vitest";
 import { FileSeal } from "../../../src/engine/shared/data-dir/clean-shutdown-seal.ts";
 import { identifyFiles, WalCopy } from "../../../src/engine/writer/background-checkpoint.ts";
-import { PowerCut, type PowerCutOptions, type RewindOptions } from "../../support/power-cut.ts";
+import {
+  PowerCut,
+  type PowerCutOptions,
+  type RewindOptions,
+} from "../../support/faults/power-cut.ts";
 import { freshPath, openReader, TestLeader } from "../support/engine-harness.ts";
 import { faultsOf } from "../support/named-harness.ts";
 

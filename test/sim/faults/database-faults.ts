@@ -6,7 +6,7 @@
 import { writeFileSync } from "node:fs";
 import { removeDatabaseFiles } from "../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
-import { corruptIndex } from "../../support/damage.ts";
+import { corruptIndex } from "../../support/faults/damage.ts";
 import { anyHost, type Strike } from "./strike.ts";
 
 /** @param value differs between nodes, so that they diverge without a majority */

@@ -19,7 +19,7 @@ import { OpenSessionResponseCodec } from "../../../src/wire/generated/codecs.ts"
 import { decodeCommand } from "../../../src/wire/log-codec.ts";
 import { encodeCall } from "../../../src/wire/procedure-codec.ts";
 import { encodeBatch, encodeScript, withConnection } from "../../../src/wire/statement-codec.ts";
-import { writeSeed } from "../../support/random.ts";
+import { writeSeed } from "../../support/runner/random.ts";
 import type { Coverage, Part, Plan, Step } from "./plan.ts";
 import { RandomChoices } from "./random-choices.ts";
 

@@ -6,7 +6,12 @@
  */
 
 import { Command } from "commander";
-import { isSeedWorker, runSeeds, serveSeeds, wholeNumber } from "../../support/seed-workers.ts";
+import {
+  isSeedWorker,
+  runSeeds,
+  serveSeeds,
+  wholeNumber,
+} from "../../support/runner/seed-workers.ts";
 import { makePlan } from "./make-plan.ts";
 import { Coverage } from "./plan.ts";
 import { describe, play, type RunReport, run, shorten } from "./run.ts";

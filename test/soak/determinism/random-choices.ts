@@ -1,6 +1,6 @@
 /** Makes random choices that are determined by a seed. */
 
-import { randomOf } from "../../support/random.ts";
+import { randomOf } from "../../support/runner/random.ts";
 
 export class RandomChoices {
   readonly #next: () => number;

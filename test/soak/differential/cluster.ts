@@ -18,7 +18,7 @@ import type { EmbeddedNode } from "../../../src/embedded/index.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
 import type { Args, Row } from "../../../src/model/value.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { pastQuarantine } from "../../support/past-quarantine.ts";
+import { pastQuarantine } from "../../support/clusters/past-quarantine.ts";
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
 import { RandomChoices } from "../determinism/random-choices.ts";
 import { type Answer, done, type StatementAnswer, showRow } from "./answer.ts";

@@ -2,9 +2,9 @@
 
 import { readFileSync } from "node:fs";
 import { expect, test } from "vitest";
-import { isSoak, seed } from "../../support/cases.ts";
-import { FAILED_SEEDS } from "../../support/failed-seeds.ts";
-import { runTestProgram } from "../../support/test-program.ts";
+import { isSoak, seed } from "../../support/runner/cases.ts";
+import { FAILED_SEEDS } from "../../support/runner/failed-seeds.ts";
+import { runTestProgram } from "../../support/runner/test-program.ts";
 import type { Part, Step } from "../determinism/plan.ts";
 import { playOnCluster } from "./cluster.ts";
 import { EXPLANATIONS } from "./explained.ts";
@@ -14,7 +14,7 @@ import { shrink } from "./shrink.ts";
 
 const SHORT_RUN_STEPS = 80;
 
-// The short run without a cluster is in engine/writer/determinism/generated-sql.test.ts.
+// The short run without a cluster is in engine/writer/determinism/generated-sql.slow.test.ts.
 if (isSoak) {
   test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
     await runTestProgram("differential", ["--runs", "200", "--seed", `${seed * 1_000}`]);

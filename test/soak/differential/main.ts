@@ -21,7 +21,12 @@
  */
 
 import { Command } from "commander";
-import { isSeedWorker, runSeeds, serveSeeds, wholeNumber } from "../../support/seed-workers.ts";
+import {
+  isSeedWorker,
+  runSeeds,
+  serveSeeds,
+  wholeNumber,
+} from "../../support/runner/seed-workers.ts";
 import { Coverage } from "../determinism/plan.ts";
 import { playOnCluster } from "./cluster.ts";
 import { makePlan } from "./make-plan.ts";

@@ -4,8 +4,8 @@
  */
 
 import { expect, test } from "vitest";
-import { cases, seed as firstSeed } from "../../support/cases.ts";
-import { randomOf } from "../../support/random.ts";
+import { cases, seed as firstSeed } from "../../support/runner/cases.ts";
+import { randomOf } from "../../support/runner/random.ts";
 import { Directory, Divergence, follow, InvalidRequest, Leader } from "../determinism/cluster.ts";
 import { Coverage, type Part, type Step } from "../determinism/plan.ts";
 import { quickAttack } from "./attacks.ts";

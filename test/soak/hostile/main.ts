@@ -11,8 +11,8 @@ import Database from "better-sqlite3";
 import { BalsaError, type Database as Client, SqlError } from "../../../src/client/index.ts";
 import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { pastQuarantine } from "../../support/past-quarantine.ts";
-import { randomOf } from "../../support/random.ts";
+import { pastQuarantine } from "../../support/clusters/past-quarantine.ts";
+import { randomOf } from "../../support/runner/random.ts";
 import { attack } from "./attacks.ts";
 
 const ATTACKERS = 4;

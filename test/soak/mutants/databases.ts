@@ -9,21 +9,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a write to a named database goes to main",
     function: "LeaderJobs.#databaseOf",
     change: { begin: "job = { ...job, writeOptions: undefined };" },
-    killedBy: ["engine/writer/files/named-databases: has its own tables and rows"],
+    killedBy: ["engine/writer/files/named-databases.slow: has its own tables and rows"],
   },
   {
     guards: ["P39"],
     effect: "a read of a named database goes to main",
     function: "DatabaseReaders.start",
     change: { begin: "database = MAIN;" },
-    killedBy: ["engine/writer/files/named-databases: has its own tables and rows"],
+    killedBy: ["engine/writer/files/named-databases.slow: has its own tables and rows"],
   },
   {
     guards: ["P39"],
     effect: "a named database does not store its sessions with its data",
     function: "ReplicatedDatabase.commit",
     change: { begin: "if (this.id !== undefined) this.connection.sessions.flush = () => {};" },
-    killedBy: ["engine/writer/files/named-database-crashes: a retry finds its result"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: a retry finds its result"],
   },
 
   // 2. The catalog commits last.
@@ -46,7 +46,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the catalog commits before the databases",
     function: "StateMachine.#commit",
     change: { begin: "this.#files.catalog.commit(last);" },
-    killedBy: ["engine/writer/files/named-database-crashes: a writer that dies"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: a writer that dies"],
   },
   {
     guards: ["P2"],
@@ -56,7 +56,7 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
       begin: `const own = decodeCommand(entry.payload), file = this.#files.databases.byId(own.database ?? 0);
         if (file) return file.apply(entry, own, own.action);`,
     },
-    killedBy: ["engine/writer/files/named-database-crashes: a writer that dies"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: a writer that dies"],
   },
 
   // 3. The floor.
@@ -65,21 +65,23 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the floor ignores the files that are not synced",
     function: "DatabaseCommits.floor",
     change: { begin: "return Number.POSITIVE_INFINITY;" },
-    killedBy: ["engine/writer/files/named-database-crashes: a recovery is completed"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: a recovery is completed"],
   },
   {
     guards: ["P1"],
     effect: "a file counts as synced although its WAL is not",
     function: "DatabaseCommits.#syncWal",
     change: { begin: "return true;" },
-    killedBy: ["engine/writer/files/named-database-crashes: is synced before the floor passes it"],
+    killedBy: [
+      "engine/writer/files/named-database-crashes.slow: is synced before the floor passes it",
+    ],
   },
   {
     guards: ["P1"],
     effect: "an idle database holds the floor back",
     function: "DatabaseCommits.sync",
     change: { begin: "return false;" },
-    killedBy: ["engine/writer/files/named-databases: an idle database"],
+    killedBy: ["engine/writer/files/named-databases.slow: an idle database"],
   },
 
   // 4. A node completes its files before it starts.
@@ -88,21 +90,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a file that has lost commits is not recovered",
     function: "PowerCutRecovery.recover",
     change: { begin: "return null;" },
-    killedBy: ["engine/writer/files/named-database-crashes: a recovery is completed"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: a recovery is completed"],
   },
   {
     guards: ["P1"],
     effect: "a file that has lost synced entries is written",
     function: "file-faults.ts requireIndex",
     change: { begin: "return;" },
-    killedBy: ["engine/writer/files/named-databases: is neither written"],
+    killedBy: ["engine/writer/files/named-databases.slow: is neither written"],
   },
   {
     guards: ["P1"],
     effect: "a file that has lost entries is read",
     function: "DatabaseReaders.#begin",
     change: { call: "readAppliedIndex", becomes: "Number.POSITIVE_INFINITY" },
-    killedBy: ["engine/writer/files/named-databases: is neither written"],
+    killedBy: ["engine/writer/files/named-databases.slow: is neither written"],
   },
 
   // 5. Ids are random, and a file is synced before the catalog lists it.
@@ -111,28 +113,30 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a new database gets the id of a dropped one",
     function: "CatalogChanges.plan",
     change: { call: "readUIntLE", becomes: "0" },
-    killedBy: ["engine/writer/files/named-database-crashes: the id of a dropped one"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: the id of a dropped one"],
   },
   {
     guards: ["P39"],
     effect: "a new database inherits the file of an entry that never committed",
     function: "CatalogChanges.#createFile",
     change: { call: "removeDatabaseFiles" },
-    killedBy: ["engine/writer/files/named-database-crashes: never committed"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: never committed"],
   },
   {
     guards: ["P1"],
     effect: "the catalog lists a file that is not on disk",
     function: "CatalogChanges.#createFile",
     change: { call: "syncPathNow" },
-    killedBy: ["engine/writer/files/named-database-crashes: as soon as the catalog lists it"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: as soon as the catalog lists it"],
   },
   {
     guards: ["P1"],
     effect: "a file is deleted before its drop is on disk",
     function: "StateMachine.checkpoint",
     change: { begin: "this.#files.changes.removeUnlisted();" },
-    killedBy: ["engine/writer/files/named-databases: deleted only after a complete checkpoint"],
+    killedBy: [
+      "engine/writer/files/named-databases.slow: deleted only after a complete checkpoint",
+    ],
   },
 
   // Packs and loads.
@@ -141,21 +145,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "a restore starts from a pack that has later entries",
     function: "indexOfCopy",
     change: { begin: "return index;" },
-    killedBy: ["archive/named-databases"],
+    killedBy: ["archive/named-databases.slow"],
   },
   {
     guards: ["P42"],
     effect: "the receiver of a pack does not record its last entry",
     function: "finishReceiving",
     change: { call: "markOrigin" },
-    killedBy: ["engine/writer/files/named-database-crashes: balsa recover refuses"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: balsa recover refuses"],
   },
   {
     guards: ["P42"],
     effect: "a loaded file keeps the sessions of the original",
     function: "load-database.ts adopt",
     change: { call: "dropOwnTables" },
-    killedBy: ["engine/writer/files/named-database-crashes: a restored database"],
+    killedBy: ["engine/writer/files/named-database-crashes.slow: a restored database"],
   },
   {
     guards: ["P42"],
@@ -171,21 +175,21 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "the writer does not check a token's database",
     function: "denialOf",
     change: { call: "outsideDatabase", becomes: "null" },
-    killedBy: ["engine/writer/state-machine/database-tokens: only in its own database"],
+    killedBy: ["engine/writer/state-machine/database-tokens.slow: only in its own database"],
   },
   {
     guards: ["P41"],
     effect: "a reader does not check a token's database",
     function: "DatabaseReaders.start",
     change: { begin: "token = undefined;" },
-    killedBy: ["engine/writer/state-machine/database-tokens: does not reach a new database"],
+    killedBy: ["engine/writer/state-machine/database-tokens.slow: does not reach a new database"],
   },
   {
     guards: ["P41"],
     effect: "a token outlives its database",
     function: "CatalogChanges.change",
     change: { call: "replaceAll" },
-    killedBy: ["engine/writer/state-machine/database-tokens: does not reach a new database"],
+    killedBy: ["engine/writer/state-machine/database-tokens.slow: does not reach a new database"],
   },
   {
     guards: ["P41"],
@@ -215,14 +219,14 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     effect: "an image is published although a minority has it",
     function: "checkImage",
     change: { begin: "configuration = null;" },
-    killedBy: ["engine/writer/files/uploads: only a minority has it"],
+    killedBy: ["engine/writer/files/uploads.slow: only a minority has it"],
   },
   {
     guards: ["P42"],
     effect: "a node deletes an image that it receives before its staging database exists",
     function: "obsoleteImages",
     change: { begin: "applied = Number.POSITIVE_INFINITY;" },
-    killedBy: ["engine/writer/files/uploads: is kept until its staging database"],
+    killedBy: ["engine/writer/files/uploads.slow: is kept until its staging database"],
   },
   {
     guards: ["P42"],
@@ -232,35 +236,35 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
       begin: `if (change.image && !existsSync(imagePath(this.#parts.mainPath, change.image.name)))
         [change, staging] = [{ ...change, image: undefined }, null];`,
     },
-    killedBy: ["engine/writer/files/uploads: is quarantined on a node that lacks it"],
+    killedBy: ["engine/writer/files/uploads.slow: is quarantined on a node that lacks it"],
   },
   {
     guards: ["P42"],
     effect: "a power cut takes the publication of an image that has been deleted",
     function: "CatalogChanges.removeImages",
     change: { call: "syncPathNow" },
-    killedBy: ["engine/writer/files/uploads: gets no write before"],
+    killedBy: ["engine/writer/files/uploads.slow: gets no write before"],
   },
   {
     guards: ["P42"],
     effect: "a node publishes an image again after later writes have changed it",
     function: "WriterFiles.commit",
     change: { call: "removeImages", becomes: "this.changes.isPublishing = false" },
-    killedBy: ["engine/writer/files/uploads: is not published a second time"],
+    killedBy: ["engine/writer/files/uploads.slow: is not published a second time"],
   },
   {
     guards: ["P42"],
     effect: "writes count as archived although the image of their database is not",
     function: "findLostImage",
     change: { begin: "return null;" },
-    killedBy: ["archive/images: count as archived only after"],
+    killedBy: ["archive/images.slow: count as archived only after"],
   },
   {
     guards: ["P42"],
     effect: "the archive loses an image that is about to be published",
     function: "removeUnusedImages",
     change: { call: "includes", becomes: "false" },
-    killedBy: ["archive/images: removal of abandoned images"],
+    killedBy: ["archive/images.slow: removal of abandoned images"],
   },
   {
     guards: ["P42"],

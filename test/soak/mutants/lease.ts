@@ -5,7 +5,7 @@ import type { Mutant } from "./mutation.ts";
 const FOLLOWER = "node/raft-loop: B4";
 const LEADER = "node/leader-lease";
 const CLIENT = "client/lease-witness";
-const SIMULATOR = "sim/read-lease";
+const SIMULATOR = "sim/read-lease.slow";
 
 const MUTANTS: readonly Omit<Mutant, "guards">[] = [
   {

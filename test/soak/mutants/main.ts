@@ -18,7 +18,7 @@ import {
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { readSourceFiles } from "../../support/source-file.ts";
+import { readSourceFiles } from "../../support/documents/source-file.ts";
 import { MUTANTS } from "./mutants.ts";
 import { type Mutant, mutate } from "./mutation.ts";
 

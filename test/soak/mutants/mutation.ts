@@ -3,7 +3,12 @@
  * result.
  */
 
-import { childrenOf, isNode, type SourceFile, type SyntaxNode } from "../../support/source-file.ts";
+import {
+  childrenOf,
+  isNode,
+  type SourceFile,
+  type SyntaxNode,
+} from "../../support/documents/source-file.ts";
 
 export interface Mutant {
   /** The rows of docs/SPEC.md whose guard the mutant removes. */

@@ -39,7 +39,7 @@ const WRITES: readonly Mutant[] = [
     effect: "a transaction is replayed after a read through the outer client",
     function: "HeldSteps.preventReplay",
     change: { begin: "return;" },
-    killedBy: ["client/replayed-transactions"],
+    killedBy: ["client/replayed-transactions.slow"],
   },
   {
     guards: ["P2"],
@@ -153,14 +153,14 @@ const OVERLOAD: readonly Mutant[] = [
     effect: "a request that will be refused is prepared like any other",
     function: "ConnectStream.#isRefused",
     change: { begin: "return false;" },
-    killedBy: ["rpc/connect"],
+    killedBy: ["rpc/connect.slow"],
   },
   {
     guards: ["P10"],
     effect: "all reads of a frame start at once",
     function: "ConnectStream.#mayBegin",
     change: { begin: "return true;" },
-    killedBy: ["rpc/connect"],
+    killedBy: ["rpc/connect.slow"],
   },
   {
     guards: ["P10"],
@@ -198,21 +198,21 @@ const TRANSACTIONS: readonly Mutant[] = [
     effect: "a commit without an answer counts as rolled back",
     function: "afterFailedCommit",
     change: { begin: "isUncertain = false;" },
-    killedBy: ["client/transactions"],
+    killedBy: ["client/transactions.slow"],
   },
   {
     guards: ["P11"],
     effect: "a lost transaction continues although its results have changed",
     function: "isReproduced",
     change: { begin: "return true;" },
-    killedBy: ["client/replayed-transactions"],
+    killedBy: ["client/replayed-transactions.slow"],
   },
   {
     guards: ["P13"],
     effect: "a write of the database inside a transaction waits for that transaction",
     function: "refuseInside",
     change: { begin: "return;" },
-    killedBy: ["client/transactions"],
+    killedBy: ["client/transactions.slow"],
   },
   {
     guards: ["P13"],
@@ -236,14 +236,14 @@ const CLIENT: readonly Mutant[] = [
     effect: "a failed upload leaves its chunks behind",
     function: "discard",
     change: { begin: "return;" },
-    killedBy: ["client/blobs"],
+    killedBy: ["client/blobs.slow"],
   },
   {
     guards: ["P19"],
     effect: "missing parts of a blob are skipped",
     function: "blob-reader.ts hasAllChunks",
     change: { begin: "return true;" },
-    killedBy: ["client/blobs"],
+    killedBy: ["client/blobs.slow"],
   },
 ];
 
@@ -281,7 +281,7 @@ const WATCHES: readonly Mutant[] = [
     effect: "a watch accepts the result of a node that is behind",
     function: "Watch.results",
     change: { call: "max", becomes: "0" },
-    killedBy: ["client/watch"],
+    killedBy: ["client/watch.isolated"],
   },
 ];
 
@@ -291,14 +291,14 @@ const JOBS: readonly Mutant[] = [
     effect: "an attempt that lost its job commits its transaction",
     function: "Worker.#contextOf",
     change: { call: "run", becomes: "{ changes: 1 }" },
-    killedBy: ["toolkit/jobs/jobs: lease expired"],
+    killedBy: ["toolkit/jobs/jobs.isolated: lease expired"],
   },
   {
     guards: ["P34"],
     effect: "suspects run together",
     function: "Worker.#mayClaimSuspect",
     change: { begin: "return this.#hasSuspect;" },
-    killedBy: ["toolkit/jobs/jobs: several leases"],
+    killedBy: ["toolkit/jobs/jobs.isolated: several leases"],
   },
 ];
 

@@ -509,21 +509,21 @@ const STORAGE: readonly Mutant[] = [
       becomes:
         "write.segment.file.write(write.bytes, write.at, (error) => error ? this.fail(error) : this.#written(write))",
     },
-    killedBy: ["log/crash"],
+    killedBy: ["log/crash.slow"],
   },
   {
     guards: ["F1"],
     effect: "the real disk does not sync a write",
     function: "NodeFile.sync",
     change: { begin: "return done(null);" },
-    killedBy: ["log/power-cut: F1"],
+    killedBy: ["log/power-cut.slow: F1"],
   },
   {
     guards: ["F1"],
     effect: "what a torn write left is not overwritten with zeros",
     function: "cutNow",
     change: { call: "writeZerosNow" },
-    killedBy: ["log/crash"],
+    killedBy: ["log/crash.slow"],
   },
   {
     guards: ["F2"],
@@ -544,14 +544,14 @@ const STORAGE: readonly Mutant[] = [
     effect: "a damaged batch is cut off as if it were torn",
     function: "Recovery.#checkIsTorn",
     change: { begin: "return;" },
-    killedBy: ["log/crash"],
+    killedBy: ["log/crash.slow"],
   },
   {
     guards: ["F4"],
     effect: "a payload of zeros is written as it is",
     function: "masked",
     change: { begin: "return bytes;" },
-    killedBy: ["log/crash"],
+    killedBy: ["log/crash.slow"],
   },
   {
     guards: ["F5"],

@@ -1,9 +1,9 @@
 /** Runs random sequences of the documented operations on an installed cluster (test/README.md). */
 
 import { expect, test } from "vitest";
-import { isSoak, seed } from "../../support/cases.ts";
-import { InstalledCluster } from "../../support/installed-cluster.ts";
-import { randomOf } from "../../support/random.ts";
+import { InstalledCluster } from "../../support/clusters/installed-cluster.ts";
+import { isSoak, seed } from "../../support/runner/cases.ts";
+import { randomOf } from "../../support/runner/random.ts";
 import { check } from "./checks.ts";
 import { found, OPERATIONS } from "./operations.ts";
 import { Operator } from "./operator.ts";

@@ -6,7 +6,7 @@ import { join } from "node:path";
 import { expect } from "vitest";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { hashToken } from "../../../src/tls/token.ts";
-import { compileExtension } from "../../support/extension.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 import { check, requireRestored, requireRevoked, SETTINGS, settled } from "./checks.ts";
 import type { Operator } from "./operator.ts";
 

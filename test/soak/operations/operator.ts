@@ -7,8 +7,8 @@ import { ClusterAdmin, type ClusterStatus } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { certificateOf } from "../../../src/tls/certificate-files.ts";
 import { balsa, RunningCommand } from "../../cli/command.ts";
-import type { InstalledCluster } from "../../support/installed-cluster.ts";
-import { randomOf } from "../../support/random.ts";
+import type { InstalledCluster } from "../../support/clusters/installed-cluster.ts";
+import { randomOf } from "../../support/runner/random.ts";
 import { App } from "./app.ts";
 
 /** What the cluster should have. */

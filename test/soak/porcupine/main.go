@@ -1,4 +1,4 @@
-// Checks a history of test/support/history.ts with Porcupine. The argument names the model, the
+// Checks a history of test/support/histories/history.ts with Porcupine. The argument names the model, the
 // standard input has the operations as JSON, and the output is Ok, Illegal or Unknown.
 package main
 

@@ -1,7 +1,10 @@
 /** Checks histories with Porcupine, which shares no code with Balsa's own checker. It needs Go. */
 
 import { execFileSync, spawnSync } from "node:child_process";
-import type { ListOperation, RegisterOperation } from "../../support/linearizability-models.ts";
+import type {
+  ListOperation,
+  RegisterOperation,
+} from "../../support/histories/linearizability-models.ts";
 
 type AnyOperation = RegisterOperation | ListOperation;
 

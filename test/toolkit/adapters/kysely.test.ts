@@ -8,7 +8,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { TransactionCluster } from "../../client/transaction-cluster.ts";
-import { gate } from "../../support/gate.ts";
+import { gate } from "../../support/runner/gate.ts";
 
 test("the first transaction does not cause writes to be rejected for a request that was already waiting", async () => {
   const cluster = new TransactionCluster();

@@ -14,7 +14,7 @@ import {
   finishSeed,
 } from "../../../../src/engine/shared/copies/import-database.ts";
 import { openWriterConnection } from "../../../../src/engine/writer/database/writer-connection.ts";
-import { RICH_ROWS, RICH_SCHEMA } from "../../../support/rich-database.ts";
+import { RICH_ROWS, RICH_SCHEMA } from "../../../support/data/rich-database.ts";
 import { TestLeader } from "../../support/engine-harness.ts";
 
 let home = "";

@@ -20,7 +20,7 @@ import {
 } from "../../../../src/engine/shared/ipc/pipe-messages.ts";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";
 import type { Entry } from "../../../../src/raft/entry.ts";
-import { writeSeed } from "../../../support/random.ts";
+import { writeSeed } from "../../../support/runner/random.ts";
 
 interface Frame {
   readonly type: number;

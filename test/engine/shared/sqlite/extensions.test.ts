@@ -34,7 +34,7 @@ import {
 } from "../../../../src/engine/supervisor/snapshots/check-pack.ts";
 import { MAIN_ID } from "../../../../src/model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../../../src/model/extension.ts";
-import { compileExtension } from "../../../support/extension.ts";
+import { compileExtension } from "../../../support/data/extension.ts";
 import {
   freshPath,
   openCore,

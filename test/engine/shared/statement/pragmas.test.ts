@@ -14,7 +14,7 @@ import { SpaceGuard } from "../../../../src/engine/writer/request/space-guard.ts
 import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../../../src/model/settings.ts";
 import { tokenize } from "../../../../src/model/tokenizer.ts";
-import { cases } from "../../../support/cases.ts";
+import { cases } from "../../../support/runner/cases.ts";
 import { leaderWithSchema, openReader, readAll } from "../../support/engine-harness.ts";
 
 function open(): Database.Database {

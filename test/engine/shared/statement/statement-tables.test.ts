@@ -3,9 +3,9 @@ import type { ReadExecutor } from "../../../../src/engine/reader/read-executor.t
 import { SingleWriteFastPath } from "../../../../src/engine/writer/execution/single-write-fast-path.ts";
 import { decodeChunkTables } from "../../../../src/wire/result-codec.ts";
 import { encodeStatement } from "../../../../src/wire/statement-codec.ts";
-import { cases, seed } from "../../../support/cases.ts";
-import { randomOf } from "../../../support/random.ts";
-import { RandomSchema } from "../../../support/random-schema.ts";
+import { RandomSchema } from "../../../support/data/random-schema.ts";
+import { cases, seed } from "../../../support/runner/cases.ts";
+import { randomOf } from "../../../support/runner/random.ts";
 import { freshPath, leaderWithSchema, openCore, openReader } from "../../support/engine-harness.ts";
 
 function watched(reader: ReadExecutor, sql: string) {

@@ -3,7 +3,7 @@
 import { expect, test } from "vitest";
 import { PooledQuery } from "../../../../src/engine/supervisor/readers/pooled-query.ts";
 import { QueryQueue } from "../../../../src/engine/supervisor/readers/query-queue.ts";
-import { randomOf } from "../../../support/random.ts";
+import { randomOf } from "../../../support/runner/random.ts";
 
 function queue() {
   const waiting = new QueryQueue(() => 0);

@@ -22,7 +22,7 @@ import { readContents } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { checkSnapshot } from "../../../../src/engine/supervisor/snapshots/check-pack.ts";
 import { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
-import { writeSeed } from "../../../support/random.ts";
+import { writeSeed } from "../../../support/runner/random.ts";
 import { inlineWorker } from "../../support/inline-worker.ts";
 import { job } from "../../support/toy-processes.ts";
 

@@ -13,7 +13,7 @@ import { SpaceGuard } from "../../../../src/engine/writer/request/space-guard.ts
 import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../../../src/model/limits.ts";
 import { DEFAULT_SETTINGS } from "../../../../src/model/settings.ts";
 import { decodeBatch, encodeBatch } from "../../../../src/wire/statement-codec.ts";
-import { writeSeed } from "../../../support/random.ts";
+import { writeSeed } from "../../../support/runner/random.ts";
 
 const TABLES = "CREATE TABLE a (id INTEGER PRIMARY KEY AUTOINCREMENT, k UNIQUE, v)";
 const NO_ROWIDS = "CREATE TABLE w (k PRIMARY KEY, v) WITHOUT ROWID";

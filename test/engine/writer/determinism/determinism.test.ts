@@ -14,7 +14,7 @@ import type { StatementWithArgs } from "../../../../src/model/statement.ts";
 import type { Entry } from "../../../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../../../src/wire/log-codec.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
-import { cases } from "../../../support/cases.ts";
+import { cases } from "../../../support/runner/cases.ts";
 import {
   actionOf,
   divergenceIn,

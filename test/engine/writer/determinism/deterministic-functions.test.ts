@@ -7,7 +7,7 @@ import Database from "better-sqlite3";
 import { afterAll, afterEach, beforeEach, describe, expect, test } from "vitest";
 import { DeterministicFunctions } from "../../../../src/engine/writer/determinism/deterministic-functions.ts";
 import { SeededRandom } from "../../../../src/engine/writer/determinism/seeded-random.ts";
-import { writeSeed } from "../../../support/random.ts";
+import { writeSeed } from "../../../support/runner/random.ts";
 
 const NOW_MS = Date.UTC(2024, 1, 29, 23, 59, 58, 987);
 const NOW = "2024-02-29 23:59:58.987";

@@ -13,8 +13,8 @@ import { STEP_ANSWER } from "../../../../src/engine/shared/ipc/pipe-messages.ts"
 import type { Row } from "../../../../src/model/value.ts";
 import { decodeBatchResult } from "../../../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
-import { cases } from "../../../support/cases.ts";
-import { randomOf } from "../../../support/random.ts";
+import { cases } from "../../../support/runner/cases.ts";
+import { randomOf } from "../../../support/runner/random.ts";
 import { openReader, readAll, resultsOf, TestLeader } from "../../support/engine-harness.ts";
 
 type Value = number | string | null;

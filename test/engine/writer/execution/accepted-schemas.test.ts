@@ -8,7 +8,7 @@ import fc from "fast-check";
 import { expect, test } from "vitest";
 import { makePlain } from "../../../../src/engine/shared/copies/export-database.ts";
 import { checkSeed } from "../../../../src/engine/shared/copies/import-database.ts";
-import { cases } from "../../../support/cases.ts";
+import { cases } from "../../../support/runner/cases.ts";
 import {
   expectSameOnFollowers,
   freshPath,

@@ -22,8 +22,8 @@ import {
   encodePlainResult,
 } from "../../../../src/wire/result-codec.ts";
 import { decodeBatch, encodeBatch } from "../../../../src/wire/statement-codec.ts";
-import { cases } from "../../../support/cases.ts";
-import { writeSeed } from "../../../support/random.ts";
+import { cases } from "../../../support/runner/cases.ts";
+import { writeSeed } from "../../../support/runner/random.ts";
 import {
   expectSameOnFollowers,
   failureOf,

@@ -10,8 +10,8 @@ import type { StatementWithArgs } from "../../../../src/model/statement.ts";
 import type { BindValue } from "../../../../src/model/value.ts";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
-import { cases, seed } from "../../../support/cases.ts";
-import { randomOf } from "../../../support/random.ts";
+import { cases, seed } from "../../../support/runner/cases.ts";
+import { randomOf } from "../../../support/runner/random.ts";
 import { freshPath, openCore, type Request, TestLeader } from "../../support/engine-harness.ts";
 
 const RUNS = cases(20);

@@ -7,7 +7,14 @@
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../../../src/engine/shared/content/content-digest.ts";
 import { DEFAULT_LIMITS } from "../../../../src/model/limits.ts";
-import { ALONE, ANYWHERE, examplesOf, PAGE, REFUSED, WORKS } from "../../../support/sql-page.ts";
+import {
+  ALONE,
+  ANYWHERE,
+  examplesOf,
+  PAGE,
+  REFUSED,
+  WORKS,
+} from "../../../support/documents/sql-page.ts";
 import {
   failureOf,
   NEW_CONNECTION,

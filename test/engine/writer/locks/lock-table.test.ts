@@ -3,7 +3,7 @@ import { beforeEach, expect, test } from "vitest";
 import { LockHistory } from "../../../../src/engine/writer/locks/lock-history.ts";
 import type { Lock, LockNeeds } from "../../../../src/engine/writer/locks/lock-set.ts";
 import { type Deadlock, LockTable } from "../../../../src/engine/writer/locks/lock-table.ts";
-import { cases } from "../../../support/cases.ts";
+import { cases } from "../../../support/runner/cases.ts";
 
 let table: LockTable;
 let deadlocks: Deadlock[];

@@ -10,7 +10,7 @@ import { encodeCall } from "../../../../src/wire/procedure-codec.ts";
 import { decodeBatchResult } from "../../../../src/wire/result-codec.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
 import { contextOf, encodeReplay } from "../../../../src/wire/transaction-codec.ts";
-import { cases } from "../../../support/cases.ts";
+import { cases } from "../../../support/runner/cases.ts";
 import { DEFERRED, expectAgreement, leaderWith, TEXTS } from "../../support/agreement.ts";
 import { failureOf, TestLeader } from "../../support/engine-harness.ts";
 import { RowClient } from "../../support/row-client.ts";

@@ -9,7 +9,7 @@ import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../../../src/engine/shared/content/content-digest.ts";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";
 import { encodeBatch, encodeScript } from "../../../../src/wire/statement-codec.ts";
-import { stride } from "../../../support/cases.ts";
+import { stride } from "../../../support/runner/cases.ts";
 import { expectSameOnFollowers, TestLeader } from "../../support/engine-harness.ts";
 
 const SCHEMA = `
