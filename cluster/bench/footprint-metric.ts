@@ -26,10 +26,10 @@ const SETTLE_MS = 3_000;
 const IDLE_MS = 10_000;
 
 const ROWS = [
-  ["startInEmpties", "CPU to start, write and read, in empty Node processes", 50],
-  ["idlePercent", "CPU while idle, in percent of a core", 3],
-  ["memoryMib", "memory (PSS), in MiB", 350],
-  ["importInEmpties", "CPU to import balsa, in empty Node processes", 1.2],
+  ["startInEmpties", "CPU to start, write and read, in empty Node processes"],
+  ["idlePercent", "CPU while idle, in percent of a core"],
+  ["memoryMib", "memory (PSS), in MiB"],
+  ["importInEmpties", "CPU to import balsa, in empty Node processes"],
 ] as const;
 
 export async function footprint(_: Settings, print: (figure: object) => void): Promise<void> {
@@ -45,10 +45,8 @@ export async function footprint(_: Settings, print: (figure: object) => void): P
     Number(median(runs.map((run) => run[name])).toFixed(2));
   const figures = Object.fromEntries(ROWS.map(([name]) => [name, middle(name)]));
   print({ metric: "footprint", emptyMs: rounded(middle("emptyMs")), ...figures });
-  const rows = ROWS.map(([name, title, target]) => [title, `${middle(name)}`, `${target}`]);
-  console.log(
-    formatTable(["three nodes", right(`median of ${RUNS}`), right("target")], rows).join(""),
-  );
+  const rows = ROWS.map(([name, title]) => [title, `${middle(name)}`]);
+  console.log(formatTable(["three nodes", right(`median of ${RUNS}`)], rows).join(""));
 }
 
 /** Returns the least CPU time that a new process needs to run the module. */

@@ -1,7 +1,6 @@
 /**
  * Round trips through the pipes to child processes, without SQLite:
- * `npx tsx cluster/bench/pipe.ts`,
- * after a build.
+ * `npx tsx cluster/bench/pipe.ts`, after a build.
  *
  * Toy children answer at once.
  */

@@ -1,7 +1,6 @@
 /**
  * Rate of snapshot transfers over loopback:
- * `node --import tsx cluster/bench/snapshot.ts --mib 1024`
- * (default 128), after a build.
+ * `node --import tsx cluster/bench/snapshot.ts --mib 1024` (default 128), after a build.
  *
  * Transfers a whole database, then changes one page in a hundred and transfers it again. Prints
  * MB/s and the bytes sent.

@@ -29,8 +29,6 @@ interface System {
 interface Workload {
   readonly metric: string;
   readonly callers?: number;
-  /** The required ratio to PostgreSQL. */
-  readonly target?: number;
   measure(system: System, seconds: number): Promise<Figure>;
 }
 
@@ -63,7 +61,6 @@ function workloadsFor(count: number): Workload[] {
     {
       metric: "Insert beside another's 200 ms transactions",
       callers: FEW_CALLERS,
-      target: 1.2,
       async measure(system, seconds) {
         const slow = closedLoop(1, seconds, () => system.transaction(`t${count - 1}`, pay));
         const figure = await inserts(Math.min(16, count - 1), FEW_CALLERS)(system, seconds);
@@ -72,14 +69,12 @@ function workloadsFor(count: number): Workload[] {
     },
     {
       metric: `Interactive transfer, ${few} active`,
-      target: 1.2,
       measure: (system, seconds) =>
         closedLoop(CALLERS, seconds, () => system.transaction(any(few), transfer)),
     },
-    { metric: `Insert, ${all} active`, target: 0.2, measure: inserts(count) },
+    { metric: `Insert, ${all} active`, measure: inserts(count) },
     {
       metric: `Read, ${all} active`,
-      target: 0.4,
       measure: (system, seconds) =>
         closedLoop(CALLERS, seconds, () => system.on(any(count))(SELECT, 1)),
     },
@@ -117,11 +112,11 @@ export async function tenants(settings: Settings, print: (figure: object) => voi
     }
     const results: TenantResult[] = [];
     for (const workload of workloadsFor(count)) {
-      const { metric, callers = CALLERS, target } = workload;
+      const { metric, callers = CALLERS } = workload;
       const figure = await compare(workload, systems, settings);
       print(figure);
       const [balsa, postgres] = [Number(figure["balsa"]), Number(figure["postgres"])];
-      results.push({ workload: metric, callers, balsa, postgres, target });
+      results.push({ workload: metric, callers, balsa, postgres });
     }
     if (settings.service.record) recordTenants(results, describeMachine(), `${version}`);
   } finally {
@@ -134,7 +129,7 @@ export async function tenants(settings: Settings, print: (figure: object) => voi
  *   system
  */
 async function compare(workload: Workload, systems: readonly System[], settings: Settings) {
-  const { metric, target, measure } = workload;
+  const { metric, measure } = workload;
   const turns = systems.map((system) => ({ system, rates: [] as number[] }));
   for (const system of systems) await measure(system, settings.warmup);
   for (let round = 0; round < settings.windows; round += 1) {
@@ -151,7 +146,7 @@ async function compare(workload: Workload, systems: readonly System[], settings:
     const ratios = rates.map((rate, at) => (turns[0]?.rates[at] ?? 0) / rate);
     if (system !== systems[0]) figure[`balsa/${system.name}`] = rounded(median(ratios));
   }
-  return target === undefined ? figure : { ...figure, target };
+  return figure;
 }
 
 function balsa(name: string, db: Database): System {

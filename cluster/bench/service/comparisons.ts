@@ -6,16 +6,14 @@ export interface Comparison {
   readonly title: string;
   readonly balsa: Operation;
   readonly postgres: Operation;
-  /** The target ratio to PostgreSQL, by number of callers. */
-  readonly targets: { readonly [callers: number]: number };
 }
 
-function pair(balsa: Operation, postgres: Operation, title: string, targets = {}): Comparison {
-  return { title, balsa, postgres, targets };
+function pair(balsa: Operation, postgres: Operation, title: string): Comparison {
+  return { title, balsa, postgres };
 }
 
-function same(name: Operation, title = `\`${name}\``, targets = {}): Comparison {
-  return pair(name, name, title, targets);
+function same(name: Operation, title = `\`${name}\``): Comparison {
+  return pair(name, name, title);
 }
 
 export const COMPARISONS = {
@@ -23,30 +21,25 @@ export const COMPARISONS = {
     "procedure",
     "held",
     "transfer as a procedure, against an interactive transaction",
-    { 1: 0.9, 16: 2.5, 64: 4.5 },
   ),
-  function: pair("procedure", "procedure", "transfer as a procedure, against PL/pgSQL", {
-    16: 1.1,
-    64: 2,
-  }),
+  function: pair("procedure", "procedure", "transfer as a procedure, against PL/pgSQL"),
   functionHot: pair(
     "procedureHot",
     "procedureHot",
     "transfer as a procedure, ten hot accounts, against PL/pgSQL",
-    { 64: 4 },
   ),
-  kysely: same("kysely", "transfer through Kysely", { 64: 1 }),
-  rows1000: same("rows1000", "`rows1000`", { 1: 0.55, 16: 0.9 }),
-  page: same("page", "`page`", { 16: 1, 64: 1.5 }),
-  ormInsert: same("ormInsert", "`ormInsert`", { 16: 1.1, 64: 2 }),
+  kysely: same("kysely", "transfer through Kysely"),
+  rows1000: same("rows1000"),
+  page: same("page"),
+  ormInsert: same("ormInsert"),
   insert: same("insert"),
-  read: same("read", "`read`", { 1: 0.3, 16: 1.2 }),
+  read: same("read"),
   batch: same("batch", "`batch`, against PL/pgSQL"),
   held: pair("held", "held", "interactive transfer"),
-  rows: pair("rows", "held", "interactive transfer with row locks", { 1: 0.3, 16: 0.7, 64: 0.9 }),
+  rows: pair("rows", "held", "interactive transfer with row locks"),
   heldHot: pair("heldHot", "heldHot", "interactive transfer, ten hot accounts"),
   rowsHot: pair("rowsHot", "heldHot", "interactive transfer with row locks, ten hot accounts"),
-  create: same("create", "create of a parent and its child, with row locks", { 16: 0.6 }),
+  create: same("create", "create of a parent and its child, with row locks"),
 };
 export type Workload = keyof typeof COMPARISONS;
 export const WORKLOADS = Object.keys(COMPARISONS) as Workload[];
@@ -92,33 +85,11 @@ export const CONDITIONS = {
 };
 export type Condition = keyof typeof CONDITIONS;
 
-type Targets = { readonly [name in Workload]?: Comparison["targets"] };
-
-const NETWORK_TARGETS: Targets = {
-  rows: { 1: 0.7, 16: 0.55, 64: 1 },
-  create: { 16: 0.6 },
-  read: { 1: 0.7, 16: 0.7, 64: 2 },
-  page: { 1: 0.65, 16: 0.6, 64: 1.1 },
-};
-
-const EMBEDDED_TARGETS: Targets = {
-  read: { 1: 5 },
-  page: { 1: 1.2, 16: 1.5 },
-  insert: { 1: 0.5 },
-};
-
 export function isEmbedded(condition: Condition): boolean {
   return condition === "leader" || condition === "follower";
 }
 
 export function defaultWorkloads(condition: Condition): readonly Workload[] {
-  if (isEmbedded(condition)) return Object.keys(EMBEDDED_TARGETS) as Workload[];
+  if (isEmbedded(condition)) return ["read", "page", "insert"];
   return condition === "base" ? WORKLOADS : SHORT_LIST;
-}
-
-/** Returns null if the condition has no targets. */
-export function targetsOf(workload: Workload, condition: Condition): Comparison["targets"] | null {
-  if (isEmbedded(condition)) return EMBEDDED_TARGETS[workload] ?? {};
-  if (condition === "network") return NETWORK_TARGETS[workload] ?? {};
-  return condition === "base" ? COMPARISONS[workload].targets : null;
 }

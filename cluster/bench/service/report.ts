@@ -5,7 +5,6 @@ import {
   COMPARISONS,
   CONDITIONS,
   type Condition,
-  targetsOf,
   WORKLOADS,
   type Workload,
 } from "./comparisons.ts";
@@ -50,7 +49,6 @@ export interface TenantResult {
   readonly callers: number;
   readonly balsa: number;
   readonly postgres: number;
-  readonly target?: number | undefined;
 }
 
 export interface TenantReport extends Omit<RecordedReport, "condition" | "errors" | "results"> {
@@ -78,22 +76,21 @@ export function combine(reports: readonly Report[]): Report {
 
 export function tenantTableOf({ results }: TenantReport): string[] {
   return linesOf(
-    results.map(({ workload, callers, balsa, postgres, target }) => ({
+    results.map(({ workload, callers, balsa, postgres }) => ({
       workload,
       callers: `${callers}`,
       [BALSA]: balsa.toLocaleString("en"),
       [POSTGRES]: postgres.toLocaleString("en"),
       ratio: (balsa / postgres).toFixed(2),
-      target: `${target ?? ""}`,
     })),
   );
 }
 
 /** Returns the lines of a Markdown table, or none if there are no results. */
-export function tableOf({ condition, results }: Report | RecordedReport): string[] {
+export function tableOf({ results }: Report | RecordedReport): string[] {
   const rows = WORKLOADS.flatMap((workload) => {
     const own = results.filter((result) => result.workload === workload);
-    return own.length === 0 ? [] : [cellsOf(workload, own, condition)];
+    return own.length === 0 ? [] : [cellsOf(workload, own)];
   });
   return linesOf(rows);
 }
@@ -120,13 +117,8 @@ export function markdownOf(report: Report): string {
   return [`### ${CONDITIONS[condition]}`, "", ...tableOf(report), "", ...remarks, ""].join("\n");
 }
 
-function cellsOf(
-  workload: Workload,
-  results: readonly Rate[],
-  condition: Condition,
-): Record<string, string> {
+function cellsOf(workload: Workload, results: readonly Rate[]): Record<string, string> {
   const { title } = COMPARISONS[workload];
-  const targets = targetsOf(workload, condition);
   const of = (name: string) => results.filter(({ system }) => system === name);
   const each = (text: (result: Rate, at: number) => string) => of(BALSA).map(text).join(" / ");
   const rates = (name: string) =>
@@ -141,11 +133,6 @@ function cellsOf(
   if (of(POSTGRES).length > 0) {
     cells[POSTGRES] = rates(POSTGRES);
     cells["ratio"] = ratios(POSTGRES);
-    if (targets !== null)
-      cells["target"] =
-        Object.keys(targets).length === 0
-          ? ""
-          : each(({ callers }) => `${targets[callers] ?? "–"}`);
   }
   if (of(PREVIOUS).length > 0) {
     cells[PREVIOUS] = rates(PREVIOUS);

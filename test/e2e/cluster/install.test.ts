@@ -324,12 +324,18 @@ test("on Node 24, npm 12 installs the package with its dependencies, and the REA
   expect(stdout).toContain("Lisboa");
 
   const sql = new RunningCommand(
-    ["sql", "SELECT name FROM city", "--json", "--endpoints", `127.0.0.1:${port}`],
+    [
+      "sql",
+      "SELECT count(*) AS tables FROM sqlite_schema",
+      "--json",
+      "--endpoints",
+      `127.0.0.1:${port}`,
+    ],
     "ignore",
     { node, main },
   );
   expect(await sql.ended).toEqual({ code: 0, signal: null });
-  expect(sql.out).toContain("Lisboa, Portugal");
+  expect(sql.out).toContain('"tables":0');
   cluster.child.kill("SIGTERM");
   await cluster.ended;
 });

@@ -1,6 +1,6 @@
 /**
  * `npm run screenshot` records the README's picture: the console after the leader was killed under
- * load.
+ * load, and has returned.
  */
 
 import { mkdtempSync } from "node:fs";
@@ -31,9 +31,11 @@ try {
   await page.reload();
   // The waits fill the charts before and after the election.
   await page.waitForTimeout(20_000);
-  await press(page, `Kill node ${await shownLeader(page)}`);
-  await page.mouse.move(0, 0);
+  const leader = await shownLeader(page);
+  await press(page, `Kill node ${leader}`);
   await shows(page, "What happened", "Writes continued");
+  await press(page, `Restart node ${leader}`);
+  await page.mouse.move(0, 0);
   await page.waitForTimeout(9_000);
   const { length } = await page.screenshot({ path: PATH });
   if (length > BYTES_MAX) throw new Error(`${PATH} has ${length} bytes; the limit is ${BYTES_MAX}`);

@@ -1,15 +1,22 @@
 /** Runs the README's commands for a checkout of the repository. */
 
 import { exec } from "node:child_process";
+import { mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { promisify } from "node:util";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { allCities } from "../../../cluster/demo/cities.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
+import { freePorts } from "../../../src/testing/free-ports.ts";
+import { killAll, RunningCommand } from "../../cli/command.ts";
 import { blocksRunBy, commandsOf } from "../../support/documents/guide-blocks.ts";
 import { isSoak } from "../../support/runner/cases.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 
-const [demo = "", ...others] = blocksRunBy("README.md", import.meta.url).flatMap(commandsOf);
+const COMMANDS = blocksRunBy("README.md", import.meta.url).flatMap(commandsOf);
+const [cluster = "", query = "", demo = "", ...others] = COMMANDS;
 
 async function make(command: string, options: string): Promise<string> {
   const text = command.replace("make", `make --no-print-directory ${options}`);
@@ -18,6 +25,21 @@ async function make(command: string, options: string): Promise<string> {
 
 test("the README's other commands are those that .ci/run and the Dockerfile run", () => {
   expect(others).toEqual([expect.stringMatching(/^make test /), "npm ci", "npm pack --silent"]);
+});
+
+test("the README's first query runs on the cluster that its first command starts", async () => {
+  const dir = mkdtempSync(join(tmpdir(), "balsa-checkout-"));
+  onTestFinished(() => {
+    killAll();
+    removeDirectory(dir);
+  });
+  const [, words = ""] =
+    /node dist\/cli\/main.js (.*)/.exec(await make(cluster, "--dry-run")) ?? [];
+  const port = await freePorts(4);
+  const argv = [...words.replace("cluster/data", dir).split(" "), "--port", `${port + 1}`];
+  await new RunningCommand(argv).prints(/the cluster is ready/);
+  const env = { ...process.env, BALSA_ENDPOINTS: `127.0.0.1:${port + 1}` };
+  expect((await promisify(exec)(query, { cwd: ROOT, env })).stdout).toMatch(/3\.\d+\.\d+/);
 });
 
 test("the README's demo builds the package first, and has as many cities as the README says", async () => {
