@@ -387,7 +387,8 @@ class Trial {
 
   async changeImage(): Promise<void> {
     const chart = "node_modules/balsa/cluster/deploy/kubernetes";
-    const upgrade = `helm upgrade balsa ${chart} --namespace shop --reuse-values --set image=${NEXT_IMAGE}`;
+    const upgrade = `helm upgrade balsa ${chart} --namespace shop --reuse-values --values balsa.yaml`;
+    await this.#laptop.run(`sed -i 's|^image:.*|image: ${NEXT_IMAGE}|' balsa.yaml`);
     assert.match(await this.#roll(upgrade), /switching to the engine version next/);
     assert.match(
       await this.#roll("helm rollback balsa --namespace shop"),
