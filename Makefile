@@ -29,11 +29,11 @@ check: install ## formatter, linter, types, dead code and house rules
 	npm run --silent check
 	npm run --silent tidy
 
-test: build ## check, unit tests, simulator and smoke tests, in five to eight minutes: for every change
+test: build ## check, quick unit tests, simulator and failovers, in three to five minutes: for every change
 	@npm run --silent check
 	@npm run --silent test
 
-e2e: build ## end-to-end tests, slow unit tests and short soaks with fixed seeds, in 25 to 35 minutes: SHARD=1/3 for a third
+e2e: build ## end-to-end tests, slow unit tests and short soaks with fixed seeds, in 25 to 40 minutes: SHARD=1/3 for a third
 	@npm run --silent test:e2e -- $(if $(SHARD),--shard $(SHARD))
 
 soak: build ## the slowest tests, and the randomized ones with more cases and a new seed, within two hours: SEED=7 repeats or resumes a run

@@ -60,7 +60,7 @@ test("a soak repeats only the parts that have not passed with the same seed and 
   mkdirSync(join(dir, "test/e2e"));
   write("test/soak/a.test.ts", {});
   write("test/e2e/fixed.test.ts", {});
-  write("test/e2e/random.test.ts", { "support/runner/cases.ts": {} });
+  write("test/e2e/random.test.ts", { "runner/cases.ts": {} });
   const checkOut = (commit: string) =>
     program("git", `if [ $1 = ls-files ]; then printf untracked.ts; else echo ${commit}; fi`);
   write("untracked.ts", {});

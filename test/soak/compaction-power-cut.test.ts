@@ -35,10 +35,7 @@ async function until(what: string, condition: () => boolean): Promise<void> {
 }
 
 describe("a power cut", { tags: ["power-cut"], timeout: 600_000 }, () => {
-  // databases-power-cut.test.ts does this on one node.
-  it("no acknowledged write is lost when all nodes lose power after compacting their logs", {
-    tags: ["soak"],
-  }, async () => {
+  it("no acknowledged write is lost when all nodes lose power after compacting their logs", async () => {
     cluster = await start();
     const load = new Load(cluster, { seed, paceMs: 5 });
     // A busy node checkpoints rarely, and drops no entries until it does.

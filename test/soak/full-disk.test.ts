@@ -84,10 +84,7 @@ async function expectRecovered(pids: readonly (number | null)[], items: Items): 
 }
 
 describe("a full disk", { tags: ["root"], timeout: 300_000 }, () => {
-  // In the next tests, nodes with full disks catch up too.
-  it("a follower with a full disk does not delay writes, and catches up later", {
-    tags: ["soak"],
-  }, async () => {
+  it("a follower with a full disk does not delay writes, and catches up later", async () => {
     const items = new Items(await start());
     await items.write(20);
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
@@ -259,9 +256,7 @@ describe("recovering from full disks", { tags: ["root"], timeout: 600_000 }, () 
     await expectRecovered(pids, new Items(db));
   });
 
-  it("deletions succeed even when another program repeatedly fills every disk completely", {
-    tags: ["soak"],
-  }, async () => {
+  it("deletions succeed even when another program repeatedly fills every disk completely", async () => {
     const db = (await start(DEFAULT_MIN_BYTES, NODES)).with({ deadlineMs: LIMIT_MS });
     const pids = cluster.ids.map((id) => cluster.pidOf(id));
     for (let round = 0; round < 15; round += 1) await insert(db, 2);

@@ -173,7 +173,6 @@ class Run {
 }
 
 test("attacks on the ports cannot stop a node, depose the leader, read rows or change anything", {
-  tags: ["soak"],
   timeout: ATTACK_MS + 600_000,
 }, async () => {
   // A long election timeout keeps other load on this machine from deposing the leader.

@@ -155,9 +155,7 @@ test("two bundles share the exports of each entry point, and watch each other's 
   expect(await project.node("app.mjs")).toBe("1\n2\n");
 });
 
-test("an embedded node starts from the files that Next.js and Nitro trace", {
-  tags: ["soak"],
-}, async () => {
+test("an embedded node starts from the files that Next.js and Nitro trace", async () => {
   const tools = await cachedPackages("nft", ["@vercel/nft@1"]);
   const { nodeFileTrace } = createRequire(`${tools}/`)("@vercel/nft");
   const project = await createProject();

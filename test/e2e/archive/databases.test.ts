@@ -192,9 +192,7 @@ test("a database is not replaced with an earlier one of the same name", async ()
   expect(await valuesIn("fork-4")).toEqual(["other", "later"]);
 });
 
-test("while main is broken on all nodes, the commands name it and serve the others, and a restore replaces it", {
-  tags: ["soak"],
-}, async () => {
+test("while main is broken on all nodes, the commands name it and serve the others, and a restore replaces it", async () => {
   const { index } = await db.sql`UPDATE t SET n = n`.run();
   await db.sql`INSERT INTO t VALUES ('later')`;
   const other = db.database("other");
@@ -266,9 +264,7 @@ test("a new node gets all databases", async () => {
   await cluster.remove(added.id);
 });
 
-test("balsa verify compares the named databases in all rounds, and reports one that differs", {
-  tags: ["soak"],
-}, async () => {
+test("balsa verify compares the named databases in all rounds, and reports one that differs", async () => {
   // One round covers 64 databases.
   const names = Array.from({ length: 64 }, (_, at) => `empty-${at}`);
   await Promise.all(names.map((name) => db.databases.create(name)));

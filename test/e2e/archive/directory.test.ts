@@ -115,9 +115,7 @@ test("a restore explains what to do when the target is missing or older than the
   });
 });
 
-test("a restore gives up on an entry that never reaches the archive", {
-  tags: ["soak"],
-}, async () => {
+test("a restore gives up on an entry that never reaches the archive", async () => {
   const file = join(home, "no.db");
   expect(await balsa("restore", url, file, "--index", "999999999")).toMatchObject({
     code: 2,

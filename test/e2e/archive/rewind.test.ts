@@ -219,9 +219,7 @@ test("a dropped database is found and rewound", async () => {
   expect(await count(`dropped-before-${index}`)).toBe(3);
 });
 
-test("a rewind or restore to a moment that is not archived yet waits for the archive", {
-  tags: ["soak"],
-}, async () => {
+test("a rewind or restore to a moment that is not archived yet waits for the archive", async () => {
   const shop = await createShop("recent");
   await shop.sql`INSERT INTO orders VALUES (4)`.run();
   const at = ["--at", new Date().toISOString()];

@@ -51,7 +51,7 @@ async function createBucket(name: string): Promise<string> {
   return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
 }
 
-test("an S3 store writes, lists and removes objects", { tags: ["soak"] }, async () => {
+test("an S3 store writes, lists and removes objects", async () => {
   const url = await createBucket("objects");
   const store = openStore(url);
   await expectStore(store);
@@ -148,7 +148,6 @@ test("random entries can be restored exactly from a bucket after the archiving n
 });
 
 test("over months, each moment restores exactly from a bucket, or is reported as lost", {
-  tags: ["soak"],
   timeout: 1_800_000,
 }, async () => {
   const url = await createBucket("months");

@@ -297,9 +297,7 @@ describe("the transaction", () => {
     expect((await balsa(...argv(index + 1), "orders")).err).toContain("is not a write to");
   });
 
-  test("more rows than fit in a request are restored, but not more than fit in a transaction", {
-    tags: ["soak"],
-  }, async () => {
+  test("more rows than fit in a request are restored, but not more than fit in a transaction", async () => {
     const schema = `CREATE TABLE small (id INTEGER PRIMARY KEY, a); CREATE TABLE large (a);
       WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 12000)
       INSERT INTO small SELECT i, printf('%.620c', 'x') FROM n;
@@ -345,9 +343,7 @@ describe("triggers", () => {
     expect(await rows(query)).toEqual([[2, 2, 2]]);
   });
 
-  test("a counter ends right after later writes, skipped rows and a second run", {
-    tags: ["soak"],
-  }, async () => {
+  test("a counter ends right after later writes, skipped rows and a second run", async () => {
     const schema = `CREATE TABLE posts (id INTEGER PRIMARY KEY AUTOINCREMENT, likes DEFAULT 0);
       CREATE TABLE likes (id INTEGER PRIMARY KEY AUTOINCREMENT, post REFERENCES posts ON DELETE CASCADE);
       CREATE TRIGGER up AFTER INSERT ON likes BEGIN UPDATE posts SET likes = likes + 1 WHERE id = new.post; END;
@@ -369,9 +365,7 @@ describe("triggers", () => {
     expect(await twice.rows(wrong)).toEqual([]);
   });
 
-  test("they change no value that the mistake has left alone, also in a second run", {
-    tags: ["soak"],
-  }, async () => {
+  test("they change no value that the mistake has left alone, also in a second run", async () => {
     const schema = `CREATE TABLE users (id INTEGER PRIMARY KEY, spent DEFAULT 0, last_order);
       CREATE TABLE shops (name PRIMARY KEY, income) WITHOUT ROWID; INSERT INTO shops VALUES ('a', 0);
       CREATE TABLE orders (id INTEGER PRIMARY KEY AUTOINCREMENT, user REFERENCES users ON DELETE CASCADE);
@@ -455,9 +449,7 @@ describe("a second run with --prefer trigger", () =>
   testCases(SECOND_RUN, 0, "--prefer", "trigger"));
 describe("a mistake that inserts too", () => testCases(UNBALANCED, 0, "--prefer", "current"));
 
-test("rows that cannot be identified are refused, and virtual tables with their own rows are restored", {
-  tags: ["soak"],
-}, async () => {
+test("rows that cannot be identified are refused, and virtual tables with their own rows are restored", async () => {
   const schema = `CREATE TABLE nulls (k PRIMARY KEY, v); INSERT INTO nulls VALUES (NULL, 1);
     CREATE TABLE hidden (rowid, oid, _rowid_); INSERT INTO hidden VALUES (1, 1, 1);
     CREATE TABLE rebuilt (v); INSERT INTO rebuilt (rowid, v) VALUES (2, 1), (4, 2);

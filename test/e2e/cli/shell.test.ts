@@ -166,9 +166,7 @@ test("the shell rejects invalid UTF-8 and preserves carriage returns in strings"
   expect((await shell(".tables words\r\nSELECT hex('a\r\nb\rc');\r\n")).out).toBe("610D0A620D63\n");
 });
 
-test(".dump includes every row of tables with large values or without a rowid", {
-  tags: ["soak"],
-}, async () => {
+test(".dump includes every row of tables with large values or without a rowid", async () => {
   const made = await shell(`
     CREATE TABLE pairs (a PRIMARY KEY, b) WITHOUT ROWID;
     INSERT INTO pairs WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 4100) SELECT x, 0 FROM n;

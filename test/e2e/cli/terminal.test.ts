@@ -168,7 +168,6 @@ test("after Ctrl-C, .import reports the inserted rows and a command that imports
 });
 
 test("every long-running command shows a progress bar", {
-  tags: ["soak"],
   timeout: 300_000,
 }, async () => {
   await db.exec("CREATE TABLE loaded (n)");

@@ -508,9 +508,7 @@ describe("four nodes with certificates", () => {
       await vi.waitFor(async () => expect(await count(1)).toEqual({ n: 1 }), WAIT);
     });
 
-    test("a node that was removed while it was down learns of its removal and stops serving clients", {
-      tags: ["soak"],
-    }, async () => {
+    test("a node that was removed while it was down learns of its removal and stops serving clients", async () => {
       await cluster.node(4).stop();
       await cluster.leader();
       await change("remove");
@@ -523,9 +521,7 @@ describe("four nodes with certificates", () => {
   });
 });
 
-test("a node that knows no running member follows a new one after the command that the status prints", {
-  tags: ["soak"],
-}, async () => {
+test("a node that knows no running member follows a new one after the command that the status prints", async () => {
   const cluster = await TestCluster.start({ tls: true, directConnections: true });
   try {
     await cluster.ready();

@@ -431,9 +431,7 @@ test("a tenant beyond its size limit can delete its blobs and indexed rows, and 
   await db.databases.drop("full");
 });
 
-test("a worker prunes in smaller batches if a whole one exceeds the database's time limit", {
-  tags: ["soak"],
-}, async () => {
+test("a worker prunes in smaller batches if a whole one exceeds the database's time limit", async () => {
   await db.databases.create("pruned");
   const own = db.database("pruned");
   const jobs = new Jobs(own);

@@ -286,9 +286,7 @@ test("without a binary of Balsa's extension, a node compiles it, or says what to
   expect((await balsa("sql", "--endpoints", listen, "CREATE TABLE t (a)")).code).toBe(0);
 });
 
-// In every run, guides/ installs the package and follows the README.
 test("on Node 24, npm 12 installs the package with its dependencies, and the README's example runs", {
-  tags: ["soak"],
   timeout: 300_000,
 }, async () => {
   const tools = await cachedPackages("node-24", NODE_24.packages);

@@ -240,8 +240,8 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
   const { name } = block;
   const program = name.startsWith("nginx") ? "nginx" : "haproxy";
   // These two cover both programs, and both kinds of balancing.
-  const isAlwaysRun = name === "haproxy-tcp.cfg" || name === HARDEST;
-  describe(name, { tags: isAlwaysRun ? [program] : [program, "soak"] }, () => {
+  if (!isSoak && name !== "haproxy-tcp.cfg" && name !== HARDEST) continue;
+  describe(name, { tags: [program] }, () => {
     beforeAll(async () => {
       balancer = await startBalancer(block, cluster);
       detour = name.includes("tcp") ? (silent.address() as AddressInfo).port : 1;
@@ -312,9 +312,7 @@ for (const block of blocksRunBy("docs/guides/load-balancers.md", import.meta.url
     });
 
     // This test must run last, because it permanently shrinks the cluster.
-    test("CLI commands skip a removed node that is still registered with the load balancer", {
-      tags: ["soak"],
-    }, async () => {
+    test("CLI commands skip a removed node that is still registered with the load balancer", async () => {
       const id = await nodeThat("follower");
       expect(await balsa("member", "remove", "--id", `${id}`)).toMatchObject({ code: 0 });
       const isRefused = async () => (await pipeline("SELECT 1", null)).code === "NOT_SERVING";

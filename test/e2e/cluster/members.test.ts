@@ -137,9 +137,7 @@ describe("a second process with the id of a healthy node", () => {
     },
   );
 
-  it("a duplicate with a copy of a node's data is refused, but replaces that node once it is gone", {
-    tags: ["soak"],
-  }, async () => {
+  it("a duplicate with a copy of a node's data is refused, but replaces that node once it is gone", async () => {
     const node = await cluster.leader();
     await copyData(node);
     const second = await startRefused(node);
@@ -154,9 +152,7 @@ describe("a second process with the id of a healthy node", () => {
   });
 });
 
-it("forged hello messages do not demote a node or cause a leader change", {
-  tags: ["soak"],
-}, async () => {
+it("forged hello messages do not demote a node or cause a leader change", async () => {
   const before = await cluster.admin.leader();
   const { clusterId = "" } = before;
   for (let round = 0; round < FORGED_ROUNDS; round += 1) {
@@ -198,8 +194,7 @@ function sendHello(endpoint: string, hello: Buffer): Promise<void> {
   });
 }
 
-// The smoke tests cover a follower that lost its disk in a crash.
-describe("a node that lost its disk", { tags: ["soak"] }, () => {
+describe("a node that lost its disk", () => {
   it.each(["the leader", "a follower"])(
     "%s that lost its disk is readmitted while its old connections still appear to be alive",
     async (whose) => {
@@ -225,9 +220,7 @@ describe("a node that lost its disk", { tags: ["soak"] }, () => {
 });
 
 describe("a node that moved to another address", () => {
-  it("nodes find a peer at its new address, even after a restart or if they have moved too", {
-    tags: ["soak"],
-  }, async () => {
+  it("nodes find a peer at its new address, even after a restart or if they have moved too", async () => {
     const leader = await cluster.leader();
     const [moved, other] = cluster.nodes.filter(({ id }) => id !== leader.id);
     if (moved === undefined || other === undefined) throw new Error("three nodes");

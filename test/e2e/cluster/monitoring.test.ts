@@ -146,7 +146,7 @@ scrape_configs:
     });
   });
 
-  test("Prometheus raises an alert when a node is down", { tags: ["soak"] }, async () => {
+  test("Prometheus raises an alert when a node is down", async () => {
     await cluster.killLeader();
     await eventually(async () =>
       expect(await query('ALERTS{alertname="BalsaNodeDown"}')).toEqual([1]),

@@ -176,9 +176,7 @@ describe("snapshots", () => {
     expect(readdirSync(join(cluster.dirOf(away), "snapshots"))).toEqual([]);
   });
 
-  it("a wiped node that is killed during its snapshot transfer resumes it, and serves reads only afterwards", {
-    tags: ["soak"],
-  }, async () => {
+  it("a wiped node that is killed during its snapshot transfer resumes it, and serves reads only afterwards", async () => {
     const away = await beginSlowTransfer({ isWiped: true });
     await cluster.kill(away);
     const before = incomingBytes(away);
@@ -204,10 +202,7 @@ describe("snapshots", () => {
     expect(await alone.prepare("SELECT count(*) FROM t").pluck().get()).toBeGreaterThan(24 * 128);
   });
 
-  // The unit tests in test/node cover the choice of the next source.
-  it("a snapshot transfer continues from another node when its source is killed", {
-    tags: ["soak"],
-  }, async () => {
+  it("a snapshot transfer continues from another node when its source is killed", async () => {
     const away = await beginSlowTransfer();
     const asked = linesOf(away, "fetching a snapshot");
     const source = Number(asked.at(-1)?.["source"]);

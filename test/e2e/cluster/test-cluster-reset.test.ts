@@ -146,9 +146,7 @@ test("reset() heals all faults and cancels the pending calls of the app's own cl
   await service.exec("CREATE TABLE late (a)");
 });
 
-test("the helpers work with fake timers right after a fault or membership change, and reset() undoes the changes", {
-  tags: ["soak"],
-}, async () => {
+test("the helpers work with fake timers right after a fault or membership change, and reset() undoes the changes", async () => {
   vi.useFakeTimers();
   const killed = await cluster.killLeader();
   await cluster.caughtUp();

@@ -109,9 +109,7 @@ test("start() reports the node's error and leaves no files behind when a node ca
   expect(readdirSync(temporary)).toEqual([]);
 });
 
-test("a cluster that is partitioned right after startup serves requests, and a new node can join it", {
-  tags: ["soak"],
-}, async () => {
+test("a cluster that is partitioned right after startup serves requests, and a new node can join it", async () => {
   const cluster = await TestCluster.start();
   onTestFinished(() => cluster.stop());
   await cluster.partition([[1]]);

@@ -47,7 +47,6 @@ beforeAll(async () => {
 afterAll(() => removeDirectory(project));
 
 test("the example's tests detect and explain a stale read that is introduced into the code", {
-  tags: ["soak"],
   timeout: TIMEOUT_MS,
 }, async () => {
   const path = join(project, "src/customers.ts");
@@ -88,7 +87,6 @@ test("in vitest, a client and its cluster survive a leader failure under fake ti
 });
 
 test("in jest, a client and its cluster survive a leader failure under fake timers", {
-  tags: ["soak"],
   timeout: TIMEOUT_MS,
 }, async () => {
   writeTests("jest");
@@ -100,7 +98,6 @@ test("in jest, a client and its cluster survive a leader failure under fake time
 });
 
 test("in node:test, a client survives a leader failure if fake timers are installed before it is imported", {
-  tags: ["soak"],
   timeout: TIMEOUT_MS,
 }, async () => {
   writeFileSync(join(project, "timers.test.js"), fakeTimersProgram("node", "before"));

@@ -91,9 +91,7 @@ test("all certificates and the CA can be rotated under load without any failed r
   }
 });
 
-test("a follower relays with its new certificate after the previous CA was removed", {
-  tags: ["soak"],
-}, async () => {
+test("a follower relays with its new certificate after the previous CA was removed", async () => {
   const cluster = await TestCluster.start({ nodes: 2, tls: true, directConnections: true });
   try {
     const leader = await cluster.ready();

@@ -81,10 +81,7 @@ describe("a cluster whose nodes are replaced by newer ones", () => {
     expect(await db.prepare("SELECT count(*) AS n FROM t").get()).toEqual({ n: 3 });
   });
 
-  // The unit tests in test/node cover these rules.
-  it("the engine version is upgraded automatically when all nodes are new, or two are and the third is down", {
-    tags: ["soak"],
-  }, async () => {
+  it("the engine version is upgraded automatically when all nodes are new, or two are and the third is down", async () => {
     const old = await cluster.leader();
     for (const { id } of cluster.nodes) if (id !== old.id) await replace(id, NEW);
     await write(1);

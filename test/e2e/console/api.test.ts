@@ -328,7 +328,6 @@ describe("the console of balsa cluster", () => {
   }
 
   test("the sample load loses nothing while the leader has faults", {
-    tags: ["soak"],
     timeout: 240_000,
   }, async () => {
     const { url, port } = await start();
@@ -376,9 +375,7 @@ describe("the console of balsa cluster", () => {
     expect([root.statusCode, root.headers["location"]]).toEqual([302, "./console/"]);
   });
 
-  test("with --tls, only an administrator can press the buttons, even when no node is left", {
-    tags: ["soak"],
-  }, async () => {
+  test("with --tls, only an administrator can press the buttons, even when no node is left", async () => {
     const { url, command } = await start("--tls", "--nodes", "1");
     const admin = new ClusterAdmin((await command.prints(/^url +(\S+)$/m))[1]);
     onTestFinished(() => admin.close());

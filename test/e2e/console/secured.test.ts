@@ -176,7 +176,6 @@ describe("the console of a secured node", { tags: ["chromium-headless-shell"] },
   });
 
   test("every page is accessible in both themes, and fits a narrow screen", {
-    tags: ["soak"],
     timeout: 400_000,
   }, async () => {
     await page.getByLabel("Token").waitFor();

@@ -229,9 +229,7 @@ describe("a cluster of three nodes", () => {
     await cluster.ready();
   }
 
-  it("a follower on whose catalog an entry has other effects fetches all files from the majority", {
-    tags: ["soak"],
-  }, async () => {
+  it("a follower on whose catalog an entry has other effects fetches all files from the majority", async () => {
     const node = await follower();
     await damageCatalog(node);
     await cluster.connect().databases.create("first");
@@ -240,9 +238,7 @@ describe("a cluster of three nodes", () => {
   });
 
   // This test comes last, because it ends the cluster.
-  it("the followers of a leader with a damaged catalog halt, and balsa recover keeps all writes", {
-    tags: ["soak"],
-  }, async () => {
+  it("the followers of a leader with a damaged catalog halt, and balsa recover keeps all writes", async () => {
     const leader = await follower();
     const others = cluster.nodes.filter((node) => node !== leader);
     await damageCatalog(leader);

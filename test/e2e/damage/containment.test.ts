@@ -163,9 +163,7 @@ const ONE_NODE = [
   ["diverges", "a follower"],
 ] as const;
 
-test("a follower abandons an entry that never ends, and fetches the database", {
-  tags: ["soak"],
-}, async () => {
+test("a follower abandons an entry that never ends, and fetches the database", async () => {
   const { name, nodes } = await broken("a named database", null, "a follower");
   const marker = join(home, "endless");
   for (const { pid } of nodes) writeFileSync(`${marker}.${pid}`, "");
@@ -265,9 +263,7 @@ describe.each<Victim>(["a named database", "main"])("%s", (victim) => {
   });
 });
 
-test("a main that is too costly to check does not hold back the archive", {
-  tags: ["soak"],
-}, async () => {
+test("a main that is too costly to check does not hold back the archive", async () => {
   await broken("main", null, "all nodes");
   await db.exec(`
     WITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c LIMIT 100000) INSERT INTO t SELECT n FROM c;

@@ -59,8 +59,7 @@ describe("an incorrect data directory", () => {
     await cluster.voter(id, 60_000);
   }
 
-  // The unit tests in test/node cover this rule.
-  it("a node with an emptied directory does not vote", { tags: ["soak"] }, async () => {
+  it("a node with an emptied directory does not vote", async () => {
     const [leader, wiped] = await byRole();
     await wipe(wiped);
     await cluster.connect().prepare("INSERT INTO t VALUES (2)").run();
@@ -117,9 +116,7 @@ describe("an incorrect data directory", () => {
     },
   );
 
-  it("a node does not serve from a directory that predates its readmission, even if all nodes restart", {
-    tags: ["soak"],
-  }, async () => {
+  it("a node does not serve from a directory that predates its readmission, even if all nodes restart", async () => {
     const [, node] = await byRole();
     await node.kill();
     renameSync(node.dir, `${node.dir}.old`);

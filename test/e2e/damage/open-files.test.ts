@@ -19,7 +19,7 @@ function limitFiles(pid: number, count: number | null): void {
 }
 
 it("a leader that runs out of file descriptors transfers leadership, and recovers when the limit is raised", {
-  tags: ["linux", "soak"],
+  tags: ["linux"],
 }, async () => {
   cluster = await FaultCluster.start({ directConnections: true });
   const db = cluster.connect({ deadlineMs: 30_000 });

@@ -119,9 +119,7 @@ test("install refuses other extensions and another CA while the other nodes run"
   expect(await site.install(1, other)).toMatchObject(refused(/this node could not reach node 2/));
 });
 
-test("install fails, also when it is repeated, if the cluster is worse off", {
-  tags: ["soak"],
-}, async () => {
+test("install fails, also when it is repeated, if the cluster is worse off", async () => {
   await site.run(`balsa renew --set BALSA_MIN_FREE_BYTES=${2 ** 40}`);
   await expect(site.rollOut(1)).rejects.toThrow("the cluster is worse off");
   expect(await site.install(1)).toMatchObject(refused(/worse off/));

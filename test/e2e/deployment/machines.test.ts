@@ -347,9 +347,7 @@ test("the cluster is rebuilt from the folder and the archive, each time from the
   }
 });
 
-test("an old copy of the folder starts no second cluster, and uses no abandoned archive", {
-  tags: ["soak"],
-}, async () => {
+test("an old copy of the folder starts no second cluster, and uses no abandoned archive", async () => {
   const fromCopy = (machine: number) =>
     site.install(machine, site.file(machine).replace("production", "copy"));
   await site.run("cp -a . ../copy && mkdir ../new");

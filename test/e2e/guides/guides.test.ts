@@ -14,7 +14,7 @@ const MODULES = new URL("../../../node_modules", import.meta.url).pathname;
 /** This guide addresses particular nodes. */
 const THREE_NODES = /^libsql$/;
 
-/** Faster tests cover the features of these guides. */
+/** Faster tests cover the features of these guides, so only the soak follows them. */
 const SLOW = /^(knex|kysely|prisma|shards|sqlite3|testing)$/;
 
 /** Applies the shortcuts that test/README.md describes. */
@@ -60,8 +60,8 @@ afterAll(() => runner?.remove());
 
 for (const path of GUIDES) {
   const guide = basename(path, ".md");
-  const options = { timeout: 400_000, tags: SLOW.test(guide) ? ["soak"] : [] };
-  test(`the steps in ${path} work in a new project`, options, async ({ signal }) => {
+  if (SLOW.test(guide) && !isSoak) continue;
+  test(`the steps in ${path} work in a new project`, { timeout: 400_000 }, async ({ signal }) => {
     const blocks = blocksOf(path).filter(({ markers }) => markers.compat === undefined);
     const isExact = isSoak || guide === "README";
     await runner.follow(isExact ? blocks : blocks.map((one) => shortened(one, guide)), signal);

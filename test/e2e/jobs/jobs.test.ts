@@ -274,9 +274,7 @@ test("one schedule adds jobs to all databases, including a new one", async () =>
   expect(errors).toEqual([]);
 });
 
-test("a job that crashes its worker fails, and the jobs that ran beside it complete", {
-  tags: ["soak"],
-}, async () => {
+test("a job that crashes its worker fails, and the jobs that ran beside it complete", async () => {
   // The other jobs are still running whenever they share a process with the first one.
   const payloads = [{ crashes: true, workMs: 0 }, ...Array(3).fill({ workMs: 100 })];
   const added = await jobs.addMany(

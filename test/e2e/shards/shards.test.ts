@@ -269,9 +269,7 @@ test.for(["a", "b"] as const)(
   },
 );
 
-test("the source keeps its copy if the target returns from a disk snapshot", {
-  tags: ["soak"],
-}, async () => {
+test("the source keeps its copy if the target returns from a disk snapshot", async () => {
   const rollBack = await snapshotOfC();
   await killMoverAt("activate", a.url, "old", "c");
   await rollBack();
@@ -283,9 +281,7 @@ test("the source keeps its copy if the target returns from a disk snapshot", {
   expect(await ownersOf(admin, "old")).toEqual(["a"]);
 });
 
-test("an idle client cannot activate an outdated copy that a disk snapshot has brought back", {
-  tags: ["soak"],
-}, async () => {
+test("an idle client cannot activate an outdated copy that a disk snapshot has brought back", async () => {
   const db = await createOn("a", "stale");
   await killMoverAt("activate", a.url, "stale", "c");
   const rollBack = await snapshotOfC();
@@ -313,9 +309,7 @@ test("a shard is drained under load and removed, and idle clients find its datab
   for (const db of idle) expect(await valuesIn(db)).toEqual([1, 1]);
 });
 
-test("a shard that is restored to before two moves neither owns what left nor loses what arrived", {
-  tags: ["soak"],
-}, async () => {
+test("a shard that is restored to before two moves neither owns what left nor loses what arrived", async () => {
   for (const name of ["acme", "old", "live"]) await admin.move(name, "b", LONG);
   const index = await archivedIndex(b);
   for (const name of ["acme", "old"]) {
@@ -341,9 +335,7 @@ test("a shard that is restored to before two moves neither owns what left nor lo
   expect(await total(shards)).toEqual([{ n: NAMES.length }]);
 });
 
-test("a restored copy of the first shard does not lead to the other shards until it replaces the original", {
-  tags: ["soak"],
-}, async () => {
+test("a restored copy of the first shard does not lead to the other shards until it replaces the original", async () => {
   await admin.move("acme", "b", LONG);
   const copy = await restore("a", await archivedIndex(a));
   await expect(insert(copy.connect({ ...PATIENT, database: "acme" }), 3)).rejects.toMatchObject({
@@ -359,9 +351,7 @@ test("a restored copy of the first shard does not lead to the other shards until
   expect(await total(client)).toEqual([{ n: NAMES.length }]);
 });
 
-test("the databases of a shard that is gone for good are reported, and not left out of a total", {
-  tags: ["soak"],
-}, async () => {
+test("the databases of a shard that is gone for good are reported, and not left out of a total", async () => {
   const [lost, first] = started.slice(-2) as [TestCluster, TestCluster];
   await killMoverAt("release", first.url, "acme", "a");
   await killMoverAt("clean-up", first.url, "old", "b");
@@ -382,7 +372,7 @@ test("the databases of a shard that is gone for good are reported, and not left 
 });
 
 // The demo needs nine nodes. faults.test.ts also kills leaders during moves.
-test("the demo loses and duplicates nothing", { tags: ["soak"], timeout: 300_000 }, async () => {
+test("the demo loses and duplicates nothing", { timeout: 300_000 }, async () => {
   const output = await runTestProgram("demo-shards", ["8"]);
   expect(output).toMatch(/node (\d) has taken over from node (?!\1)/);
   expect(output).toContain('"lost":0,"duplicated":0,"failed":0,"equal":true');

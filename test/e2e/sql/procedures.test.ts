@@ -448,9 +448,7 @@ test.concurrent.for<[string, string, RegExp]>([
   },
 );
 
-test("a test cluster does not start with a module that never finishes loading", {
-  tags: ["soak"],
-}, async () => {
+test("a test cluster does not start with a module that never finishes loading", async () => {
   write({ "endless.mjs": "Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0);" });
   const starting = TestCluster.start({ nodes: 1, procedures: join(dir, "endless.mjs") });
   await expect(starting).rejects.toThrow(/took longer than/);

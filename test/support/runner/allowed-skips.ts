@@ -44,13 +44,8 @@ export const ALLOWED_SKIPS = [
   needsProgram("micromamba", "to download an S3 server, Helm and actionlint"),
 ];
 
-/** Tests with this tag are not part of any run but `make soak`. */
-export const SOAK_ONLY = { name: "soak", skip: process.env["BALSA_SOAK"] !== "1" };
-
 /** Vitest merges the options of a test's tags, so a `skip: false` would cancel another's skip. */
-export const TAGS = [...ALLOWED_SKIPS, SOAK_ONLY].map((tag) =>
-  tag.skip ? tag : { name: tag.name },
-);
+export const TAGS = ALLOWED_SKIPS.map((tag) => (tag.skip ? tag : { name: tag.name }));
 
 function needsProgram(name: string, purpose: string, PATH = process.env["PATH"]) {
   const skip = spawnSync("sh", ["-c", `command -v ${name}`], { env: { PATH } }).status !== 0;

@@ -50,13 +50,6 @@ test("a run passes when a test is skipped for an allowed reason, and prints the 
   });
 });
 
-test("tests that are left to the soak are counted apart, even if they have another tag", () => {
-  const source = `test("a", () => {});
-    test("b", { tags: ["soak", "linux"] }, () => { throw new Error("ran"); });`;
-  const lines = ["left to make soak, or BALSA_SOAK=1: 1", "1 passed, 0 failed"];
-  expect(run(source)).toEqual({ status: 0, lines });
-});
-
 test("a run fails and names the tests if they are skipped for any other reason", () => {
   const source = `test.skipIf(true)("a", () => {}); test("b", ({ skip }) => skip()); test.todo("c");`;
   const names = ["a", "b", "c"].map((name) => `did not run: test/a.test.ts > ${name}`);

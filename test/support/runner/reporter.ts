@@ -4,7 +4,7 @@
  */
 
 import type { Reporter, TestCase, TestModule, Vitest } from "vitest/node";
-import { ALLOWED_SKIPS, SOAK_ONLY } from "./allowed-skips.ts";
+import { ALLOWED_SKIPS } from "./allowed-skips.ts";
 
 const SLOWEST_FILES = 10;
 
@@ -20,11 +20,7 @@ export default class SkipReporter implements Reporter {
   }
 
   onTestRunEnd(modules: readonly TestModule[], unhandledErrors: readonly unknown[]): void {
-    const all = modules.flatMap((module) => [...module.children.allTests()]);
-    const tests = all.filter(({ tags }) => !(SOAK_ONLY.skip && tags.includes(SOAK_ONLY.name)));
-    if (tests.length < all.length) {
-      console.log(`left to make soak, or BALSA_SOAK=1: ${all.length - tests.length}`);
-    }
+    const tests = modules.flatMap((module) => [...module.children.allTests()]);
     const withState = (state: string) => tests.filter((test) => test.result().state === state);
     const skipped = withState("skipped");
     const unexpected = this.#isFiltered ? [] : skipped.filter((test) => !reasonToSkip(test));
