@@ -266,6 +266,9 @@ class Trial {
       `db-${other}-${other}`,
     ]);
     await laptop.healthy();
+    await laptop.type("kubectl set resources statefulset/db-3 --requests cpu=80m --namespace shop");
+    await assert.rejects(laptop.type(HELM), /conflict/);
+    await laptop.type(`${HELM} --force-conflicts`);
     await this.#requireNoFailure();
   }
 
