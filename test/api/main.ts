@@ -1,7 +1,7 @@
 /** `npm run api`: writes docs/reference, checks the examples, and lists incomplete docstrings. */
 
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { checkExamples, functionsWithout, readExamples } from "./examples.ts";
 import { PublicApi, ROOT } from "./public-api.ts";
 import { printReference, REFERENCE_DIR } from "./reference.ts";
@@ -10,9 +10,10 @@ const dir = join(ROOT, "build/api");
 rmSync(dir, { recursive: true, force: true });
 const api = new PublicApi(dir);
 rmSync(REFERENCE_DIR, { recursive: true, force: true });
-mkdirSync(REFERENCE_DIR);
 for (const [name, page] of Object.entries(printReference(api))) {
-  writeFileSync(join(REFERENCE_DIR, name), page);
+  const path = join(REFERENCE_DIR, name);
+  mkdirSync(dirname(path), { recursive: true });
+  writeFileSync(path, page);
 }
 
 function report(title: string, lines: readonly string[]): void {

@@ -2,7 +2,7 @@
  * The API reference is current, the examples in docstrings compile, and the package is well formed.
  */
 
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync } from "node:fs";
 import { join } from "node:path";
 import { publint } from "publint";
 import { formatMessage } from "publint/utils";
@@ -10,7 +10,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { removeDirectory } from "../../src/std/files.ts";
 import { checkExamples, examplesIn, functionsWithout, readExamples } from "../api/examples.ts";
 import { PublicApi, ROOT } from "../api/public-api.ts";
-import { printReference, REFERENCE_DIR } from "../api/reference.ts";
+import { printReference, readReference } from "../api/reference.ts";
 
 let api: PublicApi;
 
@@ -24,10 +24,7 @@ afterAll(() => removeDirectory(api.dir));
 
 test("docs/reference matches the public types and their docstrings", () => {
   const advice = "if the change is intended, run `npm run api`";
-  const pages = readdirSync(REFERENCE_DIR).map((name) => {
-    return [name, readFileSync(join(REFERENCE_DIR, name), "utf8")];
-  });
-  expect(printReference(api), advice).toEqual(Object.fromEntries(pages));
+  expect(printReference(api), advice).toEqual(readReference());
 });
 
 test("every example in a docstring compiles, and a wrong one is reported with its line", () => {

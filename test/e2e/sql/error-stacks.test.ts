@@ -3,12 +3,12 @@
  * its caller.
  */
 
-import { readdirSync, readFileSync } from "node:fs";
 import { join } from "node:path";
 import { Kysely, sql } from "kysely";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { readReference } from "../../api/reference.ts";
 
 // The built modules are used, because worker threads cannot run TypeScript.
 const built = (entry: string) =>
@@ -227,13 +227,10 @@ test("the stack of the application's own error is not changed", async () => {
 });
 
 test("every asynchronous function of the public API is covered", () => {
-  const dir = new URL("../../../docs/reference/", import.meta.url);
-  const reference = readdirSync(dir)
-    .map((name) => readFileSync(new URL(name, dir), "utf8"))
-    .join("");
+  const reference = Object.values(readReference()).join("");
   const isAsync = /\): (Promise<|AsyncIterableIterator<|RowIterator<|Readable)/;
   const functions = reference.matchAll(
-    /^(?:###|##(?= \w+\n\n```ts\nfunction)) ([\w.]+)\n\n```ts\n(\w.*?)^```/gms,
+    /^(?:###|##(?= \w+\.| \w+\n\n```ts\nfunction)) ([\w.]+)\n\n```ts\n(\w.*?)^```/gms,
   );
   const found = [...functions].flatMap(([, name, signature = ""]) =>
     isAsync.test(signature) ? [name] : [],
