@@ -10,6 +10,7 @@ const ROOT = new URL("../..", import.meta.url).pathname;
 
 export const GUIDES = [
   "README.md",
+  "docs/SQL.md",
   ...readdirSync(join(ROOT, "docs/guides")).map((name) => `docs/guides/${name}`),
 ];
 
@@ -135,7 +136,8 @@ function adviceFor(block: Block, before: readonly Block[], after: readonly Block
 function isRunBy({ place, text }: Block, file: string): boolean {
   if (!existsSync(join(ROOT, file))) return false;
   const source = readFileSync(join(ROOT, file), "utf8");
-  if (source.includes(`blocksRunBy("${place.split(":")[0]}"`)) return true;
+  if (source.replaceAll(/\(\s+/g, "(").includes(`blocksRunBy("${place.split(":")[0]}"`))
+    return true;
   // An excerpt may omit lines and add comments.
   let rest = source;
   return text.split("\n").every((line) => {

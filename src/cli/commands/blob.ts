@@ -18,7 +18,7 @@ import { formatTable, right } from "../table.ts";
 const STANDARD = "-";
 
 export function define(blob: Command, output: Output): void {
-  blob.description("write, read, list and remove large values (docs/SQL.md)");
+  blob.description("write, read, list and remove large values (docs/SQL.md#blobs)");
   const add = (name: string, description: string): Command =>
     databaseOptions(blob.command(name).description(description), "for each request", 10_000);
   add("put", "store a file as a blob; replaces any blob with the same name")

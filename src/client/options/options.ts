@@ -60,7 +60,7 @@ export interface CallOptions {
    * until it ends, as in SQLite. With `rows`, only those wait that need the same rows or tables.
    * Both modes are serializable, but with `rows`, ids can commit out of order, so polling for those
    * above the last one misses rows; a Sequelize read that omits its transaction is not protected;
-   * and a deadlock can fail with TRANSACTION_ABORTED. See docs/SQL.md#locking.
+   * and a deadlock can fail with TRANSACTION_ABORTED. See docs/guides/transactions.md#row-locks.
    * `pessimistic` and `optimistic` are earlier names for `database` and `rows`.
    *
    * @example

@@ -37,7 +37,8 @@ export class LockingAdvice {
     const message =
       `${WAITS_MIN} transactions have waited for the lock of their database within a minute. ` +
       'Those that access rows by key can run concurrently with locking: "rows", or ?locking=rows in the URL. ' +
-      "That breaks polling for ids above the last one, and Sequelize reads that omit their transaction (docs/SQL.md#locking)";
+      "That breaks polling for ids above the last one, and Sequelize reads that omit their transaction " +
+      "(docs/guides/transactions.md#row-locks)";
     this.#parts.logger.info({ database }, message);
   }
 
@@ -47,7 +48,8 @@ export class LockingAdvice {
     if (nowMs < this.#fallbackLoggedAtMs + FALLBACK_REPEAT_MS) return;
     this.#fallbackLoggedAtMs = nowMs;
     const message =
-      "new transactions lock the database for now, because recent ones have gained nothing from row locks (docs/SQL.md#locking)";
+      "new transactions lock the database for now, because recent ones have gained nothing from row locks " +
+      "(docs/guides/transactions.md#row-locks)";
     this.#parts.logger.info({ database }, message);
   }
 }

@@ -96,7 +96,7 @@ export interface StatusResponse {
   readonly usage?: NodeUsage | undefined;
   /** the node's SQLite extensions with their hashes; absent if it has none */
   readonly extensions?: string | undefined;
-  /** the highest id that has ever been a member; 0 from a node of release 0.3.0 */
+  /** the highest id that has ever been a member; 0 from a node of version 0.3.0 */
   readonly highestId: number;
   /** the node's work on whole databases, such as fetching a snapshot; absent if there is none */
   readonly copying?: string | undefined;
@@ -824,7 +824,7 @@ export interface BeginRequest {
   readonly batch: Uint8Array;
   /** see ExecuteRequest */
   readonly follows?: number | undefined;
-  /** Locks rows instead of the database (docs/SQL.md#locking), unless foreign keys are off. Do not make a write follow such a transaction, or the reverse: each could wait for the other. */
+  /** Locks rows instead of the database (docs/guides/transactions.md#row-locks), unless foreign keys are off. Do not make a write follow such a transaction, or the reverse: each could wait for the other. */
   readonly locksRows?: boolean | undefined;
 }
 
