@@ -3,15 +3,17 @@
 import { spawnSync } from "node:child_process";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { blocksOf } from "../support/guide-blocks.ts";
 import { type Declaration, isHidden, type PublicApi, ROOT, TSC } from "./public-api.ts";
 
 const SCOPE = join(ROOT, "test/api/example-scope.ts");
+const API_PAGE = "docs/API.md";
 const IMPORT = /^import\s[^;]*;/gm;
 
 export interface Example {
   /** The source file, relative to the repository. */
   readonly path: string;
-  /** The line of its `@example` tag. */
+  /** The line at which `code` begins. */
   readonly line: number;
   readonly code: string;
 }
@@ -25,10 +27,17 @@ export function examplesIn(path: string, text: string): Example[] {
   }));
 }
 
+/** Returns the examples of the docstrings, and the code blocks of docs/API.md. */
 export function readExamples(): Example[] {
   const names = readdirSync(join(ROOT, "src"), { recursive: true, encoding: "utf8" });
   const paths = names.filter((name) => name.endsWith(".ts")).map((name) => join("src", name));
-  return paths.flatMap((path) => examplesIn(path, readFileSync(join(ROOT, path), "utf8")));
+  const blocks = blocksOf(API_PAGE).filter(({ kind }) => kind === "program");
+  return [
+    ...paths.flatMap((path) => examplesIn(path, readFileSync(join(ROOT, path), "utf8"))),
+    ...blocks.map(({ place, text }) => {
+      return { path: API_PAGE, line: Number(place.split(":")[1]) + 1, code: text };
+    }),
+  ];
 }
 
 /**
