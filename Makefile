@@ -7,7 +7,7 @@ ifndef MAKE_TERMOUT
 export NO_COLOR := 1
 endif
 
-.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown production containers demo demo-restore demo-shards demo-tiles compat cluster clean
+.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown production containers demo demo-restore demo-shards demo-tiles compat cluster site docs clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.
 IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8")).packages; \
@@ -85,6 +85,15 @@ demo-tiles: build ## render an image with background jobs while workers and the 
 
 cluster: build ## development cluster of three nodes; Ctrl-C stops it
 	@node dist/cli/main.js cluster --dir cluster/data
+
+# The site has its own packages, so that no other command installs them.
+SITE := docs/.vitepress
+
+site: ## build the manual into build/site/, and check its links: SITE_BASE=/balsa/ if it is served below that path
+	@cd $(SITE) && { node -e '$(IS_INSTALLED)' 2>/dev/null || npm ci; } && npm run --silent build
+
+docs: site ## serve the manual on this machine, with its search; Ctrl-C stops it
+	@cd $(SITE) && npm run --silent serve
 
 clean: ## remove dist/ and the data of the development cluster
 	rm -rf dist cluster/data

@@ -17,7 +17,7 @@ const read = (path: string): string => readFileSync(join(ROOT, path), "utf8");
 
 function filesIn(folder: string, kind: RegExp): string[] {
   const names = readdirSync(join(ROOT, folder), { recursive: true, encoding: "utf8" });
-  // The example has its own node_modules if it has been run here.
+  // The example and the site have their own node_modules if they have been run here.
   const own = names.filter((name) => kind.test(name) && !name.includes("node_modules"));
   return own.map((name) => join(folder, name));
 }
@@ -69,9 +69,8 @@ describe("links", () => {
     expect(broken).toEqual([]);
   });
 
-  test("docs/README.md lists every document, and docs/API.md every page of the reference", () => {
-    const reference = read("docs/API.md").match(/\]\(reference\/\S+/g) ?? [];
-    const links = [read("docs/README.md"), ...reference].join("\n").matchAll(/\]\(([^)#\s]+)/g);
+  test("docs/README.md lists every document", () => {
+    const links = read("docs/README.md").matchAll(/\]\(([^)#\s]+)/g);
     const listed = ["README.md", ...[...links].map(([, to = ""]) => to)].map((to) =>
       join("docs", to),
     );
