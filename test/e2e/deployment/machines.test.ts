@@ -354,7 +354,7 @@ test("an old copy of the folder starts no second cluster, and uses no abandoned 
   await site.run(`balsa rebuild ${site.address(6)} --yes --at ${new Date().toISOString()}`);
   await site.bringUp(6);
   await site.run(`balsa rebuild ${site.address(2)} --yes --context ../copy`);
-  expect(await fromCopy(2)).toMatchObject(refused(/is already running on another machine/));
+  expect(await fromCopy(2)).toMatchObject(refused(/a cluster without node \d+ is running/));
   await site.run(`balsa renew --archive file://${site.archive}/`);
   expect(await site.install(6)).toMatchObject({ code: 0 });
   expect(existsSync(join(site.archive, "moved-to"))).toBe(false);

@@ -10,6 +10,7 @@ const ROOT = new URL("../../..", import.meta.url).pathname;
 
 export const GUIDES = [
   "README.md",
+  "docs/SQL.md",
   ...readdirSync(join(ROOT, "docs/guides")).map((name) => `docs/guides/${name}`),
 ];
 
