@@ -41,7 +41,7 @@ interface Case {
 }
 
 const SRC = ["src"];
-const ALL = ["src", "test", "cluster", "proto"];
+const ALL = ["src", "test", "cluster", "proto", "docs/generator"];
 
 const RULES: { readonly [name: string]: Case } = {
   "a module imports only what the import matrix allows": {

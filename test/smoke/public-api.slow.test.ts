@@ -7,10 +7,15 @@ import { join } from "node:path";
 import { publint } from "publint";
 import { formatMessage } from "publint/utils";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import {
+  checkExamples,
+  examplesIn,
+  functionsWithout,
+  readExamples,
+} from "../../docs/generator/examples.ts";
+import { PublicApi, ROOT } from "../../docs/generator/public-api.ts";
+import { printReference, readReference } from "../../docs/generator/reference.ts";
 import { removeDirectory } from "../../src/std/files.ts";
-import { checkExamples, examplesIn, functionsWithout, readExamples } from "../api/examples.ts";
-import { PublicApi, ROOT } from "../api/public-api.ts";
-import { printReference, readReference } from "../api/reference.ts";
 
 let api: PublicApi;
 

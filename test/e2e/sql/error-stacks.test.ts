@@ -6,9 +6,9 @@
 import { join } from "node:path";
 import { Kysely, sql } from "kysely";
 import { afterAll, beforeAll, expect, test } from "vitest";
+import { readReference } from "../../../docs/generator/reference.ts";
 import type { Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { readReference } from "../../api/reference.ts";
 
 // The built modules are used, because worker threads cannot run TypeScript.
 const built = (entry: string) =>

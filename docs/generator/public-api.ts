@@ -6,7 +6,11 @@ import { execFileSync } from "node:child_process";
 import { readFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import manifest from "../../package.json" with { type: "json" };
-import { childrenOf, type SyntaxNode, sourceFile } from "../support/documents/source-file.ts";
+import {
+  childrenOf,
+  type SyntaxNode,
+  sourceFile,
+} from "../../test/support/documents/source-file.ts";
 
 export const ROOT = new URL("../..", import.meta.url).pathname;
 export const TSC = join(ROOT, "node_modules/.bin/tsc");

@@ -3,10 +3,10 @@
 import { spawnSync } from "node:child_process";
 import { mkdirSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";
-import { blocksOf } from "../support/documents/guide-blocks.ts";
+import { blocksOf } from "../../test/support/documents/guide-blocks.ts";
 import { type Declaration, isHidden, type PublicApi, ROOT, TSC } from "./public-api.ts";
 
-const SCOPE = join(ROOT, "test/api/example-scope.ts");
+const SCOPE = join(ROOT, "docs/generator/example-scope.ts");
 const API_PAGE = "docs/API.md";
 const IMPORT = /^import\s[^;]*;/gm;
 
