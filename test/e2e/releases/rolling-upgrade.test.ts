@@ -6,64 +6,23 @@
 import { execFile } from "node:child_process";
 import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { extname, join } from "node:path";
-import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
-import { ClusterAdmin, connect, type Database } from "../../../src/client/index.ts";
+import { ClusterAdmin, connect } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
-import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster as OwnCluster } from "../../../src/testing/cluster.ts";
 import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/command.ts";
-import { unpackProgram, VERSIONS } from "../../releases/stored-data.ts";
-import { isSoak } from "../../support/runner/cases.ts";
+import { VERSIONS } from "../../releases/stored-data.ts";
+import { loadRelease } from "./load-release.ts";
+import { startWriter, underFullLoad } from "./writers.ts";
 
 const WAIT_MS = 90_000;
 const WRITES_PER_STEP = 20;
-const THROTTLE_MS = 100;
-const INSERT = "INSERT INTO event (writer, n, noise) VALUES (?, ?, random())";
-
-/** The writers pause after each write, which saves CPU time. */
-let isThrottled = !isSoak;
-
-/** Runs a step that must meet writes in progress. */
-function underFullLoad<T>(step: () => Promise<T>): Promise<T> {
-  isThrottled = false;
-  return step().finally(() => (isThrottled = !isSoak));
-}
-
-/**
- * Inserts the numbers from 0 until it is stopped or a write fails. Every fifth write is a
- * transaction.
- */
-function startWriter(db: Database, id: number) {
-  const writer = { acknowledged: 0, isRunning: true, error: null as unknown };
-  const write = async () => {
-    for (; writer.isRunning; writer.acknowledged += 1) {
-      if (isThrottled) await sleep(THROTTLE_MS);
-      const n = writer.acknowledged;
-      if (n % 5 > 0) await db.prepare(INSERT).run(id, n);
-      else await db.transaction((tx) => tx.prepare(INSERT).run(id, n), { retries: 20 });
-    }
-  };
-  const ended = write().catch((error: unknown) => {
-    writer.error = error;
-  });
-  return Object.assign(writer, { ended });
-}
 
 /** The release whose protocols differ from this build's. */
 const INCOMPATIBLE = "0.2.0";
-
-async function loadRelease(version: string) {
-  const dir = unpackProgram(version);
-  onTestFinished(() => removeDirectory(dir));
-  const testing: typeof import("../../../src/testing/index.ts") = await import(
-    `${dir}/dist/testing/index.js`
-  );
-  return { dir, TestCluster: testing.TestCluster };
-}
 
 test("nodes and clients of 0.2.0 are refused with advice, and its cluster upgrades with a full stop", {
   timeout: 300_000,
