@@ -8,6 +8,7 @@
 
 import { unknownEntryError } from "../engine/shared/ipc/roll-forward-errors.ts";
 import { BalsaError } from "../model/errors.ts";
+import { replacedSqliteText } from "../model/settings.ts";
 import type { Entry, LogIndex, Term } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { Command } from "../wire/generated/messages.ts";
@@ -115,10 +116,12 @@ export class EngineGuard {
       if (differences.length === 0) continue;
       const text = `the cluster executed entry ${index} with a different engine: this build has ${differences.join("; ")}`;
       if (!this.#isAllowed) {
+        const replaced = replacedSqliteText(this.#own.engineVersion, engine.engineVersion);
         throw new BalsaError(
           "REFUSED",
           `${text}. Stored values could silently differ. Restore with the cluster's version and --extension files, ` +
-            `or only up to --index ${index - 1}, or accept the risk with --allow-other-engine (openArchive: allowOtherEngine)`,
+            `or only up to --index ${index - 1}, or accept the risk with --allow-other-engine (openArchive: allowOtherEngine)` +
+            (replaced === null ? "" : `. ${replaced}`),
         );
       }
       this.warning ??= `${text}. Stored values may differ from the cluster's`;

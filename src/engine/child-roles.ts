@@ -4,6 +4,8 @@
  */
 
 import { join } from "node:path";
+import { BalsaError } from "../model/errors.ts";
+import { replacedSqliteText } from "../model/settings.ts";
 import { unreachable } from "../std/invariant.ts";
 import { DatabaseReaders } from "./reader/database-readers.ts";
 import { runReader } from "./reader/reader-main.ts";
@@ -12,6 +14,7 @@ import { takeWriterLock } from "./shared/data-dir/writer-lock.ts";
 import { awaitRole } from "./shared/ipc/child-role.ts";
 import { NO_PROCEDURES } from "./shared/ipc/procedure-code.ts";
 import { fileLimits } from "./shared/sqlite/file-limits.ts";
+import { ownEngineVersion } from "./shared/tables/cluster-settings.ts";
 import { runFileWorker } from "./worker/file-worker-main.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
 import { importRecorded, type LoadedProcedures } from "./writer/procedure/procedure-module.ts";
@@ -22,6 +25,14 @@ import { runWriter } from "./writer/writer-main.ts";
 process.umask(0o077);
 const given = awaitRole();
 const path = join(given.dir, "main.db");
+
+/** A package manager may have replaced SQLite since the node started and announced its version. */
+function checkSameSqlite(): void {
+  const own = ownEngineVersion();
+  const replaced = replacedSqliteText(own, given.engineVersion ?? own);
+  if (replaced !== null) throw new BalsaError("UNAVAILABLE", `${replaced}. Then restart the node`);
+}
+
 switch (given.role) {
   case "writer": {
     const seal = new FileSeal(path);
@@ -39,6 +50,7 @@ switch (given.role) {
       loadProcedures: code && loadProcedures,
       takeLock: (onSlow) => {
         // This is the first step whose error reaches the node.
+        checkSameSqlite();
         fileLimits.install(given);
         return takeWriterLock(given.dir, given.lockWaitMs, onSlow);
       },

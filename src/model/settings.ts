@@ -140,6 +140,20 @@ export function withSetting(
   return { ...settings, [SWITCHES[name]]: value === "on" };
 }
 
+/**
+ * Explains how to get the expected SQLite back, or returns null unless better-sqlite3 is the only
+ * difference between two engine versions.
+ */
+export function replacedSqliteText(own: string, expected: string): string | null {
+  const [has, had] = [own, expected].map((text) => /^better-sqlite3 (\S+), (.*)/.exec(text));
+  if (!has || !had || has[1] === had[1] || has[2] !== had[2]) return null;
+  return (
+    `better-sqlite3 ${has[1]} is installed instead of ${had[1]}, so SQL may give different results. ` +
+    "Installing another package can cause this: npm explain better-sqlite3 shows which. " +
+    `If the change is unintended, remove that package, and run: npm install --save-exact better-sqlite3@${had[1]}`
+  );
+}
+
 /** Explains why a leader with a different engine version does not execute requests. */
 export function otherEngineText(own: string, cluster: string): string {
   return (

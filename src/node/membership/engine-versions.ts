@@ -9,7 +9,7 @@
 
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
-import { ENGINE_VERSION, otherEngineText } from "../../model/settings.ts";
+import { ENGINE_VERSION, otherEngineText, replacedSqliteText } from "../../model/settings.ts";
 import { ANONYMOUS } from "../../model/users.ts";
 import type { Environment, Logger } from "../../ports/environment.ts";
 import type { UpgradeCall, UpgradeSink } from "../../ports/node-service.ts";
@@ -84,6 +84,8 @@ export class EngineVersions {
         facts,
         "the cluster is running a different engine version, so this node will not lead",
       );
+    const replaced = replacedSqliteText(own, version ?? own);
+    if (replaced !== null) logger.warn({}, replaced);
     this.sweep();
   }
 
