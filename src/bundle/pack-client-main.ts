@@ -28,6 +28,8 @@ const manifest = {
   name: "balsa-client",
   description: "The client of Balsa, a replicated SQLite for Node services",
   ...{ version, license, type, engines, keywords, peerDependencies, peerDependenciesMeta },
+  // A release sets these, and npm's provenance statement requires the repository.
+  ...{ repository: whole.repository, bugs: whole.bugs, homepage: whole.homepage },
   ...{ types: whole.types, typesVersions: whole.typesVersions },
   exports: { ...exports, "./package.json": "./package.json" },
   dependencies: Object.fromEntries(
