@@ -7,7 +7,7 @@ ifndef MAKE_TERMOUT
 export NO_COLOR := 1
 endif
 
-.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown production containers demo demo-restore demo-shards demo-tiles compat cluster clean
+.PHONY: help install build check test e2e soak coverage sim determinism differential mutants bench grown production containers rehearsal demo demo-restore demo-shards demo-tiles compat cluster clean
 
 # Whether node_modules has all packages of the lock file, by npm's own list. Optional ones may be for other platforms.
 IS_INSTALLED := const read = (path) => JSON.parse(fs.readFileSync(path, "utf8")).packages; \
@@ -67,6 +67,9 @@ production: build ## follow the production guide on machines with systemd, as ro
 
 containers: build ## follow the guides for Docker and Kubernetes, as root: ONLY=docker for one, ARGS=--manual only starts them
 	@npm run --silent containers -- $(if $(ONLY),--only $(ONLY)) $(ARGS)
+
+rehearsal: install ## release the last commit to registries on loopback, and use it, as root: ARGS=--keep leaves them running
+	@npm run --silent rehearsal -- $(ARGS)
 
 compat: build ## run applications and other languages' clients: ONLY=Prisma for one, SUITES=DIR adds other projects' test suites
 	@npm run --silent compat -- "$(SUITES)" $(if $(ONLY),"$(ONLY)")

@@ -1,11 +1,10 @@
 /** The program of `make containers`; see "Containers" in test/README.md. */
 
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
+import { mkdirSync, mkdtempSync, rmSync, symlinkSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { shellWord } from "../../src/cli/options.ts";
 import { blocksOf } from "../support/guide-blocks.ts";
 import { offerBucket, writeProjectFiles } from "../support/guide-project.ts";
 import { linkModules, packBalsa, unpackBalsa } from "../support/npm-packages.ts";
@@ -59,13 +58,8 @@ async function startKubernetes(): Promise<Sandbox> {
   return sandbox;
 }
 
-/** Writes a script that runs a shell command in the sandbox, and returns its path. */
-function writeShell(name: string, { env, enter }: Sandbox, via: readonly string[] = []): string {
-  const variables = Object.entries(env).map(([key, value]) => `${key}=${value}`);
-  const words = ["env", "-i", ...variables, ...enter, ...via].map(shellWord).join(" ");
-  const script = `#!/bin/sh\nexec ${words} bash -c "cd ${project}; \${1:-exec bash}"\n`;
-  writeFileSync(join(dir, name), script, { mode: 0o755 });
-  return join(dir, name);
+function writeShell(name: string, sandbox: Sandbox, via: readonly string[] = []): string {
+  return sandbox.writeShell(join(dir, name), project, via);
 }
 
 async function leaveRunning(): Promise<never> {

@@ -2,8 +2,9 @@
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
-import { openSync, readFileSync } from "node:fs";
+import { openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
+import { shellWord } from "../../src/cli/options.ts";
 
 const COMMAND_MS_MAX = 900_000;
 
@@ -63,6 +64,15 @@ export class Sandbox {
     const [status] = await once(child, "close");
     if (status !== 0) throw new Error(`${script.trim()}\nhas ended with ${status}:\n${all}`);
     return out;
+  }
+
+  /** Writes a script that runs a shell command in the sandbox, and returns its path. */
+  writeShell(path: string, cwd: string, via: readonly string[] = []): string {
+    const variables = Object.entries(this.env).map(([key, value]) => `${key}=${value}`);
+    const words = ["env", "-i", ...variables, ...this.enter, ...via].map(shellWord).join(" ");
+    const script = `#!/bin/sh\nexec ${words} bash -c "cd ${cwd}; \${1:-exec bash}"\n`;
+    writeFileSync(path, script, { mode: 0o755 });
+    return path;
   }
 
   async stop(): Promise<void> {
