@@ -267,6 +267,20 @@ describe("engines", () => {
     return index;
   }
 
+  test("a refused restore says how to install the cluster's SQLite only if its executor is the same", async () => {
+    const older = cluster.engine.engineVersion.replace(/[\d.]+,/, "1.0.0,");
+    const refusal = async (engineVersion: string) => {
+      const [base] = await cluster.bases();
+      await cluster.archive.putManifest({ ...(base as BaseManifest), engineVersion });
+      return await cluster.restore(latest).catch((error) => error.message);
+    };
+    const entries = new LogObjectWriter(CLUSTER, 1);
+    entries.add(cluster.writer.log.slice(insert("a") - 1));
+    await cluster.archive.putLog(entries.seal(), await entries.compress());
+    expect(await refusal(older)).toMatch(/npm install --save-exact better-sqlite3@1.0.0$/);
+    expect(await refusal(`${older}0`)).toMatch(/allowOtherEngine\)$/);
+  });
+
   const extensions = [{ name: "x", sha256: "00", entry: null, deterministic: true }];
 
   test.each([{ engineVersion: "better-sqlite3 99" }, { platform: "mips uclibc" }, { extensions }])(

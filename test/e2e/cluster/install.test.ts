@@ -29,6 +29,7 @@ import {
   packBalsa,
   unpackBalsa,
 } from "../../support/npm-packages.ts";
+import { writerOf } from "../../support/process-tree.ts";
 
 const ROOT = new URL("../../..", import.meta.url).pathname;
 const run = promisify(execFile);
@@ -261,6 +262,42 @@ test("if the better-sqlite3 binary is missing, the CLI and openNode explain in o
     `import { openNode } from "balsa/embedded"; openNode(${options}).catch((error) => console.log(error.message));`,
   );
   expect((await run(process.execPath, [app])).stdout).toMatch(line);
+});
+
+test("after better-sqlite3 was replaced, a node starts no writer with it, and prints the fix at its next start", async () => {
+  const root = unpack("replaced");
+  linkModules(dirname(root), "better-sqlite3");
+  const [original, binding] = [
+    join(ROOT, "node_modules/better-sqlite3"),
+    join(root, "../better-sqlite3"),
+  ];
+  mkdirSync(binding);
+  for (const name of readdirSync(original).filter((name) => name !== "package.json"))
+    symlinkSync(join(original, name), join(binding, name));
+  const manifest = JSON.parse(readFileSync(join(original, "package.json"), "utf8"));
+  const install = (version: string) =>
+    writeFileSync(join(binding, "package.json"), JSON.stringify({ ...manifest, version }));
+  const listen = `127.0.0.1:${await freePorts(1)}`;
+  const dir = join(directory, "replaced", "data");
+  const argv = ["serve", "--id", "1", "--dir", dir, "--listen", listen, "--peers", `1=${listen}`];
+  const serve = () =>
+    new RunningCommand(argv, "ignore", {
+      node: process.execPath,
+      main: join(root, "dist/cli/main.js"),
+    });
+  const write = () => balsa("sql", "--endpoints", listen, "CREATE TABLE IF NOT EXISTS t (a)");
+
+  install("12.2.0");
+  const running = serve();
+  expect((await write()).code).toBe(0);
+  install("12.1.0");
+  process.kill(writerOf(running.pid), "SIGKILL");
+  await running.prints(/--save-exact better-sqlite3@12.2.0. Then restart the node/);
+  running.child.kill("SIGTERM");
+  await running.ended;
+
+  await serve().prints(/12.1.0 is installed instead of 12.2.0.*--save-exact better-sqlite3@12.2.0/);
+  expect((await write()).code).toBe(0);
 });
 
 test("without a binary of Balsa's extension, a node compiles it, or says what to install", async () => {
