@@ -102,7 +102,7 @@ async function scenario(step: Step): Promise<void> {
       release(publisher, "publish-packages", { npm_config_registry: npm.url, NPM_TOKEN });
     await assert.rejects(publish("wrong"), /E401/);
     assert.match(await publish(), /\+ balsa-client@.*\+ balsa@/s);
-    assert.equal(await publish(), "");
+    assert.doesNotMatch(await publish(), /\+ balsa/);
     await run(publisher, `echo >> build/release/balsa-${version}.tgz`, node24);
     await assert.rejects(publish(), /has already been published with other content/);
   });

@@ -7,10 +7,11 @@ import { freePorts } from "../../src/testing/free-ports.ts";
 import type { Sandbox } from "../containers/sandbox.ts";
 import { cachedLayer } from "../support/cached-layer.ts";
 import { cachedPackages } from "../support/npm-packages.ts";
-import { Command, run } from "./shell.ts";
+import { Command } from "./shell.ts";
 
-/** The sandbox has a network of its own, so this port is free. */
-export const IMAGE_HOST = "127.0.0.1:5000";
+/** A second address of the sandbox's loopback, because Docker does not use TLS for 127.0.0.1. */
+const IMAGE_ADDRESS = "192.0.2.1";
+export const IMAGE_HOST = `${IMAGE_ADDRESS}:5000`;
 export const IMAGE_LOGIN = { REGISTRY_USER: "owner", REGISTRY_TOKEN: "rehearsal" };
 
 /** Starts Verdaccio, which gets all packages but Balsa's from the user's registry. */
@@ -52,12 +53,13 @@ export async function startImageRegistry(dir: string, docker: Sandbox): Promise<
     http: { addr: IMAGE_HOST, tls: { certificate: "registry.crt", key: "registry.key" } },
   };
   writeFileSync(join(dir, "registry.yaml"), JSON.stringify(config));
-  await run(
+  await docker.run(
     dir,
-    `openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=registry -addext subjectAltName=IP:127.0.0.1 \
+    `ip address add ${IMAGE_ADDRESS} dev lo
+    openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=registry -addext subjectAltName=IP:${IMAGE_ADDRESS} \
       -keyout registry.key -out registry.crt
-    perl -e 'print "$ENV{REGISTRY_USER}:", crypt($ENV{REGISTRY_TOKEN}, q($2b$04$) . "." x 22)' > image-users`,
-    { ...docker.env, ...IMAGE_LOGIN },
+    install -D registry.crt /etc/docker/certs.d/${IMAGE_HOST}/ca.crt
+    perl -e 'print "${IMAGE_LOGIN.REGISTRY_USER}:", crypt("${IMAGE_LOGIN.REGISTRY_TOKEN}", q($2b$04$) . "." x 22)' > image-users`,
   );
   const script = `exec ${program} serve registry.yaml`;
   await new Command(dir, script, docker.env, docker.enterNetwork).prints("listening on");
