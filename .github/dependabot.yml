@@ -21,6 +21,16 @@ updates:
       - dependency-name: "@types/node"
         update-types: ["version-update:semver-major"]
 
+  - package-ecosystem: npm
+    directory: /docs/.vitepress
+    schedule:
+      interval: monthly
+    cooldown:
+      default-days: 7
+    groups:
+      site:
+        patterns: ["*"]
+
   - package-ecosystem: github-actions
     directory: /
     schedule:

@@ -32,8 +32,10 @@ check() {
   [[ -n $(notes) ]] || fail "docs/CHANGELOG.md has no section with the heading: ## $version (YYYY-MM-DD)"
 }
 
+# Prints the version's section of the changelog, with links that work outside the repository.
 notes() {
-  awk -v version="$version" '/^## / { found = $2 == version && $3 ~ /^\([0-9-]+\)$/; next } found' docs/CHANGELOG.md
+  awk -v version="$version" '/^## / { found = $2 == version && $3 ~ /^\([0-9-]+\)$/; next } found' docs/CHANGELOG.md |
+    sed -E "s|\]\(([^):]+)\)|]($REPOSITORY_URL/blob/$TAG/docs/\1)|g"
 }
 
 # Builds and tests the SQLite extension for this platform.
