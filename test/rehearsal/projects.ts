@@ -105,6 +105,10 @@ export async function usePackages(dir: string, registry: string, step: Step): Pr
       writeFileSync(join(nodes.dir, "app.mjs"), APP);
       await nodes.withCluster(port, (_, url) => nodes.run(`node app.mjs ${url}`));
       await nodes.run("npm add kysely-codegen@0.20");
+      // npm 12 does not build the older version unless the user allows it.
+      const start = `timeout 120 npx balsa cluster --dir data --port ${port} --no-console`;
+      await assert.rejects(nodes.run(start), (error) => `${error}`.includes(PIN.trim()));
+      await nodes.run("npm install-scripts approve better-sqlite3; npm rebuild better-sqlite3");
       await nodes.withCluster(port, (cluster) => cluster.prints(PIN.trim()));
       await nodes.run(`npm remove kysely-codegen; ${PIN}`);
       await assert.rejects(nodes.run("npm add kysely-codegen@0.20"), /ERESOLVE/);

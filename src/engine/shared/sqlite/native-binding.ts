@@ -38,10 +38,19 @@ export function bindingFailure(error: unknown): BalsaError | null {
   const isOther = (error as NodeJS.ErrnoException).code === "ERR_DLOPEN_FAILED";
   if (!isMissing && !isOther) return null;
   const { version, platform, arch } = process;
-  const remedy =
-    Number.parseInt(version.slice(1), 10) < NODE_WITH_BINARIES
-      ? 'run "npm rebuild better-sqlite3 --ignore-scripts=false"'
-      : 'remove node_modules/better-sqlite3 and run "npm update better-sqlite3"';
+  const remedy = missingBinaryRemedy(process.versions.node, packageVersion("better-sqlite3"));
   const message = `better-sqlite3 is installed without a binary for Node ${version} on ${platform} ${arch}: ${remedy}`;
   return new BalsaError("UNAVAILABLE", message, { cause: error });
+}
+
+/** Says how to get a binary, given the versions of Node and of the installed better-sqlite3. */
+export function missingBinaryRemedy(node: string, installed: string): string {
+  if (Number.parseInt(node, 10) < NODE_WITH_BINARIES)
+    return 'run "npm rebuild better-sqlite3 --ignore-scripts=false"';
+  if (Number.parseInt(installed, 10) >= 13)
+    return 'remove node_modules/better-sqlite3 and run "npm update better-sqlite3"';
+  return (
+    `remove any package that made npm choose the older version ${installed} (see "npm explain better-sqlite3"), ` +
+    'and run "npm install --save-exact better-sqlite3@13.2.0"'
+  );
 }
