@@ -29,18 +29,18 @@ const programs = fetchPrograms();
 const dir = mkdtempSync(join(tmpdir(), "balsa-rehearsal-"));
 const [builder, publisher] = [join(dir, "builder"), join(dir, "publisher")];
 const node24 = await environment(24, dir);
+const PATH = `${node24["PATH"]}:${programs["PATH"]}`;
 let sandbox: Sandbox | null = null;
 
 /** Replaces the running Docker. Only that of the mode `build` can reach other machines. */
 async function startDocker(mode: "build" | "docker"): Promise<Sandbox> {
   await sandbox?.stop();
   sandbox = await Sandbox.start(mode, dir, programs);
-  Object.assign(sandbox.env, RELEASE);
+  Object.assign(sandbox.env, RELEASE, { PATH });
   return sandbox;
 }
 
 function release(checkout: string, name: string, more: NodeJS.ProcessEnv = {}): Promise<string> {
-  const PATH = `${node24["PATH"]}:${programs["PATH"]}`;
   return run(checkout, `.github/release.sh ${name}`, { ...node24, PATH, ...RELEASE, ...more });
 }
 
