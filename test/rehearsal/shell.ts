@@ -1,4 +1,4 @@
-/** Runs the rehearsal's commands and servers, with a chosen Node and without the user's settings. */
+/** Runs the rehearsal's commands and servers with a chosen Node, without the user's settings. */
 
 import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
