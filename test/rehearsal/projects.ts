@@ -138,7 +138,7 @@ export async function useChartAndImage(
   });
 
   await step("Docker pulls the image, and the app uses its cluster", async () => {
-    const remove = `docker images --format '{{.Repository}}:{{.Tag}}' ${registry}/balsa | xargs docker rmi --force`;
+    const remove = `docker images --quiet ${registry}/balsa | sort -u | xargs docker rmi --force`;
     await docker.run(project, remove);
     const ports = "127.0.0.1:4000-4003:4000-4003";
     const id = await docker.run(
