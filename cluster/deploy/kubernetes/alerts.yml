@@ -3,7 +3,7 @@ groups:
   - name: balsa
     rules:
       - alert: BalsaNoLeader
-        expr: 'balsa_problem{code="NO_LEADER"} > 0'
+        expr: "balsa_problem{code=\"NO_LEADER\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -12,7 +12,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-cluster-has-no-leader"
 
       - alert: BalsaNoSpareVoter
-        expr: 'balsa_problem{code="NO_SPARE_VOTER"} > 0'
+        expr: "balsa_problem{code=\"NO_SPARE_VOTER\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -21,7 +21,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-cluster-cannot-lose-a-node"
 
       - alert: BalsaTwoClusters
-        expr: 'balsa_problem{code="TWO_CLUSTERS"} > 0'
+        expr: "balsa_problem{code=\"TWO_CLUSTERS\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -30,7 +30,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#nodes-belong-to-two-clusters"
 
       - alert: BalsaUnknownNode
-        expr: 'balsa_problem{code="UNKNOWN_NODE"} > 0'
+        expr: "balsa_problem{code=\"UNKNOWN_NODE\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -39,7 +39,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-node-ignores-an-unknown-node"
 
       - alert: BalsaNodeUnreachable
-        expr: 'balsa_problem{code="NODE_UNREACHABLE"} > 0'
+        expr: "balsa_problem{code=\"NODE_UNREACHABLE\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -48,7 +48,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-node-is-not-responding"
 
       - alert: BalsaNodeBehind
-        expr: 'balsa_problem{code="NODE_BEHIND"} > 0'
+        expr: "balsa_problem{code=\"NODE_BEHIND\"} > 0"
         for: 2s
         labels: { severity: warning }
         annotations:
@@ -57,7 +57,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-node-is-behind"
 
       - alert: BalsaNotServing
-        expr: 'balsa_problem{code="NOT_SERVING"} > 0'
+        expr: "balsa_problem{code=\"NOT_SERVING\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -66,7 +66,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-node-is-not-serving"
 
       - alert: BalsaDatabaseBroken
-        expr: 'balsa_problem{code="DATABASE_BROKEN"} > 0'
+        expr: "balsa_problem{code=\"DATABASE_BROKEN\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -75,7 +75,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-database-is-broken-on-all-nodes"
 
       - alert: BalsaDatabaseRepairing
-        expr: 'balsa_problem{code="DATABASE_REPAIRING"} > 0'
+        expr: "balsa_problem{code=\"DATABASE_REPAIRING\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -84,7 +84,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-database-is-out-of-service-on-a-node"
 
       - alert: BalsaDatabaseSetAside
-        expr: 'balsa_problem{code="DATABASE_SET_ASIDE"} > 0'
+        expr: "balsa_problem{code=\"DATABASE_SET_ASIDE\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -93,7 +93,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-copy-of-a-database-was-set-aside"
 
       - alert: BalsaDatabaseUnchecked
-        expr: 'balsa_problem{code="DATABASE_UNCHECKED"} > 0'
+        expr: "balsa_problem{code=\"DATABASE_UNCHECKED\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -102,7 +102,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-database-was-not-checked"
 
       - alert: BalsaDirectoryMissing
-        expr: 'balsa_problem{code="DIRECTORY_MISSING"} > 0'
+        expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -111,7 +111,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-data-directory-is-missing-or-replaced"
 
       - alert: BalsaDiskFull
-        expr: 'balsa_problem{code="DISK_FULL"} > 0'
+        expr: "balsa_problem{code=\"DISK_FULL\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -120,7 +120,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-disk-is-full"
 
       - alert: BalsaDiskStalled
-        expr: 'balsa_problem{code="DISK_STALLED"} > 0'
+        expr: "balsa_problem{code=\"DISK_STALLED\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -129,7 +129,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#disk-writes-are-stalled"
 
       - alert: BalsaDiskSpaceLow
-        expr: 'balsa_problem{code="DISK_SPACE_LOW"} > 0'
+        expr: "balsa_problem{code=\"DISK_SPACE_LOW\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -138,7 +138,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-disk-is-low-on-space"
 
       - alert: BalsaWriterBlocked
-        expr: 'balsa_problem{code="WRITER_BLOCKED"} > 0'
+        expr: "balsa_problem{code=\"WRITER_BLOCKED\"} > 0"
         for: 2s
         labels: { severity: critical }
         annotations:
@@ -147,7 +147,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#writes-are-blocked"
 
       - alert: BalsaWriterCrashing
-        expr: 'balsa_problem{code="WRITER_CRASHING"} > 0'
+        expr: "balsa_problem{code=\"WRITER_CRASHING\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -156,7 +156,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-writer-keeps-crashing"
 
       - alert: BalsaProceduresNotLoaded
-        expr: 'balsa_problem{code="PROCEDURES_NOT_LOADED"} > 0'
+        expr: "balsa_problem{code=\"PROCEDURES_NOT_LOADED\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -183,7 +183,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#only-some-nodes-have-an-archive"
 
       - alert: BalsaArchiveStarting
-        expr: 'balsa_problem{code="ARCHIVE_STARTING"} > 0'
+        expr: "balsa_problem{code=\"ARCHIVE_STARTING\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -192,7 +192,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-first-backup-is-not-complete"
 
       - alert: BalsaArchiveFailing
-        expr: 'balsa_problem{code="ARCHIVE_FAILING"} > 0'
+        expr: "balsa_problem{code=\"ARCHIVE_FAILING\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -201,7 +201,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-archive-cannot-be-written"
 
       - alert: BalsaArchiveBehind
-        expr: 'balsa_problem{code="ARCHIVE_BEHIND"} > 0'
+        expr: "balsa_problem{code=\"ARCHIVE_BEHIND\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -210,7 +210,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-archive-is-behind"
 
       - alert: BalsaArchiveCopyFailing
-        expr: 'balsa_problem{code="ARCHIVE_COPY_FAILING"} > 0'
+        expr: "balsa_problem{code=\"ARCHIVE_COPY_FAILING\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -219,7 +219,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-database-is-not-copied-to-the-archive"
 
       - alert: BalsaArchiveGap
-        expr: 'balsa_problem{code="ARCHIVE_GAP"} > 0'
+        expr: "balsa_problem{code=\"ARCHIVE_GAP\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -228,7 +228,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-archive-has-lost-objects"
 
       - alert: BalsaArchiveForked
-        expr: 'balsa_problem{code="ARCHIVE_FORKED"} > 0'
+        expr: "balsa_problem{code=\"ARCHIVE_FORKED\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -237,7 +237,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#two-clusters-use-one-archive"
 
       - alert: BalsaCertificateInvalid
-        expr: 'balsa_problem{code="CERTIFICATE_INVALID"} > 0'
+        expr: "balsa_problem{code=\"CERTIFICATE_INVALID\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -246,7 +246,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-certificate-is-not-valid"
 
       - alert: BalsaCertificateWrongHost
-        expr: 'balsa_problem{code="CERTIFICATE_WRONG_HOST"} > 0'
+        expr: "balsa_problem{code=\"CERTIFICATE_WRONG_HOST\"} > 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -255,7 +255,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-certificate-is-for-another-host"
 
       - alert: BalsaCertificateExpiring
-        expr: 'balsa_problem{code="CERTIFICATE_EXPIRING"} > 0'
+        expr: "balsa_problem{code=\"CERTIFICATE_EXPIRING\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -264,7 +264,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-certificate-expires-soon"
 
       - alert: BalsaCertificateNotLoaded
-        expr: 'balsa_problem{code="CERTIFICATE_NOT_LOADED"} > 0'
+        expr: "balsa_problem{code=\"CERTIFICATE_NOT_LOADED\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -273,7 +273,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-changed-certificate-was-not-loaded"
 
       - alert: BalsaClockSkew
-        expr: 'balsa_problem{code="CLOCK_SKEW"} > 0'
+        expr: "balsa_problem{code=\"CLOCK_SKEW\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -282,7 +282,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#a-clock-is-wrong"
 
       - alert: BalsaLogTimeAhead
-        expr: 'balsa_problem{code="LOG_TIME_AHEAD"} > 0'
+        expr: "balsa_problem{code=\"LOG_TIME_AHEAD\"} > 0"
         for: 5s
         labels: { severity: warning }
         annotations:
@@ -291,7 +291,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#log-time-is-ahead-of-the-clock"
 
       - alert: BalsaNodeDown
-        expr: 'up{job="balsa"} == 0'
+        expr: "up{job=\"balsa\"} == 0"
         for: 5s
         labels: { severity: critical }
         annotations:
@@ -318,7 +318,7 @@ groups:
           runbook_url: "docs/operating/runbooks.md#the-archive-has-lost-objects"
 
       - alert: BalsaWriterRestarts
-        expr: 'sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~"leadership|long_write"}[10m])) > 3'
+        expr: "sum by (job, instance) (increase(balsa_writer_restarts_total{reason!~\"leadership|long_write\"}[10m])) > 3"
         for: 0m
         labels: { severity: warning }
         annotations:
