@@ -135,15 +135,17 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   });
   /** The connections on which a write was cancelled. Closing one would not stop the write. */
   #cancelledOn: Connection[] = [];
-  #seenIndex = 0;
+  readonly #seen: { index: number };
   /** Number of multi-call operations in progress, such as transactions. */
   #operations = 0;
   /** Whether `close` has been called. */
   #isClosing = false;
   #closed = false;
 
-  constructor(options: ClientOptions) {
+  /** @param seen holds `seenIndex`, and may be shared with other clients of the same cluster */
+  constructor(options: ClientOptions, seen = { index: 0 }) {
     this.options = options;
+    this.#seen = seen;
     this.requestLimits = { ...DEFAULT_LIMITS, ...options.limits };
     const owner: RoutesOwner = {
       dispatch: (call) => this.#dispatch(call),
@@ -166,11 +168,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
 
   /** The highest log index in any response so far. */
   get seenIndex(): number {
-    return this.#seenIndex;
+    return this.#seen.index;
   }
 
   saw(index: number): void {
-    if (index > this.#seenIndex) this.#seenIndex = index;
+    if (index > this.#seen.index) this.#seen.index = index;
   }
 
   // --- requests ----------------------------------------------------------------------------------
@@ -358,7 +360,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       kind: "query",
       statement,
       consistency,
-      atLeast: consistency === "session" ? Math.max(this.#seenIndex, options.atLeast) : 0,
+      atLeast: consistency === "session" ? Math.max(this.#seen.index, options.atLeast) : 0,
       maxStalenessMs: consistency === "stale" ? options.maxStalenessMs : 0,
       timeoutMs: 0,
       window: 0,

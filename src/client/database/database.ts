@@ -63,8 +63,21 @@ export interface BatchStatementResult<R extends object = Row> extends StatementR
  * const secure = connect(process.env.DATABASE_URL, { tls: { ca: "ca.pem" } });
  */
 export function connect(target: ConnectTarget, options?: ConnectOptions): Database {
-  const { client, call } = resolveConnectOptions(toConnectOptions(target, options));
-  return new Database(new Client(client), call);
+  return connector(toConnectOptions(target, options))();
+}
+
+/**
+ * Returns a function that connects, for an adapter that opens and closes clients as it needs them.
+ * A session read on any of these clients sees what all of them have written and read.
+ *
+ * @internal
+ */
+export function connector(options: ConnectOptions): () => Database {
+  const seen = { index: 0 };
+  return () => {
+    const { client, call } = resolveConnectOptions(options);
+    return new Database(new Client(client, seen), call);
+  };
 }
 
 /** A client for a cluster; see `connect`. */

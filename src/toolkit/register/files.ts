@@ -6,6 +6,7 @@
 import { existsSync } from "node:fs";
 import { normalize, resolve, sep } from "node:path";
 import { unrefConnections } from "../../client/connection/channel-sockets.ts";
+import { connector } from "../../client/database/database.ts";
 import type { ConnectOptions, Database } from "../../client/index.ts";
 import { resolveConnectOptions } from "../../client/options/options.ts";
 import { toConnectOptions } from "../../client/options/url.ts";
@@ -19,7 +20,7 @@ import { endWaiting } from "./unused.ts";
 
 export interface Redirection {
   readonly path: string;
-  readonly options: ConnectOptions;
+  connect(): Database;
   /**
    * Call this before a connection's first statement.
    * @throws SqlError SQLITE_CANTOPEN for a new file, unless `mayCreate`
@@ -137,7 +138,7 @@ function redirectionOf(path: string, options: ConnectOptions): Redirection {
     prepared = readLocalFile(path);
     log(`${path} is redirected to the database ${db.databaseName} on ${options.endpoints}`);
   };
-  return { path, options, prepare };
+  return { path, connect: connector(options), prepare };
 }
 
 /**

@@ -9,7 +9,6 @@ import {
   withNumbers,
 } from "../../client/adapter/better-sqlite3.ts";
 import { SqlConnection } from "../../client/adapter/sql-connection.ts";
-import { connect } from "../../client/index.ts";
 import { routeOf } from "../../client/statement/sql-text.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
@@ -107,10 +106,10 @@ class PooledConnection {
   }
 
   static async open(
-    { options, prepare }: Redirection,
+    { connect, prepare }: Redirection,
     driver: DriverOptions,
   ): Promise<PooledConnection> {
-    const db = connect({ ...options, integers: "bigint" });
+    const db = connect().with({ integers: "bigint" });
     await prepare(db, driver.readonly !== true).catch(async (error: unknown) => {
       await db.close();
       throwAsSqliteError(error);

@@ -21,7 +21,7 @@ export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Drive
       return [original, [filename, ...rest]];
     }
     redirectFile(redirection.path, {
-      options: redirection.options,
+      connect: redirection.connect,
       prepare: (db, mayCreate) => whenAvailable(() => redirection.prepare(db, mayCreate)),
       checked,
     });

@@ -11,6 +11,7 @@ import { sql as drizzleSql } from "drizzle-orm";
 import knex from "knex";
 import { Kysely, sql } from "kysely";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { connector } from "../../../src/client/database/database.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
@@ -147,7 +148,8 @@ const openKnex = perTest(() => {
 
 const openPreloaded = perTest(() => {
   class Dialect extends createRequire(import.meta.url)("knex/lib/dialects/better-sqlite3") {}
-  const redirect = () => ({ options: { endpoints: cluster.endpoints }, prepare: async () => {} });
+  const connect = connector({ endpoints: cluster.endpoints });
+  const redirect = () => ({ connect, prepare: async () => {} });
   redirectBetterSqlite3(Dialect.prototype as never, { redirect } as never);
   const connection = { filename: "bank.db" };
   const k = knex({ client: Dialect as never, connection, useNullAsDefault: true });

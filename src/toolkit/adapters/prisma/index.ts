@@ -1,7 +1,8 @@
 /** Entry point "balsa/prisma": a driver adapter for Prisma ORM. */
 
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
-import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
+import { connector } from "../../../client/database/database.ts";
+import type { Database } from "../../../client/index.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
@@ -53,7 +54,7 @@ type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementRes
 export class PrismaBalsa {
   readonly provider = "sqlite";
   readonly adapterName = "balsa";
-  readonly #cluster: ConnectOptions;
+  readonly #connect: () => Database;
   readonly #format: TimestampFormat;
 
   /**
@@ -67,7 +68,7 @@ export class PrismaBalsa {
       const message = `timestampFormat must be ${TIMESTAMP_FORMATS.join(" or ")}`;
       throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "timestampFormat" } });
     }
-    this.#cluster = toConnectOptions(cluster);
+    this.#connect = connector(toConnectOptions(cluster));
     this.#format = timestampFormat;
   }
 
@@ -76,7 +77,7 @@ export class PrismaBalsa {
    * @internal
    */
   async connect(): Promise<PrismaConnection> {
-    return new PrismaConnection(connect(this.#cluster).with({ integers: "bigint" }), this.#format);
+    return new PrismaConnection(this.#connect().with({ integers: "bigint" }), this.#format);
   }
 }
 

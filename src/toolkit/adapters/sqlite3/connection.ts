@@ -10,7 +10,8 @@ import {
   withQuotedStrings,
 } from "../../../client/adapter/double-quotes.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
-import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
+import { connector } from "../../../client/database/database.ts";
+import type { Database } from "../../../client/index.ts";
 import { resolveConnectOptions } from "../../../client/options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
 import { routeOf } from "../../../client/statement/sql-text.ts";
@@ -26,7 +27,7 @@ import { callUserCode, type Scheduler } from "./scheduler.ts";
 import { type LockHolder, WriteLock } from "./write-lock.ts";
 
 interface Cluster {
-  readonly options: ConnectOptions;
+  connect(): Database;
   /** Shared by the open connections, because Sequelize opens one for each transaction. */
   client: Database | null;
   connections: number;
@@ -58,13 +59,13 @@ const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 export function useCluster(filename: string, cluster: ConnectTarget): void {
   const options = toConnectOptions(cluster);
   resolveConnectOptions(options);
-  clusters.set(resolve(filename), { options, ...unused() });
+  clusters.set(resolve(filename), { connect: connector(options), ...unused() });
 }
 
 /** Like `useCluster`, for the preload. It keeps an existing registration. */
 export function redirectFile(
   path: string,
-  target: Pick<Cluster, "options" | "prepare" | "checked">,
+  target: Pick<Cluster, "connect" | "prepare" | "checked">,
 ): void {
   if (!clusters.has(path)) clusters.set(path, { ...target, ...unused() });
 }
@@ -107,7 +108,7 @@ export class Sqlite3Connection {
         `no cluster is registered for this file name: call ${call} from balsa/sqlite3 first`,
       );
     }
-    cluster.client ??= connect(cluster.options);
+    cluster.client ??= cluster.connect();
     cluster.connections += 1;
     this.#cluster = cluster;
     const tracker = new ConnectionTracker({ rowid: 0n, changes: 0, keys: "off" });

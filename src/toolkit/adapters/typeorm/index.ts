@@ -28,7 +28,8 @@ import {
 } from "../../../client/adapter/better-sqlite3.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
-import { type ConnectOptions, connect, type Database } from "../../../client/index.ts";
+import { connector } from "../../../client/database/database.ts";
+import type { ConnectOptions, Database } from "../../../client/index.ts";
 import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
 import { routeOf } from "../../../client/statement/sql-text.ts";
@@ -151,11 +152,13 @@ function trackCallback(argument: unknown): unknown {
 
 class BalsaDriver extends BetterSqlite3Driver {
   readonly #cluster: ConnectOptions;
+  readonly #connect: () => Database;
   #open: { readonly db: Database; readonly connections: Connections<Runner> } | null = null;
 
   constructor(dataSource: DataSource, cluster: ConnectOptions) {
     super(dataSource);
     this.#cluster = cluster;
+    this.#connect = connector(cluster);
   }
 
   /**
@@ -176,7 +179,7 @@ class BalsaDriver extends BetterSqlite3Driver {
   }
 
   override async connect(): Promise<void> {
-    const db = connect(this.#cluster);
+    const db = this.#connect();
     const { locking } = resolveConnectOptions(this.#cluster).call;
     const connections: Connections<Runner> =
       locking === "rows"
