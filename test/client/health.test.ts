@@ -123,6 +123,13 @@ test("the health report for a cluster without a majority suggests balsa recover"
   );
 });
 
+test("a third node is suggested only if none is about to become a voter", () => {
+  const textOf = (situation: Situation) => healthText(assess(situation)).join("");
+  expect(textOf({ size: 2 })).toContain("add a third node");
+  const members = { 3: { role: "learner", awaitsVote: true } } as const;
+  expect(textOf({ members })).toContain("do not stop any healthy node");
+});
+
 test("without a leader, the voters are counted in the newest configuration", () => {
   const voters = (...ids: number[]) => ids.map((id) => ({ id, role: "voter" }) as MemberStatus);
   const lost = { role: "candidate", leader: 0 } as const;

@@ -40,7 +40,8 @@ export async function followKubernetesGuide(laptop: Laptop, step: Step): Promise
     trial.refuseMistakes(),
   );
   await step("the nodes use renewed certificates without a restart", () => trial.renew());
-  await step("a killed or restarted pod returns", () => trial.killPods());
+  await step("a killed pod returns", () => trial.killPod());
+  await step("Helm restarts one node at a time, and kubectl is refused", () => trial.restart());
   await step("a node copies the data to a new volume", () => trial.deleteVolume());
   await step("the cluster grows, shrinks, and grows with new volumes", () => trial.scale());
   await step("a machine is replaced by one of the same name", () => trial.replaceMachine());
@@ -179,11 +180,12 @@ class Trial {
     await assert.rejects(laptop.type("helm rollback balsa --namespace shop"), /a newer state/);
     await assert.rejects(laptop.type(HELM), /another operation/);
     await laptop.type(`${FORGET}`);
+    await this.#requireKubectlRefused();
     await this.#requireNoFailure();
     const other = (await laptop.run(STATUS)).match(/^\S+(?= +1\/1)/m);
     await laptop.type(`kubectl delete pod ${other} --namespace shop`);
     await laptop.kubectl(`wait --for create --for condition=Ready pod/${other} --timeout 1m`);
-    // The cluster has had no majority meanwhile.
+    // Two nodes were down, so requests have failed.
     await laptop.checkWrites();
     await laptop.startApp(this.#url);
     await this.#roll(`${RENEW} --remove NODE_OPTIONS\n${HELM}`);
@@ -248,7 +250,7 @@ class Trial {
     await this.#requireNoFailure();
   }
 
-  async killPods(): Promise<void> {
+  async killPod(): Promise<void> {
     const laptop = this.#laptop;
     const { leader } = await laptop.healthy();
     const startMs = performance.now();
@@ -258,18 +260,22 @@ class Trial {
     await laptop.kubectl(`wait --for create --for condition=Ready pod/${pod} --timeout 3m`);
     console.log(`  the pod is back after ${Math.round(performance.now() - startMs)} ms`);
     await laptop.healthy();
-    const other = leader?.id === 1 ? 2 : 1;
-    const restart = ["restart", "status"].map(
-      (verb) => `kubectl rollout ${verb} statefulset/db-${other} --namespace shop`,
-    );
-    assert.deepEqual(await this.#restartedBy(() => laptop.type(restart.join("\n"))), [
-      `db-${other}-${other}`,
-    ]);
-    await laptop.healthy();
-    await laptop.type("kubectl set resources statefulset/db-3 --requests cpu=80m --namespace shop");
-    await assert.rejects(laptop.type(HELM), /conflict/);
-    await laptop.type(`${HELM} --force-conflicts`);
     await this.#requireNoFailure();
+  }
+
+  async restart(): Promise<void> {
+    await this.#requireKubectlRefused();
+    const values = GUIDE.find(({ heading }) => heading === "Restart the nodes")?.text;
+    await this.#laptop.run("cat >> balsa.yaml", values);
+    await this.#roll(HELM);
+  }
+
+  async #requireKubectlRefused(): Promise<void> {
+    for (const change of ["rollout restart", "rollout undo", "set resources --limits cpu=2"])
+      await assert.rejects(
+        this.#laptop.type(`kubectl ${change} statefulset ${NODES} --namespace shop`),
+        /only helm upgrade may/,
+      );
   }
 
   async deleteVolume(): Promise<void> {
@@ -374,7 +380,8 @@ class Trial {
     await laptop.type("kubectl delete namespace shop");
     const { acknowledged, archived } = await laptop.appLog();
     await assert.rejects(laptop.type(HELM), /cannot start a new cluster/);
-    await laptop.type(printed, "production");
+    const advice = await laptop.type(printed, "production");
+    await laptop.type(`${/kubectl delete pvc data-db-1-1 .*/.exec(advice) ?? assert.fail(advice)}`);
     await laptop.healthy();
     const missing = await laptop.missing(acknowledged);
     console.log(`  ${missing.length} of the last writes had not been archived`);

@@ -4,4 +4,4 @@ description: Replicated SQLite for Node services
 # The chart and the image are released together.
 version: 0.4.0
 appVersion: 0.4.0
-kubeVersion: ">=1.28.0-0"
+kubeVersion: ">=1.30.0-0"

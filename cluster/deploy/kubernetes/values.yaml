@@ -23,6 +23,12 @@ spread: true
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+# For the nodes' pods. Any change restarts the nodes one at a time.
+podAnnotations: {}
+
+# Whether Kubernetes refuses `kubectl rollout restart` and `kubectl set`, which stop all nodes at once.
+# Turn it off only if Helm's account may not manage a ValidatingAdmissionPolicy.
+admissionPolicy: true
 
 # For the accounts balsa and balsa-check, for example to give them an IAM role for the bucket.
 serviceAccountAnnotations: {}

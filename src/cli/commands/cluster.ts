@@ -102,7 +102,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
         .choices([HOST, ANY_HOST])
         .default(HOST),
     )
-    .option("--insecure", "allow that, although whoever connects has full access")
+    .option("--insecure", "allow that, although any client then has full access")
     .addOption(
       new Option(
         "--console-port <port>",

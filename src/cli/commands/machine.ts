@@ -16,7 +16,7 @@ import {
   withFolderAdmin,
   withMembers,
 } from "../deploy/cluster-folder.ts";
-import { addressIn, podMachines, podOf } from "../kubernetes/addresses.ts";
+import { addressIn, deleteVolumesCommand } from "../kubernetes/addresses.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import {
   type ClusterRecord,
@@ -135,9 +135,8 @@ function change(
 
 function removalText(gone: Machine, record: ClusterRecord): string[] {
   const removed = `Removed node ${gone.id} on ${machinesText([gone])}.`;
-  const [pod] = podMachines({ ...record, machines: [gone] });
-  if (pod !== undefined) {
-    const command = `kubectl delete pvc data-${podOf(pod)} --namespace ${record.namespace}`;
+  if (record.namespace !== undefined) {
+    const command = deleteVolumesCommand({ ...record, machines: [gone] });
     return [`${removed} After the rollout, delete its volume: ${command}\n`];
   }
   return [

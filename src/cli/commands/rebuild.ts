@@ -16,7 +16,7 @@ import {
   withFolderAdmin,
 } from "../deploy/cluster-folder.ts";
 import { parseArchive } from "../deploy/folder-changes.ts";
-import { addressIn } from "../kubernetes/addresses.ts";
+import { addressIn, deleteVolumesCommand } from "../kubernetes/addresses.ts";
 import { parseTime } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { type Founding, machinesText, possibleAddresses } from "../saved-cluster.ts";
@@ -87,4 +87,8 @@ async function rebuild(names: string[], options: RebuildOptions, output: Output)
   const nextId = firstId + machines.length;
   await saveCluster(dir, before, { ...before, machines, nextId, founding });
   output.out([installText(saved, machines), `Then restart your apps. ${UPDATE_COPY}`]);
+  if (before.namespace !== undefined)
+    output.out(
+      `Once you have checked the data, delete the old volumes: ${deleteVolumesCommand(before)} --ignore-not-found\n`,
+    );
 }

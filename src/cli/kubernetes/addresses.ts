@@ -52,3 +52,9 @@ export function podMachines(record: Pick<ClusterRecord, "namespace" | "machines"
 export function podOf({ name, id }: PodMachine): string {
   return `${name}-${id}`;
 }
+
+/** Returns the command that deletes the volumes of all the record's machines. */
+export function deleteVolumesCommand(record: ClusterRecord): string {
+  const claims = podMachines(record).map((machine) => `data-${podOf(machine)}`);
+  return `kubectl delete pvc ${claims.join(" ")} --namespace ${record.namespace}`;
+}

@@ -141,7 +141,7 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
   if (canLose > 0 || voters < 2) return { problems, canLose };
   const count = `${working} of ${voters} voters are healthy, ${needed} are needed`;
   const fix =
-    working === voters
+    working === voters && !view.members.some(({ awaitsVote }) => awaitsVote)
       ? "add a third node with balsa member add, or balsa machine add"
       : "fix the other problems, and do not stop any healthy node until then";
   const effect =

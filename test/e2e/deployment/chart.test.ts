@@ -26,6 +26,8 @@ const ALL_OPTIONS = {
   nodeSelector: { pool: "databases" },
   tolerations: [{ operator: "Exists" }],
   priorityClassName: "high",
+  podAnnotations: { restarted: 1 },
+  admissionPolicy: false,
   serviceAccountAnnotations: { role: "backups" },
   allowedClients: [{ podSelector: { matchLabels: { app: "shop" } } }],
   rebuildFlags: ["--accept-fork"],
@@ -115,6 +117,8 @@ test("each option reaches the manifests", async () => {
   const { imagePullSecrets, nodeSelector, tolerations, priorityClassName } = ALL_OPTIONS;
   for (const { spec } of [template, find(all, "Job", "balsa-check").spec.template])
     expect(spec).toMatchObject({ imagePullSecrets, nodeSelector, tolerations, priorityClassName });
+  expect(template.metadata.annotations.restarted).toBe("1");
+  expect(find(all, "ValidatingAdmissionPolicy", "balsa-shop")).toBeUndefined();
   expect(template.spec.initContainers[0].args).toContain("--accept-fork");
   expect(volumeClaimTemplates[0].spec).toMatchObject({
     storageClassName: "fast",
@@ -135,6 +139,15 @@ test("each option reaches the manifests", async () => {
   expect(
     find(await render({ spread: false }), "StatefulSet", "db-2").spec.template.spec.affinity,
   ).toBeUndefined();
+});
+
+test("the annotation that the admission policy compares changes only with the values", async () => {
+  const markOf = async (values: object) =>
+    find(await render(values), "StatefulSet", "db-2").metadata.annotations["balsa/values"];
+  const { spec } = find(await render(), "ValidatingAdmissionPolicy", "balsa-shop");
+  expect(spec.validations[0].expression).toContain("'balsa/values'");
+  expect(await markOf({})).toBe(await markOf({}));
+  expect(await markOf({ image: "balsa:2" })).not.toBe(await markOf({}));
 });
 
 test.for<[string, object, string, RegExp]>([

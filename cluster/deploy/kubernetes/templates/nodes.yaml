@@ -27,6 +27,8 @@ kind: StatefulSet
 metadata:
   name: {{ quote $node.name }}
   labels: { {{ include "balsa.nodeLabel" $ }} }
+  # The admission policy lets the template change only together with this.
+  annotations: { balsa/values: {{ list $.Chart.Version $.Values | toJson | sha256sum | quote }} }
 spec:
   serviceName: {{ quote $node.name }}
   # Ids are never reused, so a new node never gets the volume of an earlier one.
@@ -44,6 +46,9 @@ spec:
         # New settings need a restart. New certificates and peers do not, and keep the revision.
         balsa/revision: {{ quote $folder.revision }}
         kubectl.kubernetes.io/default-container: balsa
+        {{- range $name, $value := $.Values.podAnnotations }}
+        {{ quote $name }}: {{ quote $value }}
+        {{- end }}
     spec:
       {{- include "balsa.pod" $ | nindent 6 }}
       serviceAccountName: balsa
