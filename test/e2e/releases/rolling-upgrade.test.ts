@@ -8,10 +8,10 @@ import { mkdirSync, readdirSync, rmSync } from "node:fs";
 import { extname, join } from "node:path";
 import { promisify } from "node:util";
 import { expect, onTestFinished, test } from "vitest";
+import manifest from "../../../package.json" with { type: "json" };
 import { ClusterAdmin, connect } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
-import { TestCluster as OwnCluster } from "../../../src/testing/cluster.ts";
 import { hashToken } from "../../../src/tls/token.ts";
 import { balsa } from "../../cli/command.ts";
 import { VERSIONS } from "../../releases/stored-data.ts";
@@ -149,10 +149,8 @@ test("base copies keep the format of 0.3.0 until no member runs it", async () =>
 });
 
 test("no writes are lost or fail during a rolling upgrade", { timeout: 900_000 }, async () => {
-  // Until a compatible release has been recorded, this build stands in for it.
-  const latest = VERSIONS.at(-1) ?? INCOMPATIBLE;
-  const TestCluster =
-    latest === INCOMPATIBLE ? OwnCluster : (await loadRelease(latest)).TestCluster;
+  const previous = VERSIONS.findLast((version) => version !== manifest.version);
+  const { TestCluster } = await loadRelease(`${previous}`);
   // This gives balsa upgrade work to do even if the engine has not changed since the release.
   const args = ["--engine-version", "previous release"];
   const cluster = await TestCluster.start({ args, directConnections: true });
