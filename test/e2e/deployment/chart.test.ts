@@ -79,7 +79,11 @@ async function typeErrors(all: readonly Manifest[]): Promise<string> {
     const path = `kubernetes-types/${group === "v1" ? "core" : group}/v1`;
     return `export const object${at}: import("${path}").${object.kind} = ${JSON.stringify(object)};\n`;
   });
-  writeFileSync(join(directory, "manifests.ts"), lines.join(""));
+  // The package omits this field of Kubernetes' schema.
+  const omitted = `declare module "kubernetes-types/admissionregistration/v1" {
+    interface NamedRuleWithOperations { resources?: string[] }
+  }`;
+  writeFileSync(join(directory, "manifests.ts"), `${lines.join("")}${omitted}`);
   const options = ["--strict", "--module", "nodenext", "--types", "", "--noEmit", "manifests.ts"];
   const tsc = promisify(execFile)(join(ROOT, "node_modules/.bin/tsc"), options, { cwd: directory });
   return (await tsc.catch((error: { readonly stdout: string }) => error)).stdout;
