@@ -80,7 +80,8 @@ async function typeErrors(all: readonly Manifest[]): Promise<string> {
     return `export const object${at}: import("${path}").${object.kind} = ${JSON.stringify(object)};\n`;
   });
   // The package omits this field of Kubernetes' schema.
-  const omitted = `declare module "kubernetes-types/admissionregistration/v1" {
+  const omitted = `import "kubernetes-types/admissionregistration/v1";
+  declare module "kubernetes-types/admissionregistration/v1" {
     interface NamedRuleWithOperations { resources?: string[] }
   }`;
   writeFileSync(join(directory, "manifests.ts"), `${lines.join("")}${omitted}`);
