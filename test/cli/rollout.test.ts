@@ -13,6 +13,8 @@ class Node {
   readonly address: string;
   readonly id: number;
   revision = "old";
+  /** The revision that a new pod gets while the node is held. */
+  currentRevision = "old";
   isHeld = true;
   /** In seconds. */
   age = 100;
@@ -24,6 +26,10 @@ class Node {
 
   constructor(id: number) {
     [this.id, this.name, this.address] = [id, `db-${id}`, `db-${id}.shop.svc:4001`];
+  }
+
+  deletePod(): void {
+    Object.assign(this, { revision: this.isHeld ? this.currentRevision : "new", age: 0 });
   }
 
   get isCrashing(): boolean {
@@ -40,6 +46,7 @@ class Node {
 
   get pod() {
     const lastState = { terminated: { message: "bad option" } };
+    const restartCount = this.isCrashing ? this.age : 0;
     return {
       metadata: {
         uid: this.name + this.revision,
@@ -47,7 +54,7 @@ class Node {
       },
       status: {
         conditions: [{ type: "Ready", status: this.isReady ? "True" : "False" }],
-        containerStatuses: [{ restartCount: this.isCrashing ? this.age : 0, state: {}, lastState }],
+        containerStatuses: [{ restartCount, started: !this.isCrashing, state: {}, lastState }],
       },
     };
   }
@@ -61,6 +68,7 @@ class Site {
   newEngine = "1";
   problemsOfNew: object[] = [];
   nowMs = 0;
+  onTick = () => {};
 
   constructor(count = 3) {
     this.nodes = Array.from({ length: count }, (_, at) => new Node(at + 1));
@@ -77,6 +85,7 @@ class Site {
       this.events.push(node.name);
     }
     this.nowMs += 1_000;
+    this.onTick();
     return this.nowMs;
   }
 
@@ -100,13 +109,15 @@ class Site {
 
   run(): Promise<void> {
     const nodeOf = (name: string) => this.nodes.find((node) => name.startsWith(node.name))!;
-    const set = {
+    const setOf = ({ currentRevision }: Node) => ({
       metadata: { generation: 2 },
-      status: { observedGeneration: 2, updateRevision: "new" },
-    };
+      status: { observedGeneration: 2, currentRevision, updateRevision: "new" },
+    });
     const api = {
-      get: async (kind: string, name: string) => (kind === "pods" ? nodeOf(name).pod : set),
-      async patch(_kind: string, name: string, change: object) {
+      get: async (kind: string, name: string) =>
+        kind === "pods" ? nodeOf(name).pod : setOf(nodeOf(name)),
+      async patch(_kind: string, name: string, change: { readonly status?: object }) {
+        if (name.endsWith("/status")) Object.assign(nodeOf(name), change.status);
         if (JSON.stringify(change).includes('"partition":0')) nodeOf(name).isHeld = false;
       },
     };
@@ -150,6 +161,36 @@ test("a rollout first repairs a node that is down", async () => {
   site.nodes[2]!.crashesWith = ["old"];
   await site.run();
   expect([site.events, site.downMax]).toEqual([["db-3", "db-2", "db-1"], 1]);
+});
+
+test("a rollout repairs several nodes that are down", async () => {
+  const site = new Site();
+  for (const node of site.nodes) node.crashesWith = ["old"];
+  await site.run();
+  expect(site.events).toEqual(["db-1", "db-2", "db-3"]);
+});
+
+test.for(["old", "new"])(
+  "a pod that is deleted during a failing rollout keeps its template, if the current revision was %s",
+  async (currentRevision) => {
+    const site = new Site();
+    for (const node of site.nodes) node.currentRevision = currentRevision;
+    site.onTick = () => {
+      site.nodes[1]!.isCut = site.events.length > 0;
+      if (site.nowMs === 5_000) site.nodes[2]!.deletePod();
+    };
+    await expect(site.run()).rejects.toThrow(/db-2 has not joined/);
+    expect(site.nodes.map(({ revision }) => revision)).toEqual(["old", "new", "old"]);
+  },
+);
+
+test("a repeated rollout does not give a failing template to a node that is restarting", async () => {
+  const site = new Site();
+  for (const node of site.nodes) node.crashesWith = ["new"];
+  site.nodes[1]!.revision = "new";
+  site.nodes[2]!.deletePod();
+  await expect(site.run()).rejects.toThrow(/db-2 does not start/);
+  expect(site.events).toEqual([]);
 });
 
 test("a rollout stops early at the first node that crashes, and quotes its error", async () => {

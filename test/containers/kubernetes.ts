@@ -22,7 +22,7 @@ function blocks(heading: string) {
 
 const commands = (heading: string) => blocks(heading).flatMap(commandsOf);
 const HELM = `${commands("Install")[1]}`;
-const [PROGRESS, FORGET] = commands("Roll out an image or a setting").slice(-2);
+const [PROGRESS, FROM_CI, FORGET] = commands("Roll out an image or a setting").slice(-3);
 const RENEW = "npx balsa renew --context production";
 
 export async function followKubernetesGuide(laptop: Laptop, step: Step): Promise<void> {
@@ -181,6 +181,13 @@ class Trial {
     await assert.rejects(laptop.type(HELM), /another operation/);
     await laptop.type(`${FORGET}`);
     await this.#requireKubectlRefused();
+    await this.#requireOldTemplateKept();
+    await this.#roll(`${RENEW} --remove NODE_OPTIONS\n${HELM}`);
+  }
+
+  /** After a failed rollout, deletes the pod of a node that it has not reached. */
+  async #requireOldTemplateKept(): Promise<void> {
+    const laptop = this.#laptop;
     await this.#requireNoFailure();
     const other = (await laptop.run(STATUS)).match(/^\S+(?= +1\/1)/m);
     await laptop.type(`kubectl delete pod ${other} --namespace shop`);
@@ -188,7 +195,6 @@ class Trial {
     // Two nodes were down, so requests have failed.
     await laptop.checkWrites();
     await laptop.startApp(this.#url);
-    await this.#roll(`${RENEW} --remove NODE_OPTIONS\n${HELM}`);
   }
 
   async rollWithoutNode(): Promise<void> {
@@ -302,7 +308,8 @@ class Trial {
     // The old volumes still exist.
     assert.deepEqual(await this.#restartedBy(() => laptop.type(grow.text)), ["db-4-6", "db-5-7"]);
     await laptop.healthy(2);
-    await laptop.type(`${remove}\n${helm}\n${deleteVolumes}`);
+    const deleted = await laptop.type(`${remove}\n${helm}\n${deleteVolumes}`);
+    assert.match(deleted, /"data-db-4-4" deleted.*"data-db-5-5" deleted/s);
     await laptop.healthy();
     await this.#requireNoFailure();
   }
@@ -321,7 +328,11 @@ class Trial {
   async enlargeVolumes(): Promise<void> {
     const laptop = this.#laptop;
     await laptop.run("echo 'storage: { size: 20Gi }' >> balsa.yaml; sed -i s/100m/90m/ balsa.yaml");
-    await this.#roll(`${blocks("Larger volumes")[0]?.text}`);
+    const tooLarge = "--set patienceSeconds=10,resources.requests.cpu=900";
+    const printed = `${blocks("Larger volumes")[0]?.text.trim()} ${tooLarge}`;
+    await assert.rejects(laptop.type(printed), /is not ready/);
+    await this.#requireOldTemplateKept();
+    await this.#roll(HELM);
   }
 
   async undo(): Promise<void> {
@@ -381,7 +392,7 @@ class Trial {
     const { acknowledged, archived } = await laptop.appLog();
     await assert.rejects(laptop.type(HELM), /cannot start a new cluster/);
     const advice = await laptop.type(printed, "production");
-    await laptop.type(`${/kubectl delete pvc data-db-1-1 .*/.exec(advice) ?? assert.fail(advice)}`);
+    await laptop.type(`${/kubectl delete all.*/.exec(advice) ?? assert.fail(advice)}`);
     await laptop.healthy();
     const missing = await laptop.missing(acknowledged);
     console.log(`  ${missing.length} of the last writes had not been archived`);
@@ -396,10 +407,8 @@ class Trial {
   }
 
   async changeImage(): Promise<void> {
-    const chart = "node_modules/balsa/cluster/deploy/kubernetes";
-    const upgrade = `helm upgrade balsa ${chart} --namespace shop --reuse-values --values balsa.yaml`;
     await this.#laptop.run(`sed -i 's|^image:.*|image: ${NEXT_IMAGE}|' balsa.yaml`);
-    assert.match(await this.#roll(upgrade), /switching to the engine version next/);
+    assert.match(await this.#roll(`${FROM_CI}`), /switching to the engine version next/);
     assert.match(
       await this.#roll("helm rollback balsa --namespace shop"),
       /switching to the engine/,

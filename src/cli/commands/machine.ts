@@ -16,7 +16,7 @@ import {
   withFolderAdmin,
   withMembers,
 } from "../deploy/cluster-folder.ts";
-import { addressIn, deleteVolumesCommand } from "../kubernetes/addresses.ts";
+import { addressIn, deleteNodesCommand } from "../kubernetes/addresses.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import {
   type ClusterRecord,
@@ -136,7 +136,7 @@ function change(
 function removalText(gone: Machine, record: ClusterRecord): string[] {
   const removed = `Removed node ${gone.id} on ${machinesText([gone])}.`;
   if (record.namespace !== undefined) {
-    const command = deleteVolumesCommand({ ...record, machines: [gone] });
+    const command = deleteNodesCommand(record, [gone]);
     return [`${removed} After the rollout, delete its volume: ${command}\n`];
   }
   return [

@@ -16,7 +16,7 @@ import {
   withFolderAdmin,
 } from "../deploy/cluster-folder.ts";
 import { parseArchive } from "../deploy/folder-changes.ts";
-import { addressIn, deleteVolumesCommand } from "../kubernetes/addresses.ts";
+import { addressIn, deleteNodesCommand } from "../kubernetes/addresses.ts";
 import { parseTime } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { type Founding, machinesText, possibleAddresses } from "../saved-cluster.ts";
@@ -89,6 +89,6 @@ async function rebuild(names: string[], options: RebuildOptions, output: Output)
   output.out([installText(saved, machines), `Then restart your apps. ${UPDATE_COPY}`]);
   if (before.namespace !== undefined)
     output.out(
-      `Once you have checked the data, delete the old volumes: ${deleteVolumesCommand(before)} --ignore-not-found\n`,
+      `Once you have checked the data, delete the old volumes: ${deleteNodesCommand(before, before.machines)}\n`,
     );
 }

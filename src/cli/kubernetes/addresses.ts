@@ -53,8 +53,8 @@ export function podOf({ name, id }: PodMachine): string {
   return `${name}-${id}`;
 }
 
-/** Returns the command that deletes the volumes of all the record's machines. */
-export function deleteVolumesCommand(record: ClusterRecord): string {
-  const claims = podMachines(record).map((machine) => `data-${podOf(machine)}`);
-  return `kubectl delete pvc ${claims.join(" ")} --namespace ${record.namespace}`;
+/** Returns the command that deletes these nodes' volumes, and anything that Helm has left. */
+export function deleteNodesCommand({ namespace }: Place, machines: readonly Machine[]): string {
+  const selector = `balsa/node in (${machines.map(({ id }) => id)})`;
+  return `kubectl delete all,secret,pvc --selector '${selector}' --namespace ${namespace}`;
 }

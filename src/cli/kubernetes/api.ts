@@ -13,11 +13,18 @@ const GROUPS = { pods: "api/v1", statefulsets: "apis/apps/v1", jobs: "apis/batch
 export interface StatefulSet {
   readonly metadata: { readonly generation: number };
   readonly spec: { readonly ordinals?: { readonly start: number } };
-  readonly status: { readonly observedGeneration?: number; readonly updateRevision?: string };
+  readonly status: {
+    readonly observedGeneration?: number;
+    /** The template of a held pod. */
+    readonly currentRevision?: string;
+    readonly updateRevision?: string;
+  };
 }
 
 export interface ContainerStatus {
   readonly restartCount: number;
+  /** Whether it is running, and has passed its startup probe. */
+  readonly started?: boolean;
   readonly state: { readonly running?: object; readonly waiting?: Reason };
   readonly lastState: { readonly terminated?: Reason };
 }

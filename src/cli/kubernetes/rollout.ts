@@ -51,6 +51,8 @@ export class Rollout {
   readonly #parts: RolloutParts;
   /** The ids of the nodes that may replace their pods. */
   readonly #released = new Set<number>();
+  /** The ids of the nodes that have been ready at any time during this rollout. */
+  readonly #wereReady = new Set<number>();
   /** How often each pod's containers had restarted when it was first seen, by its uid. */
   readonly #restarts = new Map<string, number>();
 
@@ -86,6 +88,19 @@ export class Rollout {
     this.#released.add(machine.id);
   }
 
+  /**
+   * Releases the nodes that are up to date, and those that have been down from the beginning, which
+   * the new template may repair. The latter wait while a pod with that template has not started.
+   */
+  async #releaseHarmless(pods: readonly PodState[]): Promise<void> {
+    const mayRepair = pods.every(({ pod, isOutdated }) => isOutdated !== false || hasStarted(pod));
+    for (const { machine, pod, isOutdated } of pods) {
+      if (isReady(pod)) this.#wereReady.add(machine.id);
+      if (isOutdated === false || (mayRepair && !this.#wereReady.has(machine.id)))
+        await this.#release(machine);
+    }
+  }
+
   /** Otherwise, no node could lead for some seconds after the last old one has stopped. */
   async #switchEngine(last: PodMachine, cluster: ClusterStatus): Promise<void> {
     const others = this.#parts.machines.filter((machine) => machine !== last);
@@ -103,11 +118,13 @@ export class Rollout {
       const pod = await api.get("pods", podOf(machine));
       const isSeen = set !== null && set.status.observedGeneration === set.metadata.generation;
       const revision = pod?.metadata.labels["controller-revision-hash"];
-      return {
-        machine,
-        pod,
-        isOutdated: isSeen && pod !== null ? revision !== set.status.updateRevision : null,
-      };
+      const isOutdated = isSeen && pod !== null ? revision !== set.status.updateRevision : null;
+      // A recreated StatefulSet has lost this, and would give its next pod the new template.
+      if (isOutdated && !this.#released.has(machine.id) && set?.status.currentRevision !== revision)
+        await api.patch("statefulsets", `${machine.name}/status`, {
+          status: { currentRevision: revision },
+        });
+      return { machine, pod, isOutdated };
     };
     const pods = await Promise.all(machines.map(stateOf));
     // This comes last, because it decides whether a node may be stopped.
@@ -120,11 +137,9 @@ export class Rollout {
     let [shown, progressAtMs] = ["", await pause()];
     for (;;) {
       const now = await this.#observe();
+      await this.#releaseHarmless(now.pods);
       const faults: string[] = [];
       for (const state of now.pods) {
-        // Replacing this pod takes no node down, and may be what repairs it.
-        if (state.isOutdated === false || (state.isOutdated && !isReady(state.pod)))
-          await this.#release(state.machine);
         const fault = await this.#faultOf(state, now.cluster);
         if (fault !== null) faults.push(`${state.machine.name} ${fault}`);
       }
@@ -171,6 +186,10 @@ function isReady(pod: Pod | null): boolean {
     pod?.status.conditions?.some(({ type, status }) => type === "Ready" && status === "True") ===
     true
   );
+}
+
+function hasStarted(pod: Pod | null): boolean {
+  return pod?.status.containerStatuses?.every(({ started }) => started) === true;
 }
 
 function containersOf({ status }: Pod) {

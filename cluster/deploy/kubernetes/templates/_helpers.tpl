@@ -75,7 +75,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: Role
 metadata: { name: {{ .name }}, annotations: {{ toJson .annotations }} }
 rules:
-  - { apiGroups: [apps], resources: [statefulsets], resourceNames: {{ toJson $sets }}, verbs: [get, patch, delete] }
+  - { apiGroups: [apps], resources: [statefulsets, statefulsets/status], resourceNames: {{ toJson $sets }}, verbs: [get, patch, delete] }
   - { apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, patch] }
   - { apiGroups: [batch], resources: [jobs], resourceNames: [balsa-rollout], verbs: [delete] }
 ---

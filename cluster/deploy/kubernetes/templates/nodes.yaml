@@ -2,13 +2,15 @@
 {{- $revision := printf "balsa-revision-%s" $folder.revision }}
 {{- range $node := $folder.nodes }}
 {{- $id := int $node.id }}
+{{- /* Helm forgets what a failed upgrade has created, so a removed node is deleted by this label. */}}
+{{- $own := printf "balsa/node: '%d'" $id }}
 ---
 # The node's address. Unlike a pod's own name, it still resolves while the pod is being replaced.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ quote $node.name }}
-  labels: { {{ include "balsa.nodeLabel" $ }} }
+  labels: { {{ include "balsa.nodeLabel" $ }}, {{ $own }} }
 spec:
   # A node becomes ready only after it has reached the others.
   publishNotReadyAddresses: true
@@ -17,7 +19,7 @@ spec:
 ---
 apiVersion: v1
 kind: Secret
-metadata: { name: balsa-node-{{ $id }} }
+metadata: { name: balsa-node-{{ $id }}, labels: { {{ $own }} } }
 data:
   {{- include "balsa.certificates" (dict "folder" $folder "node" $node) | nindent 2 }}
 ---
@@ -26,7 +28,7 @@ apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: {{ quote $node.name }}
-  labels: { {{ include "balsa.nodeLabel" $ }} }
+  labels: { {{ include "balsa.nodeLabel" $ }}, {{ $own }} }
   # The admission policy lets the template change only together with this.
   annotations: { balsa/values: {{ list $.Chart.Version $.Values | toJson | sha256sum | quote }} }
 spec:
@@ -115,7 +117,7 @@ spec:
   volumeClaimTemplates:
     - apiVersion: v1
       kind: PersistentVolumeClaim
-      metadata: { name: data }
+      metadata: { name: data, labels: { {{ $own }} } }
       spec:
         accessModes: [ReadWriteOnce]
         volumeMode: Filesystem
