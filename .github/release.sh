@@ -38,6 +38,13 @@ notes() {
     sed -E "s|\]\(([^):]+)\)|]($REPOSITORY_URL/blob/$TAG/docs/\1)|g"
 }
 
+# Replaces the documents' instructions for a clone with those for the published packages; see CONTRIBUTING.md.
+edit_documents() {
+  git ls-files -z '*.md' ':!test' | xargs -0 sed -i -E \
+    -e '/^<!-- unpublished -->$/,/^<!-- published:$/d' -e '/^end -->$/d' \
+    -e 's|PATH/TO/balsa-[0-9.]+tgz|balsa|' -e "/^    docker /s|IMAGE|$image|"
+}
+
 # Builds and tests the SQLite extension for this platform.
 build_extension() {
   npm ci
@@ -59,6 +66,7 @@ build_packages() {
   npm ci --ignore-scripts
   npm run build
   cp "$out"/hooks/*.so dist/hooks/
+  edit_documents
   npm pkg set repository.type=git "repository.url=git+$REPOSITORY_URL.git" "bugs=$REPOSITORY_URL/issues" "homepage=$REPOSITORY_URL"
   sed -i "s|^image: .*|image: $image|" cluster/deploy/kubernetes/values.yaml
   # Their scripts would build again, which removes the extensions of the other platforms.
@@ -71,6 +79,7 @@ build_packages() {
 # SITE_BASE is the path of the site's URL.
 build_site() {
   npm ci --ignore-scripts
+  edit_documents
   make site
   cp -R build/site "$out/"
 }

@@ -75,9 +75,9 @@ export default defineConfig({
         miniSearch: {
           searchOptions: {
             combineWith: "AND",
-            // Most readers want a guide, rather than the design or the history of a feature.
+            // Most readers want a guide, rather than a signature, or a feature's design or history.
             boostDocument: (page) =>
-              /decisions|SPEC|CHANGELOG|\/(src|test)\//.test(page) ? 0.4 : 1,
+              /decisions|SPEC|CHANGELOG|\/(src|test|docs\/reference)\//.test(page) ? 0.3 : 1,
           },
         },
       },

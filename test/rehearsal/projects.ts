@@ -177,5 +177,10 @@ export async function useSite(root: string, base: string, step: Step): Promise<s
     for (const link of ["llms.txt", ...links])
       assert.equal((await fetch(new URL(link, url), { method: "HEAD" })).status, 200, link);
   });
+  await step("the site says how to install the published packages", async () => {
+    assert.match(await (await fetch(new URL("README.md", url))).text(), /^ +npm install balsa$/m);
+    const stale = "grep -rlE 'not on npm|PATH/TO/balsa|(No|no) image has been|docker pull IMAGE' .";
+    assert.equal(await run(root, `${stale} || true`, process.env), "");
+  });
   return url;
 }
