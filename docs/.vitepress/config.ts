@@ -12,6 +12,8 @@ const SOURCE = join(ROOT, "build/site-source");
 const SITE = join(ROOT, "build/site");
 const base = posix.join("/", process.env["SITE_BASE"] ?? "", "/");
 const files = siteFiles();
+/** Only a release knows this. */
+const repository = process.env["REPOSITORY_URL"];
 
 // VitePress reads one folder, so the pages are collected there.
 rmSync(SOURCE, { recursive: true, force: true });
@@ -65,6 +67,7 @@ export default defineConfig({
       { text: "API", link: "/docs/API" },
       { text: "Runbooks", link: "/docs/operating/runbooks" },
       { text: `Changes in ${manifest.version}`, link: "/docs/CHANGELOG" },
+      ...(repository ? [{ text: "Source", link: repository }] : []),
     ],
     sidebar: [{ text: "Overview", link: "/" }, ...sidebar()],
     outline: [2, 3],

@@ -25,7 +25,8 @@ const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/;
 
 const NO_CREDENTIALS =
   "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, give this machine an IAM role, " +
-  "or check the profile (AWS_PROFILE) in ~/.aws/credentials";
+  "or check the profile (AWS_PROFILE) in ~/.aws/credentials. " +
+  "A command can also use the folder of balsa init, with --context";
 
 /** Advice for the operator, by S3 error code. */
 const ADVICE: { readonly [code: string]: string } = {

@@ -9,13 +9,22 @@ import { tmpdir } from "node:os";
 import { join, resolve } from "node:path";
 import { clientExports, reachableFrom } from "./client-files.ts";
 
+const whole = JSON.parse(readFileSync("package.json", "utf8"));
 const README = `# balsa-client
 
 The client of Balsa, a replicated SQLite for Node services, without the server or native code.
-The package \`balsa\` has the documentation; import from \`balsa-client\` wherever it says \`balsa\`.
-`;
+It finds the leader, retries through a failover, and applies each write exactly once.
 
-const whole = JSON.parse(readFileSync("package.json", "utf8"));
+    import { connect } from "balsa-client";
+
+    const db = connect("balsa://127.0.0.1:4001,127.0.0.1:4002,127.0.0.1:4003");
+    console.log(await db.prepare("SELECT sqlite_version()").get());
+    await db.close();
+
+The package \`balsa\` has the nodes and the documentation, and \`npx balsa cluster\` starts three nodes on your machine.
+Import from \`balsa-client\` wherever the documentation says \`balsa\`, as in \`balsa-client/drizzle\`.
+${whole.homepage ? `\nSee ${whole.homepage}.\n` : ""}`;
+
 const exports = clientExports(whole.exports);
 const { files, packages } = reachableFrom(
   Object.values(exports).flatMap((entry) => [entry.types, entry.default]),

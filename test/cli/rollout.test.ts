@@ -54,7 +54,9 @@ class Node {
       },
       status: {
         conditions: [{ type: "Ready", status: this.isReady ? "True" : "False" }],
-        containerStatuses: [{ restartCount, started: !this.isCrashing, state: {}, lastState }],
+        containerStatuses: [
+          { restartCount, started: this.age > 0 && !this.isCrashing, state: {}, lastState },
+        ],
       },
     };
   }
@@ -199,6 +201,16 @@ test("a rollout stops early at the first node that crashes, and quotes its error
   await expect(site.run()).rejects.toThrow(/db-2 does not start:\sbad option/);
   expect(site.events).toEqual(["db-2"]);
   expect(site.nowMs).toBeLessThan(PATIENCE_MS);
+});
+
+test("a rollout tolerates the crashes of a node while the others have not started", async () => {
+  const site = new Site();
+  for (const node of site.nodes) Object.assign(node, { revision: "new", age: -20 });
+  Object.assign(site.nodes[0]!, { age: 0, crashesWith: ["new"] });
+  site.onTick = () => {
+    if (site.nodes[1]!.age > 0) site.nodes[0]!.crashesWith = [];
+  };
+  await expect(site.run()).resolves.toBeUndefined();
 });
 
 test("a rollout stops if the first restart causes a critical problem", async () => {

@@ -170,6 +170,7 @@ export async function useSite(root: string, base: string, step: Step): Promise<s
   await step("the site serves llms.txt and all that its first page refers to", async () => {
     const page = await (await fetch(url)).text();
     const links = [...page.matchAll(/(?:href|src)="(?!\w+:|#)([^"]+)"/g)].map(([, to = ""]) => to);
+    assert.match(page, /href="https:\/\/example.com\/Owner\/balsa"/);
     assert(
       links.some((link) => link.endsWith(".js")),
       page,

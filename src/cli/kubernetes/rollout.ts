@@ -149,6 +149,9 @@ export class Rollout {
       shown = fault;
       const nowMs = await pause();
       if (now.pods.some((state) => isCopying(state, now.cluster))) progressAtMs = nowMs;
+      // A node with an empty volume fails until the others have started.
+      if (now.pods.some(({ pod }) => !hasStarted(pod) && restartsOf(pod) === 0))
+        this.#restarts.clear();
       const crashed = now.pods.find((state) => this.#keepsCrashing(state));
       if (crashed !== undefined) throw stopped(crashText(crashed));
       if (nowMs - progressAtMs > patienceMs) throw stopped([`${fault}\n`, healthText(now.cluster)]);
@@ -174,7 +177,7 @@ export class Rollout {
 
   #keepsCrashing({ pod, isOutdated }: PodState): boolean {
     if (pod === null || isOutdated !== false || isReady(pod)) return false;
-    const count = containersOf(pod).reduce((sum, { restartCount }) => sum + restartCount, 0);
+    const count = restartsOf(pod);
     const first = this.#restarts.get(pod.metadata.uid) ?? count;
     this.#restarts.set(pod.metadata.uid, first);
     return count - first >= CRASHES_MAX - 1;
@@ -190,6 +193,10 @@ function isReady(pod: Pod | null): boolean {
 
 function hasStarted(pod: Pod | null): boolean {
   return pod?.status.containerStatuses?.every(({ started }) => started) === true;
+}
+
+function restartsOf(pod: Pod | null): number {
+  return pod === null ? 0 : containersOf(pod).reduce((sum, one) => sum + one.restartCount, 0);
 }
 
 function containersOf({ status }: Pod) {

@@ -131,7 +131,7 @@ export class Directory implements DatabasePlacer {
     if (shards.length === 0)
       throw refusal(
         "this cluster has no list of shards: connect to the first shard, or begin with balsa shards add. " +
-          "If the first shard is lost, run balsa shards replace NAME=gone here, and repeat a replace that has failed",
+          "Only if the first shard is lost, run balsa shards replace NAME=gone here, and repeat a replace that has failed",
       );
     this.#first = shards.find(({ cluster }) => cluster === this.cluster)?.name ?? null;
     if (this.#first !== null) return shards;

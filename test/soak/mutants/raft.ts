@@ -186,7 +186,9 @@ const READS: readonly Mutant[] = [
     guards: ["B5"],
     effect: "a leader confirms a read without a quorum",
     function: "admitRead",
-    change: { begin: "return answerRead(core, read, core.commitIndex);" },
+    change: {
+      begin: "return answerRead(core, leadership, { from, context, index: core.commitIndex });",
+    },
     killedBy: ["raft/traps-reads: B5"],
   },
   {
