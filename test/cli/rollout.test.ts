@@ -165,6 +165,15 @@ test("a rollout first repairs a node that is down", async () => {
   expect([site.events, site.downMax]).toEqual([["db-3", "db-2", "db-1"], 1]);
 });
 
+test("an undo repairs a node, even if another one cannot start for its own reasons", async () => {
+  const site = new Site();
+  site.nodes[0]!.crashesWith = ["old"];
+  Object.assign(site.nodes[1]!, { revision: "new", age: -1_000 });
+  site.nodes[2]!.revision = "new";
+  await expect(site.run()).rejects.toThrow(/db-2 is not ready/);
+  expect(site.events).toEqual(["db-1"]);
+});
+
 test("a rollout repairs several nodes that are down", async () => {
   const site = new Site();
   for (const node of site.nodes) node.crashesWith = ["old"];

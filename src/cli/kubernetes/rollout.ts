@@ -90,10 +90,12 @@ export class Rollout {
 
   /**
    * Releases the nodes that are up to date, and those that have been down from the beginning, which
-   * the new template may repair. The latter wait while a pod with that template has not started.
+   * the new template may repair. The latter wait if other pods have that template, and none of them
+   * has started.
    */
   async #releaseHarmless(pods: readonly PodState[]): Promise<void> {
-    const mayRepair = pods.every(({ pod, isOutdated }) => isOutdated !== false || hasStarted(pod));
+    const updated = pods.filter(({ isOutdated }) => isOutdated === false);
+    const mayRepair = updated.length === 0 || updated.some(({ pod }) => hasStarted(pod));
     for (const { machine, pod, isOutdated } of pods) {
       if (isReady(pod)) this.#wereReady.add(machine.id);
       if (isOutdated === false || (mayRepair && !this.#wereReady.has(machine.id)))
