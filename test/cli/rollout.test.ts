@@ -168,7 +168,7 @@ test("a rollout first repairs a node that is down", async () => {
 test("an undo repairs a node, even if another one cannot start for its own reasons", async () => {
   const site = new Site();
   site.nodes[0]!.crashesWith = ["old"];
-  Object.assign(site.nodes[1]!, { revision: "new", age: -1_000 });
+  Object.assign(site.nodes[1]!, { revision: "new", age: -1_000, copiesUntil: -1_000 });
   site.nodes[2]!.revision = "new";
   await expect(site.run()).rejects.toThrow(/db-2 is not ready/);
   expect(site.events).toEqual(["db-1"]);

@@ -119,7 +119,10 @@ export const DATABASE_MUTANTS: readonly Mutant[] = [
     guards: ["P39"],
     effect: "a new database inherits the file of an entry that never committed",
     function: "CatalogChanges.#createFile",
-    change: { call: "removeDatabaseFiles" },
+    change: {
+      begin:
+        "if (existsSync(databasePath(this.#parts.mainPath, id))) return this.#databases.stamp(id);",
+    },
     killedBy: ["engine/writer/files/named-database-crashes.slow: never committed"],
   },
   {
