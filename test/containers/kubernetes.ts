@@ -330,7 +330,8 @@ class Trial {
     await laptop.run("echo 'storage: { size: 20Gi }' >> balsa.yaml; sed -i s/100m/90m/ balsa.yaml");
     const tooLarge = "--set patienceSeconds=10,resources.requests.cpu=900";
     const printed = `${blocks("Larger volumes")[0]?.text.trim()} ${tooLarge}`;
-    await assert.rejects(laptop.type(printed), /is not ready/);
+    await assert.rejects(laptop.type(printed), /the rollout has stopped/);
+    await laptop.until(STATUS, /Pending/);
     await this.#requireOldTemplateKept();
     await this.#roll(HELM);
   }
