@@ -69,8 +69,6 @@ export function connect(target: ConnectTarget, options?: ConnectOptions): Databa
 /**
  * Returns a function that connects, for an adapter that opens and closes clients as it needs them.
  * A session read on any of these clients sees what all of them have written and read.
- *
- * @internal
  */
 export function connector(options: ConnectOptions): () => Database {
   const seen = { index: 0 };
