@@ -189,7 +189,9 @@ test("attacks on the ports cannot stop a node, depose the leader, read rows or c
   await cluster.admin.addUser("shop", "write");
   const token = await cluster.admin.addToken("shop");
   const users = await cluster.admin.users();
-  const schema = () => db.prepare("SELECT name, sql FROM sqlite_schema ORDER BY name").all();
+  // The nodes create the tables of statistics themselves, once the ledger has grown.
+  const objects = "SELECT name, sql FROM sqlite_schema WHERE name NOT GLOB 'sqlite_stat?'";
+  const schema = () => db.prepare(`${objects} ORDER BY name`).all();
   const tables = await schema();
   const { term, id: leader } = await cluster.admin.leader();
   const pids = cluster.nodes.map(({ pid }) => pid);

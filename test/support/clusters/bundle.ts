@@ -22,6 +22,7 @@ export function bundled(path: string): URL {
     bundle: true,
     packages: "external",
     platform: "node",
+    target: "node20",
     format: "esm",
     write: false,
   });
