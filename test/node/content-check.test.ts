@@ -48,7 +48,7 @@ beforeEach(() => {
   begin([1, 2, 3]);
 });
 
-function begin(voters: readonly number[], clusterId = "80000000", learners: number[] = []): void {
+function begin(voters: number[], clusterId = "80000000", learners: number[] = []): void {
   const { environment } = clock;
   check = new ContentCheck({
     id: 1,
@@ -266,6 +266,24 @@ describe("a follower", () => {
     finish("one");
     receive(2, 6, "other");
     expect(events.at(-1)).toBe("differs at 6, take one of  (disputed)");
+  });
+
+  it("a difference that a former voter could have decided is left to the next round", () => {
+    const voters = [1, 2, 3];
+    begin(voters);
+    check.admit([beginning(6)]);
+    finish("same");
+    receive(2, 6, "repaired since");
+    voters.pop();
+    clock.advance(2_000);
+    check.sweep();
+    expect(check.result({ index: 6, term: 1 }).state).toBe("done");
+    check.admit([beginning(9)]);
+    finish("same", "same", 8);
+    receive(2, 9, "still wrong");
+    expect(events.filter((event) => event.startsWith("differs"))).toEqual([
+      "differs at 9, take one of  (disputed)",
+    ]);
   });
 
   it("a new leader does not use the digest from an earlier check for a later check", () => {

@@ -38,6 +38,8 @@ export const FAILED_SEEDS = {
     60500172,
     // The model let a transaction commit after the cluster's engine version had changed.
     72000148,
+    // After a voter was demoted, an old content check counted the digest of a repaired node.
+    108698763,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
