@@ -77,7 +77,7 @@ import {
 } from "../result.ts";
 import { machinesText, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
 import { namesIn } from "../seed-directories.ts";
-import { checkFree } from "../start-checks.ts";
+import { checkFree, storedIdentity } from "../start-checks.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 
 interface InstallOptions extends AcceptedRisks {
@@ -178,7 +178,9 @@ class Installer {
         : (statusOf(before, machine.id)?.pid ?? 0);
       const isRunning = pid > 0 || (!place.isService && before.unknown.includes(machine.address));
       plan = planInstall(file, place, { variables, account: this.#account, isRunning, pid });
-      const changesExtensions = hasData && this.#changes(staged, /_EXTENSIONS$/);
+      // An interrupted run may have restored the data without writing the node's variables.
+      const hasRun = hasData && storedIdentity(place.dataDir)?.phase !== "blank";
+      const changesExtensions = hasRun && this.#changes(staged, /_EXTENSIONS$/);
       requireSameExtensions(staged, machine, before, changesExtensions);
       if (plan.start === "restart") requireSpareVoter(machine, before);
       prepared = await this.#prepareAsNode(staged, hasData);

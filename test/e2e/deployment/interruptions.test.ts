@@ -4,12 +4,15 @@
  */
 
 import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
+import { createServer } from "node:net";
 import { join } from "node:path";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
+import { parseAddress } from "../../../src/rpc/addresses.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { writeCertificates } from "../../../src/tls/certificate-files.ts";
 import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
+import { compileExtension } from "../../support/data/extension.ts";
 
 let site: InstalledCluster;
 
@@ -93,4 +96,16 @@ test("an expired certificate's error names only the command for a folder", async
     expect(text).toMatch(/expired.*run balsa renew/);
     expect(text).not.toContain("balsa cert");
   }
+});
+
+test("install does not take the extensions of an interrupted rebuild for a change", async () => {
+  await site.run(`balsa renew --extension ${compileExtension(site.home, "geo")}`);
+  const machines = [3, 4, 5].map((machine) => site.address(machine));
+  await site.run(`balsa rebuild ${machines.join(" ")} --yes`);
+  expect(await site.install(3)).toMatchObject({ code: 0 });
+  removeDirectory(join(site.dir(3), "config"));
+  // A node that is still starting returns no status.
+  const starting = createServer((socket) => socket.destroy()).listen(parseAddress(site.address(4)));
+  onTestFinished(() => void starting.close());
+  expect(await site.install(3)).toMatchObject({ code: 0, err: "" });
 });
