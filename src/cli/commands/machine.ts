@@ -68,6 +68,15 @@ async function changeAll(given: readonly MachineChange[], options: FolderOptions
     add: complete(add),
     remove: complete(remove),
   }));
+  if (changes.length > 1) {
+    // A working machine cannot be removed while another is missing, so the missing ones come first.
+    const { members } = await withFolderAdmin(saved, options, (admin) => admin.leader());
+    const works = ({ remove }: MachineChange) => {
+      const machine = before.machines.find(({ address }) => address === remove);
+      return members.some((one) => one.id === machine?.id && one.connected && !one.awaitsVote);
+    };
+    changes.sort((one, other) => Number(works(one)) - Number(works(other)));
+  }
   for (const wanted of changes) {
     await change(wanted, saved, options, output);
     saved = readSavedCluster(dir) ?? saved;

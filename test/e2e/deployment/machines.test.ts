@@ -220,10 +220,11 @@ test("a dead machine is replaced under a new id, and a running one is not", asyn
   );
 });
 
-test("a machine can be added and removed", async () => {
+test("machines can be added and removed, even if the last one has never started", async () => {
   await site.run(`balsa machine add ${site.address(5)}`);
   await site.bringUp(5);
-  await site.run(`balsa machine remove ${site.address(5)}`);
+  await site.run(`balsa machine add ${site.address(2)}`);
+  await site.run(`balsa machine remove ${site.address(5)} ${site.address(2)}`);
   await site.kill(5);
   await site.healthy();
   expect(existsSync(site.file(5))).toBe(false);
