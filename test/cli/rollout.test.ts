@@ -15,6 +15,8 @@ class Node {
   revision = "old";
   /** The revision that a new pod gets while the node is held. */
   currentRevision = "old";
+  /** The revision of its StatefulSet's template. */
+  updateRevision = "new";
   isHeld = true;
   /** In seconds. */
   age = 100;
@@ -111,13 +113,20 @@ class Site {
 
   run(): Promise<void> {
     const nodeOf = (name: string) => this.nodes.find((node) => name.startsWith(node.name))!;
-    const setOf = ({ currentRevision }: Node) => ({
+    const setOf = ({ currentRevision, updateRevision }: Node) => ({
       metadata: { generation: 2 },
-      status: { observedGeneration: 2, currentRevision, updateRevision: "new" },
+      spec: { template: { revision: updateRevision } },
+      status: { observedGeneration: 2, currentRevision, updateRevision },
     });
     const api = {
-      get: async (kind: string, name: string) =>
-        kind === "pods" ? nodeOf(name).pod : setOf(nodeOf(name)),
+      async get(kind: string, name: string) {
+        if (kind === "controllerrevisions")
+          return { data: { spec: { template: { revision: name } } } };
+        return kind === "pods" ? nodeOf(name).pod : setOf(nodeOf(name));
+      },
+      async apply(_kind: string, name: string, { spec }: ReturnType<typeof setOf>) {
+        nodeOf(name).updateRevision = spec.template.revision;
+      },
       async patch(_kind: string, name: string, change: { readonly status?: object }) {
         if (name.endsWith("/status")) Object.assign(nodeOf(name), change.status);
         if (JSON.stringify(change).includes('"partition":0')) nodeOf(name).isHeld = false;
@@ -192,6 +201,7 @@ test.for(["old", "new"])(
     };
     await expect(site.run()).rejects.toThrow(/db-2 has not joined/);
     expect(site.nodes.map(({ revision }) => revision)).toEqual(["old", "new", "old"]);
+    expect(site.nodes.map(({ updateRevision }) => updateRevision)).toEqual(["old", "new", "old"]);
   },
 );
 

@@ -164,6 +164,8 @@ class Trial {
     await laptop.until(STATUS, /^(db\S+ +1\/1 +Running .*\n){3}$/);
     const leader = (await laptop.healthy()).leader?.id;
     await laptop.run("cp -a production old");
+    laptop.write("procedures.mjs", "export const answer = () => 42;");
+    await laptop.type(`${RENEW} --procedures procedures.mjs`);
     const printed = await this.#roll(`${blocks("Roll out an image or a setting")[0]?.text}`);
     assert(printed.match(/restarting \S+/g)?.at(-1) === `restarting db-${leader}`, printed);
     assert.equal(await laptop.kubectl("exec db-3-3 -- printenv BALSA_ARCHIVE_KEEP_DAYS"), "30\n");
@@ -185,13 +187,18 @@ class Trial {
     await this.#roll(`${RENEW} --remove NODE_OPTIONS\n${HELM}`);
   }
 
-  /** After a failed rollout, deletes the pod of a node that it has not reached. */
+  /** After a failed rollout, restarts a node that it has not reached, in two ways. */
   async #requireOldTemplateKept(): Promise<void> {
     const laptop = this.#laptop;
     await this.#requireNoFailure();
-    const other = (await laptop.run(STATUS)).match(/^\S+(?= +1\/1)/m);
+    const [other, set] = (await laptop.run(STATUS)).match(/^(\S+)-\d+(?= +1\/1)/m) ?? [];
+    const ready = `wait --for create --for condition=Ready pod/${other} --timeout 1m`;
     await laptop.type(`kubectl delete pod ${other} --namespace shop`);
-    await laptop.kubectl(`wait --for create --for condition=Ready pod/${other} --timeout 1m`);
+    await laptop.kubectl(ready);
+    await laptop.kubectl(`scale statefulset ${set} --replicas 0`);
+    await laptop.kubectl(`wait --for delete pod/${other} --timeout 1m`);
+    await laptop.kubectl(`scale statefulset ${set} --replicas 1`);
+    await laptop.kubectl(ready);
     // Two nodes were down, so requests have failed.
     await laptop.checkWrites();
     await laptop.startApp(this.#url);
@@ -217,6 +224,7 @@ class Trial {
         laptop.type(HELM.replace("production", "old")),
         /a newer state of the folder/,
       );
+      await laptop.type(`${FROM_CI}`);
       const refusal = await laptop.type("helm rollback balsa 1 --namespace shop").catch(String);
       await laptop.type(
         `${/kubectl delete secret .*? shop/.exec(refusal) ?? assert.fail(refusal)}`,
@@ -410,6 +418,10 @@ class Trial {
   async changeImage(): Promise<void> {
     await this.#laptop.run(`sed -i 's|^image:.*|image: ${NEXT_IMAGE}|' balsa.yaml`);
     assert.match(await this.#roll(`${FROM_CI}`), /switching to the engine version next/);
+    assert.match(
+      await this.#laptop.run("npx balsa sql 'CALL answer()' --context production"),
+      /42/,
+    );
     assert.match(
       await this.#roll("helm rollback balsa --namespace shop"),
       /switching to the engine/,

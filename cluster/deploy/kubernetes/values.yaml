@@ -1,7 +1,8 @@
 # These values say how the pods run, and contain no secrets.
 # The nodes, their settings and their keys come from the folder of `balsa init --kubernetes`.
 
-# Never set this in a values file. Pass it as --set-file folder=production/helm.json.
+# Never set this in a values file. Pass it as --set-file folder=production/helm.json,
+# or keep the one that the cluster has with --set folder=installed.
 folder: ""
 
 # Required, such as registry.example.com/balsa:0.4.0. Give each build a tag of its own.

@@ -16,7 +16,7 @@ import {
 import { healthText } from "../health-text.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { type PodMachine, podOf } from "./addresses.ts";
-import { type KubernetesApi, type Pod, setHeld } from "./api.ts";
+import { type KubernetesApi, type Pod, revertTemplate, setHeld } from "./api.ts";
 
 export interface RolloutParts {
   readonly machines: readonly PodMachine[];
@@ -60,8 +60,21 @@ export class Rollout {
     this.#parts = parts;
   }
 
-  /** @throws CliError if a node does not work. The nodes that were not replaced stay held. */
+  /** @throws CliError if a node does not work. Nodes that were not replaced keep their template. */
   async run(): Promise<void> {
+    const { machines, api, output } = this.#parts;
+    try {
+      await this.#replaceAll();
+    } catch (error) {
+      for (const { name } of machines.filter(({ id }) => !this.#released.has(id)))
+        await revertTemplate(api, name).catch(({ message }: Error) =>
+          output.out(`do not scale ${name} to zero, because it would get the change: ${message}\n`),
+        );
+      throw error;
+    }
+  }
+
+  async #replaceAll(): Promise<void> {
     const { machines, api, output } = this.#parts;
     for (const machine of machines) {
       await api.patch("statefulsets", machine.name, { spec: { replicas: 1 } });

@@ -157,6 +157,7 @@ test("the annotation that the admission policy compares changes only with the va
 
 test.for<[string, object, string, RegExp]>([
   ["without a folder", { folder: "" }, "shop", /--set-file folder=/],
+  ["with nothing installed", { folder: "installed" }, "shop", /no installed folder/],
   ["without an image", { image: "" }, "shop", /set image/],
   ["in another namespace", {}, "other", /--namespace shop/],
   ["with an option that it does not have", { replicas: 5 }, "shop", /replicas/],

@@ -1,13 +1,26 @@
 {{/* The content of helm.json, which src/cli/kubernetes/chart-file.ts writes. */}}
 {{- define "balsa.folder" -}}
 {{- $folder := fromJson .Values.folder -}}
+{{- if eq .Values.folder "installed" -}}
+{{- $kept := lookup "v1" "Secret" .Release.Namespace "balsa-folder" -}}
+{{- if not $kept -}}
+{{- fail "the namespace has no installed folder: pass --set-file folder=production/helm.json" -}}
+{{- end -}}
+{{- $folder = $kept.data.folder | b64dec | fromJson -}}
+{{- $revision := lookup "v1" "Secret" .Release.Namespace (printf "balsa-revision-%s" $folder.revision) -}}
+{{- $code := dict -}}
+{{- range $folder.code -}}
+{{- $_ := set $code . (index $revision.data (sha256sum .)) -}}
+{{- end -}}
+{{- $_ := set $folder "code" $code -}}
+{{- end -}}
 {{- if not $folder.nodes -}}
 {{- fail "run balsa init --kubernetes NAMESPACE, and pass its folder: --set-file folder=production/helm.json" -}}
 {{- end -}}
 {{- if ne $folder.namespace .Release.Namespace -}}
 {{- fail (printf "the folder is for another namespace: use --namespace %s" $folder.namespace) -}}
 {{- end -}}
-{{- .Values.folder -}}
+{{- toJson $folder -}}
 {{- end }}
 
 {{/* Selects the nodes' pods, but not those of the hooks. */}}
@@ -76,6 +89,7 @@ kind: Role
 metadata: { name: {{ .name }}, annotations: {{ toJson .annotations }} }
 rules:
   - { apiGroups: [apps], resources: [statefulsets, statefulsets/status], resourceNames: {{ toJson $sets }}, verbs: [get, patch, delete] }
+  - { apiGroups: [apps], resources: [controllerrevisions], verbs: [get] }
   - { apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, patch] }
   - { apiGroups: [batch], resources: [jobs], resourceNames: [balsa-rollout], verbs: [delete] }
 ---

@@ -17,6 +17,12 @@ kind: Secret
 metadata: { name: balsa-files }
 data: {{ toJson $folder.files }}
 ---
+# For `--set folder=installed`. It only lists the code, because the size of a release is limited.
+apiVersion: v1
+kind: Secret
+metadata: { name: balsa-folder }
+data: { folder: {{ set (omit $folder "code") "code" (keys $folder.code | sortAlpha) | toJson | b64enc | quote }} }
+---
 # For the nodes. A setting may be a secret too, such as a proxy's password.
 apiVersion: v1
 kind: Secret
