@@ -166,7 +166,7 @@ class Pair {
     const [short, long] = outcomes as [ExecuteOutcome, ExecuteOutcome];
     // The fast path has no savepoint, so a row that Balsa rejects breaks the connection.
     const isBroken = short.kind === "broken";
-    expect(short).toStrictEqual(isBroken ? { ...long, kind: "broken" } : long);
+    expect(short).toStrictEqual(isBroken ? { ...long, kind: "broken", scope: "database" } : long);
     if (isBroken) this.#each((leader) => leader.reopen());
     return short;
   }
