@@ -131,7 +131,7 @@ test("a restarted node downloads neither the base copy nor the log objects in it
 test("a restarted node detects an overwritten log object that its checkpoint covers", async () => {
   const store = new MemoryStore();
   const keys = await restartWithLongLog(store);
-  flipByte(await store.get(keys[3] as string));
+  store.overwrite(keys[3] as string, flipByte);
   await cluster.node(1).archiver.archived(21, 1_000);
   await expectLatestRestores();
 });

@@ -60,7 +60,7 @@ test("a restore downloads the image of its own database, and no other", async ()
 
 test.each([
   ["is missing", ([key = ""]: string[]) => store.objects.delete(key)],
-  ["is overwritten", ([key = ""]: string[]) => store.objects.get(key)?.fill(0)],
+  ["is overwritten", ([key = ""]: string[]) => store.overwrite(key, (content) => content.fill(0))],
   [
     "has been swapped with another",
     ([one = "", other = ""]: string[]) =>

@@ -185,7 +185,7 @@ function factsOf({ cluster: id, node, originIndex, madeAtMs }: BaseManifest) {
 
 const LOSSES = {
   removed: (key: string) => void store.objects.delete(key),
-  overwritten: (key: string) => void store.objects.get(key)?.fill(7),
+  overwritten: (key: string) => store.overwrite(key, (content) => content.fill(7)),
 };
 
 test.each(
@@ -211,6 +211,28 @@ test.each(
     expect(hasProblems(await cluster.verify())).toBe(true);
   },
 );
+
+test("if the newest copy builds on a damaged chain that precedes an intact one, archiving continues", async () => {
+  const first = await newest();
+  cluster.nowMs += 7 * DAY_MS;
+  expect((await nextDay()).parents).toEqual([]);
+  // Another node, which has not seen the second full copy, extends the first chain.
+  cluster.write(rows(1));
+  const [copy, { archive }] = [await cluster.copy(), cluster];
+  const put = archive.putPiece.bind(archive);
+  const kind = { kind: "incremental", parent: archive.openBase(first) } as const;
+  const facts = factsOf(await newest());
+  await archive.putManifest(await writePieces(copy, await cluster.check(copy), facts, put, kind));
+  LOSSES.overwritten(keyOf(first, "00001.br"));
+
+  const node = cluster.node(2);
+  const index = cluster.write(rows(1));
+  const restored = node.archiver.archived(index, 1_000).then(() => cluster.restore(LATEST));
+  await cluster.pass(3_000);
+  expect((await restored).digest).toBe(cluster.digests.get(index));
+  expect(await newest()).toMatchObject({ index, parents: [] });
+  expect(node.logged.filter((line) => line.includes("object is damaged"))).toHaveLength(1);
+});
 
 test("a listing names the lost object that a copy builds on, and a restore uses an earlier copy", async () => {
   const [full, first, second] = [await newest(), await nextDay(), await nextDay()];

@@ -3,7 +3,14 @@
 import { createHash } from "node:crypto";
 import { ObjectMissing, type ObjectStore, type StoredObject } from "../../src/archive/store.ts";
 
-const versionOf = (content: Uint8Array) => createHash("md5").update(content).digest("hex");
+const versions = new WeakMap<Buffer, string>();
+
+/** Hashes each buffer once, because long tests list the same objects thousands of times. */
+function versionOf(content: Buffer): string {
+  const version = versions.get(content) ?? createHash("md5").update(content).digest("hex");
+  versions.set(content, version);
+  return version;
+}
 
 export class MemoryStore implements ObjectStore {
   readonly name = "memory";
@@ -12,8 +19,16 @@ export class MemoryStore implements ObjectStore {
   listed = 0;
 
   async put(key: string, content: Uint8Array): Promise<string> {
-    this.objects.set(key, Buffer.from(content));
-    return versionOf(content);
+    const copy = Buffer.from(content);
+    this.objects.set(key, copy);
+    return versionOf(copy);
+  }
+
+  /** Replaces an object with a changed copy, which has a new version. */
+  overwrite(key: string, change: (content: Buffer) => void): void {
+    const copy = Buffer.from(this.objects.get(key) as Buffer);
+    change(copy);
+    this.objects.set(key, copy);
   }
 
   async get(key: string): Promise<Buffer> {

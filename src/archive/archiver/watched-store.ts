@@ -91,7 +91,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
 
   /**
    * Watches only the chain of the given base copy and later objects, so that memory use does not
-   * grow with the archive's age.
+   * grow with the archive's age. Damage is remembered, because a later copy may build on an earlier
+   * chain, and would otherwise look intact again as soon as the node had turned away from it.
    * @returns true if the watched range has grown, so the archive must be listed again
    */
   watchFrom(base: BaseManifest | null): boolean {
@@ -99,7 +100,8 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     const [from, piecesFrom] = [this.#from, this.#piecesFrom];
     [this.#from, this.#piecesFrom] = [base.index, chainStart(base)];
     if (this.#from > from || this.#piecesFrom > piecesFrom)
-      for (const key of this.#versions.keys()) if (!this.#isWatched(key)) this.#forget(key);
+      for (const key of this.#versions.keys())
+        if (!this.#isWatched(key) && !this.#damaged.has(key)) this.#forget(key);
     return this.#from < from || this.#piecesFrom < piecesFrom;
   }
 
