@@ -1,8 +1,7 @@
 /**
  * `npm run determinism -- --runs 500 --seed N` executes runs N to N + 499 on all cores and prints
  * their coverage. It fails if a node differs from its leader or if a feature was never covered.
- * `--reproduce N` repeats one run and, if it fails, prints a shorter
- * script that still fails.
+ * `--reproduce N` repeats one run and, if it fails, prints a shorter script that still fails.
  */
 
 import { Command } from "commander";
@@ -67,7 +66,8 @@ async function many(from: number, count: number): Promise<number> {
   };
   const onReport = (report: RunReport) => take(report, totals, count);
   const lost = await runSeeds({ from, count, onReport });
-  for (const line of totals.coverage.lines()) console.log(line);
+  // The long list would hide the failures.
+  if (totals.failed + lost === 0) for (const line of totals.coverage.lines()) console.log(line);
   // Fewer runs may not cover everything.
   const missing = count < COVERING_RUNS ? [] : totals.coverage.missing();
   if (missing.length > 0) console.log(`never tried: ${missing.join(", ")}`);

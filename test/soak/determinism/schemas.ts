@@ -346,10 +346,12 @@ export class SchemaMaker {
     const into = random.pick(target.columns.filter(({ generated }) => !generated)).name;
     const value = this.#expression("trigger", [`${row}.${column}`]);
     const verb = random.pick(["INSERT", "INSERT OR IGNORE", "INSERT OR REPLACE", "REPLACE"]);
+    // Each matching row may fire a trigger that inserts, so the table could double again and again.
+    const matches = `${into} = ${row}.${column} AND (SELECT count(*) FROM ${target.name}) < 1000`;
     const body = random.weighted([
       [5, `${verb} INTO ${target.name}(${into}) VALUES (${value})`],
-      [2, `UPDATE ${target.name} SET ${into} = ${value} WHERE ${into} = ${row}.${column}`],
-      [1, `DELETE FROM ${target.name} WHERE ${into} = ${row}.${column} AND ${into} > 6`],
+      [2, `UPDATE ${target.name} SET ${into} = ${value} WHERE ${matches}`],
+      [1, `DELETE FROM ${target.name} WHERE ${matches} AND ${into} > 6`],
       [
         1,
         `SELECT RAISE(${random.pick(["ABORT", "FAIL", "IGNORE", "ROLLBACK"])}, 'raised') WHERE ${row}.${column} > 9`,

@@ -62,6 +62,8 @@ export const FAILED_SEEDS = {
   determinism: [
     // FTS5 state survived a rollback.
     60027,
+    // The generator made triggers that doubled a table for each deleted row.
+    153583388,
   ],
   differential: [
     // A failed insert left the largest rowid, or a random one, in last_insert_rowid().
