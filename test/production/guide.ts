@@ -232,6 +232,10 @@ async function allSteps(machines: Machines, step: Step): Promise<void> {
 
   await step("a dead machine is replaced", async () => {
     await destroy("db-2");
+    // For a few seconds after a power cut, the leader cannot tell that the machine is dead.
+    const members = () => machines.run("laptop", "npx balsa member list --context production");
+    const isNoticed = async () => /db-2:\d+ +voter +no /.test(await members());
+    await until(isNoticed, () => "db-2 still counts as connected", WAIT_MS_MAX);
     await type(block("Replace a dead machine").text);
     assert.deepEqual(hostsOf(await healthy()).sort(), REPLACED);
     await app.keepsWriting();
