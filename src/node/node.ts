@@ -697,8 +697,8 @@ export class Node implements NodeService {
     return this.#admin.allApply(version);
   }
 
-  isQuarantined(id: number): boolean {
-    return this.#integrity.databases.isQuarantined(id);
+  get quarantinedIds(): number[] {
+    return this.#integrity.databases.quarantinedIds;
   }
 
   isMember(id: NodeId): boolean {

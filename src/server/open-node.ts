@@ -200,7 +200,7 @@ function createNode(
       originIndex: () => node.originIndex,
       rebuilt: () => node.rebuilt,
       images: (sinceMs) => readImages(node, sinceMs),
-      isQuarantined: (id) => node.isQuarantined(id),
+      quarantined: () => node.quarantinedIds,
       allReadIncremental: () => node.allApply(COMMAND_VERSION_INCREMENTAL_COPIES),
     });
   const logTime = new LogTimeCheck(log);

@@ -2,6 +2,7 @@
 
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
+import { MAIN_ID } from "../../src/model/databases.ts";
 import type { Entry } from "../../src/raft/entry.ts";
 import { ArchivingCluster, changeInPack } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
@@ -80,6 +81,30 @@ test("writes after a node has replaced its database are not archived without a n
   await cluster.pass(3_000);
   expect(node.archiver.state.archivedIndex).toBe(node.originIndex);
 });
+
+test.each([MAIN_ID, MAIN_ID + 1])(
+  "a node that has fetched database %i makes its next copy once that is back in service",
+  async (id) => {
+    await begin();
+    const node = cluster.node(1);
+    const fetch = () => {
+      node.quarantined = [id];
+      node.originIndex = cluster.write("INSERT INTO t VALUES (1, 2)");
+    };
+    const copiesAfter = async (ms: number) => {
+      cluster.nowMs += ms;
+      await cluster.pass(3_000);
+      return (await cluster.bases()).length;
+    };
+    fetch();
+    expect(await copiesAfter(0)).toBe(1);
+    node.quarantined = [];
+    expect(await copiesAfter(0)).toBe(2);
+    // A database that stays out of service holds the others back for only a minute.
+    fetch();
+    expect([await copiesAfter(0), await copiesAfter(60_000)]).toEqual([2, 3]);
+  },
+);
 
 test("a node makes no base copy until it has applied an entry from the current leader", async () => {
   await begin();

@@ -219,7 +219,7 @@ export class ArchivingNode {
       originIndex: () => this.originIndex,
       rebuilt: () => this.rebuilt(),
       images: async (sinceMs) => (this.isBehind ? null : cluster.images(sinceMs)),
-      isQuarantined: (id) => this.quarantined.includes(id),
+      quarantined: () => this.quarantined,
       allReadIncremental: () => cluster.isUpgraded,
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,

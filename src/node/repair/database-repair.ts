@@ -153,8 +153,8 @@ export class DatabaseRepair {
     return this.#health.imageCount;
   }
 
-  isQuarantined(id: number): boolean {
-    return this.#health.quarantined.some((one) => one.id === id);
+  get quarantinedIds(): number[] {
+    return this.#health.quarantined.map(({ id }) => id);
   }
 
   get #nowMs(): number {
