@@ -43,6 +43,7 @@ import { ReadGate } from "./read/read-gate.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
 import { refuseCheck } from "./repair/content-check.ts";
+import type { DatabaseRepair } from "./repair/database-repair.ts";
 import { IntegrityMonitor } from "./repair/integrity-monitor.ts";
 import { StorageMaintenance } from "./snapshot/storage-maintenance.ts";
 import { LogClock } from "./time/log-clock.ts";
@@ -687,18 +688,14 @@ export class Node implements NodeService {
     return Math.max(this.#integrity.resync.originIndex, this.#integrity.databases.fetchedIndex);
   }
 
-  /** See `DatabaseHealth`. */
-  get rebuilt() {
-    return this.#integrity.databases.rebuilt;
+  /** The state of this node's databases that are, or have been, out of service. */
+  get repairs(): Pick<DatabaseRepair, "rebuilt" | "isQuarantined" | "isRepairing"> {
+    return this.#integrity.databases;
   }
 
   /** Whether every member is known to support this `Command.version`. */
   allApply(version: number): boolean {
     return this.#admin.allApply(version);
-  }
-
-  get quarantinedIds(): number[] {
-    return this.#integrity.databases.quarantinedIds;
   }
 
   isMember(id: NodeId): boolean {

@@ -198,9 +198,10 @@ function createNode(
       extensions: config.extensions.map(formatExtension),
       status: () => node.status(),
       originIndex: () => node.originIndex,
-      rebuilt: () => node.rebuilt,
+      rebuilt: () => node.repairs.rebuilt,
       images: (sinceMs) => readImages(node, sinceMs),
-      quarantined: () => node.quarantinedIds,
+      isQuarantined: (id) => node.repairs.isQuarantined(id),
+      isRepairing: () => node.repairs.isRepairing,
       allReadIncremental: () => node.allApply(COMMAND_VERSION_INCREMENTAL_COPIES),
     });
   const logTime = new LogTimeCheck(log);

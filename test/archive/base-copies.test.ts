@@ -82,29 +82,26 @@ test("writes after a node has replaced its database are not archived without a n
   expect(node.archiver.state.archivedIndex).toBe(node.originIndex);
 });
 
-test.each([MAIN_ID, MAIN_ID + 1])(
-  "a node that has fetched database %i makes its next copy once that is back in service",
-  async (id) => {
-    await begin();
-    const node = cluster.node(1);
-    const fetch = () => {
-      node.quarantined = [id];
-      node.originIndex = cluster.write("INSERT INTO t VALUES (1, 2)");
-    };
-    const copiesAfter = async (ms: number) => {
-      cluster.nowMs += ms;
-      await cluster.pass(3_000);
-      return (await cluster.bases()).length;
-    };
-    fetch();
-    expect(await copiesAfter(0)).toBe(1);
-    node.quarantined = [];
-    expect(await copiesAfter(0)).toBe(2);
-    // A database that stays out of service holds the others back for only a minute.
-    fetch();
-    expect([await copiesAfter(0), await copiesAfter(60_000)]).toEqual([2, 3]);
-  },
-);
+test("after fetching a database, a node's copy waits for its other repairs, but not for long", async () => {
+  await begin();
+  const node = cluster.node(1);
+  const fetch = () => {
+    node.originIndex = cluster.write("INSERT INTO t VALUES (1, 2)");
+    [node.quarantined, node.isRepairing] = [[MAIN_ID + 1], true];
+  };
+  const copiesAfter = async (ms: number) => {
+    cluster.nowMs += ms;
+    await cluster.pass(3_000);
+    return (await cluster.bases()).length;
+  };
+  fetch();
+  expect(await copiesAfter(0)).toBe(1);
+  // No node can supply the other database, which stays quarantined.
+  node.isRepairing = false;
+  expect(await copiesAfter(0)).toBe(2);
+  fetch();
+  expect([await copiesAfter(0), await copiesAfter(60_000)]).toEqual([2, 3]);
+});
 
 test("a node makes no base copy until it has applied an entry from the current leader", async () => {
   await begin();

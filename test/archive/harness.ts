@@ -126,6 +126,7 @@ export class ArchivingNode {
   originIndex = 0;
   /** The ids of the databases that are out of service on the node. */
   quarantined: readonly number[] = [];
+  isRepairing = false;
   rebuilt: NonNullable<ArchiverParts["rebuilt"]> = () => ({ rebuiltIndex: 0 });
   /** While true, the node applies no new entries. */
   isBehind = false;
@@ -219,7 +220,8 @@ export class ArchivingNode {
       originIndex: () => this.originIndex,
       rebuilt: () => this.rebuilt(),
       images: async (sinceMs) => (this.isBehind ? null : cluster.images(sinceMs)),
-      quarantined: () => this.quarantined,
+      isQuarantined: (id) => this.quarantined.includes(id),
+      isRepairing: () => this.isRepairing,
       allReadIncremental: () => cluster.isUpgraded,
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,

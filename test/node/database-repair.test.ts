@@ -121,6 +121,20 @@ test("a copy is installed only once the node has applied all entries in it", () 
   expect(events.at(-1)).toBe("install copy");
 });
 
+test("a copy counts as fetched only once the database is back in service", () => {
+  quarantine(CHANGED);
+  answer(2, "agrees");
+  fetch?.ready(10, "copy");
+  pass(100);
+  expect([events.at(-1), repair.fetchedIndex, repair.isRepairing]).toEqual([
+    "install copy",
+    0,
+    true,
+  ]);
+  repair.changed({ quarantined: [], setAside: [], rebuiltIndex: 0 });
+  expect([repair.fetchedIndex, repair.isRepairing]).toEqual([10, false]);
+});
+
 test("a diverged node fetches nothing while the silent voter could confirm its result", () => {
   state.leader = 2;
   quarantine(DIVERGED);

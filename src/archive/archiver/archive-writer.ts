@@ -3,6 +3,7 @@
  * objects and base copies.
  */
 
+import { MAIN_ID } from "../../model/databases.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
@@ -161,7 +162,7 @@ export class ArchiveWriter {
    */
   demandCopy(id: number): void {
     const { base } = this.monitor.view.copies;
-    if (base !== null && !this.#parts.quarantined().includes(id)) this.#demandedAfter = base.index;
+    if (base !== null && !this.#parts.isQuarantined(id)) this.#demandedAfter = base.index;
   }
 
   /** Returns whether this node should start a base copy now. Also updates `copyDueSinceMs`. */
@@ -191,12 +192,13 @@ export class ArchiveWriter {
     if (situation.kind !== "continuing" || view.agreed === 0 || this.copyDueSinceMs === null)
       return false;
     const { base } = view.copies;
-    const quarantined = this.#parts.quarantined();
+    const { isQuarantined, isRepairing } = this.#parts;
     const isReplaced = this.monitor.isReplaced(base);
     const { rebuiltIndex = 0, rebuiltId = 0 } = this.#parts.rebuilt?.() ?? {};
-    // A copy would mark the databases as damaged that this node has yet to fetch or to install.
+    // A copy would mark the databases that this node has yet to fetch as damaged.
     const isRebuilt = base !== null && base.index <= rebuiltIndex;
-    if ((isRebuilt && quarantined.includes(rebuiltId)) || (isReplaced && quarantined.length > 0))
+    const awaitsMore = isReplaced && (isQuarantined(MAIN_ID) || isRepairing());
+    if (awaitsMore || (isRebuilt && isQuarantined(rebuiltId)))
       return nowMs - this.copyDueSinceMs >= urgentMs;
     // Other nodes cannot know that this node has replaced its database, so there is no point in
     // waiting for them.
@@ -229,8 +231,7 @@ export class ArchiveWriter {
   #lifetimeMs(base: BaseManifest): number {
     const ids = damagedIds(base);
     if (ids.length === 0) this.#repeats.count = 0;
-    const quarantined = this.#parts.quarantined();
-    if (ids.every((id) => quarantined.includes(id))) return BASE_MS;
+    if (ids.every((id) => this.#parts.isQuarantined(id))) return BASE_MS;
     if (this.#repeats.index !== base.index)
       this.#repeats = { count: this.#repeats.count + 1, index: base.index };
     // Only the first repetition is immediate, so that calls cannot cause one copy after another.

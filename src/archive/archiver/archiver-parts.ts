@@ -30,8 +30,10 @@ export interface ArchiverParts {
    * @returns null while the node serves no reads
    */
   images?(sinceMs: number): Promise<(ImageList & { readonly index: LogIndex }) | null>;
-  /** Returns the ids of the databases that are out of service on this node. */
-  quarantined(): readonly number[];
+  /** Whether a database is out of service on this node. */
+  isQuarantined(id: number): boolean;
+  /** Whether such a database is expected back without an administrator's help. */
+  isRepairing(): boolean;
   /** Whether every member is known to read the current format of base copies. */
   allReadIncremental(): boolean;
   /** Maximum delay before an entry is uploaded. */

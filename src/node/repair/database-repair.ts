@@ -68,6 +68,8 @@ interface Outage {
   retries: number;
   /** Why the last repair failed, or null. */
   lastError: string | null;
+  /** The index of the last copy that has been downloaded for it, if any. */
+  fetchedIndex?: LogIndex;
 }
 
 /** The only repair in progress. */
@@ -130,7 +132,7 @@ export class DatabaseRepair {
   #attempts = 0;
   /** The attempts to hand over since all databases were in service. Each one pauses all writes. */
   #handOvers = { count: 0, dueAtMs: 0 };
-  /** The index of the last copy that this node has fetched since it started, or 0. */
+  /** The index of the last copy that this node has installed since it started, or 0. */
   fetchedIndex: LogIndex = 0;
 
   constructor(parts: DatabaseRepairParts) {
@@ -146,15 +148,19 @@ export class DatabaseRepair {
     return this.#health.imageCount ?? 0;
   }
 
-  /** See `RaftMessages.held_images`. A database that no node can supply does not matter. */
+  /** See `RaftMessages.held_images`. */
   get heldImages(): number | undefined {
-    if (this.#health.imageCount === undefined) return undefined;
-    for (const outage of this.#outages.values()) if (!this.#isBroken(outage)) return undefined;
-    return this.#health.imageCount;
+    return this.isRepairing ? undefined : this.#health.imageCount;
   }
 
-  get quarantinedIds(): number[] {
-    return this.#health.quarantined.map(({ id }) => id);
+  /** Whether a database is out of service, not counting those that no node can supply. */
+  get isRepairing(): boolean {
+    for (const outage of this.#outages.values()) if (!this.#isBroken(outage)) return true;
+    return false;
+  }
+
+  isQuarantined(id: number): boolean {
+    return this.#health.quarantined.some((one) => one.id === id);
   }
 
   get #nowMs(): number {
@@ -174,6 +180,7 @@ export class DatabaseRepair {
       if (now === undefined)
         logger.info({ database: quarantine.name }, "the database is no longer quarantined");
       this.#outages.delete(id);
+      this.fetchedIndex = Math.max(this.fetchedIndex, outage.fetchedIndex ?? 0);
       this.#repaired.set(id, { atMs: this.#nowMs, failures: failures + 1, retries });
       if (this.#attempt?.outage === outage) this.stop();
     }
@@ -427,7 +434,7 @@ export class DatabaseRepair {
         attempt.offeredAtMs = this.#nowMs;
       },
       ready: (index, copy) => {
-        this.fetchedIndex = index;
+        outage.fetchedIndex = index;
         this.#attempt = { outage, number, stage: "waiting", index, job: { copy, isDisputed } };
         driver.expedite();
       },
