@@ -8,7 +8,14 @@ import { join } from "node:path";
 import { expect, onTestFinished, test } from "vitest";
 import { WORKLOADS } from "../cluster/bench/service/comparisons.ts";
 import { filesOf, readRecording, record } from "../cluster/bench/service/recording.ts";
-import { BALSA, combine, POSTGRES, type Report } from "../cluster/bench/service/report.ts";
+import {
+  BALSA,
+  combine,
+  POSTGRES,
+  PREVIOUS,
+  type Report,
+  tableOf,
+} from "../cluster/bench/service/report.ts";
 import { settingsOf } from "../cluster/bench/settings.ts";
 
 const ROOT = join(import.meta.dirname, "..");
@@ -88,6 +95,19 @@ test("the report of several clusters keeps the systems apart, in whatever order 
   const { results } = combine([REPORT, { ...REPORT, results: REPORT.results.toReversed() }]);
   const twice = REPORT.results.map(({ perSecond }) => [perSecond, perSecond]);
   expect(results.map(({ rounds }) => rounds)).toEqual(twice);
+});
+
+test("a comparison with another build shows the ratio of the clusters' median CPU times", () => {
+  const cluster = (...cpuTimes: number[]): Report => {
+    const rate = { perSecond: 1, p50Ms: 1, p99Ms: 1, rounds: [1] };
+    const results = cpuTimes.map((cpuUs, at) => {
+      const system = at === 0 ? BALSA : PREVIOUS;
+      return { workload: "read" as const, callers: 8, system, cpuUs, ...rate };
+    });
+    return { ...REPORT, results };
+  };
+  const report = combine([cluster(90, 10), cluster(30, 20), cluster(10, 40)]);
+  expect(tableOf(report).at(-1)).toBe("| `read` | 8 | 1 | 1 | 1.00 | 1.50 |");
 });
 
 test.for(["--workloads=read", "--no-postgres"])("--record is refused with %s", (option) => {

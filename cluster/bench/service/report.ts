@@ -21,6 +21,8 @@ export interface Result {
   readonly perSecond: number;
   readonly p50Ms: number;
   readonly p99Ms: number;
+  /** CPU time per operation in the client and all nodes, in microseconds. Only for Balsa. */
+  readonly cpuUs?: number;
   readonly rounds: readonly number[];
 }
 
@@ -34,7 +36,7 @@ export interface Report {
   readonly results: Result[];
 }
 
-type Rate = Pick<Result, "workload" | "callers" | "system" | "perSecond">;
+type Rate = Pick<Result, "workload" | "callers" | "system" | "perSecond" | "cpuUs">;
 
 /** A report in docs/benchmark.json. The chart and the tables need only the rates. */
 export interface RecordedReport extends Omit<Report, "results"> {
@@ -67,7 +69,9 @@ export function combine(reports: readonly Report[]): Report {
     const rounds = all.flatMap((one) => one.rounds);
     const latency = (name: "p50Ms" | "p99Ms") => median(all.map((one) => one[name]));
     const latencies = { p50Ms: latency("p50Ms"), p99Ms: latency("p99Ms") };
-    return { ...result, perSecond: median(rounds), ...latencies, rounds };
+    const cpuTimes = all.flatMap(({ cpuUs }) => cpuUs ?? []);
+    const cpu = cpuTimes.length === 0 ? {} : { cpuUs: median(cpuTimes) };
+    return { ...result, perSecond: median(rounds), ...latencies, ...cpu, rounds };
   });
   const notes = [...first.notes];
   if (reports.length > 1) notes.unshift(`Medians of ${reports.length} clusters of each system.`);
@@ -137,6 +141,10 @@ function cellsOf(workload: Workload, results: readonly Rate[]): Record<string, s
   if (of(PREVIOUS).length > 0) {
     cells[PREVIOUS] = rates(PREVIOUS);
     cells["gain"] = ratios(PREVIOUS);
+    cells["ratio of `cpuUs`"] = each(({ cpuUs = 0 }, at) => {
+      const previousUs = of(PREVIOUS)[at]?.cpuUs;
+      return previousUs ? (cpuUs / previousUs).toFixed(2) : "unknown";
+    });
   }
   return cells;
 }

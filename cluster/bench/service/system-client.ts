@@ -7,6 +7,7 @@
 
 import { type ChildProcess, fork } from "node:child_process";
 import { once } from "node:events";
+import { usageOfTree } from "../processes.ts";
 import type { Methods, SystemSpec } from "./system-main.ts";
 import type { Driver } from "./workloads.ts";
 
@@ -29,6 +30,11 @@ export class System {
   call<Name extends keyof Methods>(name: Name, ...args: Parameters<Methods[Name]>) {
     this.#child.send([name, ...args], () => {});
     return this.#response<Awaited<ReturnType<Methods[Name]>>>();
+  }
+
+  /** The CPU time of the client and its descendants so far, in microseconds. It needs Linux. */
+  get cpuUs(): number {
+    return usageOfTree(this.#child.pid ?? 0).cpuUs;
   }
 
   async stop(): Promise<void> {

@@ -3,7 +3,7 @@
  * drifts within seconds.
  */
 
-import { type Figure, median } from "../measure.ts";
+import { type Figure, median, rounded } from "../measure.ts";
 import type { ServiceSettings } from "../settings.ts";
 import {
   COMPARISONS,
@@ -18,11 +18,14 @@ import { POSTGRES, type Report, type Result } from "./report.ts";
 import type { System } from "./system-client.ts";
 import type { Operation } from "./workloads.ts";
 
+/** The figures of one turn, with the CPU time per operation in microseconds. */
+type Turn = Figure & { readonly cpuUs: number };
+
 /** One operation on one system, with the figures of its latest rounds. */
 interface Lane {
   readonly system: System;
   readonly operation: Operation;
-  rounds: Figure[];
+  rounds: Turn[];
 }
 
 export class Trial {
@@ -125,20 +128,23 @@ export class Trial {
     }
   }
 
-  async #load({ system, operation }: Lane, callers: number, seconds: number): Promise<Figure> {
+  async #load({ system, operation }: Lane, callers: number, seconds: number): Promise<Turn> {
+    const beforeUs = system.cpuUs;
     const figure = await system.call("load", operation, callers, seconds);
+    const cpuUs = rounded((system.cpuUs - beforeUs) / (figure.perSecond * seconds));
     if (figure.failures > 0) {
       const error = `${operation} failed ${figure.failures} times on ${system.name}: ${figure.firstError}`;
       this.report.errors.push(error);
       this.#progress(error);
     }
-    return figure;
+    return { ...figure, cpuUs };
   }
 
   #record(workload: Workload, callers: number): void {
     const results = this.#systems.map((system): Result => {
       const { rounds } = this.#laneOf(system, workload);
-      const each = (name: "perSecond" | "p50Ms" | "p99Ms") => rounds.map((figure) => figure[name]);
+      const each = (name: "perSecond" | "p50Ms" | "p99Ms" | "cpuUs") =>
+        rounds.map((turn) => turn[name]);
       return {
         workload,
         callers,
@@ -146,6 +152,8 @@ export class Trial {
         perSecond: median(each("perSecond")),
         p50Ms: median(each("p50Ms")),
         p99Ms: median(each("p99Ms")),
+        // PostgreSQL's servers are not descendants of its client.
+        ...(system.name === POSTGRES ? {} : { cpuUs: median(each("cpuUs")) }),
         rounds: each("perSecond"),
       };
     });
