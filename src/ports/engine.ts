@@ -209,6 +209,11 @@ export interface DatabaseHealth {
   readonly rebuiltIndex: LogIndex;
   /** The id of the database that this repair concerns, if there was one. */
   readonly rebuiltId?: number | undefined;
+  /**
+   * The index at which another node's copy has last replaced a file, if ever. This node's earlier
+   * base copies may have wrong values.
+   */
+  readonly fetchedIndex?: LogIndex | undefined;
   /** How many images the log has published, if any. The log alone cannot rebuild those. */
   readonly imageCount?: number | undefined;
 }

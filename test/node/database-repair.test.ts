@@ -121,7 +121,7 @@ test("a copy is installed only once the node has applied all entries in it", () 
   expect(events.at(-1)).toBe("install copy");
 });
 
-test("a copy counts as fetched only once the database is back in service", () => {
+test("a copy counts as fetched only once the writer has installed it", () => {
   quarantine(CHANGED);
   answer(2, "agrees");
   fetch?.ready(10, "copy");
@@ -131,7 +131,7 @@ test("a copy counts as fetched only once the database is back in service", () =>
     0,
     true,
   ]);
-  repair.changed({ quarantined: [], setAside: [], rebuiltIndex: 0 });
+  repair.changed({ quarantined: [], setAside: [], rebuiltIndex: 0, fetchedIndex: 10 });
   expect([repair.fetchedIndex, repair.isRepairing]).toEqual([10, false]);
 });
 

@@ -68,8 +68,6 @@ interface Outage {
   retries: number;
   /** Why the last repair failed, or null. */
   lastError: string | null;
-  /** The index of the last copy that has been downloaded for it, if any. */
-  fetchedIndex?: LogIndex;
 }
 
 /** The only repair in progress. */
@@ -132,8 +130,6 @@ export class DatabaseRepair {
   #attempts = 0;
   /** The attempts to hand over since all databases were in service. Each one pauses all writes. */
   #handOvers = { count: 0, dueAtMs: 0 };
-  /** The index of the last copy that this node has installed since it started, or 0. */
-  fetchedIndex: LogIndex = 0;
 
   constructor(parts: DatabaseRepairParts) {
     this.#parts = parts;
@@ -142,6 +138,11 @@ export class DatabaseRepair {
 
   get rebuilt(): Pick<DatabaseHealth, "rebuiltIndex" | "rebuiltId"> {
     return this.#health;
+  }
+
+  /** See `DatabaseHealth`. */
+  get fetchedIndex(): LogIndex {
+    return this.#health.fetchedIndex ?? 0;
   }
 
   get imageCount(): number {
@@ -180,7 +181,6 @@ export class DatabaseRepair {
       if (now === undefined)
         logger.info({ database: quarantine.name }, "the database is no longer quarantined");
       this.#outages.delete(id);
-      this.fetchedIndex = Math.max(this.fetchedIndex, outage.fetchedIndex ?? 0);
       this.#repaired.set(id, { atMs: this.#nowMs, failures: failures + 1, retries });
       if (this.#attempt?.outage === outage) this.stop();
     }
@@ -434,7 +434,6 @@ export class DatabaseRepair {
         attempt.offeredAtMs = this.#nowMs;
       },
       ready: (index, copy) => {
-        outage.fetchedIndex = index;
         this.#attempt = { outage, number, stage: "waiting", index, job: { copy, isDisputed } };
         driver.expedite();
       },

@@ -283,6 +283,29 @@ export class Catalog {
     this.#prepare(`UPDATE main.balsa_database SET ${set} WHERE id = ?`).run(index, id);
   }
 
+  /** The index at which this node has last replaced a file with another node's copy, or 0. */
+  get fetchedIndex(): LogIndex {
+    if (!this.#hasFetchedIndex) return 0;
+    const select = "SELECT max(fetched_index) FROM main.balsa_database";
+    return this.#prepare(select).pluck().get() as number;
+  }
+
+  /**
+   * Sets `fetchedIndex` in all rows, so that it outlasts a drop. A table of its own would change
+   * the catalog's digest on the nodes of 0.3.0.
+   */
+  setFetchedIndex(index: LogIndex): void {
+    const add = "ALTER TABLE main.balsa_database ADD fetched_index INTEGER NOT NULL DEFAULT 0";
+    if (!this.#hasFetchedIndex) this.#database.exec(add);
+    this.#prepare("UPDATE main.balsa_database SET fetched_index = ?").run(index);
+  }
+
+  get #hasFetchedIndex(): boolean {
+    const select =
+      "SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_database' AND instr(sql, 'fetched_index')";
+    return this.#prepare(select).get() !== undefined;
+  }
+
   /** Stops expecting the commits that were not synced. Their entries must have been saved. */
   rewind(id: number): void {
     const set = "applied_index = synced_index, floor = NULL";
@@ -299,6 +322,7 @@ export class Catalog {
     for (const { name, id } of this.all())
       if (isStagingName(name) && !survivesRestore(name)) this.remove(id);
     this.#database.exec(`UPDATE main.balsa_database SET ${NEW_FILE}`);
+    if (this.fetchedIndex > 0) this.setFetchedIndex(0);
     this.images.clear();
   }
 

@@ -95,6 +95,12 @@ export class Quarantines {
     this.#health = null;
   }
 
+  /** Records in the catalog's open transaction that another node's copy has replaced a file. */
+  fetched(index: LogIndex): void {
+    this.#catalog.setFetchedIndex(index);
+    this.#health = null;
+  }
+
   get hasUnsaved(): boolean {
     return this.#unsaved.size > 0;
   }
@@ -130,7 +136,8 @@ export class Quarantines {
     this.#obsolete = files.filter((file) => !setAside.includes(file)).map(({ path }) => path);
     const quarantined = [...this.#all.values()];
     const imageCount = this.#catalog.images.count() || undefined;
-    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId, imageCount };
+    const fetchedIndex = this.#catalog.fetchedIndex || undefined;
+    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId, fetchedIndex, imageCount };
     return this.#health;
   }
 }

@@ -115,7 +115,7 @@ export class Reinstatement {
    * @param at the last applied entry
    */
   run(at: EntryId): void {
-    const { catalog, databases } = this.#parts;
+    const { catalog, databases, begin } = this.#parts;
     for (const { id, generation, attempt, copy, isDisputed = false } of this.jobs.splice(0)) {
       const row = catalog.byId(id);
       const { cause } = databases.quarantines.get(id) ?? {};
@@ -133,6 +133,10 @@ export class Reinstatement {
             })
           : null;
       if (copy !== undefined) removeDatabaseFiles(copy);
+      if (isReplaced) {
+        begin();
+        databases.quarantines.fetched(at.index);
+      }
       if (fault === null) continue;
       // Otherwise the file is still the one with the first fault.
       if (isReplaced || fault.cause === "diverged") databases.quarantines.set({ id, ...fault });

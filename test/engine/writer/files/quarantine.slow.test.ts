@@ -7,10 +7,16 @@ import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "no
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
+import { readFileContent } from "../../../../src/engine/shared/content/content-digest.ts";
 import { copyOne } from "../../../../src/engine/shared/copies/copy-databases.ts";
+import { stripForSeed } from "../../../../src/engine/shared/copies/export-database.ts";
 import { verdictCodec } from "../../../../src/engine/shared/ipc/node-actions.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
-import { catalogPath, databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
+import {
+  Catalog,
+  catalogPath,
+  databasesDirectory,
+} from "../../../../src/engine/shared/tables/catalog.ts";
 import { MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
 import { Reinstatement } from "../../../../src/engine/writer/files/reinstatement.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
@@ -116,6 +122,31 @@ describe("on a follower", () => {
       expect(contentsOf(path)).toEqual(contentsOf(leader.path));
     },
   );
+
+  test("the index of a repair from a copy outlasts a restart and a drop, but not a restore", async () => {
+    const { leader, path } = pair();
+    const copy = await copyOf(leader.path);
+    addRow(fileOf(path));
+    writeAll(leader);
+    const core = openFaultyCore({ path });
+    recover(core, leader.log);
+    catchUp(core, leader.log);
+    expect(core.health.fetchedIndex).toBeUndefined();
+    repair(core, { copy });
+    const index = leader.log.length;
+    expect(core.health.fetchedIndex).toBe(index);
+    change(leader, "drop", "a");
+    leader.commit();
+    catchUp(core, leader.log);
+    core.close();
+    const restarted = openFaultyCore({ path });
+    expect(restarted.health.fetchedIndex).toBe(index);
+    restarted.close();
+    const contentOf = (main: string) => readFileContent(catalogPath(main));
+    expect(contentOf(path)).toEqual(contentOf(leader.path));
+    stripForSeed(catalogPath(path));
+    expect(withDatabaseFile(catalogPath(path), {}, (it) => new Catalog(it).fetchedIndex)).toBe(0);
+  });
 
   test("a file from beyond the end of the log is quarantined instead of skipping entries", async () => {
     const { leader, path } = pair();
