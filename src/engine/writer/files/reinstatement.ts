@@ -26,6 +26,7 @@ import {
   asidePath,
   type Catalog,
   type CatalogRow,
+  catalogPath,
   databasePath,
 } from "../../shared/tables/catalog.ts";
 import { ChainJoiner, indexBefore, type WholeEntry } from "../database/chain-joiner.ts";
@@ -204,6 +205,8 @@ export class Reinstatement {
     const { mainPath } = this.#parts;
     const path = databasePath(mainPath, id);
     if (!existsSync(copy)) throw new Error("the copy has been removed");
+    // If a power cut kept the copy but lost the quarantine, the repair would leave no record.
+    syncPathNow(`${catalogPath(mainPath)}-wal`);
     if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
     const aside = asidePath(mainPath, id);
     // After an interrupted attempt, the file is already the other node's copy. Keeping only the

@@ -20,6 +20,7 @@ import {
 import { MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
 import { Reinstatement } from "../../../../src/engine/writer/files/reinstatement.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
+import * as files from "../../../../src/std/files.ts";
 import { encodeCatalogChange } from "../../../../src/wire/catalog-codec.ts";
 import { corruptIndex } from "../../../support/faults/damage.ts";
 import {
@@ -146,6 +147,25 @@ describe("on a follower", () => {
     expect(contentOf(path)).toEqual(contentOf(leader.path));
     stripForSeed(catalogPath(path));
     expect(withDatabaseFile(catalogPath(path), {}, (it) => new Catalog(it).fetchedIndex)).toBe(0);
+  });
+
+  test("a quarantine is on disk before a copy replaces the file", async () => {
+    const { leader, path } = pair();
+    const copy = await copyOf(leader.path);
+    addRow(fileOf(path));
+    writeAll(leader);
+    const core = openFaultyCore({ path });
+    recover(core, leader.log);
+    catchUp(core, leader.log);
+    const synced: unknown[] = [];
+    const spy = vi.spyOn(files, "syncPathNow").mockImplementation((file) => {
+      if (file !== `${catalogPath(path)}-wal` || !existsSync(copy)) return;
+      const rows = withDatabaseFile(catalogPath(path), {}, (it) => new Catalog(it).quarantined());
+      synced.push(...rows.map(({ name }) => name));
+    });
+    onTestFinished(() => spy.mockRestore());
+    repair(core, { copy });
+    expect([synced, causes(core)]).toEqual([["a"], []]);
   });
 
   test("a file from beyond the end of the log is quarantined instead of skipping entries", async () => {
