@@ -257,6 +257,8 @@ export class StateMachine {
     const { catalog, databases, reinstatement } = this.#files;
     if (this.#phase.kind !== "idle") return;
     if (reinstatement.isDue) {
+      // A repair that is interrupted relies on its stored quarantine.
+      if (databases.quarantines.hasUnsaved) this.#commit(catalog.applied);
       reinstatement.run(catalog.applied);
       databases.openMain();
     }

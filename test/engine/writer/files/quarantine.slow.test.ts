@@ -23,12 +23,7 @@ import type { StateMachine } from "../../../../src/engine/writer/state-machine/s
 import * as files from "../../../../src/std/files.ts";
 import { encodeCatalogChange } from "../../../../src/wire/catalog-codec.ts";
 import { corruptIndex } from "../../../support/faults/damage.ts";
-import {
-  failureOf,
-  freshPath,
-  openFaultyCore,
-  type TestLeader,
-} from "../../support/engine-harness.ts";
+import { failureOf, freshPath, openFaultyCore, TestLeader } from "../../support/engine-harness.ts";
 import {
   catchUp,
   change,
@@ -147,25 +142,6 @@ describe("on a follower", () => {
     expect(contentOf(path)).toEqual(contentOf(leader.path));
     stripForSeed(catalogPath(path));
     expect(withDatabaseFile(catalogPath(path), {}, (it) => new Catalog(it).fetchedIndex)).toBe(0);
-  });
-
-  test("a quarantine is on disk before a copy replaces the file", async () => {
-    const { leader, path } = pair();
-    const copy = await copyOf(leader.path);
-    addRow(fileOf(path));
-    writeAll(leader);
-    const core = openFaultyCore({ path });
-    recover(core, leader.log);
-    catchUp(core, leader.log);
-    const synced: unknown[] = [];
-    const spy = vi.spyOn(files, "syncPathNow").mockImplementation((file) => {
-      if (file !== `${catalogPath(path)}-wal` || !existsSync(copy)) return;
-      const rows = withDatabaseFile(catalogPath(path), {}, (it) => new Catalog(it).quarantined());
-      synced.push(...rows.map(({ name }) => name));
-    });
-    onTestFinished(() => spy.mockRestore());
-    repair(core, { copy });
-    expect([synced, causes(core)]).toEqual([["a"], []]);
   });
 
   test("a file from beyond the end of the log is quarantined instead of skipping entries", async () => {
@@ -409,6 +385,25 @@ describe.each(["a", "main"])("a verdict on the database %s", (name) => {
       expect([causes(next), readersOf(path).read(name)]).toEqual([[], [1, 5, 101]]);
     },
   );
+});
+
+test("a quarantine is on disk before a copy replaces the file, even if no commit came between", async () => {
+  const { leader, path } = pair();
+  const copy = await copyOf(leader.path);
+  const successor = new TestLeader({ path });
+  addRow(fileOf(path));
+  expect(() => successor.run(INSERT, [2], on("a"))).toThrow("DATABASE_REPAIRING");
+  const stored = () =>
+    withDatabaseFile(catalogPath(path), {}, (file) => new Catalog(file).quarantined());
+  expect([causes(successor.core), stored()]).toEqual([["a changed"], []]);
+  const synced: string[] = [];
+  const spy = vi.spyOn(files, "syncPathNow").mockImplementation((file) => {
+    if (file === `${catalogPath(path)}-wal` && existsSync(copy))
+      synced.push(...stored().map(({ name }) => name));
+  });
+  onTestFinished(() => spy.mockRestore());
+  repair(successor.core, { copy });
+  expect([synced, causes(successor.core)]).toEqual([["a"], []]);
 });
 
 test("a reader that has found corruption can release its snapshot", () => {
