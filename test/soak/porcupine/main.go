@@ -44,22 +44,42 @@ func stepRegister(state, input, _ any) (bool, any) {
 	return op.Output == nil || op.Output == result, next
 }
 
-// The state is a text with one item of the list on each line.
-func stepList(state, input, _ any) (bool, any) {
-	op := input.(operation)
-	if op.Kind == "append" {
-		return true, state.(string) + fmt.Sprintln(op.Input)
-	}
-	var read strings.Builder
-	for _, item := range field(op.Output, "values").([]any) {
-		fmt.Fprintln(&read, item)
-	}
-	return read.String() == state, state
+func registerModel([]porcupine.Operation) porcupine.Model {
+	return porcupine.Model{Init: func() any { return nil }, Step: stepRegister}
 }
 
-var models = map[string]porcupine.Model{
-	"register": {Init: func() any { return nil }, Step: stepRegister},
-	"list":     {Init: func() any { return "" }, Step: stepList},
+// Returns the list that a read has seen, with one item on each line.
+func listOf(read operation) string {
+	var text strings.Builder
+	for _, item := range field(read.Output, "values").([]any) {
+		fmt.Fprintln(&text, item)
+	}
+	return text.String()
+}
+
+// The state is a text like that of listOf. A list only grows, so an append that departs from the
+// longest read is rejected at once. Otherwise Porcupine tries every order of concurrent appends.
+func listModel(history []porcupine.Operation) porcupine.Model {
+	longest := ""
+	for _, each := range history {
+		if op := each.Input.(operation); op.Kind == "read" && len(listOf(op)) > len(longest) {
+			longest = listOf(op)
+		}
+	}
+	step := func(state, input, _ any) (bool, any) {
+		op := input.(operation)
+		if op.Kind == "read" {
+			return listOf(op) == state, state
+		}
+		next := state.(string) + fmt.Sprintln(op.Input)
+		return strings.HasPrefix(longest, next) || strings.HasPrefix(next, longest), next
+	}
+	return porcupine.Model{Init: func() any { return "" }, Step: step}
+}
+
+var models = map[string]func([]porcupine.Operation) porcupine.Model{
+	"register": registerModel,
+	"list":     listModel,
 }
 
 func main() {
@@ -76,7 +96,8 @@ func main() {
 		byKey[op.Key] = append(byKey[op.Key], porcupine.Operation{Input: op, Call: op.InvokedAt, Return: end})
 	}
 	for key, operations := range byKey {
-		if result := porcupine.CheckOperationsTimeout(models[os.Args[1]], operations, time.Minute); result != porcupine.Ok {
+		model := models[os.Args[1]](operations)
+		if result := porcupine.CheckOperationsTimeout(model, operations, time.Minute); result != porcupine.Ok {
 			fmt.Printf("%s for key %s", result, key)
 			return
 		}
