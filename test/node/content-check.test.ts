@@ -10,7 +10,7 @@ import { ContentCheck } from "../../src/node/repair/content-check.ts";
 import type { BeginSink } from "../../src/ports/node-service.ts";
 import type { DigestEvents, DigestScope } from "../../src/ports/snapshot.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
-import { type Entry, votersOnly } from "../../src/raft/entry.ts";
+import { type Configuration, type Entry, votersOnly } from "../../src/raft/entry.ts";
 import type { ContentReport } from "../../src/wire/generated/messages.ts";
 import { Clock, silent } from "./fakes.ts";
 
@@ -37,6 +37,7 @@ let sent: { readonly to: number; readonly report: ContentReport }[];
 let reading: DigestEvents | null;
 let transaction: BeginSink | null;
 let role: RaftStatus["role"];
+let configuration: Configuration;
 let check: ContentCheck;
 
 beforeEach(() => {
@@ -50,6 +51,7 @@ beforeEach(() => {
 
 function begin(voters: number[], clusterId = "80000000", learners: number[] = []): void {
   const { environment } = clock;
+  configuration = { ...votersOnly(voters), learners };
   check = new ContentCheck({
     id: 1,
     environment,
@@ -90,8 +92,7 @@ function begin(voters: number[], clusterId = "80000000", learners: number[] = []
       },
     },
     raft: {
-      status: () =>
-        ({ role, configuration: { ...votersOnly(voters), learners } }) as unknown as RaftStatus,
+      status: () => ({ role, configuration }) as unknown as RaftStatus,
       propose: (payload) => {
         proposed.push(payload);
         const at = { index: 10 + proposed.length, term: 2 };
@@ -268,23 +269,30 @@ describe("a follower", () => {
     expect(events.at(-1)).toBe("differs at 6, take one of  (disputed)");
   });
 
-  it("a difference that a former voter could have decided is left to the next round", () => {
-    const voters = [1, 2, 3];
-    begin(voters);
-    check.admit([beginning(6)]);
-    finish("same");
-    receive(2, 6, "repaired since");
-    voters.pop();
-    clock.advance(2_000);
-    check.sweep();
-    expect(check.result({ index: 6, term: 1 }).state).toBe("done");
-    check.admit([beginning(9)]);
-    finish("same", "same", 8);
-    receive(2, 9, "still wrong");
-    expect(events.filter((event) => event.startsWith("differs"))).toEqual([
-      "differs at 9, take one of  (disputed)",
-    ]);
-  });
+  // Node 3 has outvoted node 2 and then lost its vote. A new node learns that before it applies the
+  // old round.
+  it.each(["before", "after"])(
+    "a dispute is left to the next round if the members change %s this node reaches it",
+    (when) => {
+      const demote = () => {
+        configuration = { ...votersOnly([1, 2]), learners: [3], index: 7 };
+      };
+      if (when === "before") demote();
+      check.admit([beginning(6)]);
+      finish("same");
+      receive(2, 6, "repaired since");
+      if (when === "after") demote();
+      clock.advance(2_000);
+      check.sweep();
+      expect(check.result({ index: 6, term: 1 }).state).toBe("done");
+      check.admit([beginning(9)]);
+      finish("same", "same", 8);
+      receive(2, 9, "still wrong");
+      expect(events.filter((event) => event.startsWith("differs"))).toEqual([
+        "differs at 9, take one of  (disputed)",
+      ]);
+    },
+  );
 
   it("a new leader does not use the digest from an earlier check for a later check", () => {
     check.admit([beginning(6)]);

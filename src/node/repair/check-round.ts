@@ -80,8 +80,6 @@ export class CheckRound {
   readonly #parts: CheckRoundParts;
   readonly #scope: RoundScope;
   readonly #events: RoundEvents;
-  /** The voters when the round began. */
-  readonly #voters: readonly NodeId[];
   #state: State = { kind: "opening" };
   #reading: RunningDigest | null = null;
   #progress: DigestProgress = { table: "", rows: 0, filesLeft: 0 };
@@ -99,7 +97,6 @@ export class CheckRound {
     this.#parts = parts;
     this.#scope = scope;
     this.#events = events;
-    this.#voters = voterIds(parts.raft.status().configuration);
   }
 
   get isDaily(): boolean {
@@ -250,8 +247,8 @@ export class CheckRound {
     );
     const voters = voterIds(configuration);
     const isComplete = voters.every((voter) => reports.some(({ node }) => node === voter));
-    // A former voter may have outvoted a node, which has been repaired since it sent its digest.
-    const hasLostVoter = this.#voters.some((voter) => !voters.includes(voter));
+    // The round's own voters may have outvoted a node, which has been repaired since it read its files.
+    const hasOtherMembers = configuration.index > this.at.index;
     for (const [id, { all }] of this.#digests) {
       if (this.#confirmed.has(id)) continue;
       const digests = new Map(
@@ -265,7 +262,8 @@ export class CheckRound {
         : vote.key;
       this.#confirmed.set(id, !isDisputed && chosen === all);
       // The vote of a node that has postponed this database may give a majority in the next round.
-      if (isDisputed && (hasLostVoter || id >= (this.next ?? Number.POSITIVE_INFINITY))) continue;
+      if (isDisputed && (hasOtherMembers || id >= (this.next ?? Number.POSITIVE_INFINITY)))
+        continue;
       if (
         chosen === all ||
         [...digests.values()].every((other) => other === all || other === UNKNOWN)

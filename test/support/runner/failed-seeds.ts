@@ -39,7 +39,7 @@ export const FAILED_SEEDS = {
     // The model let a transaction commit after the cluster's engine version had changed.
     72000148,
     // After a voter was demoted, an old content check counted the digest of a repaired node.
-    108698763,
+    108698763, 1121054991,
   ],
   databases: [
     // A commit without entries advanced a file's index, which a power cut then took back.
