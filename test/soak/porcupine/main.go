@@ -72,7 +72,10 @@ func listModel(history []porcupine.Operation) porcupine.Model {
 			return listOf(op) == state, state
 		}
 		next := state.(string) + fmt.Sprintln(op.Input)
-		return strings.HasPrefix(longest, next) || strings.HasPrefix(next, longest), next
+		if strings.HasPrefix(state.(string), longest) {
+			return true, longest + "items that no read has seen"
+		}
+		return strings.HasPrefix(longest, next), next
 	}
 	return porcupine.Model{Init: func() any { return "" }, Step: step}
 }

@@ -28,6 +28,7 @@ const ITEMS = Array.from({ length: 12 }, (_, item) => item + 1);
 test.for([
   ["accepts any order of", ITEMS.toReversed(), /^Ok$/],
   ["rejects the loss of one of", ITEMS.slice(1), /^Illegal/],
+  ["rejects the loss of all", [], /^Illegal/],
 ] as const)("Porcupine %s twelve concurrent appends", { tags: ["go"] }, ([, values, verdict]) => {
   const list = { client: "any", key: "list" };
   const history = ITEMS.map((input): ListOperation => {
