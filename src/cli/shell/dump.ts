@@ -181,11 +181,12 @@ function textLiteral(bytes: Buffer): string {
 }
 
 /**
- * Older versions of SQLite misread some of the shortest forms, and any form of the smallest
- * numbers. Dividing by a power of two is exact.
+ * Older versions of SQLite misread some numbers with fewer than 18 digits, such as 0.00000982, and
+ * any form of the smallest numbers. Dividing by a power of two is exact.
  */
 function realLiteral(value: number): string {
-  if (value !== 0 && Math.abs(value) < 1e-280)
-    return `${realLiteral(value * 2 ** 62)}/${2n ** 62n}`;
-  return Number(value.toPrecision(15)) === value ? realText(value) : value.toExponential(16);
+  if (value === 0 || !Number.isFinite(value)) return realText(value);
+  if (Math.abs(value) < 1e-280) return `${realLiteral(value * 2 ** 62)}/${2n ** 62n}`;
+  const text = value.toPrecision(18);
+  return text.includes(".") ? text.replace(/(\.\d+?)0*(e|$)/, "$1$2") : `${text}.0`;
 }

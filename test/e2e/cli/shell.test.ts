@@ -124,7 +124,7 @@ test("a table survives a round trip through .dump and .import", async () => {
     "CREATE TABLE v (a TEXT, b REAL, c BLOB); INSERT INTO v VALUES ('it''s', 0.1, x'00ff');",
   );
   const { out } = await shell(".dump v");
-  expect(out).toContain(`INSERT INTO "v" VALUES('it''s',0.1,X'00FF');`);
+  expect(out).toContain(`INSERT INTO "v" VALUES('it''s',0.100000000000000006,X'00FF');`);
   const again = await shell(`DROP TABLE v;\n${out}SELECT a, b, hex(c) FROM v;`);
   expect(again).toMatchObject({ code: 0, out: "it's|0.1|00FF\n" });
   const file = join(home, "people.csv");

@@ -39,6 +39,8 @@ const INTEGERS = [0n, -1n, 2n ** 31n, 10n ** 15n, 2n ** 53n + 1n, 2n ** 63n - 1n
 const REALS = [
   ...[0, -0, 1, -100, 0.1, 0.1 + 0.2, 1e15, 1e21, 2 ** 53, 2 ** 63, 1e-7, Infinity, -Infinity],
   ...[Number.MAX_VALUE, Number.MIN_VALUE, 2.2250738585072014e-308, 2.561325424218863e-306],
+  // SQLite 3.40 misreads these with fewer than 18 digits.
+  ...[0.00000982, 9972.1205259802, 2.993e130, 1.2859565469772792e-302],
 ];
 const TYPES: Record<string, Kind> = { INTEGER: "integer", REAL: "real", TEXT: "text" };
 const ROWID_NAMES = ["rowid", "_ROWID_", "oid"];
