@@ -25,8 +25,8 @@ export interface Fault {
     | { readonly index: number; readonly digest: number; readonly detail: string }
     | undefined;
   /**
-   * With `outvoted`: the only nodes whose content may be taken. By default, it can come from any
-   * healthy node.
+   * With `outvoted` by a content check: the only nodes whose content may be taken. By default, it
+   * can come from any healthy node.
    */
   readonly sources?: readonly number[] | undefined;
   /** With `outvoted`: whether the content was chosen without a majority. */
@@ -36,7 +36,7 @@ export interface Fault {
 export interface QuarantineRequest extends Fault {
   readonly id: number;
   /** The request is ignored if the file has been repaired since this generation (`CatalogRow`). */
-  readonly generation?: number;
+  readonly generation?: number | undefined;
   /** How the database has just crashed the writer, possibly while it was quarantined already. */
   readonly crash?: string;
 }

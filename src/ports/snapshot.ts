@@ -121,6 +121,8 @@ export interface CheckedFile {
 /** The content of the catalog or of one database. */
 export interface DatabaseContent {
   readonly id: number;
+  /** The generation of the file that was read, if it is a database's. */
+  readonly generation?: number;
   /** Null if the database is quarantined, or was not read to the end. */
   readonly digests: ContentDigests | null;
   /** `hash` is a hex SHA-256, or `unreadable: ` followed by the reason. */

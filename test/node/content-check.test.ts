@@ -100,9 +100,9 @@ function begin(voters: number[], clusterId = "80000000", learners: number[] = []
       },
     },
     resumeApplying: () => events.push("applying continues"),
-    differs: ({ at, id, sources, isDisputed }) =>
+    differs: ({ at, id, generation, sources, isDisputed }) =>
       events.push(
-        `${id === 0 ? "" : `${id} `}differs at ${at.index}, take one of ${sources}${isDisputed ? " (disputed)" : ""}`,
+        `${id === 0 ? "" : `${id} `}${generation === undefined ? "" : `in generation ${generation} `}differs at ${at.index}, take one of ${sources}${isDisputed ? " (disputed)" : ""}`,
       ),
   });
 }
@@ -259,6 +259,25 @@ describe("a follower", () => {
     expect(events).not.toContain("differs at 6, take one of 2,3");
     receive(3, 6, "same");
     expect(events.at(-1)).toBe("differs at 6, take one of 2,3");
+  });
+
+  it("an outvoted node does not give its digest to a node that asks later", () => {
+    check.admit([beginning(6)]);
+    finish("damaged");
+    for (const node of [2, 3]) receive(node, 6, "same");
+    receive(4, 6, "same", true);
+    expect(sent.at(-1)).toMatchObject({ to: 4, report: { digests: [] } });
+  });
+
+  it("a difference names the generation that was read, so that it spares a repaired file", () => {
+    check.admit([beginning(6)]);
+    reading?.opened({ index: 5, term: 1 });
+    reading?.database({ id: 1, generation: 4, digests: { content: "", all: "old" }, tables: [] });
+    reading?.ended(null, undefined);
+    const digests = [{ database: 1, digest: "same" }];
+    for (const node of [2, 3])
+      check.received(node, { index: 6, term: 1, isInitiator: false, digests, asks: false });
+    expect(events.at(-1)).toBe("1 in generation 4 differs at 6, take one of 2,3");
   });
 
   it("without a majority or the digest of the leader, no node is selected to restore from", () => {

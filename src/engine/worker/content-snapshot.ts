@@ -136,7 +136,7 @@ export class ContentSnapshot {
 
   /** Reads one file of this round, and closes its snapshot, so that its WAL can be reset. */
   read(file: RoundFile, progress: Progress = () => {}): DatabaseContent {
-    const { id, fault } = file;
+    const { id, generation, fault } = file;
     const database = this.#open.get(id);
     const lost = "has a file that is missing, outdated or not a database";
     if (database === undefined)
@@ -152,7 +152,7 @@ export class ContentSnapshot {
         rows,
         hash,
       }));
-      return { id, digests: isDamaged ? null : digestsOf(all), tables };
+      return { id, generation, digests: isDamaged ? null : digestsOf(all), tables };
     }
     const ids = this.#catalog.map((row) => [row.name, `${row.id}`]);
     const hash = createHash("sha256")

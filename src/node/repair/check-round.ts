@@ -38,6 +38,8 @@ export interface ContentDifference {
   readonly at: EntryId;
   /** The database's id, or `CATALOG_ID`. */
   readonly id: number;
+  /** The generation of the file that was read, which may have been repaired since. */
+  readonly generation: number | undefined;
   /** The nodes that have the right content. It is empty if an administrator must choose. */
   readonly sources: readonly NodeId[];
   /** Whether there was no majority, so that the content of the round's leader counts. */
@@ -83,7 +85,9 @@ export class CheckRound {
   #state: State = { kind: "opening" };
   #reading: RunningDigest | null = null;
   #progress: DigestProgress = { table: "", rows: 0, filesLeft: 0 };
-  readonly #digests = new Map<number, ContentDigests>();
+  readonly #digests = new Map<number, ContentDigests & Pick<ContentDifference, "generation">>();
+  /** The databases whose digests have lost, and must not mislead a node that asks later. */
+  readonly #outvoted = new Set<number>();
   /** The id of the first database that this node has left for the next round. */
   #ownNext: number | undefined;
   readonly #tables: TableDigest[] = [];
@@ -143,8 +147,8 @@ export class CheckRound {
       progress: (progress) => {
         this.#progress = progress;
       },
-      database: ({ id, digests, tables }) => {
-        if (digests !== null) this.#digests.set(id, digests);
+      database: ({ id, generation, digests, tables }) => {
+        if (digests !== null) this.#digests.set(id, { ...digests, generation });
         for (const table of tables) {
           if (this.#scope.isRequested) this.#tables.push({ database: id, ...table });
           if (digests !== null && table.hash.startsWith("unreadable"))
@@ -230,7 +234,9 @@ export class CheckRound {
   }
 
   #report(asks: boolean): ContentReport {
-    const digests = [...this.#digests].map(([database, { all }]) => ({ database, digest: all }));
+    const digests = [...this.#digests]
+      .filter(([id]) => !this.#outvoted.has(id))
+      .map(([database, { all }]) => ({ database, digest: all }));
     return { ...this.at, isInitiator: this.isInitiator, digests, asks, next: this.#ownNext };
   }
 
@@ -249,7 +255,7 @@ export class CheckRound {
     const isComplete = voters.every((voter) => reports.some(({ node }) => node === voter));
     // The round's own voters may have outvoted a node, which has been repaired since it read its files.
     const hasOtherMembers = configuration.index > this.at.index;
-    for (const [id, { all }] of this.#digests) {
+    for (const [id, { all, generation }] of this.#digests) {
       if (this.#confirmed.has(id)) continue;
       const digests = new Map(
         reports.map(({ node, digests }) => [node, digests.get(id) ?? UNKNOWN]),
@@ -261,16 +267,22 @@ export class CheckRound {
         ? reports.find(({ isInitiator }) => isInitiator)?.digests.get(id)
         : vote.key;
       this.#confirmed.set(id, !isDisputed && chosen === all);
-      // The vote of a node that has postponed this database may give a majority in the next round.
-      if (isDisputed && (hasOtherMembers || id >= (this.next ?? Number.POSITIVE_INFINITY)))
-        continue;
       if (
         chosen === all ||
         [...digests.values()].every((other) => other === all || other === UNKNOWN)
       )
         continue;
+      // The vote of a node that has postponed this database may give a majority in the next round.
+      if (isDisputed && (hasOtherMembers || id >= (this.next ?? Number.POSITIVE_INFINITY))) {
+        logger.warn(
+          { ...this.at, id },
+          "a difference without a majority is left to the next check",
+        );
+        continue;
+      }
+      this.#outvoted.add(id);
       const sources = [...digests].filter(([, digest]) => digest === chosen).map(([node]) => node);
-      differs({ at: this.at, id, sources, isDisputed });
+      differs({ at: this.at, id, generation, sources, isDisputed });
     }
     const isClean = this.#damage.length + this.unchecked.size === 0;
     if (this.isDecided && isClean && [...this.#confirmed.values()].every(Boolean))

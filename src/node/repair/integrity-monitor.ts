@@ -35,11 +35,12 @@ export class IntegrityMonitor {
     });
   }
 
-  #differs({ at, id, sources, isDisputed }: ContentDifference): void {
+  #differs({ at, ...found }: ContentDifference): void {
+    const { id, sources, isDisputed } = found;
     this.#parts.countMismatch();
     if (id === CATALOG_ID) return this.resync.contentDiffers(at.index, isDisputed ? null : sources);
     const reason = `its content before log entry ${at.index} differs from that of other nodes`;
-    this.#parts.driver.quarantine({ id, cause: "outvoted", reason, sources, isDisputed });
+    this.#parts.driver.quarantine({ ...found, cause: "outvoted", reason });
   }
 
   received(from: NodeId, finding: Finding): void {

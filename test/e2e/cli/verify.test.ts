@@ -70,4 +70,12 @@ test("balsa verify passes during writes, and reports and repairs a table with on
   // The finding has reached the repair.
   const isRepaired = async () => (await balsa("verify", ...endpoints)).code === 0;
   await expect.poll(isRepaired, { timeout: 60_000 }).toBe(true);
+
+  // The other two could have copied a wrong file from one another.
+  const status = await balsa("status", ...endpoints);
+  const path = /examine (\S+),/.exec(status.out + status.err)?.[1];
+  const aside = new Database(path ?? expect.unreachable("no file was set aside"));
+  const rows = aside.prepare("SELECT count(*) FROM journal WHERE what = 'row 701'").pluck().get();
+  aside.close();
+  expect(rows).toBe(2);
 });

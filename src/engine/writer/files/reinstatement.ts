@@ -119,7 +119,9 @@ export class Reinstatement {
     const { catalog, databases, begin } = this.#parts;
     for (const { id, generation, attempt, copy, isDisputed = false } of this.jobs.splice(0)) {
       const row = catalog.byId(id);
-      const { cause } = databases.quarantines.get(id) ?? {};
+      const { cause, sources } = databases.quarantines.get(id) ?? {};
+      // The majority of a content check may have copied a wrong file from one another.
+      const mayBeRight = isDisputed || sources !== undefined;
       // If the node's own file works again, an operator may have changed it.
       const isRebuilt =
         isDisputed || (copy === undefined && (cause === "failed" || cause === "corrupt"));
@@ -128,7 +130,7 @@ export class Reinstatement {
         row?.generation === generation && databases.quarantines.has(id)
           ? this.#repair(row, at, isRebuilt, () => {
               if (copy === undefined) return row.appliedIndex;
-              this.#replace(id, copy, isDisputed);
+              this.#replace(id, copy, mayBeRight);
               isReplaced = true;
               return 0;
             })
@@ -201,7 +203,7 @@ export class Reinstatement {
   }
 
   /** The old file goes first, so that no process combines it with the WAL of the new one. */
-  #replace(id: number, copy: string, isDisputed: boolean): void {
+  #replace(id: number, copy: string, mayBeRight: boolean): void {
     const { mainPath } = this.#parts;
     const path = databasePath(mainPath, id);
     if (!existsSync(copy)) throw new Error("the copy has been removed");
@@ -211,7 +213,7 @@ export class Reinstatement {
     const aside = asidePath(mainPath, id);
     // After an interrupted attempt, the file is already the other node's copy. Keeping only the
     // first also bounds disk use.
-    if (isDisputed && existsSync(path) && !existsSync(aside)) {
+    if (mayBeRight && existsSync(path) && !existsSync(aside)) {
       removeDatabaseFiles(aside);
       withDatabaseFile(path, { timeout: 0 }, (database) =>
         database.pragma("wal_checkpoint(PASSIVE)"),
