@@ -100,10 +100,12 @@ function begin(voters: number[], clusterId = "80000000", learners: number[] = []
       },
     },
     resumeApplying: () => events.push("applying continues"),
-    differs: ({ at, id, generation, sources, isDisputed }) =>
+    differs: ({ at, id, generation, sources, isDisputed }) => {
+      const file = `${id === 0 ? "" : `${id} `}${generation === undefined ? "" : `in generation ${generation} `}`;
       events.push(
-        `${id === 0 ? "" : `${id} `}${generation === undefined ? "" : `in generation ${generation} `}differs at ${at.index}, take one of ${sources}${isDisputed ? " (disputed)" : ""}`,
-      ),
+        `${file}differs at ${at.index}, take one of ${sources}${isDisputed ? " (disputed)" : ""}`,
+      );
+    },
   });
 }
 

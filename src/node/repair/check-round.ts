@@ -253,7 +253,7 @@ export class CheckRound {
     );
     const voters = voterIds(configuration);
     const isComplete = voters.every((voter) => reports.some(({ node }) => node === voter));
-    // The round's own voters may have outvoted a node, which has been repaired since it read its files.
+    // The round's own voters may have outvoted a node, which has been repaired since it reported.
     const hasOtherMembers = configuration.index > this.at.index;
     for (const [id, { all, generation }] of this.#digests) {
       if (this.#confirmed.has(id)) continue;

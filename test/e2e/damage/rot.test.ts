@@ -82,7 +82,11 @@ describe("the content check", () => {
     await cluster.until("the node was not repaired", 60_000, async () => {
       if (!logging("the database is no longer quarantined").includes(damaged)) return null;
       const { nodes } = await cluster.status();
-      return nodes.every(({ status }) => status?.leader && status.problems.length === 0) || null;
+      const isWell = nodes.every(
+        ({ status }) =>
+          status?.leader && status.problems.every(({ code }) => code === "DATABASE_SET_ASIDE"),
+      );
+      return isWell || null;
     });
     const finders = logging("quarantined a database");
     expect(finders.map(({ id }) => id)).toEqual([damaged.id]);

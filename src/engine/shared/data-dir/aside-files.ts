@@ -1,6 +1,7 @@
 /**
  * The copies of databases that a node has given up although they may have been the right ones.
- * `ID.db-aside` has lost a dispute, and stays until an operator deletes it or drops the database.
+ * `ID.db-aside` has lost a dispute over a write, and `ID.db-aside-outvotedINDEX` a content check.
+ * They stay until an operator deletes them or drops the database.
  * `ID.db-aside1` and so on were replaced by the damaged file of a snapshot, and stay only while the
  * database is quarantined. If it is replaced, they get the suffix `-fromID` and stay.
  * `ID.db-aside-stray1` and so on were found in the place of the link main.db.
@@ -29,7 +30,7 @@ export function listAside(
 ): { id: number; name: string; path: string }[] {
   const paths = asideFilesIn(databasesDirectory(mainPath));
   return paths.flatMap((path) => {
-    const original = /^(.*)-aside\d*(-from\d+|-stray\d+)?$/.exec(path)?.[1];
+    const original = /^(.*)-aside\d*(-(from|stray|outvoted)\d+)?$/.exec(path)?.[1];
     if (original === undefined) return [];
     const id = Number(/^(\d+)\.db$/.exec(basename(original))?.[1] ?? 0);
     const row = catalog.byId(id);
@@ -112,16 +113,23 @@ export function setAsideBeforeSnapshot(mainPath: string, incoming: string): void
       continue;
     let aside = `${asidePath(mainPath, id)}1`;
     for (let number = 2; existsSync(aside); number += 1) aside = asidePath(mainPath, id) + number;
-    removeDatabaseFiles(aside);
-    // A checkpoint would have SQLite read a client's schema in the node's own process.
-    if (fileSize(`${path}-wal`) > 0) {
-      copyFileSync(`${path}-wal`, `${aside}-wal`);
-      syncPathNow(`${aside}-wal`);
-    }
-    syncPathNow(dirname(path));
-    renameSync(path, aside);
-    syncPathNow(dirname(path));
+    setFileAside(path, aside);
   }
+}
+
+/**
+ * Durably renames a file that nobody is writing to, and copies its WAL. A checkpoint would stop at
+ * the oldest reader, and would have SQLite read a client's schema in the caller's process.
+ */
+export function setFileAside(path: string, aside: string): void {
+  removeDatabaseFiles(aside);
+  if (fileSize(`${path}-wal`) > 0) {
+    copyFileSync(`${path}-wal`, `${aside}-wal`);
+    syncPathNow(`${aside}-wal`);
+  }
+  syncPathNow(dirname(path));
+  renameSync(path, aside);
+  syncPathNow(dirname(path));
 }
 
 /** Orders copies: missing, damaged, intact but perhaps with the wrong content, and in service. */

@@ -19,6 +19,7 @@ import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
 import { findDamage } from "../../shared/content/find-damage.ts";
+import { setFileAside } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { DatabaseFault } from "../../shared/sqlite/engine-fault.ts";
@@ -119,9 +120,7 @@ export class Reinstatement {
     const { catalog, databases, begin } = this.#parts;
     for (const { id, generation, attempt, copy, isDisputed = false } of this.jobs.splice(0)) {
       const row = catalog.byId(id);
-      const { cause, sources } = databases.quarantines.get(id) ?? {};
-      // The majority of a content check may have copied a wrong file from one another.
-      const mayBeRight = isDisputed || sources !== undefined;
+      const { cause } = databases.quarantines.get(id) ?? {};
       // If the node's own file works again, an operator may have changed it.
       const isRebuilt =
         isDisputed || (copy === undefined && (cause === "failed" || cause === "corrupt"));
@@ -130,7 +129,7 @@ export class Reinstatement {
         row?.generation === generation && databases.quarantines.has(id)
           ? this.#repair(row, at, isRebuilt, () => {
               if (copy === undefined) return row.appliedIndex;
-              this.#replace(id, copy, mayBeRight);
+              this.#replace(id, copy, this.#asideOf(row, isDisputed));
               isReplaced = true;
               return 0;
             })
@@ -202,24 +201,26 @@ export class Reinstatement {
     return null;
   }
 
+  /** Returns the path under which to keep a file that may have been the right one, or null. */
+  #asideOf({ id, appliedIndex }: CatalogRow, isDisputed: boolean): string | null {
+    const { databases, mainPath } = this.#parts;
+    // The majority of a content check may have copied a wrong file from one another.
+    if (databases.quarantines.get(id)?.sources !== undefined)
+      return `${asidePath(mainPath, id)}-outvoted${appliedIndex}`;
+    // Every write can cause a dispute, so only the first has its file kept.
+    return isDisputed ? asidePath(mainPath, id) : null;
+  }
+
   /** The old file goes first, so that no process combines it with the WAL of the new one. */
-  #replace(id: number, copy: string, mayBeRight: boolean): void {
+  #replace(id: number, copy: string, aside: string | null): void {
     const { mainPath } = this.#parts;
     const path = databasePath(mainPath, id);
     if (!existsSync(copy)) throw new Error("the copy has been removed");
     // If a power cut kept the copy but lost the quarantine, the repair would leave no record.
     syncPathNow(`${catalogPath(mainPath)}-wal`);
     if (!existsSync(dirname(path))) mkdirSync(dirname(path), PRIVATE_DIRECTORY);
-    const aside = asidePath(mainPath, id);
-    // After an interrupted attempt, the file is already the other node's copy. Keeping only the
-    // first also bounds disk use.
-    if (mayBeRight && existsSync(path) && !existsSync(aside)) {
-      removeDatabaseFiles(aside);
-      withDatabaseFile(path, { timeout: 0 }, (database) =>
-        database.pragma("wal_checkpoint(PASSIVE)"),
-      );
-      renameSync(path, aside);
-    }
+    // After an interrupted attempt, the file is already the other node's copy.
+    if (aside !== null && existsSync(path) && !existsSync(aside)) setFileAside(path, aside);
     rmSync(path, { force: true, recursive: true });
     removeDatabaseFiles(path);
     for (const dir of [dirname(path), dirname(mainPath)]) syncPathNow(dir);

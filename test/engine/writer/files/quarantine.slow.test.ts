@@ -234,6 +234,30 @@ describe("on a follower", () => {
     expect([causes(core), kept]).toEqual([[], [-1]]);
   });
 
+  test("every copy that a content check outvotes is kept, with the rows that a reader holds in its WAL", async () => {
+    const { leader, path } = pair();
+    const core = openFaultyCore({ path });
+    const id = Number.parseInt(basename(fileOf(path)), 10);
+    for (const n of [2, 3]) {
+      const reader = new Sqlite(fileOf(path), { readonly: true });
+      reader.exec("BEGIN; SELECT * FROM t");
+      leader.run(INSERT, [n], on("a"));
+      leader.commit();
+      catchUp(core, leader.log);
+      core.quarantine([{ id, cause: "outvoted", reason: "its content differs", sources: [2, 3] }]);
+      repair(core, { copy: await copyOf(leader.path) });
+      reader.close();
+    }
+    const kept = core.health.setAside.map(({ path: aside }) =>
+      withDatabaseFile(aside, {}, (old) => old.prepare("SELECT n FROM t").pluck().all().join()),
+    );
+    expect([causes(core), kept.sort()]).toEqual([[], ["1,2", "1,2,3"]]);
+    change(leader, "drop", "a");
+    catchUp(core, leader.log);
+    core.checkpoint();
+    expect(readdirSync(databasesDirectory(path)).join()).not.toContain("aside");
+  });
+
   test("a file that comes back is completed from the saved entries, but an outdated one is not", () => {
     const leader = leaderWith("main", "a", "b");
     const path = leader.follower();
