@@ -529,8 +529,8 @@ export class DatabaseRepair {
     const names = new Set(repairing.map(({ quarantine }) => quarantine.name));
     const files = this.#health.setAside.filter(({ name }) => !names.has(name));
     const setAside = files.slice(0, PROBLEMS_MAX).map(({ name, path }) => {
-      const message = `node ${id} has set aside a copy of database "${name}" that may have been the right one`;
-      return problem("DATABASE_SET_ASIDE", message, `examine ${path}, and then delete it`);
+      const message = `node ${id} has set aside ${path}, a copy of database "${name}" that may have been the right one`;
+      return problem("DATABASE_SET_ASIDE", message, "examine the file, and then delete it");
     });
     return [...quarantined, ...setAside];
   }

@@ -50,14 +50,18 @@ test("balsa verify passes during writes, and reports and repairs a table with on
   await writing;
 
   const diverged = ((await cluster.leader()).id % 3) + 1;
-  await cluster.caughtUp();
-  // A killed node leaves no clean-shutdown seal, so it does not notice the change.
-  await cluster.node(diverged).kill();
-  const file = new Database(join(cluster.dir, `node${diverged}`, "main.db"));
-  file.exec("UPDATE journal SET what = 'row 701' WHERE what = 'row 700'");
-  file.close();
-  cluster.node(diverged).start();
-  await cluster.caughtUp();
+  const running = cluster;
+  const change = async (sql: string) => {
+    await running.caughtUp();
+    // A killed node leaves no clean-shutdown seal, so it does not notice the change.
+    await running.node(diverged).kill();
+    const file = new Database(join(running.dir, `node${diverged}`, "main.db"));
+    file.exec(sql);
+    file.close();
+    running.node(diverged).start();
+    await running.caughtUp();
+  };
+  await change("UPDATE journal SET what = 'row 701' WHERE what = 'row 700'");
   const differs = await balsa("verify", "--json", ...endpoints);
   expect(differs.code).toBe(1);
   const { tables } = JSON.parse(differs.out) as {
@@ -73,9 +77,17 @@ test("balsa verify passes during writes, and reports and repairs a table with on
 
   // The other two could have copied a wrong file from one another.
   const status = await balsa("status", ...endpoints);
-  const path = /examine (\S+),/.exec(status.out + status.err)?.[1];
+  const path = /has set aside (\S+),/.exec(status.out + status.err)?.[1];
   const aside = new Database(path ?? expect.unreachable("no file was set aside"));
   const rows = aside.prepare("SELECT count(*) FROM journal WHERE what = 'row 701'").pluck().get();
   aside.close();
   expect(rows).toBe(2);
+
+  // A later incident has a file and a warning of its own.
+  await db.exec("DELETE FROM journal WHERE what = 'meanwhile'");
+  await change("DELETE FROM journal WHERE what = 'row 1'");
+  expect((await balsa("verify", ...endpoints)).code).toBe(1);
+  await expect.poll(isRepaired, { timeout: 60_000 }).toBe(true);
+  const later = await balsa("status", ...endpoints);
+  expect((later.out + later.err).match(/has set aside/g)).toHaveLength(2);
 });
