@@ -11,6 +11,7 @@ import * as fs from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { fileURLToPath } from "node:url";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { randomOf } from "../runner/random.ts";
 
 const SOURCE = fileURLToPath(new URL("power-cut.c", import.meta.url));
@@ -178,7 +179,7 @@ export class PowerCut {
 
   /** Removes the recorded data, but leaves the root untouched. */
   dispose(): void {
-    fs.rmSync(this.#home, { recursive: true, force: true });
+    removeDirectory(this.#home);
   }
 
   #beginShadow(): void {
