@@ -20,6 +20,7 @@ import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 import { writerOf } from "../../support/clusters/process-tree.ts";
 import { isSoak } from "../../support/runner/cases.ts";
 import { gate } from "../../support/runner/gate.ts";
@@ -175,7 +176,7 @@ const writerReleased = () => db.exec("DELETE FROM item WHERE 0");
  */
 async function overtake(): Promise<void> {
   const write = db.exec("INSERT INTO named VALUES ('other')");
-  await expect.poll(async () => (await cluster.admin.activity()).requests).toHaveLength(2);
+  await expect.poll(() => clientRequests(cluster)).toHaveLength(2);
   const { pid, dir } = await cluster.leader();
   withDatabaseFile(join(dir, "main.db"), { readonly: true }, (file) => {
     const inserted = file.prepare("SELECT 1 FROM named");

@@ -31,6 +31,7 @@ import {
 import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 import { fromGrpc, metadataFor, same } from "../../../src/wire/status.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 import { isSoak } from "../../support/runner/cases.ts";
 
 const OUTSIDE = outsideDatabase("acme");
@@ -332,7 +333,7 @@ test("a write that times out behind another tenant learns nothing about it", asy
     .transaction((tx) => tx.exec(`UPDATE t SET n = (${ENDLESS})`))
     .catch(() => {});
   await expect
-    .poll(async () => (await cluster.admin.activity()).requests)
+    .poll(() => clientRequests(cluster))
     .toMatchObject([{ state: "running", ageMs: expect.toSatisfy((ms) => ms > 200) }]);
   const error = await own
     .with({ deadlineMs: 1_000 })
@@ -405,7 +406,7 @@ test("a tenant's trigger and view get its limits in the service's requests, even
   const endless = service.database("heir").with({ signal: stop.signal }).sql`SELECT * FROM endless`;
   const reads = Promise.allSettled(Array.from({ length: 8 }, () => endless.get()));
   const running = async () =>
-    (await cluster.admin.activity()).requests.filter(({ state }) => state === "running").length;
+    (await clientRequests(cluster)).filter(({ state }) => state === "running").length;
   await expect.poll(running, EVENTUALLY).toBeGreaterThanOrEqual(3);
   // Without a free reader, this would wait for as long as the endless reads may run.
   await valuesIn(service.database("acme").with({ deadlineMs: 10_000 }));

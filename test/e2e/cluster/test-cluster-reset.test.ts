@@ -9,6 +9,7 @@ import { afterAll, afterEach, beforeAll, expect, onTestFinished, test, vi } from
 import { connect, type Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/index.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 
 let cluster: TestCluster;
 let db: Database;
@@ -106,7 +107,7 @@ test("an adapter's transaction that is still unused when reset() is called does 
   await resetAndCheck();
   await expect(sql`CREATE TABLE old (a)`.execute(old)).rejects.toMatchObject({ code: "CANCELLED" });
   await sql`CREATE TABLE t (a)`.execute(kysely);
-  expect((await cluster.admin.activity()).requests).toEqual([]);
+  expect(await clientRequests(cluster)).toEqual([]);
   await old.rollback().execute();
   await db.exec("DROP TABLE t");
 });

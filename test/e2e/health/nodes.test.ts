@@ -6,6 +6,7 @@ import { mkdirSync, renameSync } from "node:fs";
 import { join } from "node:path";
 import { expect } from "vitest";
 import type { TestCluster } from "../../../src/testing/cluster.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 import { childrenOf, writerOf } from "../../support/clusters/process-tree.ts";
 import { balsa, testFaults } from "../../support/faults/fault-table.ts";
 
@@ -115,8 +116,8 @@ testFaults({ env }, [
     code: "WRITER_BLOCKED",
     exitCode: 1,
     inject: forgetTransaction,
-    repair: async ({ admin }) => {
-      for (const { id } of (await admin.activity()).requests) await admin.cancel(id);
+    repair: async (cluster) => {
+      for (const { id } of await clientRequests(cluster)) await cluster.admin.cancel(id);
     },
   },
   {

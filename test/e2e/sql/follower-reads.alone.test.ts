@@ -7,6 +7,7 @@ import { afterAll, afterEach, beforeAll, beforeEach, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 import { Load } from "../../support/histories/load.ts";
 
 const ENDLESS_READ =
@@ -47,7 +48,7 @@ function startEndlessRead(client: Database): void {
 }
 
 async function nodesWithRunningReads(): Promise<number[]> {
-  const { requests } = await cluster.admin.activity();
+  const requests = await clientRequests(cluster);
   return requests.flatMap(({ state, node }) => (state === "running" ? [node] : [])).sort();
 }
 

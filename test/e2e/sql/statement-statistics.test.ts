@@ -10,6 +10,7 @@ import { INVALID_SQL } from "../../../src/model/normalize-sql.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 import { gate } from "../../support/runner/gate.ts";
 import { randomOf } from "../../support/runner/random.ts";
 
@@ -189,7 +190,7 @@ test.each(["database", "rows"] as const)(
     await isLocked.opened;
     const waiting = other.exec("DELETE FROM account WHERE id = 9 AND n < 0");
     await cluster.until("the write did not wait", 30_000, async () => {
-      const { requests } = await cluster.admin.activity();
+      const requests = await clientRequests(cluster);
       return requests.some(({ kind, ageMs }) => kind === "write" && ageMs > 300) || null;
     });
     mayEnd.open();
@@ -223,7 +224,7 @@ test("writes that time out count as waiting, and their text is kept only if it i
   await cluster.until(
     "the writes are still queued",
     30_000,
-    async () => (await cluster.admin.activity()).requests.length === 1 || null,
+    async () => (await clientRequests(cluster)).length === 1 || null,
   );
   mayEnd.open();
   await holding;
@@ -246,7 +247,7 @@ test("a slow write blocks other databases, and a burst blocks for no longer than
     .exec(`INSERT INTO t ${SLOW}`)
     .catch(() => {});
   await cluster.until("the write is not running", 30_000, async () => {
-    const { requests } = await cluster.admin.activity();
+    const requests = await clientRequests(cluster);
     return requests.some(({ state }) => state === "running") || null;
   });
   await Promise.all([slow, db.exec("DELETE FROM entry WHERE id = 0")]);

@@ -3,6 +3,7 @@
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { clientRequests } from "../../support/clusters/blocked.ts";
 import { gate } from "../../support/runner/gate.ts";
 
 const PENDING_WRITES = 64;
@@ -39,9 +40,7 @@ test.each([
   const insert = busy.prepare("INSERT INTO item VALUES (?, ?)");
   const numbers = Array.from({ length: count }, (_each, n) => n);
   const writes = numbers.map((n) => insert.run(n, Buffer.alloc(bytes)));
-  await expect
-    .poll(async () => (await cluster.admin.activity()).requests.length)
-    .toBeGreaterThan(2);
+  await expect.poll(async () => (await clientRequests(cluster)).length).toBeGreaterThan(2);
   await db.exec("INSERT INTO item (n) VALUES (1)");
   await db.blob.write("other", Buffer.alloc(1_000));
   served.open();
