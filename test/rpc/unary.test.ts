@@ -223,7 +223,7 @@ describe("the cluster", () => {
     const { address } = await serve(node);
     const status = await ask((answer) => clusterClient(address).Status({}, answer));
     expect(status).toMatchObject({ id: 1, role: "NODE_ROLE_LEADER", term: 3, last_index: 12 });
-    expect(status).toMatchObject({ database_bytes: 4096, pid: process.pid, version: "0.4.0" });
+    expect(status).toMatchObject({ database_bytes: 4096, pid: process.pid, version: "0.5.0" });
     expect(status.members).toMatchObject([
       { id: 1, address: "127.0.0.1:4001", role: "MEMBER_ROLE_VOTER" },
     ]);

@@ -5,7 +5,7 @@
 # or keep the one that the cluster has with --set folder=installed.
 folder: ""
 
-# Required, such as registry.example.com/balsa:0.4.0. Give each build a tag of its own.
+# Required, such as registry.example.com/balsa:0.5.0. Give each build a tag of its own.
 image: ""
 imagePullSecrets: []
 

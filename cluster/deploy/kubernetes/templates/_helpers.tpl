@@ -45,7 +45,7 @@ priorityClassName: {{ quote .Values.priorityClassName }}
 {{- end }}
 
 {{- define "balsa.container" -}}
-image: {{ required "set image, such as registry.example.com/balsa:0.4.0" .Values.image | quote }}
+image: {{ required "set image, such as registry.example.com/balsa:0.5.0" .Values.image | quote }}
 securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true

@@ -44,7 +44,7 @@ export interface BalsaInstrumentationConfig {
  */
 export class BalsaInstrumentation {
   readonly instrumentationName = "balsa";
-  readonly instrumentationVersion = "0.4.0";
+  readonly instrumentationVersion = "0.5.0";
   /** The spans of calls in progress. `caller` is the span that was active when the call started. */
   readonly #spans = new WeakMap<CallMessage, { span: Span; caller: Span | undefined }>();
   #tracer: Tracer = trace.getTracer(this.instrumentationName, this.instrumentationVersion);
