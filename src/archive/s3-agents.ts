@@ -2,7 +2,8 @@
 
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
-import type { Agent, AgentOptions } from "node:http";
+import { Agent } from "node:http";
+import { Agent as SecureAgent } from "node:https";
 import { unescape as decodePercents } from "node:querystring";
 import { messageOf } from "../std/error-message.ts";
 
@@ -12,9 +13,9 @@ const POOL = { keepAlive: true, maxSockets: 128 };
 const PROXY_IDLE_MS = 60_000;
 
 export interface S3Agents {
-  /** An agent, or the options from which the SDK creates one. */
-  readonly httpAgent: Agent | AgentOptions;
-  readonly httpsAgent: Agent | AgentOptions;
+  readonly httpAgent: Agent;
+  /** An agent rather than its options, which the SDK would drop for uploads of 2 MiB or more. */
+  readonly httpsAgent: Agent;
   /** The proxy's HOST:PORT, or null if connections are direct. */
   readonly proxy: string | null;
 }
@@ -27,7 +28,12 @@ export interface S3Agents {
 export async function createAgents(endpoint: string): Promise<S3Agents> {
   const trust = readBundle();
   const proxy = proxyFor(new URL(endpoint));
-  if (proxy === null) return { httpAgent: POOL, httpsAgent: { ...POOL, ...trust }, proxy };
+  if (proxy === null)
+    return {
+      httpAgent: new Agent(POOL),
+      httpsAgent: new SecureAgent({ ...POOL, ...trust }),
+      proxy,
+    };
   const { HttpProxyAgent } = await import("http-proxy-agent");
   const { HttpsProxyAgent } = await import("https-proxy-agent");
   // The agents get no URL with a password, because they print it if DEBUG is set.

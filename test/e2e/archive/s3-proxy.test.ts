@@ -82,8 +82,8 @@ function setProxy(...names: string[]): void {
   for (const name of names) vi.stubEnv(name, `http://ana:SECRET%401@${proxy}`);
 }
 
-function upload(endpoint: string): Promise<string> {
-  return openStore(`s3://b/app?endpoint=${endpoint}`, KEYS).put("key", Buffer.from("content"));
+function upload(endpoint: string, bytes = 7): Promise<string> {
+  return openStore(`s3://b/app?endpoint=${endpoint}`, KEYS).put("key", Buffer.alloc(bytes));
 }
 
 test("a store with a private CA needs AWS_CA_BUNDLE, with or without a proxy", async () => {
@@ -92,7 +92,8 @@ test("a store with a private CA needs AWS_CA_BUNDLE, with or without a proxy", a
     vi.stubEnv("AWS_CA_BUNDLE", undefined);
     await expect(upload(`https://${secure}`)).rejects.toThrow("set AWS_CA_BUNDLE");
     vi.stubEnv("AWS_CA_BUNDLE", join(dir, "ca.pem"));
-    await upload(`https://${secure}`);
+    // The SDK sends an object of 2 MiB or more in another way.
+    for (const bytes of [7, 3_000_000]) await upload(`https://${secure}`, bytes);
     expect(new Set(proxied)).toEqual(new Set(names.map(() => secure)));
   }
   await expect(upload("https://other.invalid")).rejects.toThrow("does not match");
