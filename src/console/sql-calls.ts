@@ -6,11 +6,11 @@
 import { isUtf8 } from "node:buffer";
 import type { Database } from "../client/index.ts";
 import { withKeysOff } from "../client/options/options.ts";
-import { routeOf } from "../client/statement/sql-text.ts";
 import { controlOf } from "../model/control-statement.ts";
 import { LIBRARY_TABLE } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { StatementResult } from "../model/result.ts";
+import { routeOf } from "../model/statement-route.ts";
 import { quoteName, splitStatements } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
 import { Jobs } from "../toolkit/jobs/index.ts";

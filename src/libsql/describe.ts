@@ -1,7 +1,7 @@
 /** Describes a statement's parameters and columns without executing it. */
 
-import { routeOf } from "../client/statement/sql-text.ts";
 import { controlOf } from "../model/control-statement.ts";
+import { routeOf } from "../model/statement-route.ts";
 import { onlyStatement, wordOf } from "../model/tokenizer.ts";
 import { parameterNames } from "./parameters.ts";
 import type { Result } from "./protocol.ts";

@@ -6,7 +6,6 @@
 import { SqlConnection } from "../client/adapter/sql-connection.ts";
 import type { Database } from "../client/index.ts";
 import { trackedBy } from "../client/options/options.ts";
-import { routeOf } from "../client/statement/sql-text.ts";
 import { ConnectionTracker } from "../client/tracking/connection-tracker.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
 import { type ConnectionState, legacyAlterLeft } from "../model/connection.ts";
@@ -14,6 +13,7 @@ import { controlOf, pragmaSwitchOf, readsPragma, ScriptKeys } from "../model/con
 import { BalsaError, SqlError } from "../model/errors.ts";
 import { checkStatementText, limitExceeded } from "../model/limits.ts";
 import { LEGACY_ALTER } from "../model/pragma.ts";
+import { routeOf } from "../model/statement-route.ts";
 import { statementTexts } from "../model/tokenizer.ts";
 import type { Args } from "../model/value.ts";
 import {

@@ -8,10 +8,10 @@
 import { inspect } from "node:util";
 import type { Database, RowIterator, Statement, Transaction } from "../client/index.ts";
 import { type SqlTag, tagOf } from "../client/statement/query.ts";
-import { routeOf } from "../client/statement/sql-text.ts";
 import { checkFunction } from "../client/transaction/transaction.ts";
 import type { TransactionStatement } from "../client/transaction/transaction-statement.ts";
 import { type Given, toArgs } from "../model/args.ts";
+import { routeOf } from "../model/statement-route.ts";
 import { performance } from "../std/timers.ts";
 
 /**

@@ -7,7 +7,7 @@ import { expect, test } from "vitest";
 import { pauseMs } from "../../src/client/call/retry.ts";
 import { Session, WINDOW } from "../../src/client/call/session.ts";
 import { type ConnectOptions, connect } from "../../src/client/index.ts";
-import { routeOf, type StatementRoute } from "../../src/client/statement/sql-text.ts";
+import { routeOf, type StatementRoute } from "../../src/model/statement-route.ts";
 import { FakeCluster, until } from "./fake-cluster.ts";
 
 const ROUTES: [string, StatementRoute][] = [

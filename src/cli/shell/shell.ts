@@ -14,11 +14,11 @@ import {
   type StatementInput,
   type Value,
 } from "../../client/index.ts";
-import { routeOf } from "../../client/statement/sql-text.ts";
 import { opensSavepoint } from "../../client/transaction/savepoints.ts";
 import { controlOf, pragmaSwitchOf, readsPragma } from "../../model/control-statement.ts";
 import { LEGACY_ALTER } from "../../model/pragma.ts";
 import type { Consistency } from "../../model/statement.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import { placedStatements, type SplitStatement, tokensOf } from "../../model/tokenizer.ts";
 import { PRIVATE_FILE } from "../../std/files.ts";
 import { linesOf } from "../../std/terminal-text.ts";

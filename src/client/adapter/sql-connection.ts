@@ -14,6 +14,7 @@ import { isMain } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { emptyResult, type StatementResult } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import type { Args, Row, Value } from "../../model/value.ts";
 import { nextTurn } from "../../std/timers.ts";
 import type { Database } from "../database/database.ts";
@@ -23,7 +24,6 @@ import {
   type TransactionOptions,
   trackedBy,
 } from "../options/options.ts";
-import { routeOf } from "../statement/sql-text.ts";
 import { ConnectionTracker } from "../tracking/connection-tracker.ts";
 import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
 import { opensSavepoint, Savepoints } from "../transaction/savepoints.ts";

@@ -6,6 +6,7 @@ import { BalsaError, type SqlError, toError, withSql } from "../../model/errors.
 import { withRecipe } from "../../model/missing-functions.ts";
 import type { ExecResult, StatementResult } from "../../model/result.ts";
 import type { OnError, StatementInput } from "../../model/statement.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import type { IntegerMode, Row } from "../../model/value.ts";
 import { encodeBatch, encodeScript } from "../../wire/statement-codec.ts";
 import type { ClusterStatus } from "../admin/status.ts";
@@ -28,7 +29,6 @@ import { type ConnectTarget, toConnectOptions } from "../options/url.ts";
 import { refuseParameters } from "../statement/args.ts";
 import { type Procedures, proceduresOf } from "../statement/procedures.ts";
 import { Query, type SqlTag, tagOf } from "../statement/query.ts";
-import { routeOf } from "../statement/sql-text.ts";
 import { decodeResults, Statement, toExecResult } from "../statement/statement.ts";
 import { observe } from "../tracking/diagnostics.ts";
 import { LargeScript } from "../transaction/large-script.ts";

@@ -13,6 +13,7 @@ import {
   type RunResult,
   type StatementResult,
 } from "../../model/result.ts";
+import { routeOf, type StatementRoute } from "../../model/statement-route.ts";
 import type { Row, Value } from "../../model/value.ts";
 import { type DecodedResult, decodeBatchResult } from "../../wire/result-codec.ts";
 import {
@@ -30,7 +31,6 @@ import {
 } from "../options/options.ts";
 import { observe, observeIterator, shouldObserve } from "../tracking/diagnostics.ts";
 import { withRowid } from "../tracking/rowids.ts";
-import { routeOf, type StatementRoute } from "./sql-text.ts";
 import { type WatchResult, watchQuery } from "./watch.ts";
 
 /** Result of any statement. */

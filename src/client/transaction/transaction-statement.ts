@@ -10,8 +10,8 @@ import {
   type StatementResult,
 } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import type { Row, Value } from "../../model/value.ts";
-import { routeOf } from "../statement/sql-text.ts";
 import { iterateResult, type RowIterator } from "../statement/statement.ts";
 import type { CallMethod } from "../tracking/diagnostics.ts";
 import { withRowid } from "../tracking/rowids.ts";

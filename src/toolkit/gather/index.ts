@@ -6,11 +6,11 @@
 import { type DatabaseOrUrl, withClient } from "../../client/adapter/to-database.ts";
 import { type Database, Databases } from "../../client/index.ts";
 import { invalid } from "../../client/options/options.ts";
-import { routeOf } from "../../client/statement/sql-text.ts";
 import { BalsaError, SqlError, toError, toFailure } from "../../model/errors.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { checkNames } from "../../model/option-names.ts";
 import type { StatementInput } from "../../model/statement.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import type { IntegerMode, Row, Value } from "../../model/value.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 import { hasCode, onShard } from "../shards/shard.ts";

@@ -9,9 +9,9 @@ import {
   withNumbers,
 } from "../../client/adapter/better-sqlite3.ts";
 import { SqlConnection } from "../../client/adapter/sql-connection.ts";
-import { routeOf } from "../../client/statement/sql-text.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
 import { terminalText } from "../../std/terminal-text.ts";
 import type { FileRoutes, Redirection } from "./files.ts";

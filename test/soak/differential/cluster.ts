@@ -13,9 +13,9 @@ import {
   connect,
   SqlError,
 } from "../../../src/client/index.ts";
-import { routeOf } from "../../../src/client/statement/sql-text.ts";
 import type { EmbeddedNode } from "../../../src/embedded/index.ts";
 import type { StatementWithArgs } from "../../../src/model/statement.ts";
+import { routeOf } from "../../../src/model/statement-route.ts";
 import type { Args, Row } from "../../../src/model/value.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { pastQuarantine } from "../../support/clusters/past-quarantine.ts";

@@ -10,9 +10,9 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
-import { routeOf } from "../../../client/statement/sql-text.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { BalsaError } from "../../../model/errors.ts";
+import { routeOf } from "../../../model/statement-route.ts";
 import { clearTimeout, nextTick, nextTurn, performance, setInterval } from "../../../std/timers.ts";
 
 /**

@@ -1,7 +1,7 @@
 /** A replacement for the `Statement` class of the `sqlite3` package. */
 
 import { EventEmitter } from "node:events";
-import { routeOf } from "../../../client/statement/sql-text.ts";
+import { routeOf } from "../../../model/statement-route.ts";
 import type { Row } from "../../../model/value.ts";
 import type { Sqlite3Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";

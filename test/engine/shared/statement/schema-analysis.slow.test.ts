@@ -5,9 +5,9 @@
 
 import { expect, test } from "vitest";
 import { kindOf } from "../../../../src/cli/commands/sql.ts";
-import { routeOf } from "../../../../src/client/statement/sql-text.ts";
 import { classify } from "../../../../src/engine/shared/statement/statement-policy.ts";
 import { shapeOf } from "../../../../src/engine/shared/statement/statement-shape.ts";
+import { routeOf } from "../../../../src/model/statement-route.ts";
 import { onlyStatement } from "../../../../src/model/tokenizer.ts";
 import { failureOf, TestLeader } from "../../support/engine-harness.ts";
 

@@ -3,9 +3,9 @@
  * any node. The node decides what the statement is allowed to do.
  */
 
-import { pragmaSwitchOf } from "../../model/control-statement.ts";
-import { LEGACY_ALTER } from "../../model/pragma.ts";
-import { tokensOf } from "../../model/tokenizer.ts";
+import { pragmaSwitchOf } from "./control-statement.ts";
+import { LEGACY_ALTER } from "./pragma.ts";
+import { tokensOf } from "./tokenizer.ts";
 
 /**
  * A `write` changes the database, a `returning` statement also returns rows, and anything else is a
