@@ -53,8 +53,6 @@ export type ExecuteOutcome =
       readonly result: Uint8Array;
       /** The entries that must directly precede `payload`, if it ends a large transaction. */
       readonly parts?: readonly Uint8Array[];
-      /** A warning for the node to log. */
-      readonly warning?: string;
       /**
        * An encoded balsa.v1.Batch that the node should queue for the same database. It may be lost
        * or fail.

@@ -5,6 +5,7 @@
 
 import { Client } from "../client/core/client.ts";
 import type { ClusterAdmin, Database } from "../client/index.ts";
+import { withKeysOff } from "../client/options/options.ts";
 import { REMOVE_LIMITS } from "../model/database-limits.ts";
 import { CATALOG, MAIN } from "../model/databases.ts";
 import { DEFAULT_SETTINGS, isSwitch, isSwitchOn, LIBSQL_KEYS } from "../model/settings.ts";
@@ -80,7 +81,7 @@ export async function resetSettings(
 /**
  * Lists the objects to drop. Indexes and triggers are dropped with their tables. Virtual tables
  * come first because dropping one also drops its shadow tables. Child tables usually come before
- * their parents, which is faster; DROP TABLE does not check foreign keys.
+ * their parents, which is faster.
  */
 const OBJECTS = `SELECT type, name FROM sqlite_schema WHERE type IN ('table', 'view')
   ORDER BY sql LIKE 'CREATE VIRTUAL %' DESC, rowid DESC`;
@@ -105,6 +106,6 @@ export async function dropEverything(db: Database): Promise<void> {
   });
   statements.push("PRAGMA user_version = 0", "PRAGMA application_id = 0");
   for (let at = 0; at < statements.length; at += DROPS_MAX) {
-    await db.exec(statements.slice(at, at + DROPS_MAX).join(";\n"));
+    await db.exec(statements.slice(at, at + DROPS_MAX).join(";\n"), withKeysOff());
   }
 }

@@ -9,5 +9,6 @@ export async function clear(db: Database): Promise<void> {
        AND name NOT GLOB 'sqlite_*' AND name NOT GLOB 'balsa_*' ORDER BY rowid DESC`,
     )
     .all();
-  for (const { type, name } of rows) await db.exec(`DROP ${type} "${name}"`);
+  if (rows.length > 0)
+    await db.exec(rows.map(({ type, name }) => `DROP ${type} IF EXISTS "${name}";`).join(""));
 }

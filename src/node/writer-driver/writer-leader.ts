@@ -603,11 +603,10 @@ export class WriterLeader {
   }
 
   #proposed(request: WriteRequest, outcome: Proposal, entry: EntryId): void {
-    const { warning, followUp, statisticsCheck: check } = outcome;
+    const { followUp, statisticsCheck: check } = outcome;
     this.#scheduler.proposed(request, entry.index);
     this.#lastProposed = entry;
     this.#lastWritten = entry.index;
-    if (warning !== undefined) this.#parts.logger.warn({ index: entry.index }, warning);
     if (followUp !== undefined) this.#parts.followUp?.(request.database, followUp);
     if (check !== undefined) this.#parts.checkStatistics?.(request.database, check);
   }

@@ -6,6 +6,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test } from "vitest";
 import { runProgram } from "../../../src/cli/program.ts";
 import type { Database } from "../../../src/client/index.ts";
+import { withKeysOff } from "../../../src/client/options/options.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { withResolvers } from "../../../src/std/with-resolvers.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
@@ -31,12 +32,12 @@ afterAll(async () => {
 });
 
 /** Creates a database, and runs a mistake in it. */
-async function afterMistake(schema: string, mistake: string) {
+async function afterMistake(schema: string, mistake: string, options = {}) {
   const name = `shop-${++databases}`;
   await root.databases.create(name);
   const db = root.database(name);
   await db.exec(schema);
-  const { index } = await db.exec(mistake);
+  const { index } = await db.exec(mistake, options);
   const connection = ["--endpoints", cluster.endpoints.join()];
   const argv = (write: number | string) => ["database", "undo", name, `${write}`, ...connection];
   return {
@@ -126,7 +127,7 @@ describe("the mistakes of the runbook", () => {
   });
 
   test("a dropped table gets its rows back once it exists again", async () => {
-    const { db, undo, rows } = await afterMistake(SHOP, "DROP TABLE customers");
+    const { db, undo, rows } = await afterMistake(SHOP, "DROP TABLE customers", withKeysOff());
     expect((await undo("customers")).err).toContain(
       "It was:\n  CREATE TABLE customers (id INTEGER",
     );

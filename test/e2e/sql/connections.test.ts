@@ -327,12 +327,16 @@ it("without a connection, reads of last_insert_rowid(), changes() and total_chan
   await expect(db.prepare("SELECT total_changes()").get()).rejects.toThrow(/use changes\(\)/);
 });
 
-it("the leader logs the orphaned rows that DROP TABLE leaves behind", async () => {
-  await db.exec("DROP TABLE post");
-  expect(await items()).toBe(2);
-  const warning = "2 rows of item without a parent in post";
-  await vi.waitFor(() => expect(cluster.logTail(50)).toContain(warning), 20_000);
-});
+it.each(["database", "rows"] as const)(
+  "a transaction that locks the %s cannot drop a table whose children remain",
+  async (locking) => {
+    const dropping = db.transaction((tx) => tx.transaction((inner) => inner.exec(REBUILD[2]!)), {
+      locking,
+    });
+    await expect(dropping).rejects.toThrow("would leave rows of item without a parent");
+    expect(await db.sql`SELECT * FROM item JOIN post ON post.id = post`.all()).toHaveLength(2);
+  },
+);
 
 it("concurrent callers of one Kysely instance get either their own rowid or an error", async () => {
   const kysely = newKysely();

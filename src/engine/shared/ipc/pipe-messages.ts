@@ -290,7 +290,6 @@ const OUTCOME = {
   turnOver: 8,
   statisticsCheck: 13,
   followUp: 14,
-  warning: 15,
 } as const;
 
 const proposalHead = new Uint8Array(5);
@@ -304,16 +303,12 @@ function withPrefix(kind: number, bytes: Uint8Array, outcome: ExecuteOutcome): U
 
 /**
  * Encodes an `executed` frame, whose first part is valid only until the next call. A proposal is
- * its kind, a u32 payload length, the payload and the result. A warning and follow-ups may precede
+ * its kind, a u32 payload length, the payload and the result. Follow-ups may precede
  * it, each as a kind, a u32 length and its bytes.
  */
 export function encodeOutcome(outcome: ExecuteOutcome): readonly Uint8Array[] {
   switch (outcome.kind) {
     case "proposal":
-      if (outcome.warning !== undefined) {
-        const { warning, ...proposal } = outcome;
-        return withPrefix(OUTCOME.warning, Buffer.from(warning), proposal);
-      }
       if (outcome.followUp !== undefined) {
         const { followUp, ...proposal } = outcome;
         return withPrefix(OUTCOME.followUp, followUp, proposal);
@@ -354,12 +349,11 @@ export function decodeOutcome(bytes: Uint8Array): ExecuteOutcome {
     const end = 5 + getU32(bytes, 1);
     return { kind: "proposal", payload: bytes.subarray(5, end), result: bytes.subarray(end) };
   }
-  if (kind === OUTCOME.warning || kind === OUTCOME.followUp || kind === OUTCOME.statisticsCheck) {
+  if (kind === OUTCOME.followUp || kind === OUTCOME.statisticsCheck) {
     const end = 5 + getU32(bytes, 1);
     const prefix = Buffer.from(bytes.subarray(5, end));
     const batch = kind === OUTCOME.followUp ? { followUp: prefix } : { statisticsCheck: prefix };
-    const field = kind === OUTCOME.warning ? { warning: prefix.toString() } : batch;
-    return Object.assign(decodeOutcome(bytes.subarray(end)), field);
+    return Object.assign(decodeOutcome(bytes.subarray(end)), batch);
   }
   if (kind === OUTCOME.answer) {
     return { kind: "answer", index: getF64(bytes, 1), result: bytes.subarray(9) };

@@ -527,11 +527,9 @@ export class ReplicatedDatabase {
     const nowMs = lastNowOf(command.timeMs, command.action);
     if (nowMs > command.timeMs) this.connection.functions.latestNowMs = nowMs;
     if (command.session !== 0) this.connection.sessions.remember(command, result, 0);
-    const warning = this.connection.requests.keys.takeWarning();
     const { merges, statistics } = this.connection.requests;
     const followUp = merges.takeDue() ?? (statistics.takeRequest() ? OPTIMIZE : null);
     const proposal = { kind: "proposal", payload, result } as const;
-    if (warning !== null) Object.assign(proposal, { warning });
     if (followUp !== null) Object.assign(proposal, { followUp });
     if (statistics.takeDue() && isSwitchOn(this.settings, AUTO_ANALYZE))
       Object.assign(proposal, { statisticsCheck: AUTOMATIC_OPTIMIZE });

@@ -1,6 +1,7 @@
 /**
  * Runs DROP TABLE without foreign key actions or checks, so that rebuilding a table never deletes
- * the rows that refer to it (docs/decisions/clients.md#foreign-keys).
+ * the rows that refer to it (docs/decisions/clients.md#foreign-keys). foreign-keys.ts checks at the
+ * commit that those rows have a parent again.
  *
  * SQLite cannot disable single foreign keys, so the keys are temporarily pointed at a nonexistent
  * table instead.

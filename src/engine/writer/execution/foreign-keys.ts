@@ -24,7 +24,7 @@ import { Orphans } from "./orphans.ts";
 
 const FOR_A_REQUEST =
   "send it in one script or batch with the statements that need it, which defers the checks to the end of that " +
-  "request; DROP TABLE does not need it, because it keeps the rows that refer to the table";
+  "request";
 
 const REBUILD_ALONE =
   "drop or rebuild the table in a transaction of its own, or in one script with PRAGMA foreign_keys = OFF";
@@ -79,12 +79,11 @@ export class ForeignKeys {
   /** The remaining fields are used only on the leader. */
   readonly #withCommitted: WithCommitted;
   #forbidsOrphans = false;
+  /** Whether a table was dropped for a caller that expects foreign keys to be enforced. */
+  #checksDrops = false;
   /** The new orphans that the last `checkStage` has found. */
   #reportedOrphans = 0;
   #changes: KeyChanges | null = null;
-  /** Dropped tables that other tables still reference and that have not been created again. */
-  readonly #missing = new Set<string>();
-  #warning: string | null = null;
 
   constructor(database: Database, settings: KeySettings, withCommitted: WithCommitted) {
     this.#database = database;
@@ -128,7 +127,7 @@ export class ForeignKeys {
     this.#forbidsOrphans = false;
     this.#reportedOrphans = 0;
     this.#changes = null;
-    this.#warning = null;
+    this.#checksDrops = false;
   }
 
   /** What the request or transaction has changed. Only the leader records it. */
@@ -146,6 +145,11 @@ export class ForeignKeys {
     if (!(areKeysSuspended || isMixed) || !current.foreignKeys || connection?.keys === "off")
       return;
     this.#forbidsOrphans = true;
+  }
+
+  /** Makes `check` count the rows that DROP TABLE leaves without a parent. */
+  checkDrops(): void {
+    this.#checksDrops ||= this.#settings.current.foreignKeys;
   }
 
   /** Records an INSERT, UPDATE or DELETE on the leader, unless SQLite checks it immediately. */
@@ -238,9 +242,8 @@ export class ForeignKeys {
     const isUncounted = mayDefer && this.#hasUncounted && this.#hasWritten;
     if (isCounted && !isUncounted)
       throw new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", "FOREIGN KEY constraint failed");
-    const changes = this.#changes;
-    const mayWarn = changes?.hasChangedSchema && changes.dropped.size + this.#missing.size > 0;
-    const isNeeded = changes !== null && (isUncounted || this.#forbidsOrphans || mayWarn);
+    const isNeeded =
+      this.#changes !== null && (isUncounted || this.#forbidsOrphans || this.#checksDrops);
     const orphans = isNeeded ? new Orphans(this.#database) : null;
     if (orphans !== null && isUncounted) this.#checkUncounted(orphans);
     // SQLite requires a count of 0 to commit, even if the count is wrong.
@@ -249,9 +252,13 @@ export class ForeignKeys {
       throw new BalsaError("REFUSED", `${why}, so it cannot be checked: ${REBUILD_ALONE}`);
     }
     if (orphans === null) return;
-    const added = this.#forbidsOrphans ? this.#newOrphans(orphans, !this.areOn) : NO_ORPHANS;
-    if (added.count > 0) throw moreOrphans(added.table);
-    if (mayWarn) this.#warning = this.#describeDropped(orphans);
+    if (this.#forbidsOrphans) {
+      const added = this.#newOrphans(orphans, this.areOn ? "schema" : "writes");
+      if (added.count > 0) throw moreOrphans(added.table);
+    } else if (this.#checksDrops) {
+      const added = this.#newOrphans(orphans, "drops");
+      if (added.count > 0) throw orphanedByDrop(added.table);
+    }
   }
 
   #hasDeferredViolations(): boolean {
@@ -274,7 +281,7 @@ export class ForeignKeys {
 
   /** See `CHECK_ORPHANS`. @throws SqlError */
   checkStage(): void {
-    const { count, table } = this.#newOrphans(new Orphans(this.#database), true);
+    const { count, table } = this.#newOrphans(new Orphans(this.#database), "writes");
     const reported = this.#reportedOrphans;
     this.#reportedOrphans = count;
     if (count > reported) throw moreOrphans(table);
@@ -284,14 +291,16 @@ export class ForeignKeys {
    * Compares the violations with those at the last commit, which are counted only if there are any
    * now. Only totals are compared, because a request may move rows to another table.
    *
-   * @param withWrites false if SQLite has checked the writes
+   * @param scope what to check: only the keys that refer to dropped tables, all schema changes,
+   *   or also the writes, which SQLite has then not checked
    * @returns how many more violations there are, and one table that has more
    */
-  #newOrphans(orphans: Orphans, withWrites: boolean): typeof NO_ORPHANS {
+  #newOrphans(orphans: Orphans, scope: "drops" | "schema" | "writes"): typeof NO_ORPHANS {
     const violationsIn = (each: Orphans, isAtStart: boolean): Violations => {
-      const violations = new Map(each.mismatched().map((table) => [table, 1]));
-      for (const key of each.keys.filter(this.changes.suspects(withWrites, isAtStart))) {
-        const count = each.count(key) ?? 0;
+      const mismatched = scope === "drops" ? [] : each.mismatched();
+      const violations = new Map(mismatched.map((table) => [table, 1]));
+      for (const key of each.keys.filter(this.changes.suspects(scope === "writes", isAtStart))) {
+        const count = each.count(key) ?? Number(scope === "drops" && each.isUsed(key));
         if (count > 0) violations.set(key.child, (violations.get(key.child) ?? 0) + count);
       }
       return violations;
@@ -301,33 +310,6 @@ export class ForeignKeys {
     const before = this.#withCommitted((database) => violationsIn(new Orphans(database), true));
     const [table] = [...after].find(([name, count]) => count > (before.get(name) ?? 0)) ?? [""];
     return { count: Math.max(0, sum(after) - sum(before)), table };
-  }
-
-  /** Describes the rows whose parent table has been dropped, or has been created again since. */
-  #describeDropped(orphans: Orphans): string | null {
-    const parents = new Set(this.changes.dropped);
-    for (const name of this.#missing) if (orphans.hasTable(name)) parents.add(name);
-    for (const name of parents) this.#missing.delete(name);
-    const found = orphans.keys.flatMap((key) => {
-      const { child, parent } = key;
-      if (!parents.has(parent)) return [];
-      const exists = orphans.hasTable(parent);
-      if (!exists) this.#missing.add(parent);
-      const rows = orphans.count(key);
-      if (rows === 0) return [];
-      if (rows === null)
-        return `a foreign key of ${child} that does not match the columns of its parent`;
-      const until = exists ? "" : ", unless that table is created again";
-      return `${rows} ${rows === 1 ? "row" : "rows"} of ${child} without a parent in ${parent}${until}`;
-    });
-    return found.length === 0 ? null : `DROP TABLE has left ${found.join("; ")}`;
-  }
-
-  /** Describes the rows that the last write orphaned by dropping a table, or returns null. */
-  takeWarning(): string | null {
-    const warning = this.#warning;
-    this.#warning = null;
-    return warning;
   }
 }
 
@@ -341,6 +323,15 @@ function moreOrphans(table: string): SqlError {
     "SQLITE_CONSTRAINT_FOREIGNKEY",
     `FOREIGN KEY constraint failed: at the end of the request, more rows of ${table} have no parent than before; ` +
       "add the parents in the same request",
+  );
+}
+
+function orphanedByDrop(table: string): SqlError {
+  return new SqlError(
+    "SQLITE_CONSTRAINT_FOREIGNKEY",
+    `FOREIGN KEY constraint failed: DROP TABLE would leave rows of ${table} without a parent. To remove a table, ` +
+      "first run DELETE FROM on it, or drop the tables that refer to it. To rebuild one, use a single transaction " +
+      "or script, or first send PRAGMA foreign_keys = OFF outside a transaction",
   );
 }
 

@@ -36,11 +36,10 @@ const FILLED_KEYS = `
   WHERE s.type = 'table' AND (c.hidden > 0 OR upper(c.dflt_value) <> 'NULL') GROUP BY 1`;
 
 export class KeyChanges {
-  readonly dropped = new Set<string>();
-  hasChangedSchema = false;
   /** Whether keys may still name a table that has been renamed, as with `legacy_alter_table`. */
   renamesOrphan = false;
   readonly #database: Database;
+  readonly #dropped = new Set<string>();
   readonly #bySchema = new Suspects();
   readonly #byWrites = new Suspects();
   readonly #renamed: (readonly [from: string, to: string])[] = [];
@@ -65,7 +64,6 @@ export class KeyChanges {
 
   /** Call this before a schema change, and the function that it returns afterward. */
   beforeSchemaChange({ shape: { verb, names } }: PreparedStatement): (() => void) | null {
-    this.hasChangedSchema = true;
     this.#analyzeWrites();
     // A new table gets its rows from writes.
     if (verb !== "drop" && verb !== "alter") return null;
@@ -76,7 +74,7 @@ export class KeyChanges {
       for (const [rowid, name] of before) {
         const newName = after.get(rowid);
         if (newName === undefined) {
-          this.dropped.add(name);
+          this.#dropped.add(name);
           this.#bySchema.parents.add(name);
         } else if (newName !== name) {
           this.#renamed.push([name, newName]);
@@ -110,7 +108,7 @@ export class KeyChanges {
     if (withWrites) this.#analyzeWrites();
     const all = withWrites ? [this.#bySchema, this.#byWrites] : [this.#bySchema];
     if (all.some(({ isUnknown }) => isUnknown)) return () => true;
-    const dropped = isAtStart ? this.dropped : [];
+    const dropped = isAtStart ? this.#dropped : [];
     const children = this.#withOtherNames([...all.flatMap((one) => [...one.children]), ...dropped]);
     const parents = this.#withOtherNames(all.flatMap((one) => [...one.parents]));
     return ({ child, parent }) => children.has(foldCase(child)) || parents.has(parent);

@@ -67,6 +67,13 @@ export class Orphans {
     return this.#counts.get(key) ?? null;
   }
 
+  /** Whether any row refers to a parent through the key. */
+  isUsed({ child, from }: ForeignKey): boolean {
+    const isSet = from.map((column) => `${quoteName(column)} NOT NULL`).join(" AND ");
+    const rows = this.#database.prepare(`SELECT 1 FROM main.${quoteName(child)} WHERE ${isSet}`);
+    return rows.get() !== undefined;
+  }
+
   /** @throws SQLite's error if a key of the table does not match its parent */
   #compileCheck(child: string): object {
     return this.#database.prepare(`PRAGMA main.foreign_key_check(${quoteName(child)})`);

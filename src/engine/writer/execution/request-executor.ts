@@ -379,7 +379,8 @@ export class RequestExecutor {
     const needsKeys = steps.some(needsKeysOn);
     const isMixed = needsKeys && steps.some(({ keys }) => keys === "off");
     // Its orphans are compared with those at the last commit.
-    if (isMixed && this.#followsUncommitted) return NEEDS_COMMIT;
+    if (this.#followsUncommitted && (isMixed || (transaction === null && this.#dropsParent(steps))))
+      return NEEDS_COMMIT;
     if (steps.some(({ classified }) => walksSchema(classified))) {
       if (transaction?.kind === "repeated") {
         transaction.changedSchema = true;
@@ -447,11 +448,17 @@ export class RequestExecutor {
     this.keys.check(this.#schema.facts.deferrable);
   }
 
+  /** Whether the request may drop a table that a foreign key refers to. */
+  #dropsParent(steps: readonly RequestStep[]): boolean {
+    return steps.some(dropsTable) && !this.#schema.facts.plain;
+  }
+
   /** Annotates each statement with the `PRAGMA foreign_keys` value in effect at that point. */
   #withKeys({ connection }: BoundBatch, steps: readonly RequestStep[]): RequestStep[] {
     const script = new ScriptKeys();
     return steps.map((step, statementIndex) => {
       script.note(controlOf(step.text));
+      if (dropsTable(step)) return { ...step, isCheckedDrop: script.isOff === false };
       if (!dependsOnKeys(step.classified) && !isLegacyRename(step)) return step;
       if (script.isOff === null) return { ...step, keys: connection?.keys ?? "default" };
       if (!script.isOff && !this.keys.areOn) {
@@ -627,6 +634,7 @@ export class RequestExecutor {
     }
     const table = droppedTable(step.classified.shape);
     if (table === null) return this.#runStatement(step, progress);
+    this.#validator?.beforeDrop(progress, step.isCheckedDrop === true);
     progress.changedSchema = true;
     const run = () => this.#runStatement(step, progress);
     if (this.#dropped.drop(table, this.keys.areOn, run)) this.keys.noteUncounted();
@@ -790,6 +798,10 @@ function liftFileLimits(statementIndex: number): Broken | null {
 
 function hasSchemaVerb({ classified }: RequestStep): boolean {
   return SCHEMA_VERBS.has(classified.shape.verb) || editsSchema(classified.shape);
+}
+
+function dropsTable({ classified }: RequestStep): boolean {
+  return droppedTable(classified.shape) !== null;
 }
 
 function switchesKeys({ classified }: RequestStep): boolean {

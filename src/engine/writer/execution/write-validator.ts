@@ -119,6 +119,13 @@ export class WriteValidator {
     };
   }
 
+  /** Call this before DROP TABLE. `isScriptOn` is true if its script has turned foreign keys on. */
+  beforeDrop({ keys: mode }: RequestProgress, isScriptOn: boolean): void {
+    const { keys } = this.#parts;
+    const mayBeOff = mode === "off" || keys.forbidsActions(mode, this.user);
+    if (isScriptOn || !mayBeOff) keys.checkDrops();
+  }
+
   /** Such a statement leaves the REFERENCES clauses unchanged only if foreign keys are off. */
   beforeLegacyRename(progress: RequestProgress): void {
     const { keys } = this.#parts;

@@ -3,7 +3,12 @@
 import Database from "better-sqlite3";
 import { afterEach, expect, test, vi } from "vitest";
 import { Orphans } from "../../../../src/engine/writer/execution/orphans.ts";
-import { expectSameOnFollowers, failureOf, TestLeader } from "../../support/engine-harness.ts";
+import {
+  expectSameOnFollowers,
+  failureOf,
+  NEW_CONNECTION,
+  TestLeader,
+} from "../../support/engine-harness.ts";
 
 const OFF = "PRAGMA foreign_keys = OFF";
 const rebuild = (table: string, columns: string, where = "1") => `
@@ -71,15 +76,6 @@ test.each<[string, string[]]>([
   expect(scansDuring(() => expectSameOnFollowers(leader))).toEqual([]);
 });
 
-test("the children of a dropped table are not checked again by later schema changes", () => {
-  const leader = shop();
-  expect(leader.script("DROP TABLE product")).toHaveProperty("warning");
-  expect(scansDuring(() => leader.exec("CREATE TABLE flag (name)"))).toEqual([]);
-  expect(leader.script(`CREATE TABLE product (${PRODUCT})`)).toMatchObject({
-    warning: "DROP TABLE has left 2 rows of Sale without a parent in product",
-  });
-});
-
 const manyWrites = Array.from({ length: 120 }, (_, n) => `INSERT INTO log VALUES (${n})`).join(";");
 
 test.each([
@@ -127,7 +123,9 @@ test("an edit of the schema fails if it adds a key that rows violate", () => {
 test("old orphans may be copied, even if the write that left them is not committed yet", () => {
   const leader = shop();
   leader.commit();
+  leader.connection = { ...NEW_CONNECTION, keys: "off" };
   leader.exec(rebuild("product", PRODUCT, "id = 1"));
+  leader.connection = null;
   leader.exec(mixed(rebuild("product", PRODUCT)));
   leader.exec(`${OFF}; ${rebuild("sale", SALE)}`);
   leader.exec(

@@ -128,21 +128,24 @@ describe("deferred foreign keys without dropped tables", () => {
 });
 
 describe("DROP TABLE with foreign keys on", () => {
+  const ORPHANED = {
+    code: "SQLITE_CONSTRAINT_FOREIGNKEY",
+    message: expect.stringMatching(/DROP TABLE would leave rows of (note|pin) without a parent/),
+  };
   const schema = (leader: TestLeader) =>
     leader.all("SELECT name, sql FROM sqlite_schema WHERE name <> 'box'");
 
   test.each(["box", "IF EXISTS main.[BOX];", "'box'"])(
-    "DROP TABLE %s leaves the rows and foreign keys of other tables unchanged",
+    "DROP TABLE %s of a parent fails, and with foreign keys off leaves the other tables unchanged",
     (name) => {
       const leader = boxes();
       leader.exec(`
       CREATE TABLE pin (a REFERENCES"Box" ON DELETE RESTRICT, b REFERENCES box ON DELETE SET NULL);
       CREATE VIRTUAL TABLE words USING fts5(word); INSERT INTO pin VALUES (1, 2)`);
       const before = schema(leader);
-      const outcome = leader.batch([{ sql: `DROP TABLE ${name}` }]);
-      expect(outcome).toMatchObject({
-        warning: expect.stringContaining("2 rows of note without a parent in box"),
-      });
+      expect(leader.fail(`DROP TABLE ${name}`)).toMatchObject(ORPHANED);
+      leader.connection = { ...NEW_CONNECTION, keys: "off" };
+      leader.run(`DROP TABLE ${name}`);
       expect(schema(leader)).toEqual(before);
       expect([notes(leader), leader.all("SELECT * FROM pin")]).toEqual([2, [{ a: 1, b: 2 }]]);
       expectSameOnFollowers(leader);
@@ -157,13 +160,58 @@ describe("DROP TABLE with foreign keys on", () => {
     expectSameOnFollowers(leader);
   });
 
-  test("rebuilding a table produces a warning only if parent rows were lost", () => {
+  test.each([
+    ["a rebuild that loses a row", REBUILD.replace("FROM box", "FROM box WHERE id = 1")],
+    ["a renamed parent", "ALTER TABLE box RENAME TO old; DROP TABLE old"],
+    ["a new parent without the key", "DROP TABLE box; CREATE TABLE box (other)"],
+    ["deferred keys", "PRAGMA defer_foreign_keys = ON; DROP TABLE box"],
+  ])("a script or transaction with %s fails, and changes nothing", (_what, script) => {
     const leader = boxes();
-    expect(leader.script(REBUILD)).not.toHaveProperty("warning");
-    const lossy = leader.script(REBUILD.replace("FROM box", "FROM box WHERE id = 1"));
-    expect(lossy).toMatchObject({
-      warning: "DROP TABLE has left 1 row of note without a parent in box",
-    });
+    expect(failureOf(leader.script(script))).toMatchObject(ORPHANED);
+    leader.commit();
+    leader.transact("begin");
+    for (const sql of [OFF, ...script.split(";").filter((sql) => sql.trim() !== "")])
+      leader.step(sql);
+    expect(failureOf(leader.transact("commit"))).toMatchObject(ORPHANED);
+    expect(leader.all("SELECT id FROM box")).toHaveLength(2);
+    expectSameOnFollowers(leader);
+  });
+
+  test.each([
+    "DROP TABLE box; DROP TABLE note",
+    "DROP TABLE note; DROP TABLE box",
+    "DELETE FROM box; DROP TABLE box",
+    "DELETE FROM box; DROP TABLE box; CREATE TABLE box (other)",
+  ])("%s succeeds, because it leaves no orphans", (script) => {
+    const leader = boxes();
+    leader.exec(script);
+    expectSameOnFollowers(leader);
+  });
+
+  test("a rebuild tolerates old orphans, but not new ones in their place", () => {
+    const leader = boxes();
+    leader.set("foreign_keys", "off");
+    leader.exec(`${ORPHAN}; ${ORPHAN}`);
+    leader.set("foreign_keys", "on");
+    leader.exec(REBUILD);
+    leader.commit();
+    leader.run("DELETE FROM note WHERE box = 99");
+    expect(leader.fail("DROP TABLE box")).toMatchObject(ORPHANED);
+  });
+
+  test("a script that turns foreign keys on is checked on a connection that has them off", () => {
+    const leader = boxes();
+    leader.connection = { ...NEW_CONNECTION, keys: "off" };
+    expect(failureOf(leader.script(`${ON}; DROP TABLE box`))).toMatchObject(ORPHANED);
+  });
+
+  test("a libSQL client can rebuild a table in several requests after turning foreign keys off", () => {
+    const leader = boxes();
+    leader.connection = { rowid: null, changes: null, keys: "unknown" };
+    expect(leader.fail("DROP TABLE box")).toMatchObject(ORPHANED);
+    for (const sql of [OFF, ...REBUILD.split(";").slice(0, -1), ON])
+      expect(leader.batch([{ sql }]).kind).toBe("proposal");
+    expect(leader.all("SELECT * FROM note JOIN box ON box.id = box")).toHaveLength(2);
   });
 });
 

@@ -432,7 +432,10 @@ describe("the fast path and the full path", () => {
     leader.run("CREATE TABLE p (id INTEGER PRIMARY KEY)");
     leader.run("CREATE TABLE c (p REFERENCES p)");
     leader.run("CREATE TABLE x (v)");
-    for (const table of ["p", "c"]) leader.run(`INSERT INTO ${table} VALUES (1)`);
+    // The child is an orphan from the start, so dropping its parent table adds none.
+    leader.set("foreign_keys", "off");
+    leader.run("INSERT INTO c VALUES (1)");
+    leader.set("foreign_keys", "on");
     leader.commit();
     // The leader executes a held transaction on the full path.
     leader.transact("begin");
