@@ -17,6 +17,12 @@ export class SqlFragment {
 
   /** Called by the `sql` tag. @throws BalsaError INVALID_ARGUMENT */
   constructor(strings: TemplateStringsArray, values: readonly TemplateValue[]) {
+    const [copied] = values;
+    if (strings === ONLY_VALUE && copied instanceof SqlFragment) {
+      this.sql = copied.sql;
+      this.args = copied.args;
+      return;
+    }
     const places = placesOf(strings, values.length);
     const args: BindValue[] = [];
     let sql = strings[0] ?? "";
@@ -28,7 +34,10 @@ export class SqlFragment {
   }
 }
 
-/** The strings of a template that consists of one value, with which a query copies itself. */
+/**
+ * The strings of a template that consists of one value, with which a query copies itself. The copy
+ * shares the original's `args`.
+ */
 export const ONLY_VALUE: TemplateStringsArray = Object.freeze(Object.assign(["", ""], { raw: [] }));
 
 /**

@@ -17,6 +17,7 @@ import {
   type StatementResult,
 } from "../../../model/result.ts";
 import { type SyncExecutor, SyncQuery, SyncStatement } from "../../../model/sync-statement.ts";
+import { UnrunQueries } from "../../../model/unrun-queries.ts";
 import type { Args } from "../../../model/value.ts";
 import type { ExecuteOutcome } from "../../../ports/engine.ts";
 import { packageFile } from "../../../std/package-files.ts";
@@ -129,6 +130,7 @@ export class ProcedureRun {
    */
   readonly deferred: (() => void)[] = [];
   readonly limits: Limits;
+  readonly unrun = new UnrunQueries();
   readonly #call: ProcedureCall;
   readonly #steps: ProcedureSteps;
   #state: State = IDLE;
@@ -179,6 +181,8 @@ export class ProcedureRun {
   #invoke(procedure: ProcedureFunction): Outcome {
     const args = this.check(() => decodeArguments(this.#call));
     const value = this.#synchronous(procedure(this.#transaction(), ...args));
+    const write = this.unrun.findWrite();
+    if (write !== null) this.refuse(`built ${write} and never ran it; end each write with .run()`);
     const bytesMax = Math.min(this.limits.requestBytes, this.limits.resultBytes);
     const result = this.check(() => encodeReturned(this.#call.name, value, bytesMax));
     return { kind: "answer", result, index: 0 };
@@ -189,12 +193,15 @@ export class ProcedureRun {
       prepare: (sql) =>
         this.check(() => new SyncStatement(sql, (shape) => new StepExecutor(this, sql, shape))),
       sql: (strings, ...values) =>
-        this.check(() => new SyncQuery(strings, values, (sql) => tx.prepare(sql))),
+        this.check(() =>
+          this.unrun.built(new SyncQuery(strings, values, (sql) => tx.prepare(sql)), values),
+        ),
       exec: (sql) => void this.execute(() => encodeScript(sql, this.limits), false),
       batch: (statements) => {
         if (!Array.isArray(statements))
           this.refuse("must pass an array of { sql, args } to batch()");
         if (statements.length === 0) return [];
+        for (const statement of statements) this.unrun.executed(statement);
         return decodeBatchResult(
           this.execute(() => encodeBatch(statements, this.limits), false),
           "auto",
@@ -207,10 +214,12 @@ export class ProcedureRun {
 
   #savepoint<T>(run: () => T): T {
     this.#step(() => this.#steps.nest("savepoint"));
+    const { count } = this.unrun;
     let value: T;
     try {
       value = this.#synchronous(run());
     } catch (error) {
+      this.unrun.discardSince(count);
       this.#step(() => this.#steps.nest("rollbackTo"));
       throw error;
     }
@@ -335,7 +344,9 @@ class StepExecutor implements SyncExecutor {
 
   query(args: Args, isOneRowEnough = false): StatementResult<unknown> {
     const { mode, integers } = this.#shape;
-    const encode = () => encodeBatch([{ sql: this.#sql, args }], this.#run.limits);
+    const statement = { sql: this.#sql, args };
+    this.#run.unrun.executed(statement);
+    const encode = () => encodeBatch([statement], this.#run.limits);
     const bytes = this.#run.execute(encode, isOneRowEnough);
     const result = decodeBatchResult(bytes, integers, mode !== "object")[0] as DecodedResult;
     return mode === "pluck" ? plucked(result) : result;

@@ -48,6 +48,35 @@ function codeOf(run: () => unknown): unknown {
   }
 }
 
+describe("a write that is built with tx.sql", () => {
+  const insert = (tx: ProcedureTransaction, name: string) =>
+    tx.sql`INSERT INTO city (name) VALUES (${name}) RETURNING id`;
+
+  test.for<[string, (tx: ProcedureTransaction) => unknown]>([
+    ["on its own", (tx) => insert(tx, "Faro")],
+    ["as a copy", (tx) => insert(tx, "Faro").pluck()],
+    ["inside another query", (tx) => tx.sql`WITH n AS (SELECT 1) ${insert(tx, "Faro")}`],
+    ["in a nested transaction", (tx) => tx.transaction(() => void insert(tx, "Faro"))],
+  ])("fails the call if it never runs %s", ([, build]) => {
+    const { call, names } = setUp();
+    const outcome = call((tx) => void [build(tx), insert(tx, "Porto").run()]);
+    expect(failureOf(outcome)).toMatchObject({ message: expect.stringContaining("never ran it") });
+    expect(names()).toEqual([]);
+  });
+
+  test("may run as a copy, in another query or in a batch, or be left by a rollback", () => {
+    const { call, names } = setUp();
+    call((tx) => {
+      insert(tx, "Braga").pluck().get();
+      tx.sql`WITH n AS (SELECT 1) ${insert(tx, "Faro")}`.run();
+      tx.batch([insert(tx, "Porto")]);
+      codeOf(() => tx.transaction(() => [insert(tx, "Faro"), insert(tx, "Tomar")][0]?.run()));
+      tx.sql`SELECT 1`;
+    });
+    expect(names()).toEqual(["Braga", "Faro", "Porto"]);
+  });
+});
+
 describe("a call that succeeds", () => {
   test("statements return the same results as in better-sqlite3", () => {
     const program = (tx: Pick<ProcedureTransaction, "prepare">) => {
