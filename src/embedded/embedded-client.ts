@@ -15,7 +15,7 @@ import {
   resolveConnectOptions,
 } from "../client/options/options.ts";
 import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
-import { noteOuterRead } from "../client/tracking/transaction-scope.ts";
+import { enclosingGuard } from "../client/tracking/transaction-scope.ts";
 import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";
@@ -92,10 +92,19 @@ export class Replica implements LocalNode {
     else send();
   }
 
-  /** Treats reads of the local file as stale reads through this client. */
+  /**
+   * Refuses reads of the local file inside this client's transactions. They cannot wait for the
+   * lock, so they could miss the earlier writes of others as well as the transaction's own.
+   */
   attach(client: Client): void {
-    this.#snapshots.onRead = (database) =>
-      noteOuterRead(client, { consistency: "stale", writeOptions: { database } });
+    this.#snapshots.onRead = (database) => {
+      const guard = enclosingGuard(client, database);
+      if (guard === undefined) return;
+      throw guard.refuse(
+        "node.local inside a transaction would miss its writes and could lose an update: " +
+          'use the tx that the function receives, or node.db.with({ consistency: "stale" }) if that is intended',
+      );
+    };
   }
 
   sawUnindexed(): void {

@@ -50,8 +50,8 @@ export class LocalDatabase {
    * Prepares a read-only statement. Statements are cached by their SQL text.
    *
    * Executing it fails with REFUSED if it writes; with UNAVAILABLE if the node has not caught up
-   * since it joined its cluster, or has not applied a write from `node.db`; and with CLOSED after
-   * the node is closed.
+   * since it joined its cluster, or has not applied a write from `node.db`; with NESTED_CALL inside
+   * `node.db.transaction`; and with CLOSED after the node is closed.
    *
    * @throws BalsaError INVALID_ARGUMENT if `sql` is not a string
    * @example

@@ -157,6 +157,7 @@ export class Node implements NodeService {
       refuseRead,
       handleFailure,
       engine,
+      log,
       refuseRepair: (name) => this.#integrity.databases.refuseRepair(name),
     });
     const reading = { id, environment, gate: this.#gate, driver: this.#driver, refuseRead };

@@ -471,6 +471,8 @@ export interface Engine {
   readonly contents: ContentCodec;
   /** Returns the log time of a command, or 0 if it has none. @throws BalsaError PROTOCOL */
   readCommitTime(payload: Uint8Array): number;
+  /** Returns the database in which a command runs SQL, or null if it runs none. */
+  writtenDatabaseOf(payload: Uint8Array): string | null;
 }
 
 export interface VerdictCodec {

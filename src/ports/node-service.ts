@@ -54,6 +54,8 @@ export interface ExecuteCall extends Sender {
 export interface BeginCall extends BeginRequest, Sender {
   /** Whether the batch marks a further attempt of a transaction that was lost. */
   readonly isReplay?: boolean;
+  /** See `Replay.lockedAt`. */
+  readonly lockedAt?: EntryId | undefined;
 }
 
 export interface QueryCall extends QueryRequest {
@@ -94,9 +96,9 @@ export interface BeginSink {
   /**
    * The transaction has acquired the writer or its snapshot. `result` is the encoded
    * balsa.v1.BatchResult of its first step. It is empty if that step failed or was not executed, in
-   * which case the step must be sent separately.
+   * which case the step must be sent separately. See `BeginResponse` for `lockedAt`.
    */
-  opened(served: ServedBy, result: Uint8Array): void;
+  opened(served: ServedBy, result: Uint8Array, lockedAt?: EntryId): void;
   /** The transaction was refused or aborted. This is not called after `cancel` or a commit. */
   failed(failure: Failure): void;
 }

@@ -5,6 +5,7 @@ import {
   COMMAND_VERSION_IMAGE,
   COMMAND_VERSION_MAX,
 } from "../model/command-versions.ts";
+import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import { upgradeAdvice } from "../std/upgrade-advice.ts";
@@ -138,6 +139,16 @@ export function commitTimeOf({ timeMs, commitMs = timeMs }: Command): number {
  */
 export function readCommitTime(payload: Uint8Array): number {
   return hasLogTime(payload) ? commitTimeOf(decodeCommand(payload)) : 0;
+}
+
+/**
+ * Returns the database in which an encoded command runs SQL, or null if it runs none.
+ * @throws BalsaError PROTOCOL
+ */
+export function writtenDatabaseOf(payload: Uint8Array): string | null {
+  const command = decodeCommand(payload);
+  const { kind } = command.action;
+  return kind === "batch" || kind === "transaction" ? databaseNameOf(command) : null;
 }
 
 /** Checks for the log time field, which directly follows the one-byte version. */

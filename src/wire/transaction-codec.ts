@@ -2,7 +2,7 @@
 
 import { hash } from "node:crypto";
 import { ReplayCodec, StepContextCodec } from "./generated/codecs.ts";
-import type { Replay, StepContext } from "./generated/messages.ts";
+import type { LogPosition, Replay, StepContext } from "./generated/messages.ts";
 import { BATCH, BATCH_RESULT } from "./generated/tags.ts";
 import { MessageReader } from "./message-reader.ts";
 import { MessageWriter } from "./message-writer.ts";
@@ -28,6 +28,15 @@ export function decodeReplay(batch: Uint8Array): Replay {
   const reader = new MessageReader(batch);
   reader.tag();
   return ReplayCodec.read(reader, reader.uint64());
+}
+
+/** Returns `Replay.lockedAt` of any batch. The writer refuses a replay that is malformed. */
+export function lockedAtOf(batch: Uint8Array): LogPosition | undefined {
+  try {
+    return isReplay(batch) ? decodeReplay(batch).lockedAt : undefined;
+  } catch {
+    return undefined;
+  }
 }
 
 /** Appends the time and seed that a step has used to its encoded balsa.v1.BatchResult. */

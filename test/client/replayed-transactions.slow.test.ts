@@ -10,7 +10,7 @@ import { WRITER_EXITED } from "../../src/model/transaction-ends.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
 import { BatchResultWriter } from "../../src/wire/result-codec.ts";
 import { decodeBatch } from "../../src/wire/statement-codec.ts";
-import { decodeReplay, withContext } from "../../src/wire/transaction-codec.ts";
+import { decodeReplay, lockedAtOf, withContext } from "../../src/wire/transaction-codec.ts";
 import { headerOf } from "../support/data/header.ts";
 import { writeSeed } from "../support/runner/random.ts";
 import { FakeCluster, type FakeNode, type FakeStream, type Script, until } from "./fake-cluster.ts";
@@ -24,6 +24,7 @@ let received: string[];
 /** The value and the rowid that every statement returns. */
 let data: { value: bigint; rowid: number };
 let open: { readonly id: number; readonly stream: FakeStream };
+let lockedAt: { index: number; term: number } | undefined;
 /** Handles a request by its name in `received`, or returns false for the default response. */
 let fault: (name: string, id: number, stream: FakeStream) => unknown;
 
@@ -47,7 +48,7 @@ const serve: Script = (request, stream) => {
   if (fault(name, id, stream) !== false) return true;
   if (body.kind === "execute") return false;
   if (body.kind === "begin")
-    stream.send(id, { kind: "begin", node: 1, index: 1, lagMs: 0, result: EMPTY });
+    stream.send(id, { kind: "begin", node: 1, index: 1, lagMs: 0, result: EMPTY, lockedAt });
   else if (name.startsWith("BAD")) stream.fail(id, "SQLITE_ERROR", { message: `${data.value}` });
   else stream.send(id, { kind: "execute", result: resultOf(name), index: 0 });
   return true;
@@ -68,6 +69,7 @@ beforeEach(async () => {
   await cluster.start(3);
   for (const node of cluster.nodes) node.script = serve;
   [received, data, fault] = [[], { value: 1n, rowid: 5 }, () => false];
+  lockedAt = { index: 9, term: 1 };
   db = connect({ endpoints: cluster.endpoints });
 });
 
@@ -218,44 +220,97 @@ test("the client sends a replay ahead of its later writes, which follow it", asy
   expect(leader.of("execute")[0]?.follows).toBe(leader.of("begin")[0]?.sequence);
 });
 
+test("each replay names the position at which the transaction last had its lock", async () => {
+  await db.transaction(async (tx) => {
+    for (const index of [10, 11]) {
+      await run(tx, "INSERT");
+      lockedAt = { index, term: 1 };
+      failOver();
+    }
+  });
+  const positions = begins().map(({ batch }) => lockedAtOf(batch)?.index);
+  expect(positions).toEqual([undefined, 9, 10]);
+});
+
+test("a replay names no position if the function has seen no result, or has locked only rows", async () => {
+  at("INSERT 1", failOver);
+  await db.transaction((tx) => run(tx, "INSERT 1"));
+  at("commit", failOver);
+  await db.transaction((tx) => run(tx, "INSERT 2"), { locking: "rows" });
+  expect(begins().map(({ batch }) => lockedAtOf(batch))).toEqual(Array(4).fill(undefined));
+});
+
+test("a transaction is not replayed by a leader that does not check for other writes", async () => {
+  const transaction = db.transaction(async (tx) => {
+    await run(tx, "LOCK");
+    lockedAt = undefined;
+    failOver();
+    await run(tx, "WITHDRAW");
+  });
+  await expect(transaction).rejects.toMatchObject(ABORTED);
+  expect(received).not.toContain("WITHDRAW");
+});
+
+test("another client's write waits until a transaction of this process has its lock again", async () => {
+  await using other = connect({ endpoints: cluster.endpoints });
+  await other.exec("FIRST");
+  const held = new SqlConnection(db);
+  for (const sql of ["BEGIN", "INSERT"]) await held.query(sql);
+  at("begin", () => {});
+  endOnNode(WRITER_EXITED);
+  await until(() => begins().length === 2);
+  const write = other.exec("OTHER");
+  // This request follows the write on its connection, so the write would have arrived by now.
+  await other.database("elsewhere").exec("ELSEWHERE");
+  expect(received).not.toContain("OTHER");
+  open.stream.send(open.id, {
+    kind: "begin",
+    node: 1,
+    index: 1,
+    lagMs: 0,
+    result: EMPTY,
+    lockedAt,
+  });
+  await write;
+  await held.query("COMMIT");
+});
+
 const OUTER_READS = {
   "a read": () => db.prepare("SELECT 2").get(),
-  "a stale read": () => db.with({ consistency: "stale" }).prepare("SELECT 2").all(),
   "an iterator": () => db.prepare("SELECT 2").iterate().next(),
   "a read-only transaction": () => db.transaction(async () => {}, { readOnly: true }),
 };
+const readStale = () => db.with({ consistency: "stale" }).prepare("SELECT 2").all();
 
 test.each(Object.entries(OUTER_READS))(
-  "a transaction is not replayed after %s through the outer client",
+  "%s through the outer client waits for the lock, and fails once the transaction has written",
   async (_, read) => {
-    const transaction = db.transaction(async (tx) => {
-      await tx.exec("LOCK");
-      await read();
-      failOver();
-      await tx.exec("WITHDRAW");
-    });
-    await expect(transaction).rejects.toMatchObject({ ...ABORTED, facts: { reason: "outerRead" } });
-    expect(received.filter((name) => name === "LOCK")).toHaveLength(1);
+    const writes = [
+      (tx: Transaction) => run(tx, "DELETE FROM t"),
+      (tx: Transaction) => tx.exec("DELETE FROM t"),
+      (tx: Transaction) => tx.batch([{ sql: "SELECT 1" }, { sql: "DELETE FROM t" }]),
+      (tx: Transaction) => tx.transaction((inner) => run(inner, "DELETE FROM t")),
+    ];
+    for (const write of writes) {
+      received = [];
+      await db.transaction(async (tx) => {
+        await run(tx, "SELECT 1");
+        await read();
+        expect(received.slice(0, 3)).toEqual(["begin", "SELECT 1", ""]);
+        await write(tx);
+        await expect(read()).rejects.toMatchObject({ code: "NESTED_CALL" });
+        await readStale();
+      });
+    }
   },
 );
 
-test("a transaction fails if it reads through the outer client while its replay has no lock", async () => {
-  const transaction = db.transaction(async (tx) => {
-    await tx.exec("LOCK");
-    fault = (name) => name === "begin";
-    failOver();
-    await until(() => received.filter((name) => name === "begin").length === 2);
-    await db.prepare("SELECT 2").get();
-  });
-  await expect(transaction).rejects.toMatchObject({ ...ABORTED, facts: { reason: "outerRead" } });
-});
-
 test("a read through the outer client fails in a transaction that locks rows, unless it is stale", async () => {
   const rows = { locking: "rows" } as const;
-  for (const [name, read] of Object.entries(OUTER_READS)) {
+  await db.transaction(readStale, rows);
+  for (const read of Object.values(OUTER_READS)) {
     const transaction = db.transaction(async () => void (await read()), rows);
-    if (name === "a stale read") await transaction;
-    else await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
+    await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
   }
 });
 

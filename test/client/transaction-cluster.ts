@@ -38,7 +38,14 @@ export class TransactionCluster extends FakeCluster {
   readonly serveTransactions: Script = ({ id, body }: Request, stream) => {
     if (body.kind === "begin") {
       const result = new Uint8Array(0);
-      stream.send(id, { kind: "begin", node: stream.node.id, index: 1, lagMs: 0, result });
+      stream.send(id, {
+        kind: "begin",
+        node: stream.node.id,
+        index: 1,
+        lagMs: 0,
+        result,
+        lockedAt: { index: 1, term: 1 },
+      });
       return true;
     }
     if (body.kind !== "step") return false;

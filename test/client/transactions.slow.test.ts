@@ -1,6 +1,6 @@
 /** Tests interactive transactions in the client, including retries, lost responses and outcomes. */
 
-import { afterEach, beforeEach, expect, test, vi } from "vitest";
+import { afterEach, beforeEach, expect, test } from "vitest";
 import { WINDOW } from "../../src/client/call/session.ts";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
 import type { Request } from "../../src/wire/generated/messages.ts";
@@ -310,21 +310,6 @@ test("writes through db inside the callback are refused, because they would wait
   });
   await db.exec("DELETE FROM t");
   expect(leader.of("execute")).toHaveLength(1);
-});
-
-test("the first read through db inside the callback warns that it cannot see the transaction's writes", async () => {
-  const warned = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-  const read = (client: Database) => client.prepare("SELECT 1").get();
-  await db.transaction(async (tx) => {
-    await tx.prepare("SELECT 1").get();
-    await read(db.with({ consistency: "stale" }));
-    expect(warned).not.toHaveBeenCalled();
-    await read(db);
-    await read(db);
-  });
-  await read(db);
-  expect(warned.mock.calls).toEqual([[expect.stringContaining("use the tx"), expect.anything()]]);
-  warned.mockRestore();
 });
 
 test("an abort signal aborts the transaction", async () => {

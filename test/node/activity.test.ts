@@ -65,6 +65,7 @@ beforeEach(() => {
   const gate = { admit() {}, barrier() {}, waiters: () => [] };
   const refusals = { refuseWrite: () => null, refuseRead: () => null, refuseRepair: () => null };
   writes = new Writes({
+    log,
     logger: silent,
     engine,
     config,

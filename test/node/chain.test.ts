@@ -182,6 +182,8 @@ it("each MiB of steps starts totalMs again, up to the size limit of a transactio
       record: () => null,
       blockingMs: () => 0,
       nextId: () => 1,
+      lastProposed: () => ({ index: 1, term: 1 }),
+      isUnwritten: () => true,
     },
   );
   transaction.start(null);

@@ -29,7 +29,7 @@ import type { Input, RaftStatus } from "../../src/raft/effect.ts";
 import type { Configuration, Entry, EntryId } from "../../src/raft/entry.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
 import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
-import { readCommitTime } from "../../src/wire/log-codec.ts";
+import { readCommitTime, writtenDatabaseOf } from "../../src/wire/log-codec.ts";
 import { SimEnvironment } from "../sim/environment.ts";
 import { Prng } from "../sim/prng.ts";
 import { Scheduler } from "../sim/scheduler.ts";
@@ -129,6 +129,7 @@ export class FakeEngine implements Engine {
   readonly writers: FakeWriter[] = [];
   readonly verdicts = verdictCodec;
   readonly catalogChangeOf = catalogChangeOf;
+  readonly writtenDatabaseOf = writtenDatabaseOf;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   readonly readers: Readers = {

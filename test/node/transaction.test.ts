@@ -90,6 +90,7 @@ describe("an interactive transaction", () => {
       refuseWrite: () => null,
       refuseRead: () => null,
       engine,
+      log,
       refuseRepair: (name) => (name === "a" ? failure("REFUSED", "not a") : null),
     });
     driver.start(() => {});

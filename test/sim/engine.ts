@@ -30,7 +30,7 @@ import type {
 } from "../../src/ports/snapshot.ts";
 import type { Configuration, Entry, EntryId, LogIndex } from "../../src/raft/entry.ts";
 import { catalogChangeOf } from "../../src/wire/catalog-codec.ts";
-import { readCommitTime } from "../../src/wire/log-codec.ts";
+import { readCommitTime, writtenDatabaseOf } from "../../src/wire/log-codec.ts";
 import type { BlobRow } from "./checkers/whole-blobs.ts";
 import type { SimEnvironment } from "./environment.ts";
 import type { Prng } from "./prng.ts";
@@ -137,6 +137,7 @@ export class SimEngine implements Engine, ContentReader {
   readonly readers: Readers;
   readonly verdicts = verdictCodec;
   readonly catalogChangeOf = catalogChangeOf;
+  readonly writtenDatabaseOf = writtenDatabaseOf;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   /** Called when SQLite has committed up to this entry. */

@@ -6,7 +6,7 @@
 
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Consistency } from "../../model/statement.ts";
-import type { ExecuteResponse, StepKind } from "../../wire/generated/messages.ts";
+import type { ExecuteResponse, LogPosition, StepKind } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
@@ -40,6 +40,8 @@ export class TransactionBeginCall extends NumberedCall {
   readonly #events: BeginEvents;
   /** Set once the transaction is open. */
   served: Served = { node: 0, index: 0, lagMs: null };
+  /** See `BeginResponse.lockedAt`. */
+  lockedAt: LogPosition | undefined;
   /** See `Carried`. */
   heldSince: number | undefined;
   #isOpen = false;
@@ -84,6 +86,7 @@ export class TransactionBeginCall extends NumberedCall {
     if (response.kind !== "begin") throw unexpected(response.kind);
     this.#isOpen = true;
     this.served = servedOf(response);
+    this.lockedAt = response.lockedAt;
     // From now on, the node enforces the transaction's timeouts and each step has its own deadline.
     this.deadline = Number.POSITIVE_INFINITY;
     this.saw(response.index);

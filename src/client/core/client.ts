@@ -50,6 +50,7 @@ import { type ClusterLink, currentLink } from "../routing/cluster-link.ts";
 import { DatabaseRoutes, type RoutesOwner } from "../routing/database-routes.ts";
 import { FailedAttempts } from "../routing/failed-attempts.ts";
 import type { Router } from "../routing/router.ts";
+import { lostHolder } from "../tracking/lock-holders.ts";
 import {
   isInTransaction,
   noteOuterRead,
@@ -492,6 +493,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       link.parked.add(call);
       return this.routes.parked(call);
     }
+    const holder =
+      isQueued(call) && !call.isReplay ? lostHolder(this, databaseNameOf(call), link.router) : null;
+    if (holder !== null) return void holder.waiters.push(() => this.#dispatch(call));
     call.epoch = link.router.epoch;
     if (call.observed !== undefined && connection instanceof Connection) {
       call.observed.address = connection.address;

@@ -193,6 +193,11 @@ export class Router implements ConnectionOwner {
     return [...this.#members.values()];
   }
 
+  /** The leader's term, or 0 if it is unknown. */
+  get leaderTerm(): number {
+    return this.#leaderTerm;
+  }
+
   /** HOST:PORT of the leader, or null while it is unknown. */
   get leaderAddress(): string | null {
     return this.#leader?.address ?? null;

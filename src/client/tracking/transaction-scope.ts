@@ -1,25 +1,26 @@
 /**
  * Detects calls on `db` inside `db.transaction`, at any depth. A write on `db` would deadlock with
- * the transaction, and a read would miss the transaction's writes, and could not be checked by a
- * replay.
+ * the transaction, and a read would miss the transaction's writes.
  */
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { databaseNameOf } from "../../model/databases.ts";
-import { BalsaError } from "../../model/errors.ts";
+import type { BalsaError } from "../../model/errors.ts";
 import type { Consistency } from "../../model/statement.ts";
 
 /** The options of a call that may be inside a transaction. */
 type InnerCall = Parameters<typeof databaseNameOf>[0] & { readonly consistency: Consistency };
 
-/** Protects a transaction against a read that its function makes outside of it. */
+/** Protects a transaction against a call that its function makes outside of it. */
 export interface OuterReadGuard {
-  /** Makes the transaction fail instead of being replayed if it loses its lock. */
+  /** @deprecated has no effect */
   preventReplay(): void;
+  /** Returns the error for a refused call. The transaction does not commit unless it is handled. */
+  refuse(message: string): BalsaError;
   /**
    * Resolves once the transaction has its lock and all earlier writes have committed, so that the
    * data cannot change between a read that starts then and the commit. It rejects with
-   * NESTED_CALL if the transaction locks rows.
+   * NESTED_CALL if the transaction has written, or locks rows.
    */
   lock(): Promise<void>;
 }
@@ -101,43 +102,32 @@ export function isInTransaction(): boolean {
 /** @throws BalsaError NESTED_CALL if called inside one of this client's transactions */
 export function refuseInside(client: object, what: string, options: InnerCall): void {
   const scope = enclosing((one) => one.client === client);
-  if (scope === null) return;
+  if (scope?.guard === undefined) return;
   const message =
     scope.database === databaseNameOf(options)
       ? `${what} inside db.transaction would cause a deadlock, because it waits for the transaction to end: ` +
         "use the tx passed to the function"
       : `${what} inside another database's db.transaction could cause a deadlock, and would not be rolled back with it: ` +
         "do it before or after the transaction";
-  throw new BalsaError("NESTED_CALL", message);
+  throw scope.guard.refuse(message);
 }
 
-const warned = new WeakSet<object>();
+/** Returns the guard of the caller's transaction on this client and database, if there is one. */
+export function enclosingGuard(client: object, database: string): OuterReadGuard | undefined {
+  return enclosing((one) => one.client === client && one.database === database)?.guard;
+}
 
 /**
- * Handles a read through `db`. Inside a transaction on the same database, nothing but the
- * transaction's lock can protect its result, so the transaction must fail if it loses that lock.
- * The first such read that is not stale also emits a process warning.
+ * Handles a read through `db`. Inside a transaction on the same database, it must either return
+ * what a read through `tx` would, or fail, unless it is stale.
  *
  * @returns a promise that the read must wait for, or null
  */
 export function noteOuterRead(client: object, options: InnerCall): Promise<void> | null {
-  const database = databaseNameOf(options);
-  const scope = enclosing((one) => one.client === client && one.database === database);
-  if (scope?.guard === undefined) return null;
-  scope.guard.preventReplay();
-  if (options.consistency === "stale") return null;
-  if (!warned.has(client)) warnOfOuterRead();
-  warned.add(client);
-  const locked = scope.guard.lock();
+  const guard = enclosingGuard(client, databaseNameOf(options));
+  if (guard === undefined || options.consistency === "stale") return null;
+  const locked = guard.lock();
   // An iterator may never be started.
   locked.catch(() => {});
   return locked;
-}
-
-function warnOfOuterRead(): void {
-  const message =
-    "a read through db inside db.transaction is not part of the transaction: it misses the transaction's writes, " +
-    "and a failover may abort it; with row locks it fails: " +
-    'use the tx that the function receives, or { consistency: "stale" } if that is intended';
-  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_READ_OUTSIDE_TRANSACTION" });
 }

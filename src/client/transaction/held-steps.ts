@@ -1,12 +1,14 @@
 /**
  * The steps of a transaction that a node holds open. If the node, its writer or the connection is
  * lost, the transaction is replayed: it begins again, and its steps must return the results that
- * the caller has seen (docs/decisions/writes.md#transactions).
+ * the caller has seen. If it had the database's lock, no other write may have run in between
+ * (docs/decisions/writes.md#transactions).
  *
  * All attempts share one sequence number. A node does not open a transaction whose number has
  * committed, so at most one attempt takes effect.
  */
 
+import { databaseNameOf } from "../../model/databases.ts";
 import { BalsaError, type SqlError } from "../../model/errors.ts";
 import {
   ROW_STEPS_MAX,
@@ -15,7 +17,7 @@ import {
   WRITER_EXITED,
 } from "../../model/transaction-ends.ts";
 import { clearTimeout, performance, setInterval } from "../../std/timers.ts";
-import type { StepKind } from "../../wire/generated/messages.ts";
+import type { LogPosition, StepKind } from "../../wire/generated/messages.ts";
 import { type Rowid, splitRowids } from "../../wire/result-codec.ts";
 import { encodeScript } from "../../wire/statement-codec.ts";
 import { checksumOf, contextOf, encodeReplay } from "../../wire/transaction-codec.ts";
@@ -26,9 +28,12 @@ import type { TransactionBeginCall, TransactionStepCall } from "../call/transact
 import { BLOB_TABLES, isKeyWithoutTables } from "../core/blob-tables.ts";
 import type { Client } from "../core/client.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options/options.ts";
+import { currentLink } from "../routing/cluster-link.ts";
 import { publishRetry } from "../tracking/diagnostics.ts";
+import { addHolder, hasHolders, type LockHolder } from "../tracking/lock-holders.ts";
 import { StepRowids } from "../tracking/rowids.ts";
 import { isInScopeOf, type OuterReadGuard } from "../tracking/transaction-scope.ts";
+import type { UnseenFailure } from "../tracking/unseen-failure.ts";
 import {
   NO_NODE,
   notAwaited,
@@ -50,10 +55,8 @@ const WINDOW = { steps: 1_000, bytes: 4 * 1024 * 1024 };
 const REPLAY_WINDOW = 32;
 /** Maximum number of replays that are interrupted before any further step completes. */
 const STALLS_MAX = 5;
-/** How long a read through the outer client waits for the lock while `holders` has a member. */
+/** How long a read through the outer client waits for the lock while this process has another. */
 const OUTER_READ_MS = 1_000;
-/** The transactions of this process that have a lock. */
-const holders = new Set<HeldSteps>();
 /**
  * Like SQLite's errors, these depend only on the statement and the data, so a replay must reproduce
  * them.
@@ -95,6 +98,7 @@ class Attempt {
 export interface HeldParts extends TransactionEnds {
   readonly client: Client;
   readonly options: ResolvedTransactionOptions;
+  readonly unseen: UnseenFailure;
   /** Called before the first begin request is sent. */
   readonly onOpen: () => void;
 }
@@ -105,6 +109,8 @@ export class HeldSteps implements OuterReadGuard {
   /** Whether a commit was sent and may have been applied. */
   isCommitUncertain = false;
   served: Served = NO_NODE;
+  /** Whether the function has issued a statement that may write. */
+  hasWritten = false;
   readonly #parts: HeldParts;
   /** A step is set to null once it is done, if no replay is possible. */
   readonly #steps: (Step | null)[] = [];
@@ -115,8 +121,9 @@ export class HeldSteps implements OuterReadGuard {
   #counted = 0;
   #seed: Uint8Array = NOTHING;
   #isReplayable = true;
-  /** Whether the function has read the database outside the transaction. */
-  #hasOuterRead = false;
+  /** See `BeginResponse.lockedAt`. */
+  #lockedAt: LogPosition | undefined;
+  #holder: { readonly state: LockHolder; readonly remove: () => void } | null = null;
   #locked: Promise<void> | null = null;
   #barrier: Promise<void> | null = null;
   /** Null before the first step and after the end. */
@@ -189,16 +196,28 @@ export class HeldSteps implements OuterReadGuard {
     return this.#parts.options.call.locking === "rows";
   }
 
-  preventReplay(): void {
-    // Only a stale read gets past `lock`, and it expects no protection.
-    if (this.#locksRows) return;
-    this.#hasOuterRead = true;
-    // Until a replay has opened, the transaction has no lock that could protect the read.
-    if (this.#loss !== null && this.#attempt?.open === null) this.#endUnchecked(this.#loss);
+  /** Whether the function has seen a result, and may therefore rely on the database's lock. */
+  get #reliesOnLock(): boolean {
+    return this.#seen > 0 && !this.#parts.options.readOnly && !this.#locksRows;
+  }
+
+  preventReplay(): void {}
+
+  refuse(message: string): BalsaError {
+    this.#parts.unseen.watch();
+    return new BalsaError("NESTED_CALL", message);
   }
 
   lock(): Promise<void> {
-    if (this.#locksRows) return Promise.reject(unprotectedRead());
+    if (this.#locksRows || this.hasWritten) {
+      const problem = this.hasWritten
+        ? "would miss the transaction's writes"
+        : "has no row lock, and could lose an update";
+      const message =
+        `a read through the outer client inside a transaction ${problem}: ` +
+        'use the tx that the function receives, or { consistency: "stale" } if that is intended';
+      return Promise.reject(this.refuse(message));
+    }
     this.#locked ??= new Promise((resolve) => {
       const timer = setInterval(() => this.#avoidDeadlock(), OUTER_READ_MS);
       // If the transaction fails, other callers may still need the read.
@@ -209,19 +228,11 @@ export class HeldSteps implements OuterReadGuard {
 
   /** The lock's holder may be awaiting the same read, for example through a cache of promises. */
   #avoidDeadlock(): void {
-    if (this.#endsAt !== null || holders.size === 0) return;
+    if (this.#endsAt !== null || !hasHolders()) return;
     const message =
       "a read through the outer client has waited too long for the transaction's lock, whose holder may need the read: " +
       'it can be retried, and should read through its tx, or with { consistency: "stale" }';
     this.#end(new BalsaError("TRANSACTION_ABORTED", message, { facts: { reason: "outerRead" } }));
-  }
-
-  #endUnchecked(loss: BalsaError): void {
-    this.#loss = loss;
-    const why =
-      "its function has read through the outer client, which a replay cannot check; " +
-      "it can be retried, and should read through its tx";
-    this.#end(this.#notReplayed(why, { reason: "outerRead" }));
   }
 
   /**
@@ -258,8 +269,14 @@ export class HeldSteps implements OuterReadGuard {
   }
 
   #opened(attempt: Attempt, begin: TransactionBeginCall, result: Uint8Array): void {
+    // A node of 0.4.0 reports no position, and does not check that of a replay.
+    if (this.#reliesOnLock && (begin.lockedAt === undefined || this.#lockedAt === undefined)) {
+      const why = "the leader is too old to rule out other writes; it can be retried";
+      return this.#end(this.#notReplayed(why, { reason: "conflict" }));
+    }
     attempt.open = begin;
-    if (!this.#parts.options.readOnly) holders.add(this);
+    this.#lockedAt = begin.lockedAt;
+    if (!this.#parts.options.readOnly) this.#hold(begin);
     this.served = begin.served;
     // A node enforces `totalMs` only for its own attempt.
     if (this.#endsAt !== null) begin.deadline = this.#endsAt;
@@ -270,6 +287,16 @@ export class HeldSteps implements OuterReadGuard {
       this.#count(0, (this.#steps[0] as Step).batch);
       this.#answered(attempt, 0, result);
     } else this.#sendSteps();
+  }
+
+  #hold(begin: TransactionBeginCall): void {
+    const earlier = this.#holder;
+    const { clusterId } = currentLink(begin).router;
+    // Other writes do not abort the replay of a transaction that locks rows.
+    const term = this.#locksRows ? Infinity : (begin.lockedAt?.term ?? Infinity);
+    const state = { client: this.#parts.client, clusterId, term, isLost: false, waiters: [] };
+    this.#holder = { state, remove: addHolder(databaseNameOf(begin), state) };
+    earlier?.remove();
   }
 
   #sendSteps(): void {
@@ -395,7 +422,6 @@ export class HeldSteps implements OuterReadGuard {
     // A begin request retries by itself unless the writer has executed it.
     const isLost = isLoss(error) && (attempt.open !== null || error.code === "TRANSACTION_ABORTED");
     if (!isLost) return this.#end(this.#explain(attempt, error));
-    if (this.#hasOuterRead) return this.#endUnchecked(error);
     if (attempt.open === null || attempt.done < this.#steps.length) this.#stalls.push(error);
     const crashes = this.#stalls.filter(({ facts }) => facts["reason"] === WRITER_EXITED).length;
     if (!this.#isReplayable || crashes > 1 || this.#stalls.length > STALLS_MAX)
@@ -405,6 +431,7 @@ export class HeldSteps implements OuterReadGuard {
     this.#endsAt ??= now + call.totalMs;
     if (now >= this.#endsAt) return this.#end(totalTimeout(call.totalMs));
     this.#loss = error;
+    if (this.#holder !== null) this.#holder.state.isLost = this.#reliesOnLock;
     publishRetry(call.observed, "replay", error);
     if (this.#begin !== null) client.abandon(this.#begin);
     const deadlineMs = Math.min(call.deadlineMs, this.#endsAt - now);
@@ -427,7 +454,8 @@ export class HeldSteps implements OuterReadGuard {
       const last = rowids?.last;
       return typeof last === "number" && last > 0 ? last : 0;
     });
-    return encodeReplay({ seed: this.#seed, stepTimesMs, stepRowids });
+    const lockedAt = this.#reliesOnLock ? this.#lockedAt : undefined;
+    return encodeReplay({ seed: this.#seed, stepTimesMs, stepRowids, lockedAt });
   }
 
   /** Returns the error to report for an attempt that failed without being lost. */
@@ -464,7 +492,7 @@ export class HeldSteps implements OuterReadGuard {
   }
 
   #stop(): void {
-    holders.delete(this);
+    this.#holder?.remove();
     this.#attempt = null;
     if (this.#begin !== null) this.#parts.client.abandon(this.#begin);
   }
@@ -484,13 +512,6 @@ function isLoss(error: BalsaError): boolean {
 /** Whether a transaction was aborted because of another one. */
 export function isConflict({ facts }: BalsaError): boolean {
   return facts["reason"] === "conflict" || facts["reason"] === "deadlock";
-}
-
-function unprotectedRead(): BalsaError {
-  const message =
-    "a read through db inside a db.transaction that locks rows has no lock and cannot be validated: " +
-    'use the tx that the function receives, or { consistency: "stale" } if that is intended';
-  return new BalsaError("NESTED_CALL", message);
 }
 
 function mayBeApplied(error: StepError, call: TransactionStepCall): boolean {

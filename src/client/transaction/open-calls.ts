@@ -1,12 +1,26 @@
-/** Pending calls of a transaction. */
+/**
+ * The calls of a transaction, including its nested ones. It may commit only if its function has
+ * waited for all of them, and has handled every failure.
+ */
 
 import { throwWithCaller } from "../../model/caller-stack.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { UnrunQueries } from "../../model/unrun-queries.ts";
+import { nextTick, nextTurn } from "../../std/timers.ts";
+import { UnseenFailure } from "../tracking/unseen-failure.ts";
 
 export class OpenCalls {
+  readonly unrun = new UnrunQueries();
+  readonly unseen = new UnseenFailure();
+  /** Whether a call was made on a `tx` whose function had already returned. */
+  hasLateCall = false;
+  #pending = 0;
   #isOver = false;
 
   track<T>(run: () => Promise<T>): Promise<T> {
-    const promise: Promise<T> = run().catch((error: unknown) => {
+    const promise: Promise<T> = run().then(this.#succeeded, (error: unknown) => {
+      this.#pending -= 1;
+      this.unseen.watch();
       try {
         return throwWithCaller(error);
       } finally {
@@ -14,7 +28,36 @@ export class OpenCalls {
         if (this.#isOver) promise.catch(() => {});
       }
     });
+    this.#pending += 1;
     return promise;
+  }
+
+  readonly #succeeded = <T>(result: T): T => {
+    this.#pending -= 1;
+    return result;
+  };
+
+  /**
+   * Call this when the outermost function has returned.
+   * @throws BalsaError INVALID_ARGUMENT if the transaction must not commit
+   */
+  async checkComplete(): Promise<void> {
+    // An ORM needs some microtasks to send a query, and Node reports rejections after all of them.
+    await new Promise((resolve) => nextTick(resolve));
+    if (this.#pending > 0 || this.hasLateCall) {
+      throw rolledBack(
+        "its function returned while one of its calls was still pending: " +
+          "await each call, and use for…of or Promise.all instead of forEach(async …)",
+      );
+    }
+    if (this.unseen.isWatching) await nextTurn();
+    if (this.unseen.found !== null) {
+      const why = "a call in it failed, and the error was not handled: await each call";
+      throw rolledBack(why, this.unseen.found.reason);
+    }
+    const write = this.unrun.findWrite();
+    if (write !== null)
+      throw rolledBack(`its function built ${write} and never ran it: await each query`);
   }
 
   /**
@@ -25,4 +68,9 @@ export class OpenCalls {
   end(): void {
     this.#isOver = true;
   }
+}
+
+function rolledBack(why: string, cause?: unknown): BalsaError {
+  const message = `the transaction was rolled back, because ${why}`;
+  return new BalsaError("INVALID_ARGUMENT", message, { cause });
 }

@@ -112,14 +112,14 @@ async function runHeld<T>(
 ): Promise<T> {
   const { call, readOnly } = options;
   let isCommitting = false;
-  const shared = share(client, options, ({ onRefusal, onEnd }) => {
+  const shared = share(client, options, ({ onRefusal, onEnd }, { unseen }) => {
     const end: typeof onEnd = (error) => {
       onEnd(error);
       // If the function never returned, the transaction's sequence number would block later writes.
       if (!isCommitting && steps.numbered !== null) client.endTransaction(steps.numbered);
     };
     const onOpen = () => takePlace?.(true);
-    return new HeldSteps({ client, options, onOpen, onRefusal, onEnd: end });
+    return new HeldSteps({ client, options, unseen, onOpen, onRefusal, onEnd: end });
   });
   const { steps, interruption } = shared;
   const isOrdered = !readOnly && call.locking !== "rows";
@@ -149,6 +149,7 @@ async function runHeld<T>(
   } finally {
     takePlace?.(false);
     steps.close();
+    shared.calls.unseen.close();
   }
 }
 
@@ -161,7 +162,9 @@ async function runHeld<T>(
 async function runIn<T>(shared: Shared, run: Run<T>): Promise<T> {
   const { steps, options, calls } = shared;
   try {
-    return await new Transaction(shared).enter(run);
+    const result = await new Transaction(shared).enter(run);
+    if (!options.readOnly && shared.ended === null) await calls.checkComplete();
+    return result;
   } catch (cause) {
     calls.end();
     if (options.call.signal?.aborted === true) throw cause;
@@ -179,26 +182,23 @@ async function runIn<T>(shared: Shared, run: Run<T>): Promise<T> {
 function share(
   client: Client,
   options: ResolvedTransactionOptions,
-  makeSteps: (ends: TransactionEnds) => HeldSteps,
+  makeSteps: (ends: TransactionEnds, calls: OpenCalls) => HeldSteps,
 ): Shared {
+  const calls = new OpenCalls();
   const end = (error: BalsaError): void => {
     // Keep the first reason.
     shared.ended ??= error;
-    shared.calls.end();
+    calls.end();
   };
-  const steps = makeSteps({
-    onEnd: (error) => end(abortedBy(error)),
-    onRefusal: (error) => end(error instanceof BalsaError ? error : abortedBy(error)),
-  });
+  const steps = makeSteps(
+    {
+      onEnd: (error) => end(abortedBy(error)),
+      onRefusal: (error) => end(error instanceof BalsaError ? error : abortedBy(error)),
+    },
+    calls,
+  );
   const { interruption } = client;
-  const shared: Shared = {
-    client,
-    interruption,
-    options,
-    steps,
-    calls: new OpenCalls(),
-    ended: null,
-  };
+  const shared: Shared = { client, interruption, options, steps, calls, ended: null };
   return shared;
 }
 

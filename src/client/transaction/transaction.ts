@@ -12,6 +12,7 @@ import {
   type StatementResult,
 } from "../../model/result.ts";
 import type { StatementInput } from "../../model/statement.ts";
+import { routeOf } from "../../model/statement-route.ts";
 import type { Row } from "../../model/value.ts";
 import type { InnerStepKind } from "../../wire/generated/messages.ts";
 import { decodeBatchResult } from "../../wire/result-codec.ts";
@@ -50,14 +51,15 @@ export interface Shared {
 /**
  * The transaction passed to the `db.transaction` callback. It is used like the database, but its
  * writes take effect atomically when the function returns. A failed statement has no effect, and
- * the transaction continues unless the error propagates out of the function.
+ * the transaction continues if the function catches the error. It is rolled back if an error is not
+ * handled, or if a call has not finished when the function returns.
  */
 export class Transaction {
   /** Functions that run in place of statements with this text; see `withTransaction`. @internal */
   static readonly substitutes = new Map<string, (tx: Transaction) => Promise<unknown>>();
   readonly #shared: Shared;
   readonly #observed: ObservedCall | undefined;
-  #state: "open" | "over" = "open";
+  #state: "open" | "returned" | "threw" = "open";
   /** Whether a nested transaction is open. If so, only the nested transaction may be used. */
   #isNesting = false;
   readonly #savepoints = new Savepoints((kind) => this.#step(kind, NO_BATCH));
@@ -89,6 +91,7 @@ export class Transaction {
   prepare<R extends object = Row>(sql: string): TransactionStatement<R> {
     const { options, calls } = this.#shared;
     const execute = (method: CallMethod, statement: StatementInput, shape: RowShape) => {
+      calls.unrun.executed(statement);
       const substitute = Transaction.substitutes.get(sql);
       if (substitute !== undefined) return substitute(this).then(() => emptyResult<Row>());
       return this.#observe(method, [statement], () => this.#only(method, statement, shape));
@@ -104,7 +107,8 @@ export class Transaction {
 
   /** A template tag for statements in this transaction; see `db.sql`. */
   get sql(): SqlTag {
-    return tagOf(this);
+    const tag = tagOf(this);
+    return (strings, ...values) => this.#shared.calls.unrun.built(tag(strings, ...values), values);
   }
 
   /**
@@ -133,6 +137,7 @@ export class Transaction {
       await savepoint;
       return toExecResult([emptyResult()], 0, options.call);
     }
+    this.#shared.steps.hasWritten = true;
     return toExecResult(await this.#run(encodeScript(sql, client.requestLimits)), 0, options.call);
   }
 
@@ -165,7 +170,15 @@ export class Transaction {
     }
     if (statements.length === 0) return [];
     Query.checkBatch(statements, this.databaseName);
-    return this.#run(encodeBatch(statements, this.#shared.client.requestLimits));
+    for (const statement of statements) this.#shared.calls.unrun.executed(statement);
+    return this.#run(this.#encode(statements));
+  }
+
+  #encode(statements: readonly StatementInput[]): Uint8Array {
+    const { client, steps } = this.#shared;
+    const batch = encodeBatch(statements, client.requestLimits);
+    steps.hasWritten ||= statements.some(({ sql }) => routeOf(sql) !== "read");
+    return batch;
   }
 
   /**
@@ -201,10 +214,13 @@ export class Transaction {
     const inner = new Transaction(this.#shared, observed);
     try {
       await this.#step("savepoint", NO_BATCH);
+      const { unrun } = this.#shared.calls;
+      const { count } = unrun;
       let result: T;
       try {
         result = await inner.enter(run);
       } catch (error) {
+        unrun.discardSince(count);
         if (this.#shared.ended === null) {
           await inner.#savepoints.end("rollbackTo");
           await this.#step("rollbackTo", NO_BATCH);
@@ -239,14 +255,15 @@ export class Transaction {
       const result = await (options.readOnly
         ? call()
         : runInScope(client, this.databaseName, this.outerReadGuard, call));
-      if (!this.#isNesting) {
-        await this.#savepoints.end("release");
-        return result;
-      }
-    } finally {
-      this.#state = "over";
+      if (this.#isNesting)
+        throw new BalsaError("INVALID_ARGUMENT", "a nested transaction was not awaited");
+      this.#state = "returned";
+      await this.#savepoints.end("release");
+      return result;
+    } catch (error) {
+      this.#state = "threw";
+      throw error;
     }
-    throw new BalsaError("INVALID_ARGUMENT", "a nested transaction was not awaited");
   }
 
   #observe<T>(
@@ -270,7 +287,7 @@ export class Transaction {
       await savepoint;
       return emptyResult();
     }
-    const batch = encodeBatch([statement], this.#shared.client.requestLimits);
+    const batch = this.#encode([statement]);
     const showsRowid = method !== "get" && method !== "all";
     const [result] = await this.#run(batch, shape.mode !== "object", shape.integers, showsRowid);
     if (result === undefined) throw new BalsaError("PROTOCOL", "the response contains no result");
@@ -293,7 +310,8 @@ export class Transaction {
   }
 
   #check(): void {
-    if (this.#state === "over") throw notAwaited();
+    if (this.#state === "returned") this.#shared.calls.hasLateCall = true;
+    if (this.#state !== "open") throw notAwaited();
     const { client, interruption, ended } = this.#shared;
     if (ended !== null) throw ended;
     if (client.interruption !== interruption)

@@ -31,7 +31,7 @@ import type {
 } from "../../ports/snapshot.ts";
 import type { EntryId } from "../../raft/entry.ts";
 import { catalogChangeOf, encodeCatalogChange } from "../../wire/catalog-codec.ts";
-import { readCommitTime } from "../../wire/log-codec.ts";
+import { readCommitTime, writtenDatabaseOf } from "../../wire/log-codec.ts";
 import { FileSeal } from "../shared/data-dir/clean-shutdown-seal.ts";
 import { totalBytes } from "../shared/data-dir/file-stamps.ts";
 import { SnapshotDirectory } from "../shared/data-dir/snapshot-directory.ts";
@@ -106,6 +106,7 @@ const MIB = 1024 * 1024;
 export class EngineSupervisor implements Engine, Compactor {
   readonly verdicts = verdictCodec;
   readonly catalogChangeOf = catalogChangeOf;
+  readonly writtenDatabaseOf = writtenDatabaseOf;
   readonly readCommitTime = readCommitTime;
   readonly contents = contentCodec;
   readonly untrusted = new UntrustedDatabases();

@@ -18,7 +18,7 @@ import type {
   RunningTransaction,
   StepCall,
 } from "../../ports/node-service.ts";
-import type { NodeId } from "../../raft/entry.ts";
+import type { EntryId, NodeId } from "../../raft/entry.ts";
 import { Deque } from "../../std/deque.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { RequestFacts } from "../listable.ts";
@@ -32,6 +32,7 @@ import {
   WriteRequest,
 } from "../writer-driver/write-request.ts";
 import type { WriterLeader } from "../writer-driver/writer-leader.ts";
+import { LOCK_LOST, type LockGap } from "./lost-lock.ts";
 
 export interface LeaderTransactionParts {
   readonly id: NodeId;
@@ -47,6 +48,9 @@ export interface LeaderTransactionParts {
   /** The maximum duration of each step. */
   readonly writeDeadlineMs: number;
   nextId(): number;
+  /** See `WriterLeader.lastProposed`. */
+  lastProposed(): EntryId;
+  isUnwritten(gap: LockGap): boolean;
   /** Adds an answered request to the statistics. Returns the first statement that it has run. */
   record(request: WriteRequest, error: Failure | null): string | null;
   /** Returns for how much of the last `idleMs` another write has waited for the transaction. */
@@ -231,8 +235,16 @@ export class LeaderTransaction implements HoldingTransaction, RunningTransaction
     this.openedAtMs = this.#idleSinceMs = this.#parts.metrics.nowMs();
     this.#startTotalTimer();
     this.#startIdleTimer();
+    const [lockedAt, earlier] = [this.#parts.lastProposed(), this.call.lockedAt];
     const admit = () => {
-      if (!this.isOver) this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result);
+      if (this.isOver) return;
+      const gap = earlier && {
+        database: this.database,
+        lockedAt: earlier,
+        through: lockedAt.index,
+      };
+      if (gap !== undefined && !this.#parts.isUnwritten(gap)) return this.abort(LOCK_LOST);
+      this.#sink.opened({ node: this.#parts.id, index, lagMs: 0 }, result, lockedAt);
     };
     if (!this.#begin.isReplay) return admit();
     // The client concludes that no earlier attempt has committed, which a deposed leader cannot

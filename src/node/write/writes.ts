@@ -19,6 +19,7 @@ import type {
   RunningWrite,
   SetCall,
 } from "../../ports/node-service.ts";
+import type { LogReader } from "../../raft/effect.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { NodeConfig } from "../config.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
@@ -28,6 +29,7 @@ import { NO_OWNER, type WriteOwner, WriteRequest } from "../writer-driver/write-
 import type { WriterDriver } from "../writer-driver/writer-driver.ts";
 import type { WriterLeader } from "../writer-driver/writer-leader.ts";
 import { LockingAdvice } from "./locking-advice.ts";
+import { isUnwritten } from "./lost-lock.ts";
 import { PeriodicWrite } from "./periodic-write.ts";
 import { RowSteps } from "./row-steps.ts";
 import { StatisticsChecks } from "./statistics-checks.ts";
@@ -48,7 +50,8 @@ export interface WritesParts {
   refuseRead(): Failure | null;
   /** See `DatabaseRepair.handleFailure`. */
   handleFailure?(why: Failure): Failure;
-  readonly engine: Pick<Engine, "catalogChangeOf" | "takeUploadDrops">;
+  readonly engine: Pick<Engine, "catalogChangeOf" | "takeUploadDrops" | "writtenDatabaseOf">;
+  readonly log: LogReader;
   /** See `DatabaseRepair.refuseRepair`. */
   refuseRepair(name: string): Failure | null;
 }
@@ -246,6 +249,8 @@ export class Writes {
         bytesMax: config.limits.transactionBytes,
         writeDeadlineMs: Math.max(config.writeDeadlineMs, longMs),
         nextId,
+        lastProposed: () => this.#leader.lastProposed,
+        isUnwritten: (gap) => isUnwritten(this.#parts.log, this.#parts.engine, gap),
         record: (request, error) => this.#record(request, error),
         blockingMs: (idleMs): number =>
           this.#leader.blocking.blockingMs(transaction, idleMs, false),

@@ -276,6 +276,11 @@ export class WriterLeader {
     return { request, heldMs, state: isIdle ? "idle" : "waiting" };
   }
 
+  /** The last entry that this node has proposed, in the term in which it led. */
+  get lastProposed(): EntryId {
+    return this.#lastProposed;
+  }
+
   // --- requests ----------------------------------------------------------------------------------
 
   submit(request: WriteRequest): void {

@@ -43,7 +43,7 @@ import {
   type ResponseBody,
 } from "../../wire/sql-codec.ts";
 import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
-import { isReplay } from "../../wire/transaction-codec.ts";
+import { isReplay, lockedAtOf } from "../../wire/transaction-codec.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
 import { redactFailure } from "../access/redaction.ts";
@@ -375,6 +375,7 @@ export class ConnectStream implements QueryOwner {
     // The request is extended in place, because a spread is slow.
     const call = Object.assign(request, {
       isReplay: isReplay(request.batch),
+      lockedAt: lockedAtOf(request.batch),
       batch: detached(request.batch),
       writeOptions: permittedOptions(request.writeOptions, caller),
       user,

@@ -46,9 +46,16 @@ export class StreamTransactions {
       return answer(id, { kind: "failure", failure: overloaded("streamTransactions", maxOpen) });
     }
     const running: RunningTransaction = node.begin(request, {
-      opened: ({ node: servedBy, index, lagMs }, result) => {
+      opened: ({ node: servedBy, index, lagMs }, result, lockedAt) => {
         if (this.#open.get(id) !== running) return;
-        answer(id, { kind: "begin", node: servedBy, index, lagMs: lagOnWire(lagMs), result });
+        answer(id, {
+          kind: "begin",
+          node: servedBy,
+          index,
+          lagMs: lagOnWire(lagMs),
+          result,
+          lockedAt,
+        });
       },
       failed: (failure) => {
         if (this.#open.get(id) !== running) return;

@@ -4054,6 +4054,8 @@ function Replay$encode(m,w,q){
     for(var i=0;i<m.stepRowids.length;++i)
       w.uint32(56).uint64(m.stepRowids[i])
   }
+  if(m.lockedAt!==undefined)
+    LogPosition$encode(m.lockedAt,w.uint32(66).fork(),q+1).ldelim()
   return w
 }
 function Replay$decode(r,l,e,n){
@@ -4070,7 +4072,7 @@ function Replay$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={seed:NO_BYTES,stepTimesMs:[],stepRowids:[]}
+  m={seed:NO_BYTES,stepTimesMs:[],stepRowids:[],lockedAt:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4110,6 +4112,60 @@ function Replay$decode(r,l,e,n){
           r.len=c
         }else
           checkListLength(m.stepRowids,1000,"Replay.stepRowids").push(r.uint64())
+        break
+      }
+      case 66:{
+        m.lockedAt=LogPosition$decode(r,r.uint64(),undefined,n+1)
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const LogPositionCodec: Codec<messages.LogPosition> = new Codec(LogPosition$encode, LogPosition$decode);
+function LogPosition$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.index)
+    w.uint32(8).uint64(m.index)
+  if(m.term)
+    w.uint32(16).uint64(m.term)
+  return w
+}
+function LogPosition$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={index:0,term:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 8:{
+        m.index=r.uint64()
+        break
+      }
+      case 16:{
+        m.term=r.uint64()
         break
       }
       default:
@@ -5041,6 +5097,8 @@ function BeginResponse$encode(m,w,q){
     w.uint32(24).uint64(m.lagMs)
   if(m.result.length>0)
     w.uint32(34).bytes(m.result)
+  if(m.lockedAt!==undefined)
+    LogPosition$encode(m.lockedAt,w.uint32(42).fork(),q+1).ldelim()
   return w
 }
 function BeginResponse$decode(r,l,e,n){
@@ -5057,7 +5115,7 @@ function BeginResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={node:0,index:0,lagMs:0,result:NO_BYTES}
+  m={node:0,index:0,lagMs:0,result:NO_BYTES,lockedAt:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -5075,6 +5133,10 @@ function BeginResponse$decode(r,l,e,n){
       }
       case 34:{
         m.result=r.bytes()
+        break
+      }
+      case 42:{
+        m.lockedAt=LogPosition$decode(r,r.uint64(),undefined,n+1)
         break
       }
       default:

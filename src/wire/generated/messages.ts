@@ -675,6 +675,13 @@ export interface Replay {
   readonly stepTimesMs: readonly number[];
   /** With row locks: last_insert_rowid() after each of the first RUN steps, or 0. A step with one insert gets the same rowids again if they are still free. */
   readonly stepRowids: readonly number[];
+  /** From the earlier attempt's BeginResponse. If it is set, the replay is refused with TRANSACTION_ABORTED if another write to the database has been logged since. */
+  readonly lockedAt?: LogPosition | undefined;
+}
+
+export interface LogPosition {
+  readonly index: number;
+  readonly term: number;
 }
 
 export interface StepContext {
@@ -835,6 +842,8 @@ export interface BeginResponse {
   readonly lagMs: number;
   /** Encoded balsa.v1.BatchResult: The result of the first step. It is absent if the step failed or was not executed, in which case the client should resend it as a separate step. */
   readonly result: Uint8Array;
+  /** the leader's last entry; absent for a read-only transaction */
+  readonly lockedAt?: LogPosition | undefined;
 }
 
 /** A step of an open transaction. The response is an ExecuteResponse. */

@@ -79,16 +79,13 @@ describe("a node inside an app", () => {
     expect(() => node.local.prepare("UPDATE t SET n = 0").run()).toThrow("use node.db instead");
   });
 
-  it("a transaction that has read node.local fails instead of being replayed", async () => {
+  it("node.local cannot be read inside a transaction of the same database", async () => {
     const node = await embed();
     const local = node.local.prepare("SELECT n FROM t");
     for (const read of [() => local.get(), () => [...local.iterate()]]) {
-      const transaction = node.db.transaction(async (tx) => {
-        await tx.exec("DELETE FROM t");
-        read();
-        await cluster.admin.transferLeadership();
-      });
-      await expect(transaction).rejects.toMatchObject({ facts: { reason: "outerRead" } });
+      const transaction = node.db.transaction(async () => read());
+      await expect(transaction).rejects.toMatchObject({ code: "NESTED_CALL" });
+      expect(read).not.toThrow();
     }
   });
 

@@ -36,10 +36,17 @@ const WRITES: readonly Mutant[] = [
   },
   {
     guards: ["P11"],
-    effect: "a transaction is replayed after a read through the outer client",
-    function: "HeldSteps.preventReplay",
+    effect: "another write runs between a transaction and its replay",
+    function: "isUnwritten",
+    change: { begin: "return true;" },
+    killedBy: ["node/lost-lock"],
+  },
+  {
+    guards: ["P11"],
+    effect: "a transaction commits although a call is pending or has failed unseen",
+    function: "OpenCalls.checkComplete",
     change: { begin: "return;" },
-    killedBy: ["client/replayed-transactions.slow"],
+    killedBy: ["client/unawaited-calls.isolated"],
   },
   {
     guards: ["P2"],
