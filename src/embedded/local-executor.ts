@@ -18,7 +18,6 @@ import type { Args, Value } from "../model/value.ts";
 import { isError } from "../std/error-message.ts";
 import { toRow } from "../wire/result-codec.ts";
 import { decodeStatement, encodeStatement } from "../wire/statement-codec.ts";
-import { inUtc } from "./time-zone.ts";
 
 interface Snapshot {
   readonly executor: ReadExecutor;
@@ -103,7 +102,7 @@ export class LocalExecutor implements SyncExecutor {
   #read<T>(method: CallMethod, args: Args, read: (prepared: PreparedStatement) => T): T {
     const call = this.#start(method, args);
     try {
-      return inUtc(() => this.#run(read));
+      return this.#run(read);
     } catch (error) {
       return this.#fail(error, call);
     } finally {
@@ -208,7 +207,7 @@ class LocalRows implements IterableIterator<unknown> {
     if (this.#ended === null) return this.return();
     let result: IteratorResult<Value[]> | undefined;
     try {
-      result = inUtc(() => this.#rows.next());
+      result = this.#rows.next();
       return result.done ? this.return() : { value: this.#toRow(result.value), done: false };
     } catch (error) {
       return this.#failed(error);

@@ -11,7 +11,6 @@ import { MAIN } from "../model/databases.ts";
 import { BalsaError, toFailure } from "../model/errors.ts";
 import { clearTimeout, nextTurn, performance, setInterval } from "../std/timers.ts";
 import { type GateClient, type KnownFreshness, LATEST } from "./gate-client.ts";
-import { useUtc } from "./time-zone.ts";
 
 /** Reads go to the cluster if the node has not confirmed for this long that it is up to date. */
 const AGE_MS_MAX = 3_000;
@@ -124,7 +123,6 @@ export class LocalReads {
       // A tenant could block the application with a slow view.
       if (!this.#turn?.trusted.has(database) && readers.mayBeHostile(database)) return "failed";
       this.#turn?.trusted.add(database);
-      useUtc(true);
       const lagMs = Math.max(0, Math.ceil(call.startedAt - known.confirmedAtMs));
       for (
         let { bytes, done } = readers.start(statement, database);
@@ -146,8 +144,6 @@ export class LocalReads {
     } catch (error) {
       const isDamaged = error instanceof BalsaError && error.facts["fault"] !== undefined;
       if (isDamaged && known === this.#gate.known) this.#gate.readFailed(toFailure(error));
-    } finally {
-      useUtc(false);
     }
     call.restart();
     return "failed";

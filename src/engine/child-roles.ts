@@ -14,6 +14,7 @@ import { takeWriterLock } from "./shared/data-dir/writer-lock.ts";
 import { awaitRole } from "./shared/ipc/child-role.ts";
 import { NO_PROCEDURES } from "./shared/ipc/procedure-code.ts";
 import { fileLimits } from "./shared/sqlite/file-limits.ts";
+import { localTime } from "./shared/sqlite/local-time.ts";
 import { ownEngineVersion } from "./shared/tables/cluster-settings.ts";
 import { runFileWorker } from "./worker/file-worker-main.ts";
 import { WalCopier } from "./writer/checkpointer-client.ts";
@@ -23,6 +24,7 @@ import { runWriter } from "./writer/writer-main.ts";
 
 // The umask determines the permissions of new database files and SQLite's temporary files.
 process.umask(0o077);
+localTime.servesOthers = true;
 const given = awaitRole();
 const path = join(given.dir, "main.db");
 

@@ -51,6 +51,7 @@ export interface BoundStatement {
   readonly args: BoundArgs;
   readonly connection?: ConnectionState;
   readonly wanted?: WantedRows;
+  readonly isOutsideUtc?: boolean;
 }
 
 export interface BoundBatch {
@@ -59,6 +60,7 @@ export interface BoundBatch {
   readonly script: boolean;
   readonly onError: OnError;
   readonly connection?: ConnectionState | undefined;
+  readonly isOutsideUtc?: boolean;
 }
 
 const NO_LIST_LIMITS: Pick<Limits, "statements" | "parameters"> = {
@@ -160,6 +162,15 @@ export function withConnection(
   return Buffer.concat([bytes, writer.finish()]);
 }
 
+/** Marks an encoded query, or a step of a read-only transaction, as sent from outside UTC. */
+export function fromOutsideUtc(bytes: Uint8Array, kind: "statement" | "batch"): Uint8Array {
+  if (bytes.length === 0) return bytes;
+  const { outsideUtc: tag } = kind === "batch" ? BATCH : STATEMENT;
+  writer.start().encoded(bytes);
+  writer.uint32(tag).bool(true);
+  return writer.finish();
+}
+
 /** Replaces the text of each statement in an encoded batch. */
 export function withTexts(batch: Uint8Array, sql: readonly string[]): Buffer {
   let index = 0;
@@ -213,7 +224,7 @@ export function decodeStatement(bytes: Uint8Array): BoundStatement {
 export function decodeBatch(bytes: Uint8Array, limits = NO_LIST_LIMITS): BoundBatch {
   const reader = new MessageReader(bytes);
   const statements: BoundStatement[] = [];
-  let script = false;
+  let [script, isOutsideUtc] = [false, false];
   let onError: OnError = "stop";
   let connection: ConnectionState | undefined;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
@@ -224,11 +235,13 @@ export function decodeBatch(bytes: Uint8Array, limits = NO_LIST_LIMITS): BoundBa
       statements.push(readStatement(reader, limits.parameters, length));
       reader.leave(outer);
     } else if (tag === BATCH.script) script = reader.bool();
+    else if (tag === BATCH.outsideUtc) isOutsideUtc = reader.bool();
     else if (tag === BATCH.connection) connection = reader.inside(readConnection);
     else if (tag === BATCH.onError) {
       onError = ON_ERROR_VALUES[reader.uint64()] ?? unknownValue("OnError");
     } else reader.skip(tag);
   }
+  if (isOutsideUtc) return { statements, script, onError, connection, isOutsideUtc };
   if (connection === undefined) return { statements, script, onError };
   return { statements, script, onError, connection };
 }
@@ -323,6 +336,7 @@ function readStatement(
   let named: { [name: string]: SqliteValue } | null = null;
   let connection: ConnectionState | undefined;
   let wanted: WantedRows | undefined;
+  let isOutsideUtc = false;
   for (let tag = reader.tag(); tag !== 0; tag = reader.tag()) {
     if (tag === STATEMENT.args || tag === STATEMENT.named) count += 1;
     if (count > countMax) reader.skip(tag);
@@ -330,6 +344,7 @@ function readStatement(
     else if (tag === STATEMENT.args) positional.push(readSqliteValue(reader));
     else if (tag === STATEMENT.connection) connection = reader.inside(readConnection);
     else if (tag === STATEMENT.wanted) wanted = STATEMENT_WANTED_VALUES[reader.uint64()];
+    else if (tag === STATEMENT.outsideUtc) isOutsideUtc = reader.bool();
     else if (tag === STATEMENT.named) {
       // Use a null prototype, because a parameter may be named "constructor".
       named ??= Object.create(null) as { [name: string]: SqliteValue };
@@ -342,7 +357,9 @@ function readStatement(
   }
   const args: BoundArgs =
     named === null ? { kind: "positional", values: positional } : { kind: "named", values: named };
-  const statement = wanted === undefined ? { sql, args } : { sql, args, wanted };
+  const statement: BoundStatement = wanted === undefined ? { sql, args } : { sql, args, wanted };
+  // Extend the object in place, because a spread is slow.
+  if (isOutsideUtc) Object.assign(statement, { isOutsideUtc });
   return connection === undefined ? statement : { ...statement, connection };
 }
 

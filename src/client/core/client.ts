@@ -18,9 +18,10 @@ import type {
   ExecuteResponse,
   QueryRequest,
   StatusRequest,
+  WriteOptions,
 } from "../../wire/generated/messages.ts";
 import type { Rowid } from "../../wire/result-codec.ts";
-import { encodeScript, encodeStatement } from "../../wire/statement-codec.ts";
+import { encodeScript, encodeStatement, fromOutsideUtc } from "../../wire/statement-codec.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "../admin/status.ts";
 import { NodeCalls, type NodeRoute, Pools, survey } from "../admin/survey.ts";
 import type { Call, CallerTerms, CallOwner, CallTerms } from "../call/call.ts";
@@ -65,6 +66,7 @@ import {
 import { awaitArchived } from "./await-archived.ts";
 import { BLOB_TABLES } from "./blob-tables.ts";
 import type { LocalNode } from "./local-node.ts";
+import { isOutsideUtc } from "./time-zone.ts";
 
 /**
  * How often `close` checks whether all work has finished. Polling adds no overhead to the calls.
@@ -115,6 +117,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   /** The limits in the form that the encoders expect. */
   readonly requestLimits: Limits;
   readonly #pools = new Pools();
+  /** Nodes then refuse `'localtime'` and `'utc'`, which they can evaluate only in UTC. */
+  readonly #isOutsideUtc = isOutsideUtc();
   /** Null unless the client is from `connectShards`. */
   readonly placer: DatabasePlacer | null = null;
   /** Null unless this is the client of an embedded node. */
@@ -204,7 +208,17 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const own = isCatalogChange(batch)
       ? { ...options, writeOptions: { database: CATALOG } }
       : options;
-    return this.#submit(new WriteCall(this, termsOf(batch, own), batch)).promise;
+    const terms = termsOf(batch, own, this.#withZone(own.writeOptions));
+    return this.#submit(new WriteCall(this, terms, batch)).promise;
+  }
+
+  #withZone(options: WriteOptions | undefined): WriteOptions | undefined {
+    return this.#isOutsideUtc ? { outsideUtc: true, ...options } : options;
+  }
+
+  /** Adds the time zone to a read, which has no `WriteOptions`. */
+  #readWithZone(bytes: Uint8Array, kind: "statement" | "batch"): Uint8Array {
+    return this.#isOutsideUtc ? fromOutsideUtc(bytes, kind) : bytes;
   }
 
   /**
@@ -246,8 +260,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       consistency,
       atLeast,
       maxStalenessMs,
-      writeOptions,
-      batch,
+      writeOptions: this.#withZone(writeOptions),
+      batch: readOnly ? this.#readWithZone(batch, "batch") : batch,
     } as const;
     const terms = Object.assign(termsOf(batch, options), { request });
     return this.#submit(new TransactionBeginCall(this, terms, replayed, events));
@@ -260,7 +274,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     options: ResolvedCallOptions,
     events: StepEvents,
   ): void {
-    const call = new TransactionStepCall(begin, termsOf(step.batch, options), step, events);
+    const sent =
+      begin.readConsistency === null
+        ? step
+        : { ...step, batch: this.#readWithZone(step.batch, "batch") };
+    const call = new TransactionStepCall(begin, termsOf(step.batch, options), sent, events);
     this.#submit(call, currentLink(begin));
   }
 
@@ -359,7 +377,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     const { consistency } = options;
     return {
       kind: "query",
-      statement,
+      statement: this.#readWithZone(statement, "statement"),
       consistency,
       atLeast: consistency === "session" ? Math.max(this.#seen.index, options.atLeast) : 0,
       maxStalenessMs: consistency === "stale" ? options.maxStalenessMs : 0,
@@ -745,8 +763,12 @@ function isQueued(call: Call): call is NumberedCall {
   return call instanceof NumberedCall && call.readConsistency === null;
 }
 
-function termsOf(bytes: Uint8Array, terms: CallerTerms): CallTerms {
-  const { deadlineMs, signal, writeOptions, clientAddress, observed } = terms;
+function termsOf(
+  bytes: Uint8Array,
+  terms: CallerTerms,
+  writeOptions = terms.writeOptions,
+): CallTerms {
+  const { deadlineMs, signal, clientAddress, observed } = terms;
   return {
     now: performance.now(),
     deadlineMs,

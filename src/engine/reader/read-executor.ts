@@ -17,6 +17,7 @@ import type { SqliteValue } from "../../wire/value-codec.ts";
 import { isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../shared/sqlite/extension-files.ts";
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
+import { localTime } from "../shared/sqlite/local-time.ts";
 import { givesOneRow } from "../shared/statement/bytecode.ts";
 import {
   bindArguments,
@@ -157,6 +158,7 @@ export class ReadExecutor {
       this.#renewStatements();
       const bound = decodeStatement(statement);
       this.#functions.state = bound.connection;
+      localTime.refuse(bound.isOutsideUtc === true);
       statementMeter.start(bound.sql);
       const prepared = this.#prepare(bound, statement.length);
       statementMeter.compiled();
@@ -392,7 +394,7 @@ export class ReadExecutor {
   #failed(error: unknown): unknown {
     this.stop();
     return isSqliteError(error)
-      ? (fileLimits.lift() ?? new SqlError(error.code, error.message))
+      ? (fileLimits.lift() ?? localTime.refusalOf(error) ?? new SqlError(error.code, error.message))
       : error;
   }
 }

@@ -11,6 +11,7 @@ import { type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts"
 import { STEP_ANSWER } from "../shared/ipc/pipe-messages.ts";
 import { isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
+import { localTime } from "../shared/sqlite/local-time.ts";
 import { refuseChangedMeaning } from "../shared/statement/own-data.ts";
 import {
   bindArguments,
@@ -54,7 +55,9 @@ export class ReadSnapshot {
       return Buffer.concat([Uint8Array.of(STEP_ANSWER.result), this.#read(batch)]);
     } catch (error) {
       const known = isSqliteError(error)
-        ? (fileLimits.lift() ?? new SqlError(error.code, error.message, this.#index))
+        ? (fileLimits.lift() ??
+          localTime.refusalOf(error) ??
+          new SqlError(error.code, error.message, this.#index))
         : error;
       if (!(known instanceof SqlError || known instanceof BalsaError)) throw error;
       const failure = toFailure(known);
@@ -67,6 +70,7 @@ export class ReadSnapshot {
   #read(bytes: Uint8Array): Buffer {
     const batch = decodeBatch(bytes, this.#limits);
     this.#functions.state = batch.connection;
+    localTime.refuse(batch.isOutsideUtc === true);
     checkRequest(batch, bytes.length, this.#limits);
     const statements = batch.script
       ? scriptStatements(batch.statements[0]?.sql ?? "").map(({ text }) => withoutArgs(text))

@@ -15,7 +15,6 @@ import { BalsaError, SqlError } from "../../model/errors.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { log, refused } from "./messages.ts";
 import { type LocalDatabaseFile, readLocalFile, writePlaceholder } from "./placeholder.ts";
-import { checkTimeZone } from "./statements.ts";
 import { endWaiting } from "./unused.ts";
 
 export interface Redirection {
@@ -154,7 +153,6 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
     .all()
     .catch(ignoring("NO_SUCH_DATABASE"));
   const isInstalled = schema !== null && schema.length > 0;
-  for (const { sql } of schema ?? []) checkTimeZone(`${sql}`);
   const file = readLocalFile(path);
   switch (file.kind) {
     case "data":

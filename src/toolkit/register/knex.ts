@@ -125,9 +125,9 @@ class PooledConnection {
       controlOf(query.sql).kind === "none"
     )
       throwAsSqliteError(new SqlError("SQLITE_READONLY", "attempt to write a readonly database"));
-    const result = await checked(query.sql, bindings, () =>
-      this.#sql.query(query.sql, bindings.map(toParameter)),
-    ).catch(throwAsSqliteError);
+    const result = await checked(this.#sql.query(query.sql, bindings.map(toParameter))).catch(
+      throwAsSqliteError,
+    );
     const isExact = query.options?.safeIntegers ?? this.#options.safeIntegers;
     const { columns, rows, changes, lastInsertRowid } = result;
     const lastID = isExact ? BigInt(lastInsertRowid) : Number(lastInsertRowid);

@@ -3994,6 +3994,8 @@ function WriteOptions$encode(m,w,q){
     w.uint32(18).string(m.database)
   if(m.longRunning!==undefined)
     w.uint32(32).bool(m.longRunning)
+  if(m.outsideUtc!==undefined)
+    w.uint32(40).bool(m.outsideUtc)
   return w
 }
 function WriteOptions$decode(r,l,e,n){
@@ -4010,7 +4012,7 @@ function WriteOptions$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={foreignKeys:undefined,database:undefined,longRunning:undefined}
+  m={foreignKeys:undefined,database:undefined,longRunning:undefined,outsideUtc:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4024,6 +4026,10 @@ function WriteOptions$decode(r,l,e,n){
       }
       case 32:{
         m.longRunning=r.bool()
+        break
+      }
+      case 40:{
+        m.outsideUtc=r.bool()
         break
       }
       default:

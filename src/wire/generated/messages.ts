@@ -666,6 +666,8 @@ export interface WriteOptions {
   readonly database?: string | undefined;
   /** If true, only timeout_ms and total_ms limit an administrator's write or transaction, rather than the node's --write-deadline-ms and --transaction-total-ms. It is ignored for other roles. */
   readonly longRunning?: boolean | undefined;
+  /** Set this if the caller's time zone is not UTC. A statement then fails with REFUSED if it evaluates 'localtime' or 'utc', which otherwise mean UTC. */
+  readonly outsideUtc?: boolean | undefined;
 }
 
 /** Begins a further attempt of a transaction that was lost. The client then sends the steps again, and compares the results itself. */

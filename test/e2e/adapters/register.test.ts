@@ -351,21 +351,21 @@ test.for(DIALECTS)(
     const source = `${KNEX} const k = open("${client}");
     for (const args of [
       ["SELECT date(), coalesce(NULL, 'utc')"],
-      ["SELECT datetime(max(1, 2), ?)", ["localtime"]],
-      ["CREATE TABLE t (at DEFAULT (DATETIME('now', 'localtime')))"],
+      ["SELECT datetime(max(1, 2), 'unixepoch', ?)", ["localtime"]],
+      ["CREATE TABLE IF NOT EXISTS t (at DEFAULT (DATETIME('now', 'localtime')))"],
+      ["INSERT INTO t DEFAULT VALUES"],
       ["CREATE VIRTUAL TABLE f USING fts4"],
     ]) process.stdout.write(await k.raw(...args).then(() => "+", () => "-"));
     await k.destroy();`;
     const elsewhere = { TZ: "Europe/London" };
     expect(await run(source, elsewhere)).toMatchObject({
-      out: "+---",
+      out: "+-+--",
       log: expect.stringContaining("TZ=UTC"),
     });
     expect(await run(source, { TZ: "UTC" })).toMatchObject({
-      out: "+++-",
+      out: "++++-",
       log: expect.stringMatching(/refused: .*FTS/i),
     });
-    expect((await run(source, elsewhere)).out).not.toContain("+");
   },
 );
 

@@ -1,6 +1,7 @@
 /** Tests nodes with incorrect clocks and different time zones. */
 
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { createClient } from "@libsql/client";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 
@@ -53,7 +54,13 @@ test.each([
   },
 );
 
+function inZone(zone: string): void {
+  vi.stubEnv("TZ", zone);
+  onTestFinished(() => void vi.unstubAllEnvs());
+}
+
 test("'localtime' in SQL ignores the time zone of the node's process", async () => {
+  inZone("UTC");
   const local =
     "datetime('now', 'localtime') = datetime('now') AND time('12:00', 'localtime', 'utc') = '12:00:00'";
   const db = cluster.connect();
@@ -65,4 +72,37 @@ test("'localtime' in SQL ignores the time zone of the node's process", async () 
     const read = "SELECT time('12:00', 'localtime') AS noon";
     expect(await cluster.connectTo(id).prepare(read).get()).toEqual({ noon: "12:00:00" });
   }
+});
+
+test("a caller outside UTC is refused wherever SQLite converts a local time, and only there", async () => {
+  inZone("UTC");
+  const inUtc = cluster.connect();
+  inZone("Europe/London");
+  const db = cluster.connect();
+  await db.exec(`
+    CREATE TABLE sale (n, at DEFAULT (time('12:00', 'LocalTime')));
+    CREATE TABLE zone AS SELECT 'utc' AS name;
+    CREATE VIEW noon AS SELECT time('12:00', name) AS at FROM zone;
+    CREATE TRIGGER sold AFTER DELETE ON sale BEGIN SELECT * FROM noon; END`);
+  const [insert, query] = ["INSERT INTO sale (n) VALUES (1)", "SELECT at FROM noon"];
+  const calls = (on: typeof db) => [
+    () => on.prepare(insert).run(),
+    () => on.exec("DELETE FROM sale"),
+    () => on.prepare("SELECT time('12:00', ?)").get("UTC"),
+    () => on.transaction((tx) => tx.prepare(insert).run()),
+    () => on.transaction((tx) => tx.prepare(insert).run(), { locking: "rows" }),
+    () => on.transaction((tx) => tx.prepare(query).all(), { readOnly: true }),
+    () => on.prepare(query).watch()[Symbol.asyncIterator]().next(),
+  ];
+  const refused = { code: "REFUSED", message: expect.stringContaining("TZ=UTC") };
+  for (const [at, call] of calls(db).entries()) {
+    await expect(call(), `${call}`).rejects.toMatchObject(refused);
+    await calls(inUtc)[at]?.();
+  }
+  await db.exec("INSERT INTO sale VALUES ('localtime', datetime('now', '+09:00'))");
+  expect(await db.prepare("SELECT count(*) FROM sale").pluck().get()).toBe(3);
+  // A libSQL client states no zone, so that of its node counts.
+  const libsql = createClient({ url: `http://${cluster.endpoints[0]}` });
+  await expect(libsql.execute(query)).rejects.toThrow("TZ=UTC");
+  await cluster.assertIdentical();
 });

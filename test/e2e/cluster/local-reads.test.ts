@@ -77,12 +77,12 @@ function locally<T>(read: () => Promise<T>): Promise<T> {
 
 const servesLocally = (name: string) => locally(() => session.database(name).sql`SELECT 1`.get());
 
-test("a local read returns what the cluster returns, in any time zone", async () => {
+test("a local read returns what the cluster returns, and local times in its own zone", async () => {
   vi.stubEnv("TZ", "Asia/Tokyo");
   onTestFinished(() => void vi.unstubAllEnvs());
   await node.db.exec("CREATE TABLE t (n UNIQUE)");
   for (const sql of [
-    "SELECT 9007199254740993 AS big, 1.0 AS real, x'00ff' AS bytes, datetime(0, 'unixepoch', 'localtime') AS local",
+    "SELECT 9007199254740993 AS big, 1.0 AS real, x'00ff' AS bytes",
     "SELECT name, date() > '2020' AS has_clock FROM sqlite_schema",
     "WITH n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 30) SELECT i, hex(zeroblob(9000)) AS wide FROM n",
   ]) {
@@ -90,8 +90,12 @@ test("a local read returns what the cluster returns, in any time zone", async ()
     expect(await locally(() => statement(session).all())).toEqual(await statement(remote).all());
     expect(await locally(() => statement(session).get())).toEqual(await statement(remote).get());
   }
-  const epoch = node.local.prepare("SELECT datetime(0, 'unixepoch', 'localtime')").pluck();
-  expect([epoch.get(), ...epoch.iterate()]).toEqual(Array(2).fill("1970-01-01 00:00:00"));
+  const sql = "SELECT datetime(0, 'unixepoch', 'localtime')";
+  const epoch = node.local.prepare(sql).pluck();
+  const fromClient = await locally(() => session.prepare(sql).pluck().get());
+  expect([epoch.get(), ...epoch.iterate(), fromClient]).toEqual(
+    Array(3).fill("1970-01-01 09:00:00"),
+  );
   await expect(session.sql`SELECT * FROM balsa_meta`.all()).rejects.toMatchObject({
     code: "REFUSED",
   });

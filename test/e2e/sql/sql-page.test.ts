@@ -23,9 +23,11 @@ describe("docs/SQL.md", () => {
     process.env["TZ"] = ZONES[id - 1];
     cluster.node(id).start();
     await cluster.ready();
+    process.env["TZ"] = "UTC";
   };
 
   beforeAll(async () => {
+    process.env["TZ"] = "UTC";
     cluster = await TestCluster.start({ directConnections: true });
     await cluster.ready();
     db = cluster.connect();
@@ -52,7 +54,7 @@ describe("docs/SQL.md", () => {
     await cluster.caughtUp();
   });
 
-  it("local time is UTC in writes and in reads on every node", async () => {
+  it("local time is UTC for a caller in UTC, in writes and in reads on every node", async () => {
     const shifted = "datetime('2024-07-01', 'localtime') || datetime('2024-01-01', 'utc')";
     const { at } = (await db
       .prepare(`INSERT INTO seq(v) VALUES (${shifted}) RETURNING v AS at`)

@@ -12,6 +12,7 @@ import { runbookOf } from "../../../model/problems.ts";
 import type { Fault } from "../../../model/quarantine.ts";
 import { isFault, primaryCode } from "../../../model/sqlite-codes.ts";
 import { messageOf } from "../../../std/error-message.ts";
+import { localTime } from "./local-time.ts";
 
 /**
  * An error that terminates the writer process. The next writer recovers from the database file and
@@ -131,7 +132,8 @@ export function toStatementFailure(error: unknown, statementIndex: number): Fail
   }
   if (!isSqliteError(error)) throw error;
   if (isFault(error.code)) throw new EngineFault(error.message, { code: error.code, cause: error });
-  return { ...sqliteFailure(error), statementIndex };
+  const refusal = localTime.refusalOf(error);
+  return { ...(refusal === null ? sqliteFailure(error) : toFailure(refusal)), statementIndex };
 }
 
 /** SQLite quotes values in some of its messages. */

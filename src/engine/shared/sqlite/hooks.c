@@ -16,8 +16,6 @@ SQLITE_EXTENSION_INIT1
 #define ROWID_NEAR_END (ROWID_MAX - (1LL << 32))
 /* The start of 1970, in the milliseconds since Julian day 0 that SQLite counts. */
 #define UNIX_EPOCH_MS 210866760000000LL
-/* A value for balsa_set_clock() that only sets the time zone. */
-#define REAL_TIME (-1)
 /* SQLITE_Stat4 in sqliteInt.h, whose value SQLite has fixed for its own tests. */
 #define OPTIMIZATION_STAT4 0x800
 
@@ -45,7 +43,7 @@ static _Thread_local struct {
 /* This does not call the function that it replaces, because one VFS may wrap another. */
 static int read_clock(sqlite3_vfs *vfs, sqlite3_int64 *julian_ms) {
   struct timeval now;
-  if (fixed_clock.is_set && fixed_clock.unix_ms != REAL_TIME) {
+  if (fixed_clock.is_set) {
     fixed_clock.was_read = 1;
     *julian_ms = UNIX_EPOCH_MS + fixed_clock.unix_ms;
   } else {
@@ -55,8 +53,11 @@ static int read_clock(sqlite3_vfs *vfs, sqlite3_int64 *julian_ms) {
   return SQLITE_OK;
 }
 
+static _Thread_local int is_local_time_refused;
+
 /* Local time is UTC while the clock is set. Returns nonzero on failure. */
 static int to_local_time(const void *time, void *fields) {
+  if (is_local_time_refused) return 1;
   return (fixed_clock.is_set ? gmtime_r(time, fields) : localtime_r(time, fields)) == NULL;
 }
 
@@ -636,6 +637,11 @@ static void set_clock(sqlite3_context *context, int count, sqlite3_value **args)
   fixed_clock.unix_ms = sqlite3_value_int64(args[1]);
 }
 
+/* balsa_refuse_local_time(key, is_refused) makes this thread's conversions of local time fail. */
+static void refuse_local_time(sqlite3_context *context, int count, sqlite3_value **args) {
+  if (unlock(context, args[0]) != NULL) is_local_time_refused = sqlite3_value_int(args[1]);
+}
+
 /* balsa_set_rowid(key, rowid) sets last_insert_rowid(). */
 static void set_rowid(sqlite3_context *context, int count, sqlite3_value **args) {
   if (unlock(context, args[0]) == NULL) return;
@@ -699,6 +705,7 @@ int sqlite3_extension_init(sqlite3 *db, char **error, const sqlite3_api_routines
    */
   int status = sqlite3_create_function_v2(db, "balsa_take_events", 1, flags, connection, take_events, NULL, NULL, sqlite3_free);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_clock", 2, flags, connection, set_clock, NULL, NULL);
+  if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_refuse_local_time", 2, flags, connection, refuse_local_time, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_set_rowid", 2, flags, connection, set_rowid, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_handle", 1, flags, connection, get_handle, NULL, NULL);
   if (status == SQLITE_OK) status = sqlite3_create_function(db, "balsa_use_stat4", 2, flags, connection, use_stat4, NULL, NULL);

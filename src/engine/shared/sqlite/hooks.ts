@@ -18,9 +18,6 @@ export const EVENT = {
   wroteLargestRowid: 2,
 } as const;
 
-/** A value for `setClock` that only sets the time zone. */
-export const REAL_TIME = -1;
-
 export class Hooks {
   /** Identifies the connection to another thread that interrupts it. */
   readonly handle: bigint;
@@ -30,6 +27,7 @@ export class Hooks {
   readonly #release: Statement<[], number>;
   readonly #take: Statement<[], number>;
   readonly #setRowid: Statement<[number, bigint]>;
+  #refuseLocalTime: Statement<[number, number]> | null = null;
   #events = 0;
   #clockReads = 0;
 
@@ -66,6 +64,12 @@ export class Hooks {
    */
   setClock(nowMs: number | null): void {
     this.#add(nowMs === null ? this.#release.get() : this.#fix.get(this.#key, this.#key, nowMs));
+  }
+
+  /** Makes `'localtime'` and `'utc'` fail on all connections of the thread, or work again. */
+  refuseLocalTime(isRefused: boolean): void {
+    this.#refuseLocalTime ??= this.#take.database.prepare("SELECT balsa_refuse_local_time(?, ?)");
+    this.#refuseLocalTime.get(this.#key, Number(isRefused));
   }
 
   /** Fetches the events from the extension. No statement may be running. */

@@ -56,6 +56,7 @@ import {
 import { bulkChangesOf, NOT_APPLIED, SETTING_DONE } from "../../../wire/result-codec.ts";
 import { type BoundBatch, decodeBatch } from "../../../wire/statement-codec.ts";
 import { EngineFault, orCorruption, toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
+import { localTime } from "../../shared/sqlite/local-time.ts";
 import { checkRequest, UNBOUNDED } from "../../shared/statement/request-limits.ts";
 import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { digestOfSetting } from "../../shared/tables/cluster-settings.ts";
@@ -279,6 +280,7 @@ export class ReplicatedDatabase {
     this.begin();
     this.connection.space.mode = "enforce";
     this.connection.requests.quota.clear();
+    localTime.refuse(interrupted.context.writeOptions?.outsideUtc === true);
     this.connection.held.resume(interrupted);
   }
 
@@ -355,6 +357,7 @@ export class ReplicatedDatabase {
     const isFirst = action.kind === "batch" || action.kind === "begin" || action.kind === "rows";
     if (isFirst && context.writeOptions?.foreignKeys === false) settings.suspendKeys();
     if (isFirst) requests.validateFor(context.user, this.hasProposals);
+    localTime.refuse(context.writeOptions?.outsideUtc === true);
     this.begin();
     const uncommitted = this.hasProposals ? "here" : isEarly ? "elsewhere" : "none";
     switch (action.kind) {
@@ -680,6 +683,7 @@ export class ReplicatedDatabase {
     const { index } = entry;
     const { session, timeMs, digest } = command;
     requests.skipValidation();
+    localTime.refuse(false);
     this.connection.space.mode = "measure";
     if (command.writeOptions?.foreignKeys === false) settings.suspendKeys();
     const problem =

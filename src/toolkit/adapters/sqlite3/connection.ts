@@ -35,7 +35,7 @@ interface Cluster {
   /** Runs before each connection opens. */
   readonly prepare?: (client: Database, mayCreate: boolean) => Promise<void>;
   /** Wraps each statement. */
-  checked?<T>(sql: string, values: readonly unknown[], run: () => Promise<T>): Promise<T>;
+  checked?<T>(running: Promise<T>): Promise<T>;
 }
 
 /** Registered clusters, keyed by absolute file name. */
@@ -163,7 +163,7 @@ export class Sqlite3Connection {
     }
     const start = performance.now();
     const given = QUOTED_DEFINITION.test(sql) ? await requoteDefinition(this.sql, sql) : sql;
-    const rows = await this.#run(given, Object.values(args), async (text, strings) => {
+    const rows = await this.#run(given, async (text, strings) => {
       const toRow = (row: Row) => withOriginalNames(withNumbers(row), strings);
       if (onRow !== undefined && !isWrite && QUERY.test(sql)) {
         for await (const row of this.sql.iterate(text, args)) onRow(toRow(row));
@@ -204,7 +204,7 @@ export class Sqlite3Connection {
     }
     await this.#executeAll(texts.slice(0, start));
     for (const text of whole) callUserCode(() => this.#events.emit("trace", text));
-    await this.#run(whole.join("\n;"), [], (text) => this.sql.exec(text));
+    await this.#run(whole.join("\n;"), (text) => this.sql.exec(text));
     const { rowid, changes } = this.sql.state;
     this.#recordLastValues({ lastInsertRowid: rowid, changes });
     await this.#executeAll(texts.slice(end));
@@ -212,14 +212,13 @@ export class Sqlite3Connection {
 
   async #run<T>(
     sql: string,
-    values: readonly unknown[],
     send: (text: string, strings: readonly string[]) => Promise<T>,
   ): Promise<T> {
     const run = () => withQuotedStrings(sql, send);
     const turn = this.#takeTurn(sql);
     if (turn !== null) await turn;
     try {
-      return await (this.#cluster.checked?.(sql, values, run) ?? run());
+      return await (this.#cluster.checked?.(run()) ?? run());
     } finally {
       if (!this.sql.isOpen) this.#releaseLock();
       else if (this.#holder !== null) this.#holder.idleSinceMs = performance.now();
