@@ -53,7 +53,7 @@ export const BALSA_CODES = {
   TRANSACTION_ABORTED:
     "the transaction was rolled back, because of a conflict or a failed replay after a failover. It can be retried",
   NESTED_CALL:
-    "a write through the client would deadlock with the enclosing transaction; use tx instead",
+    "a call through the client would deadlock with the enclosing transaction, or miss its writes; use tx instead",
   CLOSED: "the client or the node is closed",
   PROTOCOL:
     "the other side is not a Balsa node, runs an incompatible version, or failed the TLS handshake",

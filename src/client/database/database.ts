@@ -219,8 +219,9 @@ export class Database {
    * continues.
    *
    * @throws BalsaError TRANSACTION_TIMEOUT if the transaction is open or idle for too long;
-   *   TRANSACTION_ABORTED after a conflict, or if a failover changes a result that the function has
-   *   seen; NESTED_CALL for a write through `db` inside the function, which would deadlock;
+   *   TRANSACTION_ABORTED after a conflict, or if another write gets in during a failover;
+   *   NESTED_CALL for a write through `db` inside the function, or a read that would miss its
+   *   writes; INVALID_ARGUMENT if the function has not awaited a call;
    *   DEADLINE_EXCEEDED if the cluster is unavailable. The outcome is `unknown` only if the commit
    *   response is lost and no node can be reached to determine the result.
    * @throws SqlError if the commit violates a deferred constraint

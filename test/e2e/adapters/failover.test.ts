@@ -286,8 +286,8 @@ test("a replay keeps the generated id, time and random value that the caller has
   expect(await db.prepare("SELECT * FROM added").all()).toEqual([{ x: 1 }]);
 });
 
-test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
-  "with %s, a transaction survives another client's insert if only its hidden rowid changes",
+test.each(Object.keys(TOOLS))(
+  "with %s, a transaction fails if another write has run while its lock was lost",
   { tags: ["linux"] },
   async (name) => {
     await db.exec("CREATE TABLE IF NOT EXISTS named (key TEXT PRIMARY KEY); DELETE FROM named");
@@ -295,15 +295,13 @@ test.each(["db.transaction", "Drizzle", "Knex", "Kysely", "Prisma"])(
     const tool = (await TOOLS[name]?.(cluster.url)) as Tool;
     const opened = gate();
     const overtaken = opened.opened.then(overtake);
-    await tool.transaction(async (send) => {
-      await send("INSERT INTO named VALUES ('own')");
+    const transaction = tool.transaction(async (send) => {
+      await send("INSERT INTO item (id) VALUES (1)");
       opened.open();
       await overtaken;
     });
-    expect(await db.prepare("SELECT key FROM named ORDER BY rowid").raw().all()).toEqual([
-      ["other"],
-      ["own"],
-    ]);
+    await expect(transaction).rejects.toThrow(/another write/);
+    expect(await ids()).toEqual([]);
   },
 );
 
@@ -338,22 +336,6 @@ test("concurrent writes and transactions keep their order through a partition, a
   const expected = Array.from({ length: issued }, (_, at) => at + 1);
   for (const at of tools.keys()) expect(await stored.all(at)).toEqual(expected);
 });
-
-test.each(["Drizzle", "Knex", "Kysely"])(
-  "with %s, a transaction that has read through the outer client is not replayed",
-  { tags: ["linux"] },
-  async (name) => {
-    const tool = (await TOOLS[name]?.(cluster.url)) as Tool;
-    const transaction = tool.transaction(async (send) => {
-      await send("INSERT INTO item (id) VALUES (1)");
-      await tool.send("SELECT count(*) FROM item");
-      process.kill(writerOf((await cluster.leader()).pid), "SIGKILL");
-      await send("INSERT INTO item (id) VALUES (2)");
-    });
-    await expect(transaction).rejects.toThrow();
-    expect(await ids()).toEqual([]);
-  },
-);
 
 test("the error of a lost COMMIT has the caller in its stack", async () => {
   const connection = new SqlConnection(db, { idleMs: IDLE_MS });

@@ -307,7 +307,7 @@ it.each([
   const increment = async (tool: Tool, afterStatement: boolean) => {
     for (let round = 0; round < 10; round += 1) {
       await tool.transaction(async (send) => {
-        if (afterStatement) await send("UPDATE counter SET n = n");
+        if (afterStatement) await send("SELECT 1");
         await send(`UPDATE counter SET n = ${(await read(tool.send)) + 1}`);
       });
     }
