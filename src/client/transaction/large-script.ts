@@ -42,8 +42,9 @@ const TIME_MS = 3_600_000;
  */
 const SAVEPOINT = /^(?=(?:savepoint|release|rollback)\b)/i;
 const WRITE = /^(insert|update|delete|replace|with)\b/i;
-/** `migrate` appends these to a script. No foreign key refers to their tables. */
-const HISTORY_UPDATE = /^UPDATE (db_migration|_prisma_migrations) /;
+/** The writes that `migrate` adds to a script. They change no row to which a foreign key refers. */
+const MIGRATE_WRITE =
+  /^UPDATE (db_migration|_prisma_migrations|sqlite_sequence) |^(UPDATE|DELETE FROM) ".* WHERE 0$/;
 
 export class LargeScript {
   readonly #texts: readonly string[];
@@ -168,7 +169,7 @@ function keysOf(texts: readonly string[]) {
 }
 
 function mayFireAction(text: string): boolean {
-  if (HISTORY_UPDATE.test(text)) return false;
+  if (MIGRATE_WRITE.test(text)) return false;
   for (const token of tokensOf(text))
     if (["update", "delete", "replace"].includes(wordOf(text, token) ?? "")) return true;
   return false;

@@ -9,43 +9,50 @@ import type { Database, Transaction } from "../../client/index.ts";
 import { SqlError } from "../../model/errors.ts";
 import { CHECK_ORPHANS } from "../../model/pragma.ts";
 import { quoteName } from "../../model/tokenizer.ts";
-import { LostTriggers } from "./lost-triggers.ts";
 import type { Migration } from "./migration-files.ts";
-import { isStatementError, withLocation } from "./statement-errors.ts";
+import { isStatementError, joined, keysAdvice, type MigrationScript } from "./script.ts";
 import { keysOf, temporaryObjects } from "./statements.ts";
 
 const UNDO = new Error("undo");
+const RESTART = new Error("restart");
 
 /** @throws the error that running the migrations would throw */
 export async function dryRun(
   db: Database,
-  pending: readonly Migration[],
+  pending: readonly MigrationScript[],
   deadlineMs: number,
   totalMs: number,
 ): Promise<void> {
   const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   const passed = new Set<Migration>();
+  const keysOfScript = (script: MigrationScript) =>
+    keysOf(joined(script.own().map(({ text }) => text)), script.migration.keys !== "on");
   const run = async (tx: Transaction, foreignKeys: boolean) => {
-    const triggers = new LostTriggers(tx, pending);
-    for (const migration of pending) {
-      const keys = foreignKeys && hasKeys ? keysOf(migration.sql) : "on";
+    for (const script of pending) {
+      const { migration } = script;
+      const keys = foreignKeys && hasKeys ? keysOfScript(script) : "on";
       if (keys === "off") throw UNDO;
-      await triggers.before(migration);
-      await tx.exec(migration.sql).catch((error) => {
+      const { statements } = await script.build(tx);
+      await tx.exec(joined(statements)).catch((error) => {
         if (!isStatementError(error)) throw error;
-        throw keys === "either" ? UNDO : withLocation(error, migration, 0);
+        try {
+          script.recover(error, 0);
+        } catch (located) {
+          throw keys === "either" ? UNDO : located;
+        }
+        throw RESTART;
       });
       if (hasKeys && (await hasNewOrphans(tx)) && !passed.has(migration))
         throw orphanError(migration);
       await endRequest(tx, migration);
       passed.add(migration);
     }
-    await triggers.warn();
     throw UNDO;
   };
   for (const foreignKeys of [true, false]) {
     if (passed.size === pending.length) return;
-    if (!foreignKeys && pending.length > 1) warnInexact(pending[passed.size] as Migration);
+    if (!foreignKeys && pending.some((each) => keysOfScript(each) === "on"))
+      warnInexact((pending[passed.size] as MigrationScript).migration);
     const options = {
       locking: "database",
       foreignKeys,
@@ -55,11 +62,10 @@ export async function dryRun(
       idleMs: totalMs,
       longRunning: true,
     } as const;
-    await db
-      .transaction((tx) => run(tx, foreignKeys), options)
-      .catch((error) => {
-        if (error !== UNDO) throw error;
-      });
+    for (let outcome: unknown = RESTART; outcome !== UNDO; ) {
+      outcome = await db.transaction((tx) => run(tx, foreignKeys), options).catch((error) => error);
+      if (outcome !== UNDO && outcome !== RESTART) throw outcome;
+    }
   }
 }
 
@@ -87,7 +93,8 @@ async function hasNewOrphans(tx: Transaction): Promise<boolean> {
   }
 }
 
-function orphanError({ path }: Migration): SqlError {
-  const message = `${path}: FOREIGN KEY constraint failed: the migration leaves additional rows without a parent`;
-  return new SqlError("SQLITE_CONSTRAINT_FOREIGNKEY", message);
+function orphanError(migration: Migration): SqlError {
+  const code = "SQLITE_CONSTRAINT_FOREIGNKEY";
+  const message = `${migration.path}: FOREIGN KEY constraint failed: the migration leaves additional rows without a parent`;
+  return new SqlError(code, message + keysAdvice(migration, code));
 }

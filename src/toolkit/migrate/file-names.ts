@@ -31,7 +31,6 @@ export function nameRefusal(name: string, names: readonly string[]): string | nu
     return "is for another kind of database: move it out of the folder";
   const advice = "if it is one, end its name with .down.sql, and otherwise rename it";
   if (ONLY_ROLLBACK.test(name)) return `may be a rollback: ${advice}`;
-  const numberOf = (each: string) => VERSION.exec(each)?.[2];
   const isMarked =
     name.search(ROLLBACK_WORD) >= 0 || (NUMBERED.test(name) && POSSIBLE_ROLLBACK.test(name));
   const twin = names
@@ -57,6 +56,23 @@ function versionOf(name: string): { readonly prefix: string; readonly parts: big
   const [, prefix = "", version] = VERSION.exec(name) ?? [];
   if (version === undefined) return null;
   return { prefix: prefix.replace(/^v$/i, ""), parts: version.split(/\D/).map(BigInt) };
+}
+
+function numberOf(name: string): string | undefined {
+  return VERSION.exec(name)?.[2];
+}
+
+/** Tells what two names share, as a file does with its copy or with its renumbered self. */
+export function likenessOf(one: string, other: string): "number" | "label" | null {
+  const [first, second] = [one, other].map((name) => versionOf(name)?.parts.join());
+  if (first === second) return first !== undefined || extendsText(one, other) ? "number" : null;
+  return extendsText(labelOf(one), labelOf(other)) ? "label" : null;
+}
+
+/** Whether two texts are equal, or one only adds what a file manager adds to a copy's name. */
+function extendsText(one: string, other: string): boolean {
+  const [short = "", long = ""] = [one, other].map((each) => each.toLowerCase()).sort();
+  return long.startsWith(short) && /^(?:$|[ .(-]|_?copy)/.test(long.slice(short.length));
 }
 
 /** Returns a name without its number. */

@@ -1,8 +1,6 @@
 /**
  * Entry point "balsa/migrate": applies each migration atomically and exactly once.
  *
- * `migration-files.ts` reads the folder, `history.ts` reads the database, and `plan.ts` compares
- * them.
  * A migration and the row that records it are sent as one script, and therefore form one log entry.
  * The script fails if another instance has changed the history, so there is no lock to go stale.
  */
@@ -11,14 +9,12 @@ import { type DatabaseOrUrl, withClient } from "../../client/adapter/to-database
 import { type Database, Databases } from "../../client/index.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { checkNames } from "../../model/option-names.ts";
-import { statementTexts } from "../../model/tokenizer.ts";
 import { performance } from "../../std/timers.ts";
 import { dryRun } from "./dry-run.ts";
 import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
-import { LostTriggers } from "./lost-triggers.ts";
 import { type Migration, type MigrationFolder, readMigrations } from "./migration-files.ts";
 import { Plan } from "./plan.ts";
-import { isStatementError, withLocation } from "./statement-errors.ts";
+import { isStatementError, joined, KEYS_OFF, MigrationScript } from "./script.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
@@ -35,9 +31,8 @@ export interface MigrateOptions {
    */
   readonly baseline?: string | undefined;
   /**
-   * The name of a pending migration that runs although the database may already have it, for
-   * example because applied files are missing from the folder. The error says when this is
-   * required.
+   * The name of a pending migration that runs although the database may already have it, or has a
+   * later one that uses the same table. The error says when this is required.
    */
   readonly assumeNew?: string | undefined;
   /** Called before each migration is sent. Another instance may still apply it first. */
@@ -98,8 +93,7 @@ const SPARE_ATTEMPTS = 10;
  *
  * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates
  * orphaned rows.
- * If a migration rebuilds a table and thereby loses a trigger, the process emits the warning
- * `BALSA_LOST_TRIGGER`.
+ * A table that a migration rebuilds keeps its triggers, indexes and AUTOINCREMENT counter.
  *
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
@@ -187,6 +181,10 @@ async function applyToAll(
     }
     if (error !== null) result.failed.push({ database, error });
     onProgress?.({ database, migrations, error, done: at + 1, total: names.length });
+    if (at + 1 < names.length) continue;
+    // A database may have been copied meanwhile from one that was not migrated yet.
+    const known = new Set(names);
+    names.push(...(await list()).filter((name) => !known.has(name)));
   }
   return result;
 }
@@ -198,36 +196,29 @@ async function applyPending(
 ): Promise<string[]> {
   const done: string[] = [];
   const writer = db.with({ deadlineMs, longRunning: true });
-  const triggers = new LostTriggers(db.with({ consistency: "linearizable" }), folder.migrations);
+  let isNew: boolean | undefined;
   const attempt = async (plan: Plan) => {
     const forgotten = plan.pending.find(({ name }) => done.includes(name));
     if (forgotten !== undefined) throw notRecorded(forgotten);
-    const { pending, history } = plan.toRun(choices);
+    isNew ??= plan.isNew;
+    const { pending, history } = plan.toRun(choices, isNew);
     if (pending.length === 0) return record(writer, plan);
     for (const [at, next] of pending.entries()) {
-      await triggers.before(next);
       // The first migration carries the updates, so a wrong baseline is not kept if it fails.
       const updates = at === 0 ? plan.updates() : [];
       const records = [...updates, recordStatement(next), ...toolStatements(next, history)];
       const rowCount = at === 0 ? history.applied.length : plan.rowCount + at;
       onStarted?.(next.name);
-      if (!(await write(writer, rowCount, records, next))) break;
+      if (!(await write(writer, rowCount, records, new MigrationScript(next, folder.migrations))))
+        break;
       done.push(next.name);
-      warnIfLate(plan, next);
       onApplied?.(next.name);
       await awaitReadable(writer, deadlineMs);
     }
     // The next attempt confirms that the history lists them all.
     return false;
   };
-  try {
-    await withPlan(db, folder, attempt);
-  } catch (error) {
-    // The earlier migrations stay applied, and the next run cannot know what they have lost.
-    if (isStatementError(error)) await triggers.warn();
-    throw error;
-  }
-  await triggers.warn();
+  await withPlan(db, folder, attempt);
   // With `node.db`, this waits until the local node has also caught up with migrations that other
   // instances applied.
   await db.ready({ deadlineMs });
@@ -260,14 +251,6 @@ async function withPlan(
   throw new BalsaError("REFUSED", message);
 }
 
-/** Warns that a migration has run after a later one, as happens when two branches are merged. */
-function warnIfLate(plan: Plan, migration: Migration): void {
-  const later = plan.appliedAfter(migration);
-  if (later === null) return;
-  const message = `${migration.path} has run after ${later.name}, although a new database runs it before`;
-  process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_MIGRATION_OUT_OF_ORDER" });
-}
-
 function notRecorded({ path }: Migration): BalsaError {
   const message = `${path} has been applied, but ${TABLE} does not list it: check that table's rows, definition and triggers`;
   return new BalsaError("REFUSED", message);
@@ -297,9 +280,11 @@ async function tryPending(
   folder: string,
   { deadlineMs = DEADLINE_MS, ...choices }: MigrateOptions,
 ): Promise<string[]> {
-  const { pending } = new Plan(await readMigrations(folder), await readHistory(db)).toRun(choices);
+  const files = await readMigrations(folder);
+  const { pending } = new Plan(files, await readHistory(db)).toRun(choices);
+  const scripts = pending.map((each) => new MigrationScript(each, files.migrations));
   if (pending.length > 0)
-    await dryRun(db, pending, deadlineMs, Math.min(deadlineMs * pending.length, DEADLINE_MS));
+    await dryRun(db, scripts, deadlineMs, Math.min(deadlineMs * pending.length, DEADLINE_MS));
   return pending.map(({ name }) => name);
 }
 
@@ -360,8 +345,9 @@ async function readStatus(db: Database, path: string): Promise<MigrationStatus[]
     const file = plan.isChanged(migration) ? "changed" : "present";
     return { name: migration.name, appliedAt, file };
   });
-  const pending = plan.pending.map(({ name, refusal }): MigrationStatus => {
-    return { name, appliedAt: null, file: refusal === null ? "present" : "refused" };
+  const pending = plan.pending.map((migration): MigrationStatus => {
+    const isRefused = migration.refusal !== null || plan.originalOf(migration) !== null;
+    return { name: migration.name, appliedAt: null, file: isRefused ? "refused" : "present" };
   });
   return [...past, ...pending];
 }
@@ -374,33 +360,32 @@ async function record(db: Database, plan: Plan): Promise<boolean> {
 
 /**
  * Runs a migration and the statements that update the history as one script. Returns false, having
- * changed nothing, unless the history has `rowCount` rows: another instance has then come first.
+ * changed nothing, if another client has come first: the history does not have `rowCount` rows, or
+ * a table that the migration rebuilds has been altered.
  */
 async function write(
   db: Database,
   rowCount: number,
   records: readonly string[],
-  migration: Migration | null,
+  script: MigrationScript | null,
 ): Promise<boolean> {
-  const guard = `SELECT json(iif(count(*) = ${rowCount}, '0', 'malformed')) FROM ${TABLE}`;
-  // The pragma makes the request check for new orphans, and lets it run with foreign keys off if
-  // the migration requires it.
-  const own =
-    migration === null ? [] : [...statementTexts(migration.sql), "PRAGMA foreign_keys = OFF"];
-  // The records come last, so that they do not set last_insert_rowid() for the migration.
-  const script = [CREATE, guard, ...own, ...records];
-  try {
-    await db.exec(script.map(terminated).join(""));
-    return true;
-  } catch (error) {
-    if (!isStatementError(error)) throw error;
-    if (error.statementIndex === script.indexOf(guard) && error.message === "malformed JSON")
-      return false;
-    throw migration === null ? error : withLocation(error, migration, script.indexOf(guard) + 1);
+  for (;;) {
+    const built = await script?.build(db.with({ consistency: "linearizable" }));
+    const condition = `count(*) = ${rowCount} AND ${built?.condition ?? 1}`;
+    const guards = [CREATE, `SELECT json(iif(${condition}, '0', 'malformed')) FROM ${TABLE}`];
+    // The pragma makes the request check for new orphans, and lets it run with foreign keys off if
+    // the migration requires it.
+    const own = built === undefined ? [] : [...built.statements, KEYS_OFF];
+    try {
+      // The records come last, so that they do not set last_insert_rowid() for the migration.
+      await db.exec(joined([...guards, ...own, ...records]));
+      return true;
+    } catch (error) {
+      if (!isStatementError(error)) throw error;
+      const isGuard = error.statementIndex === guards.length - 1;
+      if (isGuard && error.message === "malformed JSON") return false;
+      if (script === null) throw error;
+      script.recover(error, guards.length);
+    }
   }
-}
-
-/** Appends a semicolon on a new line, in case the SQL ends with a line comment. */
-function terminated(sql: string): string {
-  return `${sql}\n;`;
 }

@@ -10,7 +10,7 @@ import { placedStatements, statementTexts } from "../../model/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { isRollback, NUMBERED, nameRefusal } from "./file-names.ts";
-import { upSection } from "./sections.ts";
+import { type Keys, upSection } from "./sections.ts";
 
 /** The tool that generated a migration. `time` is Drizzle's identifier, in epoch milliseconds. */
 export type Tool =
@@ -23,9 +23,10 @@ export interface Migration {
   readonly path: string;
   /** The statements to run, without a down section. */
   readonly sql: string;
+  readonly keys: Keys;
   /**
-   * The checksums of `sql` and of the whole file, which 0.2.0 recorded. They ignore comments and
-   * whitespace, so those can be edited later. Empty if there is no SQL file to read.
+   * The checksums under which the file may be recorded, starting with the one to record. They
+   * ignore comments and whitespace, so those can be edited later. Empty if there is no SQL file.
    */
   readonly checksums: readonly string[];
   /** The SHA-256 of the file, which Drizzle and Prisma record. */
@@ -58,6 +59,10 @@ const NOTE_OR_BACKUP = /(?<!\.sql)\.(?:md|txt|json)$|\.(?:bak|orig)$|~$/i;
 /** The ordered list of migrations that Drizzle wrote before 1.0. */
 const JOURNAL = "meta/_journal.json";
 const BREAKPOINT = /^--> statement-breakpoint/gm;
+/** The files of golang-migrate, Diesel and Flyway, whose drivers leave foreign keys off. */
+const NAMED_WITHOUT_KEYS = /[./]up\.sql$|^V\d[\d._]*__/;
+/** A first statement that only asks for foreign keys, as `normalizedStatements` writes it. */
+const KEYS_ON = /^pragma\0foreign_keys\0=\0on\0\0/i;
 /** Bounds the search for merged files, whose cost is quadratic in the number of statements. */
 const HASHED_BYTES_MAX = 4_000_000;
 const UNLISTED = `is not in ${JOURNAL}, so Drizzle never runs it: remove it, or use drizzle-kit generate --custom`;
@@ -86,7 +91,7 @@ async function readFolder(folder: string): Promise<MigrationFolder> {
   const unusable: Migration[] = [];
   const refuse = (name: string, entry: string, refusal: string, tool: Tool | null = null) => {
     const path = join(folder, entry);
-    unusable.push({ name, path, sql: "", checksums: [], fileHash: "", tool, refusal });
+    unusable.push({ name, path, sql: "", keys: "on", checksums: [], fileHash: "", tool, refusal });
   };
   for (const entry of entries) {
     const name = nameOf(entry);
@@ -163,13 +168,20 @@ function migrationOf(
   const { name, entry, text } = file;
   const section = upSection(text);
   const sql = "sql" in section ? section.sql : text;
+  const marked = "keys" in section && tool === null ? section.keys : "on";
+  const keys = marked === "on" && tool === null && NAMED_WITHOUT_KEYS.test(entry) ? "off" : marked;
+  // 0.2.0 recorded the whole file.
+  const forms = [...new Set([sql, text])].map((each) => normalizedStatements(each).join(""));
+  // An applied file may need this pragma added, to run on a new database as it once did.
+  if (keys !== "on") forms.push(...forms.map((each) => each.replace(KEYS_ON, "")));
   return {
     name,
+    keys,
     path: join(folder, entry),
     // Drizzle needs no semicolon before a breakpoint.
     sql: tool === null || tool.kind === "prisma" ? sql : sql.replace(BREAKPOINT, ";$&"),
-    checksums: [...new Set([sql, text])].map(checksumOf),
-    fileHash: createHash("sha256").update(text).digest("hex"),
+    checksums: [...new Set(forms.flatMap(withAnyLineEnds))].map(sha256),
+    fileHash: sha256(text),
     tool,
     refusal:
       nameProblem ?? ("refusal" in section ? section.refusal : sqlRefusal(file, sql, names, tool)),
@@ -225,7 +237,7 @@ async function listFiles(folder: string, parents: readonly string[]): Promise<st
 
 async function readJournal(path: string): Promise<Map<string, number>> {
   try {
-    const { entries } = JSON.parse(await readFile(path, "utf8"));
+    const { entries } = JSON.parse((await readFile(path, "utf8")).trimStart());
     return new Map(
       entries.map(({ tag, when }: { readonly tag: string; readonly when: number }) => {
         if (!Number.isSafeInteger(when)) throw new Error(`${tag} has no valid "when"`);
@@ -237,8 +249,14 @@ async function readJournal(path: string): Promise<Map<string, number>> {
   }
 }
 
-function checksumOf(sql: string): string {
-  return createHash("sha256").update(normalizedStatements(sql).join("")).digest("hex");
+function sha256(text: string): string {
+  return createHash("sha256").update(text).digest("hex");
+}
+
+/** Returns a text with the line ends of Unix and of Windows, and as it is. */
+function withAnyLineEnds(text: string): string[] {
+  const unix = text.replaceAll("\r\n", "\n");
+  return [unix, unix.replaceAll("\n", "\r\n"), text];
 }
 
 /**
@@ -246,13 +264,14 @@ function checksumOf(sql: string): string {
  * of consecutive statements. In a very long file, only the runs that begin near its start count.
  */
 export function checksumsOfParts({ sql }: Migration): Set<string> {
-  const statements = normalizedStatements(sql);
   const checksums = new Set<string>();
-  for (let first = 0, bytes = 0; first < statements.length && bytes < HASHED_BYTES_MAX; first++) {
-    const hash = createHash("sha256");
-    for (const statement of statements.slice(first)) {
-      checksums.add(hash.update(statement).copy().digest("hex"));
-      bytes += statement.length;
+  for (const statements of [...new Set(withAnyLineEnds(sql))].map(normalizedStatements)) {
+    for (let first = 0, bytes = 0; first < statements.length && bytes < HASHED_BYTES_MAX; first++) {
+      const hash = createHash("sha256");
+      for (const statement of statements.slice(first)) {
+        checksums.add(hash.update(statement).copy().digest("hex"));
+        bytes += statement.length;
+      }
     }
   }
   return checksums;

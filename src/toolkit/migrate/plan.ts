@@ -3,7 +3,8 @@
  */
 
 import { BalsaError } from "../../model/errors.ts";
-import { isLater, isMisordered, labelOf } from "./file-names.ts";
+import { statementTexts } from "../../model/tokenizer.ts";
+import { isLater, isMisordered, labelOf, likenessOf } from "./file-names.ts";
 import {
   type History,
   isOwnTable,
@@ -15,7 +16,7 @@ import {
   toolStatements,
 } from "./history.ts";
 import { checksumsOfParts, type Migration, type MigrationFolder } from "./migration-files.ts";
-import { Schema } from "./statements.ts";
+import { conflictOf, Schema } from "./statements.ts";
 
 /** The baseline of a database that has none of the migrations. */
 const NONE = "none";
@@ -92,10 +93,27 @@ export class Plan {
     );
   }
 
-  /** Returns an applied migration that comes after this one in the folder, or null. */
-  appliedAfter(migration: Migration): Migration | null {
-    const later = this.#migrations.slice(this.#migrations.indexOf(migration));
-    return later.find((each) => this.records.has(each)) ?? null;
+  /** Whether no migration is applied. */
+  get isNew(): boolean {
+    return this.records.size === 0 && this.history.applied.length === 0;
+  }
+
+  /**
+   * Returns the migration of which a pending one seems to be a copy: it has the same statements,
+   * and the same number or label. A new database accepts the same label, since the folder may
+   * always have had both files.
+   */
+  originalOf(migration: Migration, isNew = this.isNew): Migration | null {
+    const { name, checksums, tool, sql } = migration;
+    if (tool?.kind === "drizzle-journal") return null;
+    const at = this.#migrations.indexOf(migration);
+    const original = this.#migrations.find((other, index) => {
+      if (other.checksums[0] !== checksums[0] || (index >= at && !this.records.has(other)))
+        return false;
+      const likeness = likenessOf(name, other.name);
+      return likeness === "number" || (likeness === "label" && !isNew);
+    });
+    return original !== undefined && statementTexts(sql).length > 0 ? original : null;
   }
 
   /** The number of rows in Balsa's table after the statements of `updates`. */
@@ -133,7 +151,42 @@ export class Plan {
    * which ones the database has.
    * @throws BalsaError INVALID_ARGUMENT if running them would be a guess
    */
-  toRun({ baseline, assumeNew }: Choices): this {
+  toRun(choices: Choices, isNew = this.isNew): this {
+    this.#chooseSkipped(choices);
+    let isOrderAccepted = false;
+    for (const migration of this.pending) {
+      const { name, path } = migration;
+      const isNamed = name === nameOf(choices.assumeNew);
+      const run = `pass --assume-new ${name} or the option assumeNew`;
+      const original = isNamed ? null : this.originalOf(migration, isNew);
+      if (original !== null) {
+        throw invalid(
+          `${path} seems to be a copy of ${original.name}, which has the same statements: delete it; ` +
+            `to run them again, give it a number and a name of its own, or ${run}`,
+        );
+      }
+      // The late files of one branch are accepted together, by naming the first.
+      isOrderAccepted ||= isNamed;
+      const conflict = isOrderAccepted ? null : this.#conflictWithLater(migration);
+      if (conflict === null) continue;
+      throw invalid(
+        `${path} comes before ${conflict}, so their order may matter: ` +
+          `check that it suits the present schema and rows, then renumber it to come last, or ${run}`,
+      );
+    }
+    return this;
+  }
+
+  /** Describes an applied migration that comes after a pending one and uses the same table. */
+  #conflictWithLater(migration: Migration): string | null {
+    for (const later of this.#migrations.slice(this.#migrations.indexOf(migration))) {
+      const table = this.records.has(later) ? conflictOf(migration.sql, later.sql) : null;
+      if (table !== null) return `${later.name}, which is applied and also uses ${table}`;
+    }
+    return null;
+  }
+
+  #chooseSkipped({ baseline, assumeNew }: Choices): void {
     this.#checkFiles();
     for (const [{ path, name }, former] of this.#ambiguous) {
       throw invalid(
@@ -155,11 +208,10 @@ export class Plan {
     ) {
       this.#skipped = this.#pendingThrough(baseline);
       this.#checkSkipped(baseline);
-      if (isAnswer) return this;
-    } else if (doubt === null) return this;
+      if (isAnswer) return;
+    } else if (doubt === null) return;
     const left = this.#doubtAboutAll() ?? this.#doubt(assumeNew);
-    if (left === null) return this;
-    throw invalid(left);
+    if (left !== null) throw invalid(left);
   }
 
   /**

@@ -4,7 +4,15 @@ import { HEAD_TOKENS, placedStatements, tokensOf } from "../../model/tokenizer.t
 import { Schema } from "./statements.ts";
 
 /** The SQL to run, with its line numbers unchanged, or the reason why the file is refused. */
-export type UpSection = { readonly sql: string } | { readonly refusal: string };
+export type UpSection =
+  | { readonly sql: string; readonly keys: Keys }
+  | { readonly refusal: string };
+
+/**
+ * How a file's tool has foreign keys when the file starts. In a transaction, SQLite ignores
+ * `PRAGMA foreign_keys`.
+ */
+export type Keys = "on" | "off" | "off-in-transaction";
 
 interface Comment {
   readonly text: string;
@@ -16,6 +24,9 @@ interface Comment {
 const TOOL_MARKER = /^--\s*(?:(?:\+\s*(?:goose|migrate)\s+|migrate:)(up|down)|\/\/\s*@undo)\b/i;
 /** The markers of the npm package sqlite. They could be prose, so they count only as a pair. */
 const PLAIN_MARKER = /^--[\s=-]*(up|down)(?: migration)?[\s=-]*$/i;
+/** Makes dbmate, goose or sql-migrate run a file without a transaction. */
+const NO_TRANSACTION =
+  /^--\s*(?:migrate:up\b.*\btransaction:false|\+\s*goose\s+no transaction|\+\s*migrate\s+up\b.*\bnotransaction)/i;
 /** A comment that may introduce a rollback in a format that is not known. */
 const POSSIBLE_MARKER =
   /^\W*(?:(?:\+\w+|migrat\w+|goose|rambler|begin|start)\W*)?(?:downs?|downgrade|undo|roll ?back|revert)\b|drop below/i;
@@ -57,7 +68,14 @@ export function upSection(sql: string): UpSection {
   const isPaired = new Set(markers.map(({ isUp }) => isUp)).size === 2;
   const isSplit = isMyBatis || (isPaired && (first?.start ?? 0) < firstStart);
   const up = isSplit ? withoutDown(sql, markers) : sql;
-  if (isSplit && hasToolMarkers) return { sql: up };
+  // The drivers of all these tools leave foreign keys off, which is SQLite's own default.
+  let keys: Keys = isSplit ? "off" : "on";
+  if (toolMarkers.length > 0)
+    keys =
+      isMyBatis || comments.some(({ text }) => NO_TRANSACTION.test(text))
+        ? "off"
+        : "off-in-transaction";
+  if (isSplit && hasToolMarkers) return { sql: up, keys };
 
   let lastToken = 0;
   for (const { start } of tokensOf(up)) lastToken = start;
@@ -74,7 +92,7 @@ export function upSection(sql: string): UpSection {
     const isLabel = (words.match(/\w+/g) ?? []).length <= LABEL_WORDS_MAX;
     return (isLabel && /^(?:drop|delete)\b/i.test(sql.slice(next?.start))) || undoes(up, start);
   });
-  if (suspect === undefined) return { sql: up };
+  if (suspect === undefined) return { sql: up, keys };
   const advice = "remove the statements that undo the migration, or else reword the comment";
   return refuse(suspect, `which may begin a rollback: ${advice}`);
 }

@@ -5,10 +5,13 @@
 import { controlOf } from "../../model/control-statement.ts";
 import {
   foldCase,
+  HEAD_TOKENS,
   isOperator,
   nameAt,
   placedStatements,
   type SplitStatement,
+  tokenize,
+  tokensOf,
   wordOf,
 } from "../../model/tokenizer.ts";
 
@@ -18,24 +21,101 @@ interface Head {
   readonly type: string;
   readonly isTemporary: boolean;
   readonly name: string;
+  /** The table of an index or trigger that is created, and otherwise `name`. */
+  readonly table: string;
+  /** The name to which a table is renamed. */
+  readonly newName: string | null;
+  /** The old and the new name of a column that is renamed. */
+  readonly renamedColumn: readonly [string, string] | null;
   /** The names and operators that follow, in lower case. */
   readonly rest: readonly string[];
+}
+
+/** A statement of a migration. Names are in lower case. */
+export interface Statement {
+  readonly text: string;
+  /** Its index among the statements, and its position in the file. */
+  readonly at: number;
+  readonly start: number;
+  readonly head: Head | null;
+  /** The table whose rows it writes. */
+  readonly write: { readonly table: string; readonly isInsert: boolean } | null;
 }
 
 const HEAD =
   /^(create|drop|alter) (temp |temporary |virtual |unique )?(table|view|index|trigger) (?:if (?:not )?exists )?/;
 const CONSTRAINTS = ["constraint", "primary", "unique", "check", "foreign"];
-const WRITES = ["insert", "update", "delete", "replace", "with"];
+const WRITES = ["with", "insert", "update", "delete", "replace"];
 
-function headOf({ text, tokens }: SplitStatement): Head | null {
+export function statementsOf(sql: string): Statement[] {
+  return Array.from(placedStatements(sql, HEAD_TOKENS), ({ text, start }, at) => {
+    return { text, at, start, head: headOf(text), write: writeOf(text) };
+  });
+}
+
+export function headOf(text: string): Head | null {
+  const tokens = /^(?:create|drop|alter)\b/i.test(text) ? tokenize(text) : [];
   const start = tokens.slice(0, 6).map((token) => `${wordOf(text, token)} `);
   const [head, verb = "", kind, type = ""] = HEAD.exec(start.join("")) ?? [];
   if (head === undefined) return null;
   const words = tokens
     .slice(head.split(" ").length - 1)
     .map((token) => foldCase(nameAt(text, token) ?? text.slice(token.start, token.end)));
-  const [name = "", ...rest] = words[1] === "." ? words.slice(2) : words;
-  return { verb, type, isTemporary: kind?.startsWith("temp") === true, name, rest };
+  const [name = "", ...rest] = withoutSchema(words);
+  const hasParent = verb === "create" && (type === "index" || type === "trigger");
+  const [table = ""] = hasParent ? withoutSchema(rest.slice(rest.indexOf("on") + 1)) : [name];
+  const isRename = verb === "alter" && rest[0] === "rename";
+  const [from = "", , to = ""] = rest.slice(-3);
+  return {
+    verb,
+    type,
+    isTemporary: kind?.startsWith("temp") === true,
+    name,
+    table,
+    newName: isRename && rest.length === 3 ? to : null,
+    renamedColumn: isRename && rest.length > 3 ? [from, to] : null,
+    rest,
+  };
+}
+
+function withoutSchema(words: readonly string[]): readonly string[] {
+  return words[1] === "." ? words.slice(2) : words;
+}
+
+function writeOf(text: string): Statement["write"] {
+  if (!WRITES.includes(foldCase(/^\w*/.exec(text)?.[0] ?? ""))) return null;
+  const words: string[] = [];
+  let depth = 0;
+  for (const token of tokensOf(text)) {
+    depth += Number(isOperator(text, token, "(")) - Number(isOperator(text, token, ")"));
+    const isVerb = depth === 0 && WRITES.indexOf(wordOf(text, token) ?? "") > 0;
+    if (words.length > 0 || isVerb) words.push(nameAt(text, token) ?? text.charAt(token.start));
+    // The longest form is INSERT OR IGNORE INTO main.name.
+    if (words.length === 7) break;
+  }
+  const [verb] = words;
+  const at = (words[1] === "or" ? 3 : 1) + (verb === "update" ? 0 : 1);
+  const [table] = withoutSchema(words.slice(at));
+  return table === undefined ? null : { table, isInsert: verb === "insert" || verb === "replace" };
+}
+
+/** Returns all keywords and identifiers in some SQL, in lower case. */
+export function namesIn(sql: string): Set<string> {
+  const names = new Set<string>();
+  for (const token of tokensOf(sql))
+    if (token.kind === "word" || token.kind === "quoted") names.add(nameAt(sql, token) ?? "");
+  return names;
+}
+
+/** Returns a table that one migration changes and the other names, so that their order matters. */
+export function conflictOf(one: string, other: string): string | null {
+  const changedBy = (sql: string, names: ReadonlySet<string>) =>
+    statementsOf(sql)
+      .map(({ head, write }) =>
+        head?.verb === "alter" ? head.newName : (head?.name ?? write?.table),
+      )
+      .find((name) => typeof name === "string" && names.has(name));
+  return changedBy(one, namesIn(other)) ?? changedBy(other, namesIn(one)) ?? null;
 }
 
 /** Follows the tables and views that statements create. */
@@ -46,41 +126,38 @@ export class Schema {
   readonly tables = new Map<string, Set<string>>();
 
   apply(sql: string): this {
-    for (const statement of placedStatements(sql)) {
-      const head = headOf(statement);
+    for (const { head } of statementsOf(sql))
       if (head !== null && !head.isTemporary) this.#apply(head);
-    }
     return this;
   }
 
-  #apply({ verb, name, type, rest }: Head): void {
+  #apply(head: Head): void {
+    const { verb, name, type, table, rest } = head;
     const parts = this.tables.get(name);
     if (type === "index" || type === "trigger") {
-      const table = rest[rest.indexOf("on") + 1] ?? "";
       if (verb === "create") this.tables.get(table)?.add(`${type} ${name}`);
       else for (const each of this.tables.values()) each.delete(`${type} ${name}`);
     } else if (verb === "drop") this.tables.delete(name);
     else if (verb === "create") {
       const columns = type === "table" ? columnsOf(rest) : [];
       this.tables.set(name, parts ?? new Set(columns.map((column) => `column ${column}`)));
-    } else if (parts !== undefined) this.#alter(name, parts, rest);
+    } else if (parts !== undefined) this.#alter(head, parts);
   }
 
-  #alter(table: string, parts: Set<string>, words: readonly string[]): void {
-    const [action, first = "", second = "", third] = words.filter(
-      (word, at) => at !== 1 || word !== "column",
-    );
+  #alter({ name, newName, renamedColumn, rest }: Head, parts: Set<string>): void {
+    const [action, first = ""] = rest.filter((word, at) => at !== 1 || word !== "column");
     if (action === "add" && !CONSTRAINTS.includes(first)) parts.add(`column ${first}`);
     else if (action === "drop") parts.delete(`column ${first}`);
-    else if (action === "rename" && third === undefined) {
-      this.tables.delete(table);
-      this.tables.set(second, parts);
-    } else if (action === "rename" && parts.delete(`column ${first}`)) parts.add(`column ${third}`);
+    else if (newName !== null) {
+      this.tables.delete(name);
+      this.tables.set(newName, parts);
+    } else if (renamedColumn !== null && parts.delete(`column ${renamedColumn[0]}`))
+      parts.add(`column ${renamedColumn[1]}`);
   }
 }
 
 /** Returns the first word of each column definition in `(a TEXT, b, PRIMARY KEY (a))`. */
-function columnsOf(words: readonly string[]): string[] {
+export function columnsOf(words: readonly string[]): string[] {
   const columns: string[] = [];
   let depth = 0;
   for (const [at, word] of words.entries()) {
@@ -97,7 +174,7 @@ function columnsOf(words: readonly string[]): string[] {
 /** Returns the temporary objects that the statements leave behind. */
 export function temporaryObjects(sql: string): Pick<Head, "type" | "name">[] {
   const left = new Map<string, Head>();
-  for (const head of Array.from(placedStatements(sql), headOf)) {
+  for (const { head } of statementsOf(sql)) {
     if (head?.isTemporary === true) left.set(head.name, head);
     else if (head?.verb === "drop") left.delete(head.name);
   }
@@ -111,8 +188,8 @@ export function temporaryObjects(sql: string): Pick<Head, "type" | "name">[] {
  * - `off`: it runs with them off, and an action could otherwise change rows.
  * - `either`: it runs with them off, but has the same effect with them on, unless it then fails.
  */
-export function keysOf(sql: string): "on" | "off" | "either" {
-  let [isOff, hasOff, mayFireAction] = [false, false, false];
+export function keysOf(sql: string, startsOff: boolean): "on" | "off" | "either" {
+  let [isOff, hasOff, mayFireAction] = [startsOff, startsOff, false];
   for (const statement of placedStatements(sql)) {
     const control = controlOf(statement.text);
     if (control.kind === "keys") isOff = control.isOff;

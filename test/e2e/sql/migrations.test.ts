@@ -276,16 +276,16 @@ test.for([
   }
 });
 
-test("a migration that runs after a later one causes a warning", async () => {
-  const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-  onTestFinished(() => warn.mockRestore());
-  write("2.sql", "CREATE TABLE b (id)");
+test("a migration runs after a later one only if they use different tables, or with assumeNew", async () => {
+  write("3.sql", "CREATE TABLE b (id)");
   await migrate(db, folder);
   write("1.sql", "CREATE TABLE a (id)");
   expect(await migrate(db, folder)).toEqual(["1"]);
-  expect(warn.mock.calls).toMatchObject([
-    [expect.stringContaining("has run after 2"), { code: "BALSA_MIGRATION_OUT_OF_ORDER" }],
-  ]);
+  write("4.sql", "ALTER TABLE a ADD name");
+  await migrate(db, folder);
+  write("2.sql", "CREATE TABLE n (id); DROP TABLE a; ALTER TABLE n RENAME TO a");
+  await expect(migrate(db, folder)).rejects.toThrow("before 4, which is applied and also uses a");
+  expect(await migrate(db, folder, { assumeNew: "2" })).toEqual(["2"]);
 });
 
 test("migrations can be marked as applied without running them, and can be tried in a dry run", async () => {
@@ -393,28 +393,163 @@ test("a migration cannot read the rowid of its own record", async () => {
   await expect(migrate(db, folder)).rejects.toThrow(/has no value here/);
 });
 
+const ACCOUNTS = `CREATE TABLE Account (id INTEGER PRIMARY KEY AUTOINCREMENT, name, note);
+  CREATE TABLE audit (name);
+  CREATE UNIQUE INDEX by_name ON account (name);
+  CREATE INDEX by_note ON account (note);
+  CREATE VIEW names AS SELECT name FROM account;
+  CREATE VIEW first_name AS SELECT * FROM names LIMIT 1;
+  INSERT INTO account (name) VALUES ('a'), ('b'), ('c'); DELETE FROM account WHERE id = 3;
+  CREATE TRIGGER added AFTER INSERT ON account BEGIN INSERT INTO audit VALUES (new.name); END;
+  CREATE TRIGGER changed AFTER UPDATE OF name ON account BEGIN SELECT old.name; END;
+  CREATE TRIGGER removed BEFORE DELETE ON account BEGIN SELECT old.name; END;`;
+const COLUMNS = "(id INTEGER PRIMARY KEY AUTOINCREMENT, name NOT NULL)";
+const COPY_FIRST = `CREATE TABLE n ${COLUMNS}; INSERT INTO n SELECT id, name FROM account;
+  DROP TABLE account; ALTER TABLE n RENAME TO account;`;
+const column = (sql: string) => db.prepare(sql).pluck().all();
+const objectNames = () =>
+  column("SELECT name FROM sqlite_schema WHERE type != 'table' AND sql NOT NULL ORDER BY 1");
+
 test.for([
-  ["migrate", migrate],
-  ["tryMigrations", tryMigrations],
-] as const)(
-  "%s warns only about a trigger that a table rebuild loses unintentionally",
-  async ([, run]) => {
-    const warn = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-    onTestFinished(() => warn.mockRestore());
-    const trigger = (name: string, table = "Note") =>
-      `CREATE TRIGGER ${name} AFTER INSERT ON ${table} BEGIN SELECT 1; END;`;
-    await db.exec(`DROP TABLE IF EXISTS Note; CREATE TABLE Note (a); CREATE TABLE obsolete (a);
-    ${trigger("lost")} ${trigger("restored")} ${trigger("unwanted")} ${trigger("gone", "obsolete")}`);
-    write(
-      "1_rebuild.sql",
-      "CREATE TABLE copy (a, b); DROP TABLE `NOTE`; ALTER TABLE copy RENAME TO note; DROP TABLE obsolete",
-    );
-    write("2_triggers.sql", `${trigger("restored")} DROP TRIGGER IF EXISTS "Unwanted"`);
-    await run(db, folder, RUN_ALL);
-    expect(warn.mock.calls.map(([message]) => message)).toEqual([
-      expect.stringContaining(
-        "1_rebuild.sql rebuilds the table note, which drops its trigger lost:",
-      ),
-    ]);
-  },
-);
+  ["copies first", COPY_FIRST],
+  [
+    "renames first",
+    `ALTER TABLE account RENAME TO x; CREATE TABLE account ${COLUMNS};
+     INSERT INTO account SELECT id, name FROM x; DROP TABLE x;`,
+  ],
+  [
+    "keeps the old table",
+    `CREATE TABLE n ${COLUMNS}; INSERT INTO n SELECT id, name FROM account;
+     ALTER TABLE account RENAME TO account_old; ALTER TABLE n RENAME TO account;`,
+  ],
+  [
+    "uses a backup and other spellings",
+    `BEGIN; CREATE TEMP TABLE b AS SELECT id, name FROM account; DROP TABLE IF EXISTS main.[ACCOUNT];
+     CREATE TABLE "account" ${COLUMNS}; WITH r AS (SELECT * FROM b) INSERT OR IGNORE INTO main.\`aCCount\` SELECT * FROM r; COMMIT;`,
+  ],
+  [
+    "rebuilds two tables, and one twice",
+    `PRAGMA foreign_keys = OFF; CREATE TABLE m (name); INSERT INTO m SELECT * FROM audit; DROP TABLE audit;
+     ${COPY_FIRST} ALTER TABLE m RENAME TO audit; PRAGMA foreign_keys = ON; ${COPY_FIRST}`,
+  ],
+  [
+    "follows renames",
+    `ALTER TABLE account RENAME name TO title; ALTER TABLE audit RENAME TO log;
+     ${COPY_FIRST.replaceAll(" name", " title")}
+     ALTER TABLE account RENAME COLUMN title TO name; ALTER TABLE log RENAME TO audit;`,
+  ],
+  [
+    "is larger than a request",
+    `PRAGMA foreign_keys = OFF; ${COPY_FIRST} PRAGMA foreign_keys = ON; ${"SELECT 1;".repeat(10_001)}`,
+  ],
+])("a rebuild that %s keeps triggers, indexes, views and the counter", async ([, sql]) => {
+  write("1.sql", ACCOUNTS);
+  write("2.sql", `${sql} INSERT INTO account (name) VALUES ('d')`);
+  expect(await tryMigrations(db, folder)).toEqual(["1", "2"]);
+  const runs = await Promise.all([migrate(db, folder), migrate(db, folder)]);
+  expect(runs.flat().sort()).toEqual(["1", "2"]);
+  expect(await column("SELECT id FROM account ORDER BY 1")).toEqual([1, 2, 4]);
+  expect(await column("SELECT * FROM audit")).toEqual(["d"]);
+  expect(await column("SELECT * FROM names ORDER BY 1")).toEqual(["a", "b", "d"]);
+  const kept = (await objectNames()).filter((name) => name !== "by_note");
+  expect(kept).toEqual(["added", "by_name", "changed", "first_name", "names", "removed"]);
+});
+
+test("a rebuild keeps the counter of an empty table, and a trigger that is added just before", async () => {
+  await db.exec(`${ACCOUNTS} DELETE FROM account`);
+  write("1.sql", COPY_FIRST);
+  const exec = Object.getPrototypeOf(db).exec;
+  const spy = vi.spyOn(Object.getPrototypeOf(db), "exec");
+  onTestFinished(() => spy.mockRestore());
+  spy.mockImplementationOnce(async (sql) => {
+    await db.exec("CREATE TRIGGER late AFTER INSERT ON account BEGIN SELECT 1; END");
+    return exec.call(db, sql);
+  });
+  await migrate(db, folder, RUN_ALL);
+  expect(await objectNames()).toContain("late");
+  expect(await column("INSERT INTO account (name) VALUES ('d') RETURNING id")).toEqual([4]);
+});
+
+test.for([
+  "AFTER INSERT ON account BEGIN SELECT new.note; END",
+  "UPDATE OF note ON account BEGIN SELECT 1; END",
+  "AFTER DELETE ON account BEGIN UPDATE account SET note = 1; END",
+])("a rebuild that breaks the trigger %s fails until a migration drops it", async (trigger) => {
+  write("1.sql", `${ACCOUNTS} CREATE TRIGGER noted ${trigger}`);
+  write("2.sql", COPY_FIRST);
+  for (const run of [tryMigrations, migrate])
+    await expect(run(db, folder)).rejects.toThrow("2.sql:2: the trigger noted does not fit");
+  expect(await column("SELECT count(note) FROM account")).toEqual([0]);
+  write("3.sql", "DROP TRIGGER IF EXISTS Noted");
+  for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toEqual(["2", "3"]);
+});
+
+test("later migrations may assume that a rebuild has lost the triggers and indexes", async () => {
+  write("1.sql", ACCOUNTS);
+  write("2.sql", COPY_FIRST);
+  await migrate(db, folder);
+  write("3.sql", "DROP VIEW first_name; DROP VIEW names; ALTER TABLE account DROP name");
+  write(
+    "4.sql",
+    `CREATE TRIGGER added AFTER INSERT ON account BEGIN SELECT 1; END; CREATE INDEX by_name ON account (id);
+     DROP TRIGGER IF EXISTS changed; DROP TRIGGER IF EXISTS removed`,
+  );
+  write("5.sql", COPY_FIRST.replace(", name FROM", ", 'x' FROM"));
+  write(
+    "6.sql",
+    `CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON account BEGIN INSERT INTO audit VALUES ('new'); END;
+     INSERT INTO account (name) VALUES ('d')`,
+  );
+  await migrate(db, folder);
+  expect(await column("SELECT * FROM audit")).toEqual(["new"]);
+});
+
+test("a generated rebuild drops the indexes that its tool no longer lists, but no others", async () => {
+  write(
+    "1.sql",
+    `CREATE TABLE t (a); CREATE UNIQUE INDEX "t_a_key" ON "t"("a");
+     CREATE INDEX "partial" ON "t"("a") WHERE a > 0`,
+  );
+  write("2.sql", "-- RedefineTables\nCREATE TABLE n (a); DROP TABLE t; ALTER TABLE n RENAME TO t");
+  await migrate(db, folder);
+  expect(await objectNames()).toEqual(["partial"]);
+});
+
+test("a rebuild that renames the old table first keeps the foreign keys that refer to it", async () => {
+  await db.exec(`CREATE TABLE Owner (id INTEGER PRIMARY KEY); INSERT INTO owner VALUES (1), (2);
+    CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO pet VALUES (1), (2)`);
+  write(
+    "1.sql",
+    `ALTER TABLE owner RENAME TO x; CREATE TABLE Owner (id INTEGER PRIMARY KEY, name);
+     INSERT INTO owner SELECT id, 'a' FROM x; DROP TABLE x`,
+  );
+  for (const run of [tryMigrations, migrate]) await run(db, folder, RUN_ALL);
+  await db.exec("DELETE FROM owner WHERE id = 1");
+  expect(await column("SELECT * FROM pet")).toEqual([2]);
+  expect(await column("SELECT name FROM sqlite_schema")).toContain("Owner");
+});
+
+test("a renamed table takes its triggers along, although another table gets its name", async () => {
+  write("1.sql", `${ACCOUNTS} ALTER TABLE account RENAME TO customer; CREATE TABLE account (x)`);
+  await migrate(db, folder);
+  const tables = "SELECT DISTINCT tbl_name FROM sqlite_schema WHERE type = 'trigger'";
+  expect(await column(tables)).toEqual(["customer"]);
+});
+
+test.for([
+  ["1.sql", "-- migrate:up", 1],
+  ["1.sql", "-- +goose Up\nPRAGMA foreign_keys = ON;", 1],
+  ["1.sql", "-- +migrate Up", 1],
+  ["1.up.sql", "", 1],
+  ["1.up.sql", "PRAGMA foreign_keys = ON;", 0],
+  ["1.sql", "-- migrate:up transaction:false\nPRAGMA foreign_keys = ON;", 0],
+] as const)("%s with %j has foreign keys as in its own tool", async ([name, header, pets]) => {
+  await db.exec(`CREATE TABLE owner (id INTEGER PRIMARY KEY); INSERT INTO owner VALUES (1);
+    CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO pet VALUES (1)`);
+  write(name, `${header}\nDELETE FROM owner`);
+  for (const run of pets === 1 ? [tryMigrations, migrate] : [])
+    await expect(run(db, folder, RUN_ALL)).rejects.toThrow("runs with foreign keys off");
+  write(name, `${header}\nREPLACE INTO owner VALUES (1)`);
+  for (const run of [tryMigrations, migrate]) await run(db, folder, RUN_ALL);
+  expect(await count("pet")).toBe(pets);
+});

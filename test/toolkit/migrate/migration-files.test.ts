@@ -1,5 +1,6 @@
 /** Tests which files in a folder are applied, ignored or refused, given a database's history. */
 
+import { createHash } from "node:crypto";
 import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
@@ -245,7 +246,45 @@ describe("history", () => {
     expect(await pending(history)).toEqual([]);
   });
 
-  test("a renamed file is not pending, but a copy is", async () => {
+  test.for(["2_cents copy", "2_cents (1)", "02_other", "3_cents", "1_Cents_copy"])(
+    "%s is refused as a copy of an applied file",
+    async (name) => {
+      const history = { ...NO_HISTORY, ...(await historyOf({ "2_cents.sql": UP })) };
+      write({ "2_cents.sql": UP, [`${name}.sql`]: `-- again\r\n${UP};` });
+      await expect(pending(history)).rejects.toThrow(`${name}.sql seems to be a copy of 2_cents`);
+      const plan = new Plan(await readMigrations(folder), history).toRun({ assumeNew: name });
+      expect(plan.pending).toHaveLength(1);
+    },
+  );
+
+  test("a new database runs repeated statements, unless the files have the same number", async () => {
+    write({ "1_count.sql": UP, "2_count.sql": UP });
+    expect(await pending()).toEqual(["1_count", "2_count"]);
+    write({ "1_count.sql": UP, "1_count copy.sql": UP });
+    await expect(pending()).rejects.toThrow("seems to be a copy");
+  });
+
+  test("line ends do not count as a change, even in a string", async () => {
+    const forms = ["SELECT 'a\nb'", "\uFEFFSELECT 'a\r\nb'"];
+    for (const [at, applied] of forms.entries()) {
+      const checksum = createHash("sha256")
+        .update(`${applied.trim().replace(" ", "\0")}\0\0`)
+        .digest("hex");
+      const history = { applied: [{ name: "1", checksum, appliedAt: "" }] };
+      write({ "1.sql": forms[1 - at] ?? "" });
+      expect(await pending(history)).toEqual([]);
+      write({ "1.sql": "SELECT 'a b'" });
+      await expect(pending(history)).rejects.toThrow("has changed");
+    }
+  });
+
+  test("an applied file that runs without foreign keys may turn them on", async () => {
+    const history = await historyOf({ "1.up.sql": DOWN });
+    write({ "1.up.sql": `PRAGMA foreign_keys=ON;\n${DOWN}` });
+    expect(await pending(history)).toEqual([]);
+  });
+
+  test("a renamed file is not pending, but its statements under a new name are", async () => {
     const history = await historyOf({ "1_a.sql": UP, "2_b.sql": DOWN });
     write({ "01_x.sql": UP, "02_y/up.sql": DOWN, "03_copy.sql": UP });
     expect(await pending(history)).toEqual(["03_copy"]);
