@@ -11,7 +11,7 @@ import { LIBRARY_TABLE } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { StatementResult } from "../model/result.ts";
 import { routeOf } from "../model/statement-route.ts";
-import { quoteName, splitStatements } from "../model/tokenizer.ts";
+import { quoteName, statementTexts } from "../model/tokenizer.ts";
 import type { Value } from "../model/value.ts";
 import { Jobs } from "../toolkit/jobs/index.ts";
 import { JOB_STATES } from "../toolkit/jobs/job.ts";
@@ -46,7 +46,7 @@ function exact(db: Database, { consistency }: Pick<SqlRequest, "consistency">): 
 
 /** Whether the SQL is a single query. Anything else runs as a write. */
 export function isQuery(sql: string): boolean {
-  return splitStatements(sql).length === 1 && routeOf(sql) === "read";
+  return statementTexts(sql).length === 1 && routeOf(sql) === "read";
 }
 
 /** Runs one statement, or a script as one atomic write, like `balsa sql`. */
@@ -55,7 +55,7 @@ export async function runSql(given: Database, request: SqlRequest): Promise<SqlR
   const db = exact(given, request);
   const bounded = new BoundedRows(request.maxRows);
   const startedAt = performance.now();
-  const [first, ...others] = splitStatements(sql);
+  const [first, ...others] = statementTexts(sql);
   if (first === undefined)
     throw new BalsaError("INVALID_ARGUMENT", "there is no SQL statement to run");
   if (isQuery(sql)) {
@@ -66,7 +66,7 @@ export async function runSql(given: Database, request: SqlRequest): Promise<SqlR
     return { results, node, lagMs, index, durationMs: performance.now() - startedAt };
   }
   // A dump that turns foreign keys off may contain orphaned rows.
-  const control = controlOf(first.text);
+  const control = controlOf(first);
   const isKeysOff = others.length > 0 && control.kind === "keys" && control.isOff;
   const written = await (isKeysOff ? db.with(withKeysOff()) : db).exec(sql);
   const durationMs = performance.now() - startedAt;
@@ -94,8 +94,8 @@ function shorten(text: string, lengthMax: number): string {
 
 /** Returns the only statement of `sql`. @throws BalsaError INVALID_ARGUMENT */
 function onlyStatement(sql: string, feature: string): string {
-  const [first, ...others] = splitStatements(sql);
-  if (first !== undefined && others.length === 0) return first.text;
+  const [first, ...others] = statementTexts(sql);
+  if (first !== undefined && others.length === 0) return first;
   throw new BalsaError("INVALID_ARGUMENT", `${feature} requires exactly one statement`);
 }
 

@@ -29,9 +29,12 @@ const OPTIMIZE = /^PRAGMA (MAIN )?OPTIMIZE\b/;
 
 /** Fast path, because most statements are queries. */
 const SELECT = /^\s*select\b/i;
+/** Fast path for the statements that can have megabytes of values. */
+const PLAIN_WRITE = /^[ \t\r\n]*(?:insert|replace|update|delete)[ \t\r\n]/i;
 
 export function routeOf(sql: string): StatementRoute {
   if (SELECT.test(sql)) return "read";
+  if (PLAIN_WRITE.test(sql) && !/returning/i.test(sql)) return "write";
   const tokens = topLevelTokens(sql);
   let verb = tokens[0];
   if (verb === "PRAGMA") {

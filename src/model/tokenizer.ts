@@ -34,6 +34,8 @@ const BLOB_VALID = /^[xX]'(?:[0-9a-fA-F]{2})*'$/;
 const OPERATOR = /->>?|\|\||<<|>>|<=|>=|<>|==|!=/y;
 const ILLEGAL_NUMBER_TAIL = /[A-Za-z0-9_$\u0080-\uFFFF]/;
 
+const [HYPHEN, SLASH] = [0x2d, 0x2f];
+
 function matchEnd(pattern: RegExp, text: string, at: number): number {
   pattern.lastIndex = at;
   return pattern.test(text) ? pattern.lastIndex : at;
@@ -46,6 +48,9 @@ function matchEnd(pattern: RegExp, text: string, at: number): number {
 function skipTrivia(text: string, at: number): number {
   let position = at;
   for (;;) {
+    // Fast path for the characters that cannot begin whitespace or a comment.
+    const code = text.charCodeAt(position);
+    if (code > 0x20 && code < 0x80 && code !== HYPHEN && code !== SLASH) return position;
     const afterSpace = matchEnd(SPACE, text, position);
     if (afterSpace > position) {
       position = afterSpace;
@@ -80,6 +85,10 @@ function readToken(text: string, start: number): Token {
   switch (first) {
     case ";":
       return { kind: "semicolon", start, end: start + 1 };
+    case "(":
+    case ")":
+    case ",":
+      return { kind: "operator", start, end: start + 1 };
     case "'":
       return readQuoted(text, start, "'", "string");
     case '"':
@@ -107,12 +116,13 @@ function readToken(text: string, start: number): Token {
 }
 
 function readPlain(text: string, start: number): Token {
-  const blobEnd = matchEnd(BLOB, text, start);
+  const mayBeWord = text.charAt(start) >= "A";
+  const blobEnd = mayBeWord ? matchEnd(BLOB, text, start) : start;
   if (blobEnd > start) {
     const kind = BLOB_VALID.test(text.slice(start, blobEnd)) ? "blob" : "illegal";
     return { kind, start, end: blobEnd };
   }
-  const wordEnd = matchEnd(WORD, text, start);
+  const wordEnd = mayBeWord ? matchEnd(WORD, text, start) : start;
   if (wordEnd > start) return { kind: "word", start, end: wordEnd };
   const numberEnd = matchEnd(NUMBER, text, start);
   if (numberEnd > start) {
@@ -241,7 +251,7 @@ export function* placedStatements(
     const ends =
       token.kind === "semicolon" && !(isTrigger(text, tokens) && !isClosed(text, tokens));
     if (!ends) {
-      if (tokens.length === tokensMax) tokens.copyWithin(-2, -1).pop();
+      if (tokens.length === tokensMax) tokens[tokensMax - 2] = tokens.pop() as Token;
       tokens.push(token);
     } else if (tokens.length > 0) {
       yield { ...cut(text, tokens), end: token.end };

@@ -84,6 +84,15 @@ describe("the writer driver", () => {
     expect(rests).toEqual([true]);
   });
 
+  it("a request that exceeds the memory limit in a writer that was small is rejected at once", () => {
+    lead();
+    const greedy = request();
+    driver.leader.submit(greedy.request);
+    engine.writer.events.memoryUsed(200);
+    engine.writer.events.memoryUsed(1_001);
+    expect(greedy.answer).toMatchObject({ facts: { limit: "memoryBytes" } });
+  });
+
   it("a request that uses too much memory is retried once in a new writer and then rejected", () => {
     lead();
     const [greedy, other] = [request(), request()];

@@ -123,6 +123,8 @@ export class WriteRequest implements Listable {
    * the request runs alone.
    */
   crashes = 0;
+  /** The least memory that a writer has used while it executed this request. */
+  leastMemoryBytes = Number.POSITIVE_INFINITY;
   /**
    * Whether the request was cancelled during execution, in which case its effects must not be
    * proposed.

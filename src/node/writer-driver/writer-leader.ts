@@ -91,6 +91,8 @@ const DEADLINE_CHECK_INTERVAL_MS = 50;
 const LOG_HOLDER_AFTER_MS = 1_000;
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const TOO_MUCH_MEMORY = "a write used too much memory";
+/** The part of `memoryBytes` that a writer may use for itself, as with the default limits. */
+const NEW_WRITER_PART = 1 / 4;
 const MAY_APPLY = "The write may still be applied";
 
 export class WriterLeader {
@@ -808,17 +810,21 @@ export class WriterLeader {
   checkMemory(bytes: number): void {
     const head = this.executing.first();
     const limitBytes = this.#parts.memoryBytes();
-    if (!this.#isLeading || head === undefined || bytes <= limitBytes) return;
+    if (!this.#isLeading || head === undefined) return;
+    head.leastMemoryBytes = Math.min(head.leastMemoryBytes, bytes);
+    if (bytes <= limitBytes) return;
     // `head` has finished already, so it is not to blame.
     if (this.#postponed.length > 0) return this.#driver.replaceWriter("memory", TOO_MUCH_MEMORY);
     head.crashes += 1;
-    // Earlier requests may account for the memory use, so retry once in a new process.
+    // Earlier requests may account for the memory use, so retry once in a new process, unless
+    // this one began about as small as a new one.
     // Only its client can retry a transaction, which is worthwhile if another open transaction may
     // have the memory.
     const { transaction } = head;
     const isShared = [...this.#scheduler.holders].some((holder) => holder !== transaction);
     const isReplay = (transaction ?? head.rowOwner?.transaction)?.call.isReplay === true;
-    if (head.crashes > 1 || isReplay || (transaction !== null && !isShared)) {
+    const isOwnUse = head.crashes > 1 || head.leastMemoryBytes <= limitBytes * NEW_WRITER_PART;
+    if (isOwnUse || isReplay || (transaction !== null && !isShared)) {
       const subject = `the process that executed the write (${bytes} bytes of memory)`;
       const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));
       head.transaction?.fail(error);

@@ -28,6 +28,9 @@ const INVALID = /^(SQLITE_ERROR|INVALID_ARGUMENT|REFUSED|NO_SUCH_PROCEDURE)$/;
 const COUNTED =
   /^(SQLITE_|TRANSACTION_|LIMIT_EXCEEDED|DEADLINE_EXCEEDED|CANCELLED|SNAPSHOT_TOO_OLD|PROCEDURE_FAILED|PROCESS_CRASHED)/;
 const NOT_EXECUTED = "(statements that were never executed)";
+/** Reading a larger request's text would keep this thread from sending heartbeats. */
+const READ_BYTES_MAX = 64 * 1024;
+const TOO_LARGE = { text: "(large requests that were stopped)", isAlone: true };
 /** A statement that has been running for this long has been compiled. */
 const COMPILED_MS = 50;
 /** The approximate limit of a response, and the size of a row without its text. */
@@ -114,6 +117,7 @@ export class StatementStatistics implements StatementRecorder {
 /** Returns the statement of a request that no process has measured, or null if it has none. */
 function statementOf({ kind, bytes }: EncodedSql, index: number) {
   if (bytes.length === 0) return null;
+  if (bytes.length > READ_BYTES_MAX) return TOO_LARGE;
   try {
     if (kind === "statement") return { text: normalizeSql(peekStatement(bytes)), isAlone: true };
     if (isCall(bytes))
