@@ -77,6 +77,9 @@ export const DEFAULT_LIMITS: Limits = {
   memoryBytes: 512 * MIB,
 };
 
+/** The maximum result of a write in a session, even if `resultBytes` is larger. */
+export const WRITE_RESULT_BYTES = 16 * MIB;
+
 /** The memory that a writer needs without a transaction, and for each byte of one. */
 const WRITER_BYTES = 128 * MIB;
 const MEMORY_PER_BYTE = 1.5;
@@ -103,16 +106,21 @@ export function withMemoryLimits(given: Partial<Limits>, hostBytes: number): Par
  * Creates a LIMIT_EXCEEDED error with the limit's name and value in its message and its facts, and
  * its flag in the message.
  * `subject` names what is too large, with the measured size if it is known: "the request (9000
- * bytes)". Pass that number as `size` too, to include it in the facts.
+ * bytes)". Pass that number as `size` too, to include it in the facts. Pass `isFixed` if the flag
+ * cannot raise this value.
  */
 export function limitExceeded(
   limit: string,
   value: number,
   subject: string,
   advice: string,
-  { size, ...options }: BalsaErrorOptions & { readonly size?: number } = {},
+  {
+    size,
+    isFixed,
+    ...options
+  }: BalsaErrorOptions & { readonly size?: number; readonly isFixed?: boolean } = {},
 ): BalsaError {
-  const message = `${subject} exceeds the ${limit} limit of ${value}; ${advice}${settingOf(limit)}`;
+  const message = `${subject} exceeds the ${limit} limit of ${value}; ${advice}${isFixed ? "" : settingOf(limit)}`;
   const measured = size === undefined ? {} : { size: String(size) };
   const facts = { limit, value: String(value), ...measured, ...options.facts };
   return new BalsaError("LIMIT_EXCEEDED", message, { ...options, facts });

@@ -64,6 +64,8 @@ interface SettingChange extends SetCall {
 }
 
 const DAY_MS = 86_400_000;
+/** The errors that are due to a write itself, rather than to a failover or a dropped database. */
+const STATEMENT_FAILURE = /^(SQLITE_|LIMIT_EXCEEDED|DEADLINE_EXCEEDED|REFUSED|PROCESS_CRASHED)/;
 const NO_BYTES = new Uint8Array(0);
 
 type FailureSink = Pick<ExecuteSink, "failed">;
@@ -125,13 +127,18 @@ export class Writes {
   followUp(database: string, batch: Uint8Array): void {
     const numbers = { session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs: 0 };
     const action = { kind: "batch", batch } as const;
-    this.#executeOwn({ ...numbers, action, user: ANONYMOUS, writeOptions: { database } });
+    const failed = ({ code, message: reason }: Failure) => {
+      if (!STATEMENT_FAILURE.test(code)) return;
+      const what = "background maintenance failed, such as a refresh of the planner's statistics";
+      this.#parts.logger.warn({ database, code, reason }, what);
+    };
+    this.#executeOwn({ ...numbers, action, user: ANONYMOUS, writeOptions: { database } }, failed);
   }
 
-  /** Executes a write of the node itself, and ignores its outcome. */
-  #executeOwn(call: ExecuteCall): void {
+  /** Executes a write of the node itself, and ignores its result. */
+  #executeOwn(call: ExecuteCall, failed: ExecuteSink["failed"] = () => {}): void {
     if (this.#parts.refuseWrite() === null)
-      this.execute(call, { done() {}, failed() {} }, this.#ownWrites);
+      this.execute(call, { done() {}, failed }, this.#ownWrites);
   }
 
   execute(call: ExecuteCall, sink: ExecuteSink, owner = this.#clientWrites): RunningWrite {

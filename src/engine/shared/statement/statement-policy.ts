@@ -222,12 +222,9 @@ function refuseNodeNames(shape: StatementShape): void {
       NODE_FUNCTIONS[name] ?? "it is not known to be deterministic; pass the value as a parameter";
     throw refused(`${name}() is not allowed in a write: ${why}`);
   }
-  // Tools that drop all tables include the statistics. Every writer then reloads its schema.
-  if (
-    isQuery ||
-    (shape.verb === "drop" && [...names, ...strings].some((name) => STATISTICS.test(name)))
-  )
-    return;
+  // Tools that drop or empty all tables include the statistics. Every writer then reloads them.
+  if (isQuery || (shape.verb === "drop" && namesStatistics(shape))) return;
+  const isRefusedTable = (name: string) => shape.verb !== "delete" && STATISTICS.test(name);
   for (const name of names) {
     if (isNodeTable(name)) {
       throw refused(
@@ -235,7 +232,7 @@ function refuseNodeNames(shape: StatementShape): void {
           "read it first and pass what you need as parameters",
       );
     }
-    if (STATISTICS.test(name)) throw refused(statisticsAdvice(name));
+    if (isRefusedTable(name)) throw refused(statisticsAdvice(name));
   }
   for (const text of strings) {
     if (isNodeTable(text)) {
@@ -244,8 +241,12 @@ function refuseNodeNames(shape: StatementShape): void {
           "if you meant a value, pass it as a parameter",
       );
     }
-    if (STATISTICS.test(text)) throw refused(statisticsAdvice(text));
+    if (isRefusedTable(text)) throw refused(statisticsAdvice(text));
   }
+}
+
+export function namesStatistics({ names, strings }: StatementShape): boolean {
+  return [...names, ...strings].some((name) => STATISTICS.test(name));
 }
 
 export const SCHEMA_TABLES = ["sqlite_schema", "sqlite_master"];

@@ -412,6 +412,8 @@ export class ReplicatedDatabase {
       return { kind: "broken", failure: outcome.failure };
     }
     if (outcome.kind === "failure") {
+      if (outcome.retry === "needsSteps")
+        return this.#finishStep(this.connection.refresher.runDeletion(context, batch));
       if (outcome.retry !== undefined) return { kind: outcome.retry };
       return { kind: "failure", failure: outcome.failure };
     }

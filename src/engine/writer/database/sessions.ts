@@ -14,7 +14,7 @@ import type { Database, Statement } from "better-sqlite3";
 import { databaseOfUser } from "../../../model/database-tokens.ts";
 import { NO_BLOB_TABLES } from "../../../model/databases.ts";
 import { BalsaError, type Failure, failure, isBalsaCode, toError } from "../../../model/errors.ts";
-import { limitExceeded } from "../../../model/limits.ts";
+import { limitExceeded, WRITE_RESULT_BYTES } from "../../../model/limits.ts";
 import { overloaded } from "../../../model/overload.ts";
 import { ANONYMOUS } from "../../../model/users.ts";
 import { invariant } from "../../../std/invariant.ts";
@@ -50,7 +50,7 @@ export interface SessionLimits {
 export const DEFAULT_SESSION_LIMITS: SessionLimits = {
   ttlMs: 3_600_000,
   sessions: 10_000,
-  rememberedBytes: 16 * 1024 * 1024,
+  rememberedBytes: WRITE_RESULT_BYTES,
   remembered: 10_000,
   allRememberedBytes: 256 * 1024 * 1024,
 };

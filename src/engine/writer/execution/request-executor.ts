@@ -74,10 +74,14 @@ import {
   type TransactionProgress,
   withValues,
 } from "../request/request-outcome.ts";
-import { NO_ARGS, type RequestStep, stepsOf } from "../request/request-steps.ts";
+import { NO_ARGS, needsKeysOn, type RequestStep, stepsOf } from "../request/request-steps.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
 import { StatementRunner } from "../request/statement-runner.ts";
-import { optimizeKindOf, StatisticsDemand } from "../request/statistics-demand.ts";
+import {
+  deletesStatistics,
+  optimizeKindOf,
+  StatisticsDemand,
+} from "../request/statistics-demand.ts";
 import { DroppedTables, droppedTable } from "./drop-table.ts";
 import {
   clusterWide,
@@ -110,6 +114,7 @@ const NEEDS_OWN_TRANSACTION: Failed = {
   retry: "needsOwnTransaction",
 };
 const NEEDS_COMMIT: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsCommit" };
+const NEEDS_STEPS: Failed = { ...NEEDS_OWN_TRANSACTION, retry: "needsSteps" };
 
 const NOTHING_DONE: Done = {
   kind: "done",
@@ -165,6 +170,8 @@ export class RequestExecutor {
   #validator: WriteValidator | null = null;
   /** Whether the validated request runs on top of writes that SQLite has not committed. */
   #followsUncommitted = false;
+  /** Whether the request is a client's, rather than a log entry or a refresh of the statistics. */
+  #isFromClient = true;
   #isOpen = false;
   /** Index of the statement that is currently being checked. */
   #current = 0;
@@ -218,6 +225,7 @@ export class RequestExecutor {
       const parts = { database: this.#database, keys: this.keys, values: this.#values };
       this.#validator = new WriteValidator(parts, user);
     }
+    this.#isFromClient = true;
     this.#cache.setMode("write");
   }
 
@@ -226,11 +234,12 @@ export class RequestExecutor {
     this.#validator = null;
     this.#followsUncommitted = false;
     this.quota.clear();
-    this.#cache.setMode("apply");
+    this.allowStatisticsWrites();
   }
 
   /** Lets Balsa's own statements write to sqlite_stat1, until the next `validateFor`. */
   allowStatisticsWrites(): void {
+    this.#isFromClient = false;
     this.#cache.setMode("apply");
   }
 
@@ -360,6 +369,7 @@ export class RequestExecutor {
     transaction: TransactionProgress | null = null,
   ): RequestOutcome {
     let steps: RequestStep[];
+    let clearsStatistics: boolean;
     this.#current = 0;
     try {
       checkRequest(batch, batchBytes, bounds.limits);
@@ -373,6 +383,7 @@ export class RequestExecutor {
       const libsqlKeys = transaction === null ? libsqlKeysOf(batch, steps) : null;
       if (libsqlKeys !== null) return { ...NOTHING_DONE, libsqlKeys };
       if (this.#needsOwnTransaction(batch, steps, transaction)) return NEEDS_OWN_TRANSACTION;
+      clearsStatistics = this.#isFromClient && deletesStatistics(batch, steps, transaction);
     } catch (error) {
       return { kind: "failure", failure: toStatementFailure(error, this.#current), guarded: false };
     }
@@ -381,7 +392,12 @@ export class RequestExecutor {
     // Its orphans are compared with those at the last commit.
     if (this.#followsUncommitted && (isMixed || (transaction === null && this.#dropsParent(steps))))
       return NEEDS_COMMIT;
-    if (steps.some(({ classified }) => walksSchema(classified))) {
+    if (clearsStatistics && transaction === null)
+      return batch.connection?.keys === "off" && this.keys.areOn
+        ? NEEDS_OWN_TRANSACTION
+        : NEEDS_STEPS;
+    if (clearsStatistics && transaction !== null) transaction.hasDeletedStatistics = true;
+    if (clearsStatistics || steps.some(({ classified }) => walksSchema(classified))) {
       if (transaction?.kind === "repeated") {
         transaction.changedSchema = true;
         return NEEDS_OWN_TRANSACTION;
@@ -396,7 +412,7 @@ export class RequestExecutor {
       transaction,
       wrote: false,
       localRows: null,
-      changedSchema: false,
+      changedSchema: clearsStatistics,
       rowid: transaction?.rowid ?? null,
       isRowidInternal: transaction?.isRowidInternal === true,
       changes: transaction?.changes ?? null,
@@ -806,8 +822,4 @@ function dropsTable({ classified }: RequestStep): boolean {
 
 function switchesKeys({ classified }: RequestStep): boolean {
   return classified.policy === "switch" && showsKeys(classified);
-}
-
-function needsKeysOn({ keys }: RequestStep): boolean {
-  return keys !== undefined && keys !== "off";
 }

@@ -2,7 +2,7 @@
 
 import type { ConnectionKeys, ConnectionState } from "../../../model/connection.ts";
 import { BalsaError, type Failure } from "../../../model/errors.ts";
-import { type Limits, limitExceeded } from "../../../model/limits.ts";
+import { type Limits, limitExceeded, WRITE_RESULT_BYTES } from "../../../model/limits.ts";
 import { checksum } from "../../../std/crc.ts";
 import type { FailedStatement } from "../../../wire/generated/messages.ts";
 import type { LastValues } from "../determinism/connection-values.ts";
@@ -44,8 +44,11 @@ export interface Failed {
   readonly kind: "failure";
   readonly failure: Failure;
   readonly guarded: boolean;
-  /** Set if the request must be retried in its own transaction with keys off, or after a commit. */
-  readonly retry?: "needsOwnTransaction" | "needsCommit";
+  /**
+   * Set if the request must be retried in its own transaction with keys off, after a commit, or as
+   * the step of a transaction.
+   */
+  readonly retry?: "needsOwnTransaction" | "needsCommit" | "needsSteps";
 }
 
 /** The transaction is lost, or the connection's state differs from that of a new connection. */
@@ -97,6 +100,8 @@ export interface TransactionProgress extends LastValues {
    */
   isOneRowEnough: boolean;
   isSchemaWritable: boolean;
+  /** Whether the last step has deleted planner statistics. Only the leader sets it. */
+  hasDeletedStatistics?: boolean;
 }
 
 /** State of the currently executing request. */
@@ -165,7 +170,10 @@ export function isSqlite(failure: Failure): boolean {
 export function resultTooLarge(bytesMax: number): BalsaError {
   const advice =
     "read fewer rows with LIMIT, stream them with iterate() in Balsa's client, or write without RETURNING";
-  return limitExceeded("resultBytes", bytesMax, "the result", advice);
+  if (bytesMax !== WRITE_RESULT_BYTES)
+    return limitExceeded("resultBytes", bytesMax, "the result", advice);
+  const subject = "the result of a write, which is kept for retries,";
+  return limitExceeded("resultBytes", bytesMax, subject, advice, { isFixed: true });
 }
 
 /** Why a statement's rows may differ between nodes. */

@@ -79,3 +79,7 @@ export function stepsOf(
     steps.push({ text, classified: cache.find(text), args: NO_ARGS, isCleanup: true });
   return steps;
 }
+
+export function needsKeysOn({ keys }: RequestStep): boolean {
+  return keys !== undefined && keys !== "off";
+}

@@ -5,7 +5,6 @@
 
 import { crc32 } from "node:zlib";
 import { type Failure, failure } from "../../../model/errors.ts";
-import { limitExceeded } from "../../../model/limits.ts";
 import type { FailedStatement } from "../../../wire/generated/messages.ts";
 import { BatchResultWriter } from "../../../wire/result-codec.ts";
 import type { BoundBatch } from "../../../wire/statement-codec.ts";
@@ -13,6 +12,7 @@ import {
   type RequestBounds,
   type RequestOutcome,
   readsLocalRows,
+  resultTooLarge,
 } from "../request/request-outcome.ts";
 import type { RequestStep } from "../request/request-steps.ts";
 import { causeOf, refuseExhausted, restoreValues, valuesAfter } from "./failed-steps.ts";
@@ -75,10 +75,7 @@ export class ContinuingBatchExecutor {
         parts.push(this.#failedResult(code as Failure["code"], message));
       }
       bytes += parts.at(-1)?.length ?? 0;
-      if (bytes > resultBytesMax) {
-        const error = limitExceeded("resultBytes", resultBytesMax, "the result", "split the batch");
-        return this.#transaction.abandon(error);
-      }
+      if (bytes > resultBytesMax) return this.#transaction.abandon(resultTooLarge(resultBytesMax));
     }
     if (open.wrote && open.localRows !== null)
       return this.#transaction.abandon(readsLocalRows(open.localRows));

@@ -157,6 +157,7 @@ export class OpenTransaction {
   step(batch: BoundBatch, bytes: number, bounds: RequestBounds): RequestOutcome {
     const open = this.current();
     open.changedSchema = false;
+    open.hasDeletedStatistics = false;
     const outcome = this.#requests.run(batch, bytes, bounds, open);
     if (outcome.kind === "broken") this.#open = null;
     else if (open.changedSchema) open.levels[open.levels.length - 1] = true;

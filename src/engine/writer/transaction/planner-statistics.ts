@@ -13,6 +13,7 @@ import type { WriteContext } from "../../../wire/generated/messages.ts";
 import { encodeBatch, encodeScript } from "../../../wire/statement-codec.ts";
 import { toStatementFailure } from "../../shared/sqlite/engine-fault.ts";
 import { UNBOUNDED } from "../../shared/statement/request-limits.ts";
+import { LOAD_STATISTICS } from "../request/statistics-demand.ts";
 import type { OpenTransaction, TransactionParts } from "./open-transaction.ts";
 import { type StaleTable, StaleTables } from "./stale-tables.ts";
 import type { RunOutcome, StepOutcome, StepRecorder } from "./step-recorder.ts";
@@ -23,8 +24,9 @@ type StatisticsRow = [table: string, index: string | null, stat: string];
 const ANALYSIS_LIMIT = 1_000;
 /** An automatic refresh leaves further tables to the next one, because other writes wait for it. */
 const AUTOMATIC_TABLES_MAX = 8;
-/** Analyzes nothing, but creates the statistics tables, and makes every connection load them. */
-const LOAD = { sql: "ANALYZE main.sqlite_schema" };
+/** A statement deletes or inserts at most this many rows, to stay within a request's limits. */
+const STATEMENT_ROWS_MAX = 200;
+const LOAD = { sql: LOAD_STATISTICS };
 
 export class StatisticsRefresher {
   readonly #database: Database;
@@ -66,19 +68,28 @@ export class StatisticsRefresher {
     flush();
     const rows = this.#sample(tables);
     if (!Array.isArray(rows)) return rows;
-    const deletions = tables.flatMap(({ name }) => [
-      { sql: "DELETE FROM main.sqlite_stat1 WHERE tbl = ? COLLATE NOCASE", args: [name] },
-      { sql: "DELETE FROM main.sqlite_stat4 WHERE tbl = ? COLLATE NOCASE", args: [name] },
-    ]);
-    const sql = "INSERT INTO main.sqlite_stat1 VALUES (?, ?, ?)";
-    const statements = [LOAD, ...deletions, ...rows.map((args) => ({ sql, args })), LOAD];
     functions.beginRequest(context.timeMs, context.seed);
     this.#transaction.begin("batch");
-    const stored = this.#recorder.run(encodeBatch(statements, UNBOUNDED));
-    if (stored.kind === "failure") this.#transaction.rollback();
-    if (stored.kind !== "answer") return stored;
+    for (const statement of [LOAD, ...replacementsOf(tables, rows), LOAD]) {
+      const stored = this.#recorder.run(encodeBatch([statement], UNBOUNDED));
+      if (stored.kind === "failure") this.#transaction.rollback();
+      if (stored.kind !== "answer") return stored;
+    }
     requests.statistics.refreshed(isComplete);
     return this.#recorder.commit(context, result, OPTIMIZE_PROCEDURE);
+  }
+
+  /**
+   * Executes a batch that deletes statistics as a transaction, to which the recorder can add the
+   * step that reloads them.
+   */
+  runDeletion(context: WriteContext, batch: Uint8Array): StepOutcome {
+    this.#parts.functions.beginRequest(context.timeMs, context.seed);
+    this.#parts.flush();
+    this.#transaction.begin("batch");
+    const outcome = this.#recorder.run(batch);
+    if (outcome.kind === "failure") this.#transaction.rollback();
+    return outcome.kind === "answer" ? this.#recorder.commit(context, outcome.result) : outcome;
   }
 
   /** Returns the new rows of sqlite_stat1, or the outcome of a failed ANALYZE. */
@@ -118,4 +129,25 @@ export class StatisticsRefresher {
     const hasTotal = indexes.some(({ isPartial }) => !isPartial);
     return hasTotal ? found : [...found, [name, null, `${rows}`]];
   }
+}
+
+/** Returns the statements that replace the tables' statistics with the given rows. */
+function replacementsOf(tables: readonly StaleTable[], rows: readonly StatisticsRow[]) {
+  const deletions = groupsOf(tables.map(({ name }) => name)).flatMap((args) =>
+    ["sqlite_stat1", "sqlite_stat4"].map((table) => ({
+      sql: `DELETE FROM main.${table} WHERE tbl COLLATE NOCASE IN (${args.map(() => "?")})`,
+      args,
+    })),
+  );
+  const insertions = groupsOf(rows).map((group) => ({
+    sql: `INSERT INTO main.sqlite_stat1 VALUES ${group.map(() => "(?, ?, ?)")}`,
+    args: group.flat(),
+  }));
+  return [...deletions, ...insertions];
+}
+
+function groupsOf<T>(items: readonly T[]): T[][] {
+  return Array.from({ length: Math.ceil(items.length / STATEMENT_ROWS_MAX) }, (_, at) =>
+    items.slice(at * STATEMENT_ROWS_MAX, (at + 1) * STATEMENT_ROWS_MAX),
+  );
 }

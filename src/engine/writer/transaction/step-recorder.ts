@@ -20,6 +20,7 @@ import { UNBOUNDED } from "../../shared/statement/request-limits.ts";
 import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { loggedBatch } from "../request/logged-batch.ts";
 import { dropsOf, withoutTemporary } from "../request/script.ts";
+import { LOAD_STATISTICS } from "../request/statistics-demand.ts";
 import { refuseContinuing, valuesAfter } from "./failed-steps.ts";
 import {
   EMPTY,
@@ -89,6 +90,7 @@ export class StepRecorder {
     if (outcome.kind === "done") {
       if (outcome.wrote) batch = loggedBatch(batch, outcome.executed);
       this.#transaction.note(open, { kind: "run", batch, statement, failed: "", timeMs }, outcome);
+      if (open.hasDeletedStatistics === true) return this.#loadStatistics(outcome.result);
       return { kind: "answer", result: outcome.result, index: 0 };
     }
     // Followers open a savepoint in place of a failed step.
@@ -100,6 +102,17 @@ export class StepRecorder {
       0,
     );
     return { kind: "failure", failure: outcome.failure };
+  }
+
+  /**
+   * Adds a step that makes all nodes forget the statistics that the previous step has deleted. A
+   * running writer would otherwise choose other plans than a restarted one.
+   */
+  #loadStatistics(previous: Uint8Array): RunOutcome {
+    const result = Buffer.from(previous);
+    const loaded = statementMeter.ignore(() => this.run(encodeScript(LOAD_STATISTICS)));
+    if (loaded.kind !== "answer") return { kind: "broken", failure: loaded.failure };
+    return { kind: "answer", result, index: 0 };
   }
 
   /** Begins or ends a nested transaction. */

@@ -2,6 +2,7 @@
 
 import { expect, test } from "vitest";
 import { readFileContent } from "../../../../src/engine/shared/content/content-digest.ts";
+import { DEFAULT_LIMITS } from "../../../../src/model/limits.ts";
 import type { ExecuteOutcome } from "../../../../src/ports/engine.ts";
 import {
   actionOf,
@@ -11,7 +12,7 @@ import {
   openReader,
   readAll,
   resultsOf,
-  type TestLeader,
+  TestLeader,
 } from "../../support/engine-harness.ts";
 import { RowClient } from "../../support/row-client.ts";
 
@@ -225,7 +226,6 @@ test("a refresh shows its client no changes, is deduplicated, and allows no othe
   const [first, repeated, withoutWork] = [optimize(1), optimize(1), optimize(2)];
   expect([first.kind, repeated.kind, withoutWork.kind]).toEqual(["proposal", "answer", "answer"]);
   expect(resultsOf(first)).toEqual(resultsOf(withoutWork));
-  expect(leader.fail("DELETE FROM sqlite_stat1").code).toBe("REFUSED");
   const sql = "INSERT INTO main.sqlite_stat1 VALUES (?, ?, ?)";
   expect(leader.fail(sql, ["event", null, "1"]).code).toBe("REFUSED");
   leader.commit();
@@ -304,5 +304,54 @@ test("with auto_analyze off, only a client's PRAGMA optimize refreshes the stati
   expect(checks(leader.script(fill(5_000)))).toBe(false);
   expect(leader.script(AUTOMATIC).kind).toBe("answer");
   expect(leader.script("PRAGMA optimize").kind).toBe("proposal");
+  expectSameOnFollowers(leader);
+});
+
+test("a large table gets statistics among more small tables than a batch has statements", () => {
+  const leader = new TestLeader({ limits: { ...DEFAULT_LIMITS, statements: 300 } });
+  leader.exec(Array.from({ length: 250 }, (_, n) => `CREATE TABLE sensor_${n} (v);`).join(""));
+  leader.exec(`${SCHEMA}; ${fill(5_000)}`);
+  leader.exec(AUTOMATIC);
+  expect(statisticsOf(leader)).toHaveLength(253);
+  expect(indexOf(leader.all(QUERY))).toBe("by_account");
+  expectSameOnFollowers(leader);
+});
+
+const EMPTYING = ["sqlite_stat1", "copy", '"sqlite_stat4"'].map((name) => `DELETE FROM ${name}`);
+
+test.each<[string, (leader: TestLeader) => unknown]>([
+  ["single statements", (leader) => EMPTYING.map((sql) => leader.run(sql))],
+  ["a script", (leader) => leader.exec(`PRAGMA foreign_keys = OFF; ${EMPTYING.join(";")}`)],
+  [
+    "a connection with foreign keys off",
+    (leader) => {
+      leader.connection = { ...NEW_CONNECTION, keys: "off" };
+      for (const sql of EMPTYING) leader.run(sql);
+    },
+  ],
+  [
+    "a transaction",
+    (leader) => [
+      leader.transact("begin"),
+      EMPTYING.map((sql) => leader.step(sql)),
+      leader.transact("commit"),
+    ],
+  ],
+])("statistics that %s deleted are no longer used by any writer", (_how, empty) => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(5_000)}; ANALYZE`);
+  leader.commit();
+  empty(leader);
+  expect(statisticsOf(leader)).toEqual([]);
+  leader.run(`INSERT INTO copy ${QUERY}`);
+  expect(indexOf(leader.all("SELECT id FROM copy"))).toBe("by_archived");
+  expectSameOnFollowers(leader);
+});
+
+test("a deletion of statistics returns its own result, and is undone with its request", () => {
+  const leader = leaderWithSchema(`${SCHEMA}; ${fill(5_000)}; ANALYZE`);
+  expect(leader.script(`${EMPTYING.join(";")}; SELECT * FROM missing`).kind).toBe("failure");
+  expect(indexOf(leader.all(QUERY))).toBe("by_account");
+  const outcome = leader.batch([{ sql: "DELETE FROM sqlite_stat1 WHERE tbl = 'event'" }]);
+  expect(resultsOf(outcome)).toMatchObject([{ changes: 2 }]);
   expectSameOnFollowers(leader);
 });
