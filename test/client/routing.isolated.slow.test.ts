@@ -7,9 +7,10 @@ import { createServer as createHttp2Server, createSecureServer } from "node:http
 import { type AddressInfo, createServer as createTcpServer, type Socket } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
 import { connect, type Database } from "../../src/client/index.ts";
 import { writeCertificates } from "../../src/tls/certificate-files.ts";
+import { SlowLink } from "../support/faults/slow-link.ts";
 import { FakeCluster, type FakeNode, until } from "./fake-cluster.ts";
 
 let cluster: FakeCluster;
@@ -218,6 +219,53 @@ test("the client drops an unresponsive leader with no successor and reconnects w
   node.isFrozen = false;
   await pending;
   expect(cluster.executed).toHaveLength(2);
+});
+
+/** Opens a client whose links to the given nodes can exceed both of its timeouts. */
+async function openFar(nodes: readonly FakeNode[]) {
+  const links = await Promise.all(nodes.map(({ address }) => SlowLink.to(address)));
+  onTestFinished(async () => void (await Promise.all(links.map((link) => link.close()))));
+  const endpoints = links.map(({ address }) => address);
+  const limits = { deadlineMs: 20_000, silenceMs: 100, connectTimeoutMs: 300 };
+  const db = connect({ endpoints, discover: false, ...limits });
+  opened.push(db);
+  const slowDown = () => {
+    for (const link of links) link.latencyMs = 300;
+  };
+  return { db, slowDown };
+}
+
+test.for([
+  ["the leader", [0]],
+  ["a relay", [1]],
+  ["all nodes", [0, 1, 2]],
+] as const)(
+  "a write succeeds over a link to %s that is slower than the timeouts",
+  async ([, ids]) => {
+    cluster.relays = true;
+    const { db, slowDown } = await openFar(ids.map((id) => cluster.node(id)));
+    slowDown();
+    await insert(db);
+    expect(cluster.executed).toHaveLength(1);
+  },
+);
+
+test("a connected client adapts to a link that becomes slower than its timeouts", async () => {
+  const { db, slowDown } = await openFar(cluster.nodes);
+  await insert(db);
+  slowDown();
+  expect(await db.prepare("SELECT 1").all()).toHaveLength(1);
+  await insert(db);
+  cluster.node(0).isFrozen = true;
+  cluster.lead(cluster.node(1));
+  await insert(db);
+  expect(writesAt(cluster.node(1))).toBe(1);
+});
+
+test("status() waits longer if no node answers within the connect timeout", async () => {
+  const { db, slowDown } = await openFar([cluster.node(0)]);
+  slowDown();
+  expect(JSON.stringify(await db.status())).toContain('"role":"leader"');
 });
 
 test("a slow request is not abandoned while its node is still responsive", async () => {

@@ -65,12 +65,20 @@ const FRAMES_IN_FLIGHT_MAX = 2;
 const READS_MIN = 32;
 const WRITES_MIN = 128;
 
+/** How much longer an overdue connection attempt may take. */
+const OVERDUE_MS_MAX = 20_000;
+
 const CHANNEL_OPTIONS = { ...STREAM_OPTIONS, "grpc-node.flow_control_window": 1024 * 1024 };
 
 export interface ConnectionOwner {
   connectionReady(connection: Connection): void;
   /** Called before the connection's pending requests are reported as lost. */
   connectionLost(connection: Connection, error: BalsaError): void;
+  /**
+   * Called when a connection attempt times out. Returns whether it should continue without its
+   * requests, so that it may still become ready.
+   */
+  connectionOverdue?(connection: Connection, error: BalsaError): boolean;
 }
 
 type Answer<T> = (error: BalsaError | null, response: T | null) => void;
@@ -98,6 +106,9 @@ export class Connection {
   isIndirect = false;
   /** When the node first responded. */
   readyAt = 0;
+  /** The shortest time that the node has taken to send its greeting or to answer a probe. */
+  roundTripMs = 0;
+  #openedAt = 0;
   readonly lease = new LeaseWitness();
   /** The nodes that the stream passes through; see `NODE_KEY`. */
   #route: string | undefined;
@@ -194,17 +205,14 @@ export class Connection {
   /** @param node `leader` asks the node at the address to relay the stream to its leader */
   open(node: "leader" | "any" = "any"): void {
     this.#state = "connecting";
+    this.#openedAt = performance.now();
     const client = openChannel(this.address, this.#tls, this.#channelOptions, (event) => {
       if (event === "blocked") this.lastBlockedAt = performance.now();
       else this.lastHeardAt = performance.now();
       if (event === "received") this.#arrival.received();
     });
     this.#client = client;
-    this.#connectTimer = setTimeout(() => {
-      const what = explainSlowLookup(this.address) ?? "no Balsa node responded";
-      const text = `${what} within ${this.#connectTimeoutMs} ms`;
-      this.#end(new BalsaError("UNAVAILABLE", `${this.address}: ${text}`));
-    }, this.#connectTimeoutMs);
+    this.#connectTimer = setTimeout(() => this.#onConnectTimeout(), this.#connectTimeoutMs);
     const stream: ClientDuplexStream<Buffer, Buffer> = client.makeBidiStreamRequest(
       SQL_METHODS.connect.path,
       same,
@@ -219,6 +227,15 @@ export class Connection {
     stream.on("end", () => {
       this.#end(new BalsaError("UNAVAILABLE", `${this.address}: the node closed the stream`));
     });
+  }
+
+  #onConnectTimeout(): void {
+    const what = explainSlowLookup(this.address) ?? "no Balsa node responded";
+    const text = `${this.address}: ${what} within ${this.#connectTimeoutMs} ms`;
+    const error = new BalsaError("UNAVAILABLE", text);
+    if (this.#owner.connectionOverdue?.(this, error) !== true) return this.#end(error);
+    this.#connectTimer = setTimeout(() => this.#end(error), OVERDUE_MS_MAX);
+    reportLost(this.#takePending(), error, false);
   }
 
   /**
@@ -239,6 +256,7 @@ export class Connection {
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
     this.readyAt = this.lastHeardAt;
+    this.roundTripMs = this.readyAt - this.#openedAt;
     this.#owner.connectionReady(this);
     this.#flush();
   }
@@ -298,7 +316,8 @@ export class Connection {
    */
   probe(timeoutMs: number, answer: Answer<StatusResponse>): void {
     let pending = this.isIndirect ? 2 + Math.round(Math.random()) : 1;
-    const untilMs = performance.now() + timeoutMs;
+    const sentAt = performance.now();
+    const untilMs = sentAt + timeoutMs;
     const send = (leftMs: number) =>
       this.#callCluster(CLUSTER_METHODS.status, {}, leftMs, answered, this.#route);
     const answered: Answer<StatusResponse> = (error, status) => {
@@ -309,6 +328,8 @@ export class Connection {
       if (pending < 0 || (pending > 0 && error !== null && !FATAL_CODES.has(error.code))) return;
       pending = 0;
       for (const copy of copies) copy?.cancel();
+      if (status !== null)
+        this.roundTripMs = Math.min(this.roundTripMs, performance.now() - sentAt);
       answer(error, status);
     };
     const copies = Array.from({ length: pending }, () => send(timeoutMs));
@@ -527,21 +548,31 @@ export class Connection {
     this.#state = "lost";
     this.#lostBecause = error;
     this.#stopConnectTimer();
-    const calls = this.#pending.values().sort((a, b) => a.id - b.id);
-    this.#pending.clear();
-    this.#outbox.drain();
+    const calls = this.#takePending();
     this.#stream?.cancel();
     this.#client?.close();
     this.#owner.connectionLost(this, error);
-    for (const call of calls) {
-      call.connection = null;
-      call.owner.lost(call, error, wasReady && call.isSent ? "sent" : "unsent");
-    }
+    reportLost(calls, error, wasReady);
+  }
+
+  /** Removes all requests, and returns them in the order of their IDs. */
+  #takePending(): Carried[] {
+    const calls = this.#pending.values().sort((a, b) => a.id - b.id);
+    this.#pending.clear();
+    this.#outbox.drain();
+    return calls;
   }
 
   #stopConnectTimer(): void {
     if (this.#connectTimer !== null) clearTimeout(this.#connectTimer);
     this.#connectTimer = null;
+  }
+}
+
+function reportLost(calls: readonly Carried[], error: BalsaError, wasReady: boolean): void {
+  for (const call of calls) {
+    call.connection = null;
+    call.owner.lost(call, error, wasReady && call.isSent ? "sent" : "unsent");
   }
 }
 

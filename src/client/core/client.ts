@@ -83,6 +83,9 @@ const NOTHING = new Uint8Array(0);
 /** Estimated memory use of a request, excluding its payload. */
 const CALL_BYTES = 256;
 
+/** How many connect timeouts `status` spends while no node answers. */
+const STATUS_TIMEOUTS_MAX = 5;
+
 export interface WriteResponse extends ExecuteResponse {
   /**
    * The value of last_insert_rowid() before the write, if the caller emulates a SQLite connection.
@@ -396,7 +399,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       throw new BalsaError("CANCELLED", "the call was cancelled", { cause: options.signal.reason });
     }
     const { endpoints, discover, tls, connectTimeoutMs } = this.options;
-    const timeoutMs = Math.min(options.deadlineMs, connectTimeoutMs);
+    let timeoutMs = 0;
     const relayed = new NodeCalls(tls);
     const ask = (route: NodeRoute): Promise<EndpointStatus> =>
       route.node === undefined && request === undefined
@@ -404,7 +407,20 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
         : relayed.status(route, timeoutMs, request);
     const known = this.#router.members.map(({ address }) => address);
     const [pools, { deadlineMs }] = [this.#pools, options];
-    const answers = await survey({ endpoints, known, pools, discover, deadlineMs, ask });
+    const deadlineAt = performance.now() + deadlineMs;
+    const endsAt = Math.min(deadlineAt, performance.now() + STATUS_TIMEOUTS_MAX * connectTimeoutMs);
+    let answers: EndpointStatus[];
+    let mayBeSlow: boolean;
+    // If no node answers in time, the link may be slow, which the router learns meanwhile.
+    do {
+      const startedAt = performance.now();
+      timeoutMs = Math.min(deadlineAt - startedAt, this.#router.connectTimeoutMs);
+      answers = await survey({ endpoints, known, pools, discover, deadlineMs, ask });
+      const now = performance.now();
+      const nextMs = this.#router.connectTimeoutMs;
+      mayBeSlow =
+        (now - startedAt > timeoutMs / 2 || nextMs > timeoutMs) && now + timeoutMs < endsAt;
+    } while (mayBeSlow && !this.#closed && answers.every(({ status }) => status === null));
     relayed.close();
     return summarize(answers, endpoints);
   }

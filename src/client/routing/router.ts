@@ -26,6 +26,10 @@ import { LeaderChanges } from "../tracking/diagnostics.ts";
 /** How long to wait for a node's status before probing the other nodes again. */
 const PROBE_TIMEOUT_MS = 500;
 
+/** On a slow link, a probe and a connection attempt may take this many round trips. */
+const PROBE_ROUND_TRIPS = 3;
+const CONNECT_ROUND_TRIPS = 5;
+
 /**
  * Maximum stale reads per turn that share a frame to one node. A frame costs as much as 30 reads,
  * but larger groups would leave the other nodes idle.
@@ -89,6 +93,8 @@ export interface RouterOwner {
 export interface Member {
   readonly address: string;
   connection: Connection | null;
+  /** An attempt that has timed out, but continues beside later ones in case the link is slow. */
+  overdue: Connection | null;
   probing: boolean;
   /** When the node became unreachable, or 0 if it is reachable or has never been tried. */
   failingSince: number;
@@ -368,7 +374,7 @@ export class Router implements ConnectionOwner {
     member.probing = true;
     const heardAt = connection.lastHeardAt;
     // Give a busy node until its silence limit to respond, rather than just PROBE_TIMEOUT_MS.
-    const timeoutMs = Math.max(PROBE_TIMEOUT_MS, heardAt + this.#options.silenceMs - now);
+    const timeoutMs = Math.max(probeTimeoutMs(connection), heardAt + this.#options.silenceMs - now);
     connection.probe(timeoutMs, (error, status) => {
       if (this.#closed || member.connection !== connection) return;
       member.probing = false;
@@ -577,22 +583,48 @@ export class Router implements ConnectionOwner {
 
   #openNow(member: Member): Connection {
     if (member.connection !== null) return member.connection;
-    const { connectTimeoutMs, tls } = this.#options;
-    const connection = new Connection(member.address, this, connectTimeoutMs, tls);
+    const { address } = member;
+    const connection = new Connection(address, this, this.connectTimeoutMs, this.#options.tls);
     member.connection = connection;
     connection.open(member === this.#relay ? "leader" : "any");
     return connection;
   }
 
-  /** Undefined for a retired connection. */
+  /** The configured timeout, or more if even the nearest node is too slow for it. */
+  get connectTimeoutMs(): number {
+    const roundTrips = this.#ready.map(({ connection }) => connection?.roundTripMs ?? 0);
+    const shortestMs = roundTrips.length === 0 ? 0 : Math.min(...roundTrips);
+    return Math.max(this.#options.connectTimeoutMs, Math.ceil(CONNECT_ROUND_TRIPS * shortestMs));
+  }
+
+  /** Undefined for a retired or overdue connection. */
   #memberOf(connection: Connection): Member | undefined {
     const candidates = [this.#members.get(connection.address), this.#relay ?? undefined];
     return candidates.find((member) => member?.connection === connection);
   }
 
+  connectionOverdue(connection: Connection, error: BalsaError): boolean {
+    const member = this.#members.get(connection.address);
+    if (member?.connection !== connection || member.overdue?.isLost === false) return false;
+    if (this.#leader !== null && this.#leader !== member) return false;
+    member.overdue = connection;
+    this.connectionLost(connection, error);
+    return true;
+  }
+
   connectionReady(connection: Connection): void {
-    const member = this.#memberOf(connection);
+    const direct = this.#members.get(connection.address);
+    const member = direct?.overdue === connection ? direct : this.#memberOf(connection);
     if (member === undefined) return;
+    // The first of a member's two attempts to succeed replaces the other.
+    const other = member.connection === connection ? member.overdue : member.connection;
+    member.connection = connection;
+    member.overdue = null;
+    this.#use(member, connection);
+    other?.close(silentError(member.address));
+  }
+
+  #use(member: Member, connection: Connection): void {
     if (connection.clusterId === null && this.#cluster !== null) {
       // The node could join any cluster, and would then serve calls on this connection.
       const text = `${member.address}: the node has not joined a cluster yet`;
@@ -603,7 +635,9 @@ export class Router implements ConnectionOwner {
     member.failingSince = 0;
     member.retryAt = 0;
     member.lastError = null;
-    if (this.#leader === null) this.#probe(member, performance.now());
+    // A probe shows whether a late greeting was due to the link or to a pause of the node.
+    if (this.#leader === null || probeTimeoutMs(connection) > PROBE_TIMEOUT_MS)
+      this.#probe(member, performance.now());
     if (member === this.#relay) return;
     this.#ready.push(member);
     const isRelayed =
@@ -707,6 +741,7 @@ export class Router implements ConnectionOwner {
   #forgetOneLearnt(): void {
     for (const [address, member] of this.#members) {
       if (this.#options.endpoints.includes(address) || member.connection !== null) continue;
+      member.overdue?.close(silentError(address));
       this.#members.delete(address);
       return;
     }
@@ -723,7 +758,10 @@ export class Router implements ConnectionOwner {
     if (this.#searchTimer !== null) clearTimeout(this.#searchTimer);
     if (this.#greetingsTimer !== null) clearTimeout(this.#greetingsTimer);
     if (this.#membersTimer !== null) clearTimeout(this.#membersTimer);
-    for (const member of this.#members.values()) member.connection?.close(reason);
+    for (const { connection, overdue } of this.#members.values()) {
+      connection?.close(reason);
+      overdue?.close(reason);
+    }
     this.#relay?.connection?.close(reason);
     for (const connection of this.#retired.keys()) connection.close(reason);
     // gRPC closes its sockets asynchronously.
@@ -735,6 +773,7 @@ function newMember(address: string): Member {
   return {
     address,
     connection: null,
+    overdue: null,
     probing: false,
     failingSince: 0,
     retryAt: 0,
@@ -743,6 +782,10 @@ function newMember(address: string): Member {
     namedLeader: null,
     isOwn: false,
   };
+}
+
+function probeTimeoutMs({ roundTripMs }: Connection): number {
+  return Math.max(PROBE_TIMEOUT_MS, PROBE_ROUND_TRIPS * roundTripMs);
 }
 
 function leastBusyOfTwo(ready: readonly Member[]): Connection | null {

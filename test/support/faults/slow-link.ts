@@ -1,5 +1,6 @@
 /**
- * A TCP proxy with a bandwidth of 2 Mbit/s per connection and direction, and an unlimited queue.
+ * A TCP proxy with a bandwidth of 2 Mbit/s per connection and direction, an unlimited queue, and an
+ * optional latency.
  */
 
 import { once } from "node:events";
@@ -14,6 +15,8 @@ export class SlowLink {
   connections = 0;
   /** While true, no bytes are delivered. */
   isStalled = false;
+  /** The delay in each direction. */
+  latencyMs = 0;
   readonly #server = createServer({ noDelay: true });
   readonly #sockets = new Set<Socket>();
 
@@ -43,7 +46,9 @@ export class SlowLink {
     this.#sockets.add(source);
     let queue = Buffer.alloc(0);
     source.on("data", (bytes: Buffer) => {
-      queue = Buffer.concat([queue, bytes]);
+      setTimeout(() => {
+        queue = Buffer.concat([queue, bytes]);
+      }, this.latencyMs).unref();
     });
     const timer = setInterval(() => {
       if (this.isStalled || queue.length === 0) return;
