@@ -4,13 +4,21 @@
  */
 
 import { BalsaError } from "../model/errors.ts";
-import { statementTexts, tokenize } from "../model/tokenizer.ts";
+import { foldCase, statementTexts, tokenize } from "../model/tokenizer.ts";
 import type { EncodedSql } from "../ports/activity.ts";
 import { decodeCall, isCall } from "./procedure-codec.ts";
 import { decodeBatch, peekBatch, peekStatement } from "./statement-codec.ts";
 
 /** Maximum number of characters kept from each statement. */
 const LENGTH_MAX = 1_000;
+
+const VALUE_KINDS = new Set(["string", "blob", "number", "illegal"]);
+/** The tokens after which SQLite reads quoted text as a name. */
+const BEFORE_NAME = /^(?:\.|from|join|into|update|table|index|view|trigger|exists|as)$/;
+/** Statements in which SQLite accepts quoted text without resolving it as a name. */
+const UNRESOLVED = /^(?:create|alter|pragma)$/;
+/** Any other word after DEFAULT is a string. */
+const AFTER_DEFAULT = /^(?:values|null|current_\w+|on|not|deferrable)$/;
 
 /**
  * Returns a request's redacted SQL, or null if there is no statement or it cannot be redacted
@@ -38,19 +46,38 @@ export function statementAt(batch: Uint8Array, index: number): string | undefine
 
 /**
  * Returns the beginning of the SQL text, with comments removed and each literal replaced by `?`.
+ * @param isCompiled whether SQLite has accepted the text. Until then, quoted text may be meant as a
+ *   value, and is kept only where it must be a name
  */
-export function withoutValues(sql: string, length = LENGTH_MAX): string {
+export function withoutValues(sql: string, length = LENGTH_MAX, isCompiled = false): string {
   const start = sql.slice(0, length);
   const isCut = start.length < sql.length;
   let text = "";
   let end = 0;
+  let [previous, beforePrevious] = ["", ""];
+  let areNamesResolved = isCompiled;
   for (const token of tokenize(start)) {
-    // After an unclosed quote, literals can no longer be distinguished from the rest of the text.
-    if (token.kind === "illegal" && !isCut) return "";
-    const isValue = ["string", "blob", "number", "illegal"].includes(token.kind);
+    const own = start.slice(token.start, token.end);
+    const { kind } = token;
+    // After an unclosed or unescaped quote, as in 'O'Brien', literals can no longer be
+    // distinguished from the rest of the text.
+    const isUnescaped =
+      !isCompiled && token.start === end && /['"]$/.test(previous) && /^\w/.test(own);
+    if (isUnescaped || (kind === "illegal" && !isCut)) return "";
+    const word = foldCase(own);
+    if (UNRESOLVED.test(word)) areNamesResolved = false;
+    const isName =
+      (BEFORE_NAME.test(previous) && beforePrevious !== "distinct") || start[token.end] === ".";
+    const isValue =
+      VALUE_KINDS.has(kind) ||
+      (kind === "quoted" && !areNamesResolved && !isName) ||
+      (kind === "word" && previous === "default" && !AFTER_DEFAULT.test(word)) ||
+      word === "true" ||
+      word === "false";
     if (text !== "" && token.start > end) text += " ";
-    text += isValue ? "?" : start.slice(token.start, token.end);
+    text += isValue ? "?" : own;
     end = token.end;
+    [previous, beforePrevious] = [word, previous];
   }
   return isCut ? `${text} …` : text;
 }

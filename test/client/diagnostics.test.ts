@@ -9,6 +9,8 @@ import {
   type Database,
   subscribe,
 } from "../../src/client/index.ts";
+import { ObservedCall } from "../../src/client/tracking/diagnostics.ts";
+import { SqlError } from "../../src/model/errors.ts";
 import { insert, RETRIES, TransactionCluster } from "./transaction-cluster.ts";
 
 let cluster: TransactionCluster;
@@ -51,6 +53,59 @@ test("each call is published once when it starts and once when it ends, with its
   expect(ends[0]).toMatchObject({ address: cluster.leader?.address, hasFailed: false });
   expect(inspect(ends, { depth: 9 }) + JSON.stringify(ends)).not.toContain("secret");
   expect(ends[0]?.statements()).toEqual([{ sql: read.source, args: ["secret"] }]);
+});
+
+const UNRESOLVED = new SqlError("SQLITE_ERROR", 'no such column: "secret"');
+const UNIQUE = new SqlError("SQLITE_CONSTRAINT_UNIQUE", "UNIQUE constraint failed: t.a");
+const INVALID = "(invalid or refused SQL)";
+
+test.for<[string, Error | null, string | null, string | null]>([
+  [
+    'SELECT "a", "t"."b" FROM "t"',
+    null,
+    'SELECT ?, "t"."b" FROM "t"',
+    'SELECT "a", "t"."b" FROM "t"',
+  ],
+  [
+    'INSERT INTO "t" ("a") VALUES (true)',
+    UNIQUE,
+    'INSERT INTO "t" (?) VALUES (?)',
+    'INSERT INTO "t" ("a") VALUES (?)',
+  ],
+  ['VALUES ("secret", `secret`, [secret])', UNRESOLVED, "VALUES (?, ?, ?)", INVALID],
+  [
+    'SELECT a IS DISTINCT FROM "secret"',
+    new Error("lost"),
+    "SELECT a IS DISTINCT FROM ?",
+    "SELECT a IS DISTINCT FROM ?",
+  ],
+  ["VALUES ('O'secret', 'O'secret')", new Error("lost"), null, null],
+  [
+    'CREATE TABLE "t" (a DEFAULT "secret", b DEFAULT secret)',
+    null,
+    'CREATE TABLE "t" (a DEFAULT ?, b DEFAULT ?)',
+    'CREATE TABLE "t" (a DEFAULT ?, b DEFAULT ?)',
+  ],
+  [
+    'CREATE VIEW v AS SELECT "secret"',
+    null,
+    "CREATE VIEW v AS SELECT ?",
+    "CREATE VIEW v AS SELECT ?",
+  ],
+])(
+  "the text of %s has quoted names only once SQLite has resolved them",
+  async ([sql, error, atStart, atEnd]) => {
+    const call = new ObservedCall("run", [{ sql }]);
+    expect(call.sql).toBe(atStart);
+    await call.observe(() => (error ? Promise.reject(error) : Promise.resolve())).catch(() => {});
+    expect(call.sql).toBe(atEnd);
+  },
+);
+
+test("a batch that returns an error among its results does not reveal that statement's values", async () => {
+  const call = new ObservedCall("batch", [{ sql: 'SELECT "secret"' }]);
+  await call.observe(async () => [{ error: UNRESOLVED }]);
+  expect(call.sql).toBe(INVALID);
 });
 
 test("an iterator's call spans from the first row until the loop exits", async () => {

@@ -5,7 +5,8 @@
 
 import { channel } from "node:diagnostics_channel";
 import { isDatabaseName, MAIN } from "../../model/databases.ts";
-import { BalsaError, type Failure, type SqlError, toError } from "../../model/errors.ts";
+import { BalsaError, type Failure, SqlError, toError } from "../../model/errors.ts";
+import { INVALID_SQL } from "../../model/normalize-sql.ts";
 import type { StatementInput } from "../../model/statement.ts";
 import { performance } from "../../std/timers.ts";
 import { withoutValues } from "../../wire/statement-text.ts";
@@ -25,7 +26,9 @@ export interface CallMessage {
   readonly method: CallMethod;
   /**
    * The first 4,000 characters of the SQL, with literals replaced by `?` and comments removed. Null
-   * for transactions and blobs, and `CALL name` for procedures.
+   * for transactions and blobs, and `CALL name` for procedures. Quoted text that may be a value is
+   * replaced too, until the end of the call shows that it is a name. After a syntax error or an
+   * unknown column, it is `(invalid or refused SQL)`.
    */
   readonly sql: string | null;
   /** The name of the database, which is "main" by default. */
@@ -98,6 +101,8 @@ const { "balsa:call:start": starts, "balsa:call:end": ends } = CHANNELS;
 const { "balsa:retry": retries, "balsa:leader": leaders } = CHANNELS;
 
 const SQL_LENGTH_MAX = 4_000;
+/** The errors of a statement in which a mistake in quoting may have turned a value into words. */
+const MISQUOTED = /syntax error|unrecognized token|incomplete input|no such column/;
 
 /** Thrown to exit a transaction's function when the client sends ROLLBACK. */
 export const ROLLED_BACK = new Error("ROLLBACK");
@@ -189,7 +194,7 @@ export function observeIterator<O extends Observable, I extends AsyncIterator<un
  */
 export class ObservedCall implements CallMessage {
   readonly method: CallMethod;
-  readonly sql: string | null;
+  sql: string | null;
   readonly database: string;
   readonly transaction: ObservedCall | undefined;
   address: string | undefined;
@@ -197,6 +202,8 @@ export class ObservedCall implements CallMessage {
   durationMs = 0;
   hasFailed = false;
   #error: unknown;
+  /** The errors that a batch has returned among its results. */
+  #returnedErrors: unknown[] = [];
   readonly #statements: readonly StatementInput[];
   #startedAt = 0;
   #state: "new" | "started" | "ended" = "new";
@@ -212,7 +219,7 @@ export class ObservedCall implements CallMessage {
     this.#statements = Array.isArray(statements)
       ? statements.filter((statement) => typeof statement?.sql === "string")
       : [];
-    this.sql = textOf(this.#statements) || null;
+    this.sql = textOf(this.#statements, false) || null;
     // The list of databases is stored in main.
     this.database = isDatabaseName(database) ? database : MAIN;
     this.transaction = transaction;
@@ -234,7 +241,10 @@ export class ObservedCall implements CallMessage {
   async observe<T>(run: () => Promise<T>): Promise<T> {
     this.start();
     try {
-      return await run();
+      const result = await run();
+      if (this.method === "batch" && Array.isArray(result))
+        this.#returnedErrors = result.flatMap((one) => one?.error ?? []);
+      return result;
     } catch (error) {
       return this.fail(error);
     } finally {
@@ -291,19 +301,34 @@ export class ObservedCall implements CallMessage {
     for (let outer = this.transaction; outer !== undefined; outer = outer.transaction) {
       this.address ??= outer.address;
     }
+    if (this.#statements.length > 0) this.sql = this.#finalText();
     ends.publish(this);
+  }
+
+  #finalText(): string | null {
+    const errors = this.hasFailed ? [this.#error] : this.#returnedErrors;
+    const sqlErrors = errors.filter((error) => error instanceof SqlError);
+    if (sqlErrors.some(({ message }) => MISQUOTED.test(message))) return INVALID_SQL;
+    // The statements after a failed one may not have been compiled.
+    const isAlone = this.#statements.length === 1 && this.method !== "exec";
+    const hasRun = isAlone && sqlErrors[0]?.code.startsWith("SQLITE_CONSTRAINT") === true;
+    if (errors.length > 0 && !hasRun) return this.sql;
+    // Compiling reveals nothing more in most statements.
+    if (this.sql !== null && !this.#statements.some(({ sql }) => /["`[]/.test(sql)))
+      return this.sql;
+    return textOf(this.#statements, true) || null;
   }
 }
 
 /**
  * Joins the statements' SQL and removes duplicates, because a batch often repeats one statement.
  */
-function textOf(statements: readonly StatementInput[]): string {
+function textOf(statements: readonly StatementInput[], isCompiled: boolean): string {
   const texts = new Set<string>();
   let left = SQL_LENGTH_MAX;
   for (const sql of new Set(statements.map((statement) => statement.sql))) {
     if (left <= 0) return [...texts, "…"].join("; ");
-    texts.add(withoutValues(sql, left));
+    texts.add(withoutValues(sql, left, isCompiled));
     left -= sql.length;
   }
   return [...texts].join("; ");

@@ -30,6 +30,8 @@ const AFTER_TABLES = /^(?:where|group|order|limit|window|returning|set|union|exc
  * quote a value.
  */
 const WITHOUT_VALUES = /^SQLITE_CONSTRAINT_(?:UNIQUE|PRIMARYKEY|NOTNULL|FOREIGNKEY)$/;
+/** SQLite's own message for those codes. A query builder may add the statement with its values. */
+const CONSTRAINT = /^[A-Z ]+ constraint failed(?:: [\w., ]+)?$/;
 /**
  * Messages that only name a missing object. Excludes "no such column", which full-text search
  * reports for search terms.
@@ -55,7 +57,6 @@ export function callAttributes(
     attributes["db.operation.batch.size"] = statements.length;
   }
   if (summary !== "") attributes["db.query.summary"] = summary;
-  if (call.sql !== null) attributes["db.query.text"] = call.sql;
   if (captureValues) {
     const texts = new Set(statements.map(({ sql }) => sql));
     attributes["db.query.text"] = [...texts].join("; ").slice(0, CAPTURED_LENGTH_MAX);
@@ -144,15 +145,15 @@ export function describeError(
   if (isOwn) attributes["db.response.status_code"] = error.code;
   if (error instanceof BalsaError) attributes["balsa.outcome"] = error.outcome;
   const message = captureValues ? error.message : (safeMessage(error) ?? name);
-  // The stack trace starts with the original message, which may contain values.
+  // The stack trace starts with the original message, and may end with that of a cause.
   const [, frames = ""] = error.stack?.split(`: ${error.message}\n`) ?? [];
-  const stack = `${error.name}: ${message}\n${/^ +at /.test(frames) ? frames : ""}`;
+  const stack = `${error.name}: ${message}\n${/^(?: +at .*\n?)*/.exec(frames)?.[0]}`;
   return { attributes, exception: { name, message, stack } };
 }
 
 function safeMessage(error: Error): string | null {
   if (error instanceof BalsaError) return BALSA_CODES[error.code];
   if (!(error instanceof SqlError)) return null;
-  const isSafe = WITHOUT_VALUES.test(error.code) || MISSING_NAME.test(error.message);
-  return isSafe ? error.message : null;
+  const safe = WITHOUT_VALUES.test(error.code) ? CONSTRAINT : MISSING_NAME;
+  return safe.test(error.message) ? error.message : null;
 }

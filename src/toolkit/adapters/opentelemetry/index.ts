@@ -162,6 +162,8 @@ export class BalsaInstrumentation {
     if (span === undefined) return;
     this.#spans.delete(call);
     span.setAttributes(addressAttributes(call.address));
+    // Only the outcome shows which parts of the text are names.
+    if (call.sql !== null && !this.#captureValues) span.setAttribute("db.query.text", call.sql);
     if (call.hasFailed) {
       const { attributes, exception } = describeError(call.error, this.#captureValues);
       span.setAttributes(attributes);

@@ -35,6 +35,8 @@ test.each([
   ),
   new SqlError("SQLITE_ERROR", "no such column: secret"),
   new SqlError("SQLITE_CONSTRAINT_TRIGGER", "UNIQUE constraint failed: secret"),
+  new SqlError("SQLITE_CONSTRAINT_UNIQUE", "values ('secret') - UNIQUE constraint failed: t.a"),
+  Object.assign(new Error("a"), { stack: "Error: a\n    at run\nCaused by: secret" }),
   new BalsaError("NO_SUCH_BLOB", 'there is no blob "secret"'),
   new Error("a\n    at secret"),
   Object.assign(new Error("secret"), { message: "changed" }),
