@@ -14,9 +14,12 @@ const NOT_INHERITED = [
   "WATCH_REPORT_DEPENDENCIES",
 ];
 
+/** Marks Balsa's own threads and children, to which `balsa/register` must not add itself. */
+export const OWN_PROCESS = "__BALSA_OWN_PROCESS";
+
 /** Returns this process's environment without the variables that children must not inherit. */
 export function ownEnvironment(): NodeJS.ProcessEnv {
-  const env = { ...process.env };
+  const env: NodeJS.ProcessEnv = { ...process.env, [OWN_PROCESS]: "1" };
   for (const name of NOT_INHERITED) delete env[name];
   return env;
 }

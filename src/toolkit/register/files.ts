@@ -4,7 +4,7 @@
  */
 
 import { existsSync } from "node:fs";
-import { normalize, resolve, sep } from "node:path";
+import { dirname, normalize, resolve, sep } from "node:path";
 import { unrefConnections } from "../../client/connection/channel-sockets.ts";
 import { connector } from "../../client/database/database.ts";
 import type { ConnectOptions, Database } from "../../client/index.ts";
@@ -14,7 +14,14 @@ import { isDatabaseName } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { log, refused } from "./messages.ts";
-import { type LocalDatabaseFile, readLocalFile, writePlaceholder } from "./placeholder.ts";
+import {
+  convertPlaceholder,
+  type LocalDatabaseFile,
+  placeholderCommand,
+  readLocalFile,
+  release,
+  writePlaceholder,
+} from "./placeholder.ts";
 import { endWaiting } from "./unused.ts";
 
 export interface Redirection {
@@ -27,13 +34,19 @@ export interface Redirection {
   prepare(db: Database, mayCreate: boolean): Promise<void>;
 }
 
+interface MappedFile {
+  readonly file: string;
+  readonly pattern: RegExp;
+  readonly database: string;
+}
+
 const DAY_MS = 86_400_000;
 /** A file has no time limits, so a transaction gets as long as the nodes allow. */
 const PATIENT = { deadlineMs: 60_000, idleMs: DAY_MS, totalMs: DAY_MS };
 
 export class FileRoutes {
   readonly #cluster: ConnectOptions | null;
-  readonly #mapped: readonly { readonly pattern: RegExp; readonly database: string }[];
+  readonly #mapped: readonly MappedFile[];
   readonly #local: readonly RegExp[];
   readonly #byDatabase = new Map<string, Redirection>();
 
@@ -44,7 +57,7 @@ export class FileRoutes {
     this.#local = itemsOf(BALSA_LOCAL_FILES).map(patternOf);
     this.#mapped = itemsOf(BALSA_FILES).map((item) => {
       const [, file = "", database = ""] = /^(.+)=(.+)$/.exec(item) ?? [];
-      if (isDatabaseName(database)) return { pattern: patternOf(file), database };
+      if (isDatabaseName(database)) return { file, pattern: patternOf(file), database };
       throw refused(
         "BALSA_FILES must list files and names of databases, as in app.db=app,data/sessions.db=sessions",
       );
@@ -59,7 +72,8 @@ export class FileRoutes {
     const path = this.#replicatedPath(filename);
     if (path === null) return null;
     const keep = `or keep it on this machine with BALSA_LOCAL_FILES=${path}`;
-    if (this.#cluster === null) throw refused(`${path} has no cluster: set BALSA_URL, ${keep}`);
+    if (this.#cluster === null)
+      throw refused(`${path} has no cluster: set BALSA_URL, also in a child's own env, ${keep}`);
     const database = this.#mapped.length > 0 ? this.#databaseOf(path) : this.#cluster.database;
     const advice = `give each file its own database with BALSA_FILES=FILE=DATABASE,…, ${keep}`;
     const name = this.#mapped.length > 0 ? "" : "end BALSA_URL with /DATABASE, ";
@@ -84,6 +98,21 @@ export class FileRoutes {
       `${path} was opened with ${driver}, which cannot be redirected, so its data would not be replicated: ` +
         `configure sqlite3 or Knex, or keep the file on this machine with BALSA_LOCAL_FILES=${path}`,
     );
+  }
+
+  /** Where the files of BALSA_FILES are expected: in this directory, or beside an opened file. */
+  mappedPaths(): string[] {
+    const folders = [".", ...[...this.#byDatabase.values()].map(({ path }) => dirname(path))];
+    const files = this.#mapped.map(({ file }) => file).filter((file) => !file.includes("*"));
+    return [...new Set(folders.flatMap((folder) => files.map((file) => resolve(folder, file))))];
+  }
+
+  /** Call this before the application runs, which may copy or create a file before it opens it. */
+  prepareMappedFiles(): void {
+    for (const path of this.mappedPaths()) {
+      release(path);
+      replaceFile(path, () => convertPlaceholder(path));
+    }
   }
 
   #databaseOf(path: string): string | undefined {
@@ -163,7 +192,7 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
       if (isInstalled)
         throw refused(
           `${path} is missing, so the application could install itself again over the data in the database ${name}: ` +
-            `run echo balsa:${name} > ${path}, and start it again`,
+            `run ${placeholderCommand(path, name)}, and start it again`,
         );
       if (!mayCreate) throw new SqlError("SQLITE_CANTOPEN", "unable to open database file");
       break;
@@ -171,12 +200,12 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
       if (file.database !== name)
         throw refused(
           `${path} belongs to the database ${file.database}, not ${name}: correct BALSA_URL or BALSA_FILES. ` +
-            `To switch to ${name}, empty the file`,
+            `To switch to ${name}, delete the files in that directory`,
         );
       if (file.isCopy)
         throw refused(
           `${path} is a copy of the placeholder ${file.earlierPath}, and would share its database: ` +
-            "copy the data with balsa export. If the application has moved, delete the other file",
+            "copy the data with balsa export. If the application has moved, delete the other placeholder",
         );
       if (file.earlierPath !== null)
         log(`warning: ${path} comes from ${file.earlierPath}, and opens the same database`);
@@ -193,12 +222,17 @@ async function prepareDatabase(db: Database, path: string, mayCreate: boolean): 
   }
   if (hadFile && schema?.length === 0)
     log(`warning: ${path} exists, but the database ${name} is empty`);
+  replaceFile(path, () => writePlaceholder(path, name));
+}
+
+function replaceFile(path: string, replace: () => void): void {
   try {
-    writePlaceholder(path, name);
+    replace();
   } catch (error) {
-    if (file.kind === "missing")
-      throw refused(`cannot create the placeholder: ${messageOf(error)}`);
-    if (file.kind === "empty") log(`warning: cannot write the placeholder: ${messageOf(error)}`);
+    throw refused(
+      `cannot create the placeholder (${messageOf(error)}): ` +
+        `remove any file at ${path}, and run ${placeholderCommand(path, "DATABASE")}`,
+    );
   }
 }
 
@@ -206,7 +240,7 @@ function bothHaveData(path: string, name: string): string {
   return (
     `both ${path} and the database ${name} have data, so a process may have written without the preload: ` +
     `if the database has all that you need, move the file and any -wal or -journal file away, ` +
-    `and run echo balsa:${name} > ${path}`
+    `and run ${placeholderCommand(path, name)}`
   );
 }
 

@@ -4,12 +4,13 @@
  * See docs/guides/applications.md.
  *
  * files.ts decides where each file belongs, sqlite3.ts and knex.ts redirect it, and guards.ts stops
- * all other drivers.
+ * all other drivers. placeholder.ts and children.ts stop other programs.
  */
 
 import { existsSync } from "node:fs";
 import Module from "node:module";
 import { variableWarnings } from "../../model/environment-names.ts";
+import { guardChildren, withPreload } from "./children.ts";
 import { FileRoutes } from "./files.ts";
 import { guardDrivers, warnAboutModule } from "./guards.ts";
 import { redirectBetterSqlite3, reportFailedCommits } from "./knex.ts";
@@ -29,7 +30,6 @@ const SQLITE3 = "/sqlite3/lib/sqlite3.js";
 const KNEX_DIALECT = /^(.*)\/lib\/dialects\/better-sqlite3\/index\.js$/;
 /** Knex 0.95 has moved this file. */
 const KNEX_TRANSACTION = /^(.*)\/lib\/(execution\/)?transaction\.js$/;
-const BY_NAME = /(?<!\S)(--import|--require|-r)[=\s]+"?balsa(-client)?\/register"?(?!\S)/g;
 
 for (const warning of variableWarnings(process.env))
   process.emitWarning(warning, { type: "BalsaWarning", code: "BALSA_UNKNOWN_VARIABLE" });
@@ -82,10 +82,10 @@ loader._load = function (request, ...rest) {
 
 guardDrivers(routes);
 
-if (process.env["BALSA_URL"]) expectRedirection();
+if (process.env["BALSA_URL"]) {
+  expectRedirection();
+  routes.prepareMappedFiles();
+  guardChildren(import.meta.url, () => routes.mappedPaths());
+}
 
-// A process that is started with `spawn` does not inherit the flags of its parent, and cannot
-// resolve the package's name from another directory.
-const flag = `--import=${import.meta.url}`;
-const inherited = (process.env["NODE_OPTIONS"] ?? "").replace(BY_NAME, "").replace(flag, "");
-process.env["NODE_OPTIONS"] = `${inherited.trim()} ${flag}`.trim();
+process.env["NODE_OPTIONS"] = withPreload(process.env["NODE_OPTIONS"], import.meta.url);

@@ -6,8 +6,8 @@ import { dirname, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
 import { ClusterAdmin } from "../../../src/client/index.ts";
-import { fileSize } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { readLocalFile } from "../../../src/toolkit/register/placeholder.ts";
 import { oldOrms, originals } from "./drivers.ts";
 
 const ROOT = join(import.meta.dirname, "../../..");
@@ -54,8 +54,7 @@ async function stored(database = name): Promise<unknown[]> {
   return (await cluster.connect({ database }).prepare("SELECT n FROM t").raw().all()).flat();
 }
 
-/** The smallest database has 512 bytes, and a placeholder has fewer. */
-const hasData = (file: string) => fileSize(join(cwd, file)) >= 512;
+const hasData = (file: string) => readLocalFile(join(cwd, file)).kind === "data";
 
 test("each file of sqlite3 goes to its own database, or stays local on purpose", async () => {
   mkdirSync(join(cwd, "data"));
@@ -194,18 +193,54 @@ test("a spawned process is redirected too, and finds the file that its parent ha
   expect([result.ok, await stored()]).toEqual([true, [1, 2]]);
 });
 
-test("a process or a worker that escapes the preload cannot write to the file", async () => {
-  const result =
-    await run(`import sqlite3 from "sqlite3"; import { spawnSync } from "node:child_process";
-    import { Worker } from "node:worker_threads";
-    const script = \`try { new (require("better-sqlite3"))("app.db").exec("CREATE TABLE u (n)"); }
-      catch ({ code }) { console.log(code); }\`;
-    new sqlite3.Database("app.db", () => {
-      spawnSync(process.execPath, ["-e", script], { env: {}, stdio: "inherit" });
-      new Worker(script, { eval: true, env: {}, execArgv: [] });
-    });`);
-  expect([result.out, hasData("app.db")]).toEqual(["SQLITE_NOTADB\nSQLITE_NOTADB", false]);
+test("no child or worker creates a local database, and its own env gets no URL", async () => {
+  writeFileSync(
+    join(cwd, "child.cjs"),
+    `try { new (require("better-sqlite3"))(process.argv[2]).exec("CREATE TABLE u (n)"); }
+     catch ({ code }) { console.log(code, process.env.BALSA_URL === undefined); }`,
+  );
+  const result = await run(
+    `import { execFileSync, fork } from "node:child_process"; import { once } from "node:events";
+    import fs from "node:fs"; import { Worker } from "node:worker_threads";
+    const [node, argv, stdio] = [process.execPath, ["other.db"], "inherit"];
+    execFileSync(node, ["--disallow-code-generation-from-strings", "child.cjs", ...argv], { env: {}, stdio });
+    await once(fork("child.cjs", argv, { env: {}, execArgv: [] }), "exit");
+    await once(new Worker("./child.cjs", { argv, env: {}, execArgv: [] }), "exit");
+    await once(new Worker('require("./child.cjs")', { argv, eval: true }), "exit");
+    execFileSync("env", ["-i", node, "child.cjs", "jobs.db"], { stdio });
+    fs.writeFileSync("jobs.db", "");`,
+    { BALSA_FILES: "jobs.db=jobs" },
+  );
+  const lines = [...Array(3).fill("REFUSED true"), "REFUSED false", "SQLITE_CANTOPEN true"];
+  expect([result.ok, result.out], result.log).toEqual([true, lines.join("\n")]);
+  expect([hasData("other.db"), hasData("jobs.db")]).toEqual([false, false]);
 });
+
+test.for(["new", "plain file"])(
+  "a %s placeholder can be neither copied nor written",
+  async (kind) => {
+    if (kind !== "new") writeFileSync(join(cwd, "app.db"), `balsa:${name}\n`);
+    const opening =
+      kind === "new" ? 'await new Promise((done) => new sqlite3.Database("app.db", done));' : "";
+    const result = await run(
+      `import sqlite3 from "sqlite3"; import fs from "node:fs"; import { execSync } from "node:child_process";
+    ${opening}
+    for (const use of [
+      () => fs.accessSync("app.db", fs.constants.W_OK),
+      () => fs.copyFileSync("app.db", "a"),
+      () => fs.promises.cp("app.db", "b", { recursive: true }),
+      () => fs.readFileSync("app.db"),
+      () => fs.createReadStream("app.db").toArray(),
+      () => fs.copyFileSync("app.mjs", "app.db"),
+      () => fs.renameSync("app.mjs", "app.db"),
+      () => fs.unlinkSync("app.db"),
+      () => execSync("cp app.db c"),
+    ]) process.stdout.write(await Promise.resolve().then(use).then(() => "+", () => "-"));`,
+      { BALSA_FILES: `app.db=${name}` },
+    );
+    expect(result.out, result.log).toBe("+--------");
+  },
+);
 
 test("an installation can begin with an empty file, and then needs its own database", async () => {
   const source = `import sqlite3 from "sqlite3"; new sqlite3.Database("app.db").exec("CREATE TABLE IF NOT EXISTS t (n)");`;
@@ -268,10 +303,10 @@ test("a placeholder can move, but is refused as a copy, beside a WAL, and after 
     const open = (file) => new Promise((resolve) => new sqlite3.Database(file, (error) => resolve(error?.message)));
     console.log(await open("${file}"));`;
   await run(opening("app.db"));
-  cpSync(join(cwd, "app.db"), join(cwd, "copy.db"));
+  execFileSync("cp", ["-R", "app.db", "copy.db"], { cwd });
   expect((await run(opening("copy.db"))).out).toMatch("is a copy of the placeholder");
-  rmSync(join(cwd, "app.db"));
-  const reset = `${opening("copy.db")} fs.rmSync("copy.db"); console.log(await open("copy.db"));`;
+  rmSync(join(cwd, "app.db"), { recursive: true });
+  const reset = `${opening("copy.db")} fs.rmSync("copy.db", { recursive: true }); console.log(await open("copy.db"));`;
   expect(await run(reset)).toMatchObject({
     out: expect.stringMatching(/^undefined\n.*was deleted or replaced/),
     log: expect.stringContaining("app.db, and opens the same database"),
@@ -337,10 +372,10 @@ test("a file with double-quoted strings moves to the cluster, and is not install
   });
   writeFileSync(join(cwd, "app.db"), "");
   await run(source);
-  rmSync(join(cwd, "app.db"));
+  rmSync(join(cwd, "app.db"), { recursive: true });
   expect(await run(source)).toMatchObject({
     ok: false,
-    log: expect.stringContaining("run echo balsa:"),
+    log: expect.stringContaining("run mkdir "),
   });
   expect(await stored()).toEqual(["ab"]);
 });
