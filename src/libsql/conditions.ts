@@ -29,6 +29,13 @@ export function holds(
   }
 }
 
+/** Whether a condition refers to the outcome of an earlier step. */
+export function dependsOnStep(condition: Condition | null): boolean {
+  if (condition === null) return false;
+  if ("cond" in condition) return dependsOnStep(condition.cond);
+  return "conds" in condition ? condition.conds.some(dependsOnStep) : "step" in condition;
+}
+
 /**
  * A run of steps that forms a complete transaction: BEGIN, statements, COMMIT, and ROLLBACK on
  * failure.

@@ -1,8 +1,11 @@
 /** The "balsa/libsql" entry point: a `fetch` that connects libSQL clients to a whole cluster. */
 
 import { type ConnectTarget, toConnectOptions } from "../client/options/url.ts";
+import { BalsaError } from "../model/errors.ts";
+import { NAMESPACE_HEADERS, NAMESPACE_REFUSAL, tenantOf } from "../model/host-tenant.ts";
 import { ANONYMOUS } from "../model/users.ts";
 import { LibsqlService } from "./libsql-service.ts";
+import { encodeError } from "./protocol.ts";
 
 /** A function to pass as the `fetch` option of libSQL's `createClient`. */
 export interface ClusterFetch {
@@ -14,8 +17,8 @@ export interface ClusterFetch {
 /**
  * Returns a `fetch` that executes libSQL requests in this process through Balsa's own client.
  * Requests can therefore use any node, and each write takes effect exactly once even if the leader
- * fails. The host in a request's URL is ignored. The path `/db/NAME/` selects a database, which by
- * default is that of `cluster`.
+ * fails. The path `/db/NAME/` selects a database, which by default is that of `cluster`. The host
+ * in a request's URL is ignored, but one that names another database is refused.
  *
  * @param cluster a URL or options, as for `connect`
  * @throws BalsaError INVALID_ARGUMENT for an invalid URL, or an invalid or misspelled option
@@ -34,10 +37,17 @@ export function clusterFetch(cluster: ConnectTarget): ClusterFetch {
   const caller = { user: ANONYMOUS, role: "admin", delegation: null } as const;
   const answer = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
     const request = new Request(input, init);
-    const path = new URL(request.url).pathname;
+    if (NAMESPACE_HEADERS.some((name) => request.headers.has(name)))
+      return jsonResponse(400, encodeError(new BalsaError("INVALID_ARGUMENT", NAMESPACE_REFUSAL)));
+    const { host, pathname: path } = new URL(request.url);
+    const tenant = tenantOf(host, () => ["balsa", ...service.endpoints]);
     const body = await request.text();
-    const { status, text } = await service.answer({ path, body, caller });
-    return new Response(text, { status, headers: { "content-type": "application/json" } });
+    const { status, text } = await service.answer({ path, body, caller, tenant });
+    return jsonResponse(status, text);
   };
   return Object.assign(answer, { close: () => service.close() });
+}
+
+function jsonResponse(status: number, text: string): Response {
+  return new Response(text, { status, headers: { "content-type": "application/json" } });
 }

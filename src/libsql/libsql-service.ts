@@ -9,8 +9,10 @@ import {
   type ResolvedCallOptions,
   resolveConnectOptions,
 } from "../client/options/options.ts";
+import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
 import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
+import type { HostTenant } from "../model/host-tenant.ts";
 import { includesRole } from "../model/users.ts";
 import type { Caller } from "../rpc/access/access.ts";
 import type { HttpRequest } from "../rpc/http/http-handler.ts";
@@ -111,7 +113,11 @@ export class LibsqlService {
     this.#call = call;
   }
 
-  async answer({ path, body, caller }: HttpRequest): Promise<TextAnswer> {
+  get endpoints(): readonly string[] {
+    return this.#options.endpoints;
+  }
+
+  async answer({ path, body, caller, tenant }: HttpRequest): Promise<TextAnswer> {
     let owner = 0;
     let cached: CachedClient | undefined;
     try {
@@ -124,6 +130,8 @@ export class LibsqlService {
       cached = this.#clientFor(caller.delegation);
       cached.requests += 1;
       const baton = readBaton(request);
+      if (tenant && tenant.name !== databaseNameOf(call))
+        await this.#checkHost(cached.client, tenant);
       owner = nodeOf(baton);
       const stream =
         this.#streams.take(baton, caller, databaseNameOf(call)) ??
@@ -148,6 +156,28 @@ export class LibsqlService {
     } finally {
       if (cached !== undefined) cached.requests -= 1;
       if (this.#clients.size > CLIENTS_MAX) this.#evict();
+    }
+  }
+
+  /** @throws BalsaError INVALID_ARGUMENT if the host stands for a tenant, which it cannot select */
+  async #checkHost(client: Client, { host, name, isCertain }: HostTenant): Promise<void> {
+    if (!isCertain && !(await this.#exists(client, name))) return;
+    const own = this.#node === 0 ? "use the host balsa" : "add it to --allowed-hosts";
+    const message =
+      `the host ${host} seems to name the database ${name}, but only the path selects a database: ` +
+      `end the URL with /db/${name}/. If the host only names the cluster, ${own}`;
+    throw new BalsaError("INVALID_ARGUMENT", message);
+  }
+
+  /** A token for another database never learns that this one exists. */
+  async #exists(client: Client, name: string): Promise<boolean> {
+    const db = new Database(client, { ...inDatabase(this.#call, name), observed: UNPUBLISHED });
+    try {
+      await db.prepare("SELECT 1").get();
+      return true;
+    } catch (error) {
+      if (["NO_SUCH_DATABASE", "PERMISSION_DENIED"].includes(toFailure(error).code)) return false;
+      throw error;
     }
   }
 
@@ -221,6 +251,7 @@ export class LibsqlService {
       if (response.length > lengthMax) throw tooLong();
       return `{"type":"ok","response":${response}}`;
     } catch (error) {
+      stream.noteFailure();
       return `{"type":"error","error":${encodeError(error)}}`;
     }
   }

@@ -20,10 +20,12 @@ import {
   type BatchStepOutcome,
   type CompleteTransaction,
   completeTransaction,
+  dependsOnStep,
   holds,
 } from "./conditions.ts";
 import { describeStatement } from "./describe.ts";
 import type { Keep } from "./pending-results.ts";
+import { PipelinedFailure } from "./pipelined-failure.ts";
 import {
   ANSWER_LENGTH_MAX,
   encodeEntries,
@@ -82,6 +84,7 @@ export class SqlStream {
   isClosing = false;
   /** The value of `SqlConnection.lostCommits` when the current HTTP request arrived. */
   #issued = 0;
+  #failure = new PipelinedFailure();
 
   constructor(parts: SqlStreamParts) {
     this.#parts = parts;
@@ -116,6 +119,12 @@ export class SqlStream {
   beginRequest(): void {
     this.#issued = this.#connection.lostCommits;
     this.#expandedLength = 0;
+    this.#failure = new PipelinedFailure();
+  }
+
+  /** Call this if a request of a pipeline fails, even before its statement runs. */
+  noteFailure(): void {
+    this.#failure.note("", this.#connection.isOpen);
   }
 
   readonly storedText = (id: number): string | undefined => {
@@ -211,6 +220,7 @@ export class SqlStream {
    */
   async #runAsOneRequest(texts: string[]): Promise<void> {
     this.#connection.checkIssued(this.#issued);
+    this.#failure.check("", false);
     const before = controlOf(texts[0] ?? "").kind === "keys" ? texts.splice(0, 1) : [];
     for (const sql of before) await this.#query({ sql, args: [] });
     await this.#connection.db.exec(texts.join("\n;"));
@@ -222,12 +232,24 @@ export class SqlStream {
 
   /**
    * Executes one statement. `isRestored` means that a later statement in the request resets
-   * `PRAGMA foreign_keys`.
+   * `PRAGMA foreign_keys`. A statement `isConditional` if the client has made it depend on the
+   * outcome of another.
    */
   async #query(
     { sql, args }: Pick<StatementRequest, "sql" | "args">,
-    isRestored = false,
+    { isRestored = false, isConditional = false } = {},
   ): Promise<Result> {
+    const { isInTransaction } = this.#connection;
+    if (!isConditional) this.#failure.check(sql, isInTransaction);
+    try {
+      return await this.#execute(sql, args, isRestored);
+    } catch (error) {
+      this.#failure.note(sql, isInTransaction);
+      throw error;
+    }
+  }
+
+  async #execute(sql: string, args: Args, isRestored: boolean): Promise<Result> {
     if (!this.#connection.isInTransaction) {
       this.#connection.checkIssued(this.#issued, sql);
       if (this.isClosing && opensSavepoint(sql)) throw lostSavepoint();
@@ -325,7 +347,8 @@ export class SqlStream {
     const last = steps.at(-1) as Step;
     const isRestored =
       last !== next && last.condition === null && controlOf(last.statement.sql).kind === "keys";
-    return this.#query(next.statement, isRestored).then(
+    const isConditional = dependsOnStep(next.condition);
+    return this.#query(next.statement, { isRestored, isConditional }).then(
       (result) => [{ result, error: null }],
       (error: unknown) => [{ result: null, error }],
     );

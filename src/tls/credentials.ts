@@ -125,6 +125,11 @@ export class TlsCredentials {
     return validityOf(this.#pem).toMs;
   }
 
+  /** The host names and IP addresses of the certificate. */
+  get hosts(): string[] {
+    return certificatesIn(this.#pem.cert).slice(0, 1).flatMap(hostsOf);
+  }
+
   /** Why the certificate is not currently valid, or null if it is. */
   get timeFault(): string | null {
     return timeFault(this.#pem);

@@ -9,6 +9,7 @@ const BODY = Buffer.alloc(8 * 1024 * 1024, " ");
 
 function serveBodies(answerTo = (_user: string) => "{}") {
   const requests = new HandledRequests({
+    allowedHosts: [],
     monitor: { sent: () => {} },
     node: new FakeNode(),
     tls: null,

@@ -8,6 +8,7 @@
 
 import { isIP } from "node:net";
 import { hostname } from "node:os";
+import { hostNameOf } from "../../model/host-tenant.ts";
 
 /**
  * @param names host names to allow in addition to IP addresses, `localhost` and this machine's
@@ -16,8 +17,7 @@ import { hostname } from "node:os";
 export function isAllowedHost(header: string | undefined, names: readonly string[]): boolean {
   // Browsers always send the header, but HTTP/1.0 health checks may not.
   if (header === undefined) return true;
-  const [, bracketed, plain] = /^(?:\[(.+)\]|([^:]+?)\.?)(?::\d*)?$/.exec(header) ?? [];
-  const host = (bracketed ?? plain ?? "").toLowerCase();
+  const host = hostNameOf(header);
   if (isIP(host) !== 0) return true;
   return ["localhost", ".localhost", hostname(), ...names].some((given) => {
     const name = given.toLowerCase();

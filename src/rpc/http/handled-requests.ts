@@ -6,7 +6,14 @@
 import { isUtf8 } from "node:buffer";
 import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
 import type { Socket } from "node:net";
+import { hostname } from "node:os";
 import type { Failure } from "../../model/errors.ts";
+import {
+  type HostTenant,
+  NAMESPACE_HEADERS,
+  NAMESPACE_REFUSAL,
+  tenantOf,
+} from "../../model/host-tenant.ts";
 import { limitExceeded } from "../../model/limits.ts";
 import { overloaded } from "../../model/overload.ts";
 import { ANONYMOUS } from "../../model/users.ts";
@@ -40,6 +47,10 @@ const BODY_MS_MAX = 30_000;
  */
 const IDLE_MS_MAX = 90_000;
 
+/** How many hosts are cached, and for how long: the members and the certificate can change. */
+const HOSTS_MAX = 64;
+const HOST_MS = 2_000;
+
 const TOO_MANY = overloaded("httpRequests", PENDING_MAX);
 const TOO_MANY_BYTES = overloaded("httpBytes", PENDING_BYTES_MAX);
 
@@ -56,12 +67,14 @@ export interface HandledRequestsParts {
   readonly node: Pick<NodeService, "isRemoved" | "status">;
   readonly tls: NodeTls | null;
   readonly monitor: Pick<Monitor, "sent">;
+  readonly allowedHosts: readonly string[];
 }
 
 export class HandledRequests {
   readonly #parts: HandledRequestsParts;
   readonly #relay: HttpRelay;
   readonly #connections = new Map<Socket, Connection>();
+  readonly #tenants = new Map<string, { tenant: HostTenant | null; until: number }>();
   #pending = 0;
   readonly #requestShares = new UserLimit(PENDING_MAX);
   readonly #byteShares = new UserLimit(PENDING_BYTES_MAX);
@@ -123,10 +136,8 @@ export class HandledRequests {
     }
     // libsql-server selects a database with these headers, so ignoring them would send the request
     // to main.
-    if ("x-namespace" in headers || "x-namespace-bin" in headers) {
-      const message = "the x-namespace header is not supported: use the path /db/NAME/";
-      return handler.refusal(400, "INVALID_ARGUMENT", message);
-    }
+    if (NAMESPACE_HEADERS.some((name) => name in headers))
+      return handler.refusal(400, "INVALID_ARGUMENT", NAMESPACE_REFUSAL);
     const caller = await access.http(request, "database");
     if (!("role" in caller)) {
       const status = caller.code === "UNAUTHENTICATED" ? 401 : 503;
@@ -149,7 +160,7 @@ export class HandledRequests {
       const body = await this.#receive(request, received);
       if (typeof body !== "string") return body;
       clearTimeout(this.#connections.get(socket)?.deadline);
-      const answer = await handler.answer({ path, body, caller });
+      const answer = await handler.answer({ path, body, caller, tenant: this.#tenantOf(headers) });
       // A request is relayed at most once.
       if (answer.node === undefined || headers[RELAYED_FOR_KEY] !== undefined) return answer;
       return (await this.#relay.answer(answer.node, { path, body, caller })) ?? answer;
@@ -157,6 +168,25 @@ export class HandledRequests {
       this.#requestShares.add(user, -1);
       this.#byteShares.add(user, -received.bytes);
     }
+  }
+
+  #tenantOf(headers: IncomingHttpHeaders): HostTenant | null {
+    // The relaying node has checked the client's host.
+    if (headers[RELAYED_FOR_KEY] !== undefined) return null;
+    const { node, tls, allowedHosts } = this.#parts;
+    const [forwarded = ""] = `${headers["x-forwarded-host"] ?? ""}`.split(",");
+    const address = forwarded.trim() || (headers.host ?? "");
+    const known = this.#tenants.get(address);
+    if (known !== undefined && performance.now() < known.until) return known.tenant;
+    const tenant = tenantOf(address, () => [
+      hostname(),
+      ...allowedHosts,
+      ...(tls?.credentials.hosts ?? []),
+      ...node.status().members.flatMap((member) => member.address ?? []),
+    ]);
+    if (this.#tenants.size >= HOSTS_MAX) this.#tenants.clear();
+    this.#tenants.set(address, { tenant, until: performance.now() + HOST_MS });
+    return tenant;
   }
 
   #overloaded(why: Failure): HttpAnswer {

@@ -5,6 +5,7 @@
 
 import type { IncomingMessage, ServerResponse } from "node:http";
 import type { Failure } from "../../model/errors.ts";
+import type { HostTenant } from "../../model/host-tenant.ts";
 import type { Caller } from "../access/access.ts";
 
 export interface HttpRequest {
@@ -12,6 +13,8 @@ export interface HttpRequest {
   /** JSON text. */
   readonly body: string;
   readonly caller: Caller;
+  /** The database that the host name may stand for. */
+  readonly tenant?: HostTenant | null;
 }
 
 export interface HttpAnswer {

@@ -217,18 +217,34 @@ test.each([
   await expectOnlyInAcme();
 });
 
-test("a libSQL request with a namespace header is an error that never reaches main", async () => {
-  const response = await fetch(`http://${cluster.endpoints[0]}/v1/execute`, {
-    method: "POST",
-    headers: { "x-namespace": "acme" },
-    body: JSON.stringify({ stmt: { sql: "INSERT INTO t VALUES (1)" } }),
-  });
-  expect([response.status, await response.text()]).toEqual([
-    400,
-    expect.stringContaining("/db/NAME/"),
-  ]);
-  await expectOnlyInAcme();
-});
+test.for([
+  ["127.0.0.1", "", { "x-namespace": "acme" }, 400],
+  ["acme.localhost", "", {}, 400],
+  ["acmee.localhost", "", {}, 400],
+  ["acme.localhost", "/db/main", {}, 400],
+  ["acme.example.com", "", {}, 400],
+  ["acme.localhost", "/db/acme", {}, 200],
+  ["db-1.example.com", "", {}, 200],
+] as const)(
+  "a libSQL request for %s%s with the headers %j gets the status %i",
+  async ([host, path, headers, status]) => {
+    const inProcess = clusterFetch(cluster.url);
+    onTestFinished(() => inProcess.close());
+    const request = { method: "POST", body: JSON.stringify({ stmt: { sql: "SELECT 1" } }) };
+    const responses = [
+      await inProcess(`http://${host}${path}/v1/execute`, { ...request, headers }),
+      await fetch(`http://${cluster.endpoints[0]}${path}/v1/execute`, {
+        ...request,
+        headers: { ...headers, "x-forwarded-host": host },
+      }),
+    ];
+    for (const response of responses)
+      expect([response.status, await response.text()]).toEqual([
+        status,
+        expect.stringContaining(status === 400 ? "/db/" : "rows"),
+      ]);
+  },
+);
 
 test("clusterFetch uses the database in the request's path, or else that of its own URL", async () => {
   for (const [own, path] of [

@@ -59,6 +59,30 @@ describe("streams", () => {
     expect(ended.baton).toBeNull();
   });
 
+  test.for([
+    [
+      "a statement",
+      ["BEGIN", "INSERT INTO a VALUES (90, 90)", "INSERT INTO a VALUES (91, 90)", "COMMIT"],
+    ],
+    ["a savepoint", ["SAVEPOINT s", "INSERT INTO a VALUES (90, 90)", "nonsense", "RELEASE s"]],
+  ] as const)(
+    "a transaction does not commit in the request in which %s has failed",
+    async ([, texts]) => {
+      const steps = texts.map((sql) => ({ stmt: { sql } }));
+      const pipelined = await send([...texts.map(execute), { type: "close" }]);
+      expect(pipelined.results[3].error.code).toBe("TRANSACTION_ABORTED");
+      await send([{ type: "batch", batch: { steps } }, { type: "close" }]);
+      const { results } = await send([execute("SELECT * FROM a WHERE id >= 90")]);
+      expect(results[0].response.result.rows).toEqual([]);
+    },
+  );
+
+  test("a transaction commits after a failure that the client has seen", async () => {
+    const { baton } = await send(["BEGIN", "CREATE TABLE seen (n)", "nonsense"].map(execute));
+    const { results } = await send([execute("COMMIT"), execute("DROP TABLE seen")], baton);
+    expect(results.map(({ type }) => type)).toEqual(["ok", "ok"]);
+  });
+
   test("closing a stream rolls back its open transaction", async () => {
     await send([execute("BEGIN"), execute("INSERT INTO a VALUES (2, 2)"), { type: "close" }]);
     const { results } = await send([execute("SELECT * FROM a WHERE id = 2")]);
