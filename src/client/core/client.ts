@@ -420,7 +420,7 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       const nextMs = this.#router.connectTimeoutMs;
       mayBeSlow =
         (now - startedAt > timeoutMs / 2 || nextMs > timeoutMs) && now + timeoutMs < endsAt;
-    } while (mayBeSlow && !this.#closed && answers.every(({ status }) => status === null));
+    } while (mayBeSlow && !this.#isClosing && answers.every(({ status }) => status === null));
     relayed.close();
     return summarize(answers, endpoints);
   }
