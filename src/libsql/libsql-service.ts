@@ -206,7 +206,9 @@ export class LibsqlService {
     let length = 0;
     const requests = readRequests(body);
     stream.isClosing = requests.some((request) => request["type"] === "close");
+    const last = requests.findLast(({ type }) => type !== "close" && type !== "get_autocommit");
     for (const request of requests) {
+      stream.mayBegin = !stream.isClosing || request !== last;
       const result = await this.#respond(stream, request, ANSWER_LENGTH_MAX - length, keep);
       length += result.length;
       results.push(result);

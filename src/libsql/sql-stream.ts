@@ -82,6 +82,8 @@ export class SqlStream {
   isClosed = false;
   /** Whether the current HTTP request closes the stream. */
   isClosing = false;
+  /** False if the stream closes before any statement could use a new transaction. */
+  mayBegin = true;
   /** The value of `SqlConnection.lostCommits` when the current HTTP request arrived. */
   #issued = 0;
   #failure = new PipelinedFailure();
@@ -119,6 +121,7 @@ export class SqlStream {
   beginRequest(): void {
     this.#issued = this.#connection.lostCommits;
     this.#expandedLength = 0;
+    this.mayBegin = true;
     this.#failure = new PipelinedFailure();
   }
 
@@ -143,7 +146,11 @@ export class SqlStream {
   async respond(request: StreamRequest, keep: Keep): Promise<string> {
     if (this.isClosed) throw new BalsaError("INVALID_ARGUMENT", "the stream is closed");
     const { type } = request;
+    const wasOpen = this.#connection.isOpen;
     const result = await this.#run(request, keep);
+    // The client's next statements would commit one by one, on new streams.
+    if (!this.mayBegin && !wasOpen && this.#connection.isOpen && type !== "batch")
+      throw lostBegin();
     return `{"type":"${type}"${result}}`;
   }
 
@@ -399,5 +406,12 @@ export class SqlStream {
 function lostSavepoint(): BalsaError {
   const message =
     "SAVEPOINT would begin a transaction, but this request closes its stream, which would end it: send BEGIN first";
+  return new BalsaError("REFUSED", message);
+}
+
+function lostBegin(): BalsaError {
+  const message =
+    "the transaction was rolled back, because the request that begins it also closes its stream: " +
+    "use the client's transaction() or batch()";
   return new BalsaError("REFUSED", message);
 }

@@ -173,9 +173,12 @@ export class HandledRequests {
   #tenantOf(headers: IncomingHttpHeaders): HostTenant | null {
     // The relaying node has checked the client's host.
     if (headers[RELAYED_FOR_KEY] !== undefined) return null;
-    const { node, tls, allowedHosts } = this.#parts;
     const [forwarded = ""] = `${headers["x-forwarded-host"] ?? ""}`.split(",");
-    const address = forwarded.trim() || (headers.host ?? "");
+    return this.#tenantAt(forwarded.trim()) ?? this.#tenantAt(headers.host ?? "");
+  }
+
+  #tenantAt(address: string): HostTenant | null {
+    const { node, tls, allowedHosts } = this.#parts;
     const known = this.#tenants.get(address);
     if (known !== undefined && performance.now() < known.until) return known.tenant;
     const tenant = tenantOf(address, () => [

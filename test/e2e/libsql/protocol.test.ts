@@ -77,6 +77,14 @@ describe("streams", () => {
     },
   );
 
+  test.for([execute("BEGIN"), { type: "sequence", sql: "BEGIN; DELETE FROM a" }])(
+    "a $type request fails if its stream closes before its transaction can be used",
+    async (request) => {
+      const { results } = await send([request, AUTOCOMMIT, { type: "close" }]);
+      expect(results[0].error.message).toMatch("transaction() or batch()");
+    },
+  );
+
   test("a transaction commits after a failure that the client has seen", async () => {
     const { baton } = await send(["BEGIN", "CREATE TABLE seen (n)", "nonsense"].map(execute));
     const { results } = await send([execute("COMMIT"), execute("DROP TABLE seen")], baton);
