@@ -50,7 +50,8 @@ export function isWithoutEffect({ policy }: ClassifiedStatement): boolean {
 }
 
 /**
- * Marks informational pragmas as ignored. They have no effect in a script, which returns no rows.
+ * Marks an informational pragma as ignored, for a script that writes. Its rows may differ between
+ * nodes, and migrations contain such pragmas.
  */
 export function withoutRows(classified: ClassifiedStatement): ClassifiedStatement {
   const isShown = classified.policy === "inspection" && classified.shape.pragma !== null;

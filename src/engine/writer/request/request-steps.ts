@@ -13,7 +13,7 @@ import type {
   StatementCache,
 } from "../../shared/statement/prepared-statement.ts";
 import { checkParameters } from "../../shared/statement/request-limits.ts";
-import { withoutRows } from "../../shared/statement/statement-rules.ts";
+import { isRead, withoutRows } from "../../shared/statement/statement-rules.ts";
 import { shapeOf } from "../../shared/statement/statement-shape.ts";
 import { dropsOf, NO_TEMPORARIES, withoutTemporary } from "./script.ts";
 
@@ -71,9 +71,11 @@ export function stepsOf(
       checking(index);
       const classified: ClassifiedStatement = marks.has(index)
         ? { shape: shapeOf(split), policy: "ignored" }
-        : withoutRows(cache.classify(split));
+        : cache.classify(split);
       return { text: split.text, classified, args: NO_ARGS };
     });
+    if (steps.some(mayWrite))
+      steps = steps.map((step) => ({ ...step, classified: withoutRows(step.classified) }));
   }
   for (const text of drops)
     steps.push({ text, classified: cache.find(text), args: NO_ARGS, isCleanup: true });
@@ -82,4 +84,11 @@ export function stepsOf(
 
 export function needsKeysOn({ keys }: RequestStep): boolean {
   return keys !== undefined && keys !== "off";
+}
+
+function mayWrite({ classified }: RequestStep): boolean {
+  const { policy } = classified;
+  // A transaction logs `PRAGMA defer_foreign_keys`.
+  if (policy === "switch") return true;
+  return policy !== "inspection" && policy !== "readonly" && !isRead(classified);
 }

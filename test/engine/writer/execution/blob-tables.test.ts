@@ -1,5 +1,6 @@
 /** Runs the SQL statements for the blob tables on a leader and its followers. */
 
+import Database from "better-sqlite3";
 import { beforeEach, describe, expect, test } from "vitest";
 import {
   ABANDON,
@@ -148,13 +149,20 @@ describe("blob content", () => {
   });
 });
 
-test("the view returns a small blob as a single value and a large blob as NULL", () => {
+test("the view returns a blob of any size as a single value", () => {
   stored();
   stored("large");
   leader.run("UPDATE db_blob SET size = 7000000 WHERE name = 'large'");
   const rows = leader.all("SELECT name, data FROM db_blob_value ORDER BY name");
   expect(rows).toEqual([
     { name: "a", data: Buffer.from("abcd") },
-    { name: "large", data: null },
+    { name: "large", data: Buffer.from("abcd") },
   ]);
+});
+
+test("the view fails in a UTF-16 database, where it would corrupt the bytes", () => {
+  const file = new Database(":memory:").exec(`PRAGMA encoding = 'UTF-16'; ${BLOB_TABLES}
+    INSERT INTO db_blob_content VALUES (1, 'writing', NULL);
+    INSERT INTO db_blob VALUES (1, 'a', NULL, 0, '', 1, 0, 1)`);
+  expect(() => file.prepare("SELECT data FROM db_blob_value").get()).toThrow("read db_blob_chunk");
 });

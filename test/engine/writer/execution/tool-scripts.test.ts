@@ -101,6 +101,14 @@ test("a read-only pragma may appear in a script that writes", () => {
   leader.follower();
 });
 
+test("a script that writes nothing returns the rows of its checks", () => {
+  const leader = new TestLeader();
+  leader.set("foreign_keys", "off");
+  leader.exec("CREATE TABLE c (p REFERENCES missing); INSERT INTO c VALUES (1)");
+  const results = resultsOf(leader.script("PRAGMA integrity_check; PRAGMA foreign_key_check"));
+  expect(results.map(({ rows }) => rows.length)).toEqual([1, 1]);
+});
+
 test("pragma_table_info() and similar functions return rows in batches, writes and transactions", () => {
   const leader = new TestLeader();
   leader.exec("CREATE TABLE t (a, b); CREATE INDEX i ON t (b); CREATE TABLE seen (name)");
