@@ -85,6 +85,14 @@ const WRITER_BYTES = 128 * MIB;
 const MEMORY_PER_BYTE = 1.5;
 
 /**
+ * Whether a process was nearly as small as a new one while it ran a request. If the request then
+ * exceeds `memoryBytes`, a retry in a new process would too.
+ */
+export function wasSmall(leastBytes: number, memoryBytes: number): boolean {
+  return leastBytes <= memoryBytes * (WRITER_BYTES / DEFAULT_LIMITS.memoryBytes);
+}
+
+/**
  * Completes the two limits that depend on each other, because a writer keeps a transaction's
  * statements in memory.
  * @param hostBytes the default of `memoryBytes` on this machine

@@ -10,7 +10,7 @@
 
 import { databaseOfUser, writeTimeout } from "../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../model/errors.ts";
-import { limitExceeded } from "../../model/limits.ts";
+import { limitExceeded, wasSmall } from "../../model/limits.ts";
 import { type StatementSample, totalMsOf } from "../../model/statement-sample.ts";
 import { aborted, rolledBackByStatement, WRITER_EXITED } from "../../model/transaction-ends.ts";
 import { TURN_MS } from "../../model/write-action.ts";
@@ -91,8 +91,6 @@ const DEADLINE_CHECK_INTERVAL_MS = 50;
 const LOG_HOLDER_AFTER_MS = 1_000;
 const NODE_FAULTS = new Set<Failure["code"]>(["NO_SPACE", "DATABASE_REPAIRING"]);
 const TOO_MUCH_MEMORY = "a write used too much memory";
-/** The part of `memoryBytes` that a writer may use for itself, as with the default limits. */
-const NEW_WRITER_PART = 1 / 4;
 const MAY_APPLY = "The write may still be applied";
 
 export class WriterLeader {
@@ -823,7 +821,7 @@ export class WriterLeader {
     const { transaction } = head;
     const isShared = [...this.#scheduler.holders].some((holder) => holder !== transaction);
     const isReplay = (transaction ?? head.rowOwner?.transaction)?.call.isReplay === true;
-    const isOwnUse = head.crashes > 1 || head.leastMemoryBytes <= limitBytes * NEW_WRITER_PART;
+    const isOwnUse = head.crashes > 1 || wasSmall(head.leastMemoryBytes, limitBytes);
     if (isOwnUse || isReplay || (transaction !== null && !isShared)) {
       const subject = `the process that executed the write (${bytes} bytes of memory)`;
       const error = toFailure(limitExceeded("memoryBytes", limitBytes, subject, "split the write"));

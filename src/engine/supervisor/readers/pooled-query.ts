@@ -37,6 +37,8 @@ export class PooledQuery implements RunningQuery {
   alone = false;
   /** The number of readers that died or were killed while this query was assigned to them. */
   attempts = 0;
+  /** The least memory that a reader has used while it executed this query. */
+  leastMemoryBytes = Number.POSITIVE_INFINITY;
 
   constructor(
     statement: Uint8Array,

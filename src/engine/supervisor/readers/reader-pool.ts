@@ -16,7 +16,7 @@
 import { availableParallelism } from "node:os";
 import { databaseOfUser, databaseUser } from "../../../model/database-tokens.ts";
 import { type Failure, failure, toFailure } from "../../../model/errors.ts";
-import { limitExceeded } from "../../../model/limits.ts";
+import { limitExceeded, wasSmall } from "../../../model/limits.ts";
 import { overloaded } from "../../../model/overload.ts";
 import type {
   Engine,
@@ -291,15 +291,16 @@ export class ReaderPool implements Readers, QueryOwner, ReaderEvents {
   }
 
   /**
-   * Enforces the memory limit. The first time, the query is retried in isolation, because earlier
+   * Enforces the memory limit. The first time, the query is retried in isolation if earlier
    * queries may have used the memory.
    */
   memoryUsed(reader: ReaderClient): void {
     const { running: query, memoryBytes: bytes } = reader;
     const { memoryBytes } = this.#options;
+    if (query !== null) query.leastMemoryBytes = Math.min(query.leastMemoryBytes, bytes);
     if (query === null || bytes <= memoryBytes) return this.#shareMemory();
     query.attempts += 1;
-    if (query.started || query.attempts > 1) {
+    if (query.started || query.attempts > 1 || wasSmall(query.leastMemoryBytes, memoryBytes)) {
       const subject = `the process that executed the read (${bytes} bytes of memory)`;
       query.fail(toFailure(limitExceeded("memoryBytes", memoryBytes, subject, "read less data")));
     } else query.alone = true;

@@ -299,7 +299,9 @@ export class ForeignKeys {
     const violationsIn = (each: Orphans, isAtStart: boolean): Violations => {
       const mismatched = scope === "drops" ? [] : each.mismatched();
       const violations = new Map(mismatched.map((table) => [table, 1]));
-      for (const key of each.keys.filter(this.changes.suspects(scope === "writes", isAtStart))) {
+      // The old orphans in a dropped table must not make up for new ones in its children.
+      const suspects = this.changes.suspects(scope === "writes", isAtStart && scope !== "drops");
+      for (const key of each.keys.filter(suspects)) {
         const count = each.count(key) ?? Number(scope === "drops" && each.isUsed(key));
         if (count > 0) violations.set(key.child, (violations.get(key.child) ?? 0) + count);
       }

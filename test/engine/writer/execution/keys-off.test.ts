@@ -194,6 +194,8 @@ describe("DROP TABLE with foreign keys on", () => {
     leader.exec(`${ORPHAN}; ${ORPHAN}`);
     leader.set("foreign_keys", "on");
     leader.exec(REBUILD);
+    leader.exec("CREATE TABLE pin (note REFERENCES note); INSERT INTO pin VALUES (1)");
+    expect(leader.fail("DROP TABLE note")).toMatchObject(ORPHANED);
     leader.commit();
     leader.run("DELETE FROM note WHERE box = 99");
     expect(leader.fail("DROP TABLE box")).toMatchObject(ORPHANED);
