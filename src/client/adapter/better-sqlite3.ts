@@ -6,6 +6,7 @@
 import { throwWithCaller } from "../../model/caller-stack.ts";
 import { SqlError } from "../../model/errors.ts";
 import { type BindValue, Real } from "../../model/value.ts";
+import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
 
 /**
  * Converts a parameter: every number is a REAL, a boolean is the number 0 or 1, and `undefined` is
@@ -25,14 +26,38 @@ export function toParameter(value: unknown): BindValue {
 }
 
 /**
- * Converts the bigints of a row to numbers, in place. Values beyond 2^53 are rounded to the nearest
- * number.
+ * Converts the parameters of a statement.
+ * @param transaction the statement's transaction, which does not commit if a failure is unhandled
  */
+export function toParameters(
+  values: readonly unknown[],
+  transaction: OuterReadGuard | undefined,
+): BindValue[] {
+  try {
+    return values.map(toParameter);
+  } catch (error) {
+    transaction?.noteFailure();
+    throw error;
+  }
+}
+
+/**
+ * Converts a value like `Number`, except that an integer beyond 2^53, given as a bigint or as text,
+ * becomes a bigint.
+ */
+export function exactNumber(value: unknown): number | bigint {
+  const number = Number(value);
+  if (Number.isSafeInteger(number)) return number;
+  if (typeof value === "bigint") return value;
+  return typeof value === "string" && /^-?\d+$/.test(value) ? BigInt(value) : number;
+}
+
+/** Converts the bigints of a row to numbers, in place, except for those beyond 2^53. */
 export function withNumbers<R extends object>(row: R): R {
   const values = row as Record<string, unknown>;
   for (const column in values) {
     const value = values[column];
-    if (typeof value === "bigint") values[column] = Number(value);
+    if (typeof value === "bigint") values[column] = exactNumber(value);
   }
   return row;
 }

@@ -17,7 +17,6 @@ import {
   wordOf,
 } from "../../model/tokenizer.ts";
 import type { Row } from "../../model/value.ts";
-import { terminalText } from "../../std/terminal-text.ts";
 import type { SqlConnection } from "./sql-connection.ts";
 
 const UNRESOLVED = /no such column: "(.*)" - should this be a string literal in single-quotes\?$/s;
@@ -48,10 +47,12 @@ function replaced(sql: string, tokens: readonly Token[], text: string): string {
 
 /**
  * @param run executes a statement. Its second argument lists the strings that have been requoted
+ * @param check is called with each token before it is requoted
  */
 export async function withQuotedStrings<T>(
   given: string,
   run: (sql: string, strings: readonly string[]) => Promise<T>,
+  check?: (sql: string, token: Token) => void,
 ): Promise<T> {
   const strings: string[] = [];
   for (let sql = given, near = 0; ; ) {
@@ -64,6 +65,7 @@ export async function withQuotedStrings<T>(
           ? undefined
           : await findString(sql, name, near, (text) => run(text, strings));
       if (name === undefined || token === undefined) throw error;
+      check?.(sql, token);
       sql = replaced(sql, [token], RETURNS_ROWS.test(sql) ? marked(name) : quoteText(name));
       strings.push(name);
       near = token.start;
@@ -119,25 +121,47 @@ export function withOriginalNames(row: Row, strings: readonly string[]): Row {
 /**
  * Requotes the strings of a new view or trigger. SQLite compiles its body only when it is used, so
  * a trial has to use it.
+ *
+ * @throws BalsaError REFUSED if such a string could later become the name of a column
  */
 export async function requoteDefinition(connection: SqlConnection, given: string): Promise<string> {
   const use = await statementThatUses(connection, given);
   let latest = given;
-  await withQuotedStrings(given, (sql) => {
+  const trial = (sql: string) => {
     latest = sql;
     return connection.step(
       [sql, `EXPLAIN QUERY PLAN ${use}`, END_OF_TRIAL].map((text) => ({ sql: text })),
     );
-  }).catch((error: unknown) => {
+  };
+  await withQuotedStrings(given, trial, refuseFutureColumn).catch((error: unknown) => {
     if (!(error instanceof SqlError)) throw error;
     // The string is in another view or trigger.
     if (unresolvedName(error) !== undefined) latest = given;
   });
-  if (latest !== given) {
-    const message = `names in double quotes that are not columns now have become strings for good: ${latest}`;
-    process.emitWarning(terminalText(message), { code: "BALSA_DOUBLE_QUOTES" });
-  }
   return latest;
+}
+
+/**
+ * SQLite resolves the names of a view or trigger at each use, so a string stays one only where no
+ * table is in scope, or as the message of RAISE. A separator such as ", " is taken for a string.
+ */
+function refuseFutureColumn(sql: string, token: Token): void {
+  const name = unquote(sql, token);
+  if (!/[\p{L}\p{N}_]/u.test(name)) return;
+  const tokens = tokenize(sql);
+  const words = tokens.map((one) => (one.kind === "semicolon" ? ";" : wordOf(sql, one)));
+  const at = tokens.findIndex(({ start }) => start === token.start);
+  if (words[at - 4] === "raise") return;
+  // A trigger's WHEN clause and each statement of its body have separate scopes.
+  const body = words[1] === "trigger" ? words.indexOf("begin") : -1;
+  const start = at < body ? words.indexOf("when") : Math.max(body, words.lastIndexOf(";", at), 0);
+  const end = at < body ? body : words.indexOf(";", at);
+  const scope = words.slice(start, end < 0 ? undefined : end);
+  if (!scope.some((word) => word === "from" || word === "update" || word === "conflict")) return;
+  const message =
+    `${quoteName(name)} is not a column yet, so its meaning in this ${words[1]} could change: ` +
+    `write ${quoteText(name)} if it is a string, or add the column first`;
+  throw new BalsaError("REFUSED", message);
 }
 
 /** Returns a statement that makes SQLite compile a view or trigger. */

@@ -31,6 +31,8 @@ export class HeldTransaction {
   readonly #outcome: Promise<void>;
   /** Why the transaction ended, or null while it is open. */
   #failure: unknown = null;
+  /** The error for a later COMMIT, or null if the transaction may commit. */
+  commitRefusal: BalsaError | null = null;
 
   private constructor({ tx, enter }: Started, finish: (end: End) => void, outcome: Promise<void>) {
     this.enter = enter;
@@ -82,9 +84,9 @@ export class HeldTransaction {
 
   /** Commits the transaction. If the commit fails, the transaction has ended too. */
   async commit(): Promise<void> {
-    if (this.#failure !== null) {
+    if (this.#failure !== null || this.commitRefusal !== null) {
       await this.rollback();
-      throw this.#over("");
+      throw this.#failure === null ? this.commitRefusal : this.#over("");
     }
     this.#finish("commit");
     try {

@@ -136,8 +136,8 @@ export class SqlConnection {
   }
 
   /**
-   * The number of COMMITs that have failed because their transaction was lost. Read it when a
-   * statement is issued.
+   * The number of COMMITs that have failed because their transaction was lost, and of BEGINs that
+   * have failed. Read it when a statement is issued.
    */
   get lostCommits(): number {
     return this.#lostCommits;
@@ -154,7 +154,7 @@ export class SqlConnection {
   checkIssued(lostCommits: number, sql = ""): void {
     if (lostCommits === this.#lostCommits) return;
     if (["rollback", "keys", "defer"].includes(controlOf(sql).kind)) return;
-    const message = "the statement was not executed, because the COMMIT before it failed";
+    const message = "the statement was not executed, because the BEGIN or COMMIT before it failed";
     throw new BalsaError("TRANSACTION_ABORTED", message, { cause: this.#commitFailure?.error });
   }
 
@@ -195,6 +195,11 @@ export class SqlConnection {
    */
   preventRetry(): void {
     if (this.#attempts !== undefined) this.#attempts.mayRetry = false;
+  }
+
+  /** Makes the COMMIT of the open transaction, if there is one, roll back and fail. */
+  preventCommit(error: BalsaError): void {
+    if (this.#open !== null) this.#open.commitRefusal ??= error;
   }
 
   /** The guard of the open transaction, if there is one. */
@@ -408,6 +413,9 @@ export class SqlConnection {
     this.#isBeginning = true;
     try {
       this.#open = await begun;
+    } catch (error) {
+      this.#lostCommits += 1;
+      throw error;
     } finally {
       this.#isBeginning = false;
     }

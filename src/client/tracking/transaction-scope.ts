@@ -13,8 +13,8 @@ type InnerCall = Parameters<typeof databaseNameOf>[0] & { readonly consistency: 
 
 /** Protects a transaction against a call that its function makes outside of it. */
 export interface OuterReadGuard {
-  /** @deprecated has no effect */
-  preventReplay(): void;
+  /** Records a call that failed before it was sent. As for any call, its error must be handled. */
+  noteFailure(): void;
   /** Returns the error for a refused call. The transaction does not commit unless it is handled. */
   refuse(message: string): BalsaError;
   /**

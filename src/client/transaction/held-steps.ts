@@ -201,10 +201,12 @@ export class HeldSteps implements OuterReadGuard {
     return this.#seen > 0 && !this.#parts.options.readOnly && !this.#locksRows;
   }
 
-  preventReplay(): void {}
+  noteFailure(): void {
+    this.#parts.unseen.watch();
+  }
 
   refuse(message: string): BalsaError {
-    this.#parts.unseen.watch();
+    this.noteFailure();
     return new BalsaError("NESTED_CALL", message);
   }
 

@@ -42,19 +42,11 @@ export class OpenCalls {
    * @throws BalsaError INVALID_ARGUMENT if the transaction must not commit
    */
   async checkComplete(): Promise<void> {
-    // An ORM needs some microtasks to send a query, and Node reports rejections after all of them.
-    await new Promise((resolve) => nextTick(resolve));
-    if (this.#pending > 0 || this.hasLateCall) {
-      throw rolledBack(
-        "its function returned while one of its calls was still pending: " +
-          "await each call, and use for…of or Promise.all instead of forEach(async …)",
-      );
-    }
+    await untilCallsArrive();
+    if (this.#pending > 0 || this.hasLateCall) throw callsPending();
+    // Node reports unhandled rejections after all microtasks.
     if (this.unseen.isWatching) await nextTurn();
-    if (this.unseen.found !== null) {
-      const why = "a call in it failed, and the error was not handled: await each call";
-      throw rolledBack(why, this.unseen.found.reason);
-    }
+    if (this.unseen.found !== null) throw unhandledFailure(this.unseen.found.reason);
     const write = this.unrun.findWrite();
     if (write !== null)
       throw rolledBack(`its function built ${write} and never ran it: await each query`);
@@ -68,6 +60,27 @@ export class OpenCalls {
   end(): void {
     this.#isOver = true;
   }
+}
+
+/**
+ * Waits until the calls that a function has started have passed through an ORM, which takes some
+ * microtasks. No response can arrive in the meantime.
+ */
+export async function untilCallsArrive(): Promise<void> {
+  // A `nextTick` callback scheduled from a microtask runs after all microtasks.
+  await undefined;
+  await new Promise((resolve) => nextTick(resolve));
+}
+
+export function callsPending(): BalsaError {
+  return rolledBack(
+    "its function returned while one of its calls was still pending: " +
+      "await each call, and use for…of or Promise.all instead of forEach(async …)",
+  );
+}
+
+export function unhandledFailure(cause: unknown): BalsaError {
+  return rolledBack("a call in it failed, and the error was not handled: await each call", cause);
 }
 
 function rolledBack(why: string, cause?: unknown): BalsaError {

@@ -258,6 +258,8 @@ export const PAIRS: readonly Pair[] = [
   prismaPair("balsa/prisma with unixepoch-ms", { timestampFormat: "unixepoch-ms" }),
   {
     name: "balsa/sqlite3",
+    // The package binds a bigint as NULL.
+    unsendable: [7n, 2n ** 62n + 1n],
     original: async (file) => onSqlite3((await originals())("sqlite3"), file),
     balsa(endpoints, database) {
       sqlite3.useCluster("app.db", { endpoints, database });

@@ -4,26 +4,17 @@
  */
 
 import { join } from "node:path";
-import { createClient } from "@libsql/client/http";
-import { sql as drizzleSql } from "drizzle-orm";
-import knex from "knex";
-import { Kysely, sql as kyselySql } from "kysely";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { SqlConnection } from "../../../src/client/adapter/sql-connection.ts";
-import { connect, type Database } from "../../../src/client/index.ts";
+import type { Database } from "../../../src/client/index.ts";
 import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
-import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
-import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
-import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
-import { PrismaBalsa } from "../../../src/toolkit/adapters/prisma/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
-import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clientRequests } from "../../support/clusters/blocked.ts";
 import { writerOf } from "../../support/clusters/process-tree.ts";
 import { isSoak } from "../../support/runner/cases.ts";
 import { gate } from "../../support/runner/gate.ts";
+import { type Send, TOOLS, type Tool } from "./tools.ts";
 
 const CALLERS = 16;
 const KILLS = isSoak ? 10 : 1;
@@ -53,117 +44,6 @@ function restartNodes(): Promise<unknown> {
   for (const node of cluster.nodes) node.start();
   return cluster.ready();
 }
-
-type Send = (sql: string) => Promise<unknown>;
-
-interface Tool {
-  transaction(run: (send: Send) => Promise<unknown>): Promise<unknown>;
-  /** Executes a statement outside any transaction. */
-  readonly send: Send;
-}
-
-/** Builds a transaction from its parts, and rolls back after any error. */
-async function transact(run: () => Promise<unknown>, end: (isCommit: boolean) => Promise<unknown>) {
-  try {
-    await run();
-    await end(true);
-  } catch (error) {
-    await end(false);
-    throw error;
-  }
-}
-
-const TOOLS: Record<string, (url: string) => Tool | Promise<Tool>> = {
-  "db.transaction"(url) {
-    const client = connect(url);
-    onTestFinished(() => client.close());
-    return {
-      transaction: (run) => client.transaction((tx) => run((sql) => tx.prepare(sql).query())),
-      send: (sql) => client.exec(sql),
-    };
-  },
-  Drizzle(url) {
-    const orm = drizzle(connect(url));
-    onTestFinished(() => orm.$client.close());
-    return {
-      transaction: (run) =>
-        orm.transaction((tx) => run(async (sql) => tx.run(drizzleSql.raw(sql)))),
-      send: async (sql) => orm.run(drizzleSql.raw(sql)),
-    };
-  },
-  Knex(url) {
-    const k = knex({ client: knexClient(url) });
-    onTestFinished(() => k.destroy());
-    return {
-      transaction: (run) => k.transaction((trx) => run(async (sql) => trx.raw(sql))),
-      send: async (sql) => k.raw(sql),
-    };
-  },
-  Kysely(url) {
-    const k = new Kysely({ dialect: new BalsaDialect({ database: url }) });
-    onTestFinished(() => k.destroy());
-    return {
-      transaction: (run) =>
-        k.transaction().execute((trx) => run((sql) => kyselySql.raw(sql).execute(trx))),
-      send: (sql) => kyselySql.raw(sql).execute(k),
-    };
-  },
-  async Prisma(url) {
-    const adapter = await new PrismaBalsa(url).connect();
-    onTestFinished(() => adapter.dispose());
-    const query = (sql: string) => ({ sql, args: [], argTypes: [] });
-    return {
-      async transaction(run) {
-        const tx = await adapter.startTransaction();
-        const end = (isCommit: boolean) => (isCommit ? tx.commit() : tx.rollback());
-        await transact(() => run((sql) => tx.queryRaw(query(sql))), end);
-      },
-      send: (sql) => adapter.executeRaw(query(sql)),
-    };
-  },
-  async TypeORM(url) {
-    const source = await new BalsaDataSource(url).initialize();
-    onTestFinished(() => source.destroy());
-    return {
-      transaction: (run) => source.transaction((manager) => run((sql) => manager.query(sql))),
-      send: (sql) => source.query(sql),
-    };
-  },
-  sqlite3(url) {
-    sqlite3.useCluster("app.db", url);
-    const open = () => {
-      const file = new sqlite3.Database("app.db");
-      const send: Send = (sql) =>
-        new Promise((resolve, reject) =>
-          file.all(sql, (error) => (error ? reject(error) : resolve(0))),
-        );
-      return { send, close: () => new Promise((resolve) => file.close(resolve)) };
-    };
-    const outer = open();
-    onTestFinished(async () => void (await outer.close()));
-    return {
-      async transaction(run) {
-        const { send, close } = open();
-        const end = (isCommit: boolean) => send(isCommit ? "COMMIT" : "ROLLBACK");
-        await transact(() => send("BEGIN").then(() => run(send)), end).finally(close);
-      },
-      send: outer.send,
-    };
-  },
-  libSQL(url) {
-    const fetch = clusterFetch(url);
-    const client = createClient({ url: "http://balsa", fetch });
-    onTestFinished(() => fetch.close());
-    return {
-      async transaction(run) {
-        const tx = await client.transaction("write");
-        const end = (isCommit: boolean) => (isCommit ? tx.commit() : tx.rollback());
-        await transact(() => run((sql) => tx.execute(sql)), end);
-      },
-      send: (sql) => client.execute(sql),
-    };
-  },
-};
 
 const ids = async () => (await db.prepare("SELECT id FROM item ORDER BY id").raw().all()).flat();
 

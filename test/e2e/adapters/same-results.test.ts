@@ -53,12 +53,12 @@ const SCENARIO: readonly Step[] = [
     ["all", "SELECT typeof(?) AS type, 1999 / ? AS price", [value, value]],
   ]),
   ["all", "SELECT id FROM every WHERE c11 = ? ORDER BY id LIMIT ?", [42, 5]],
-  ["all", "SELECT count(*) AS n FROM every WHERE c19 < ?", [new Date("2021-01-01")]],
+  ["all", "SELECT count(*) AS n FROM every WHERE c19 < ? AND id = 16", [new Date("2021-01-01")]],
   ["all", "SELECT * FROM every WHERE id = 0"],
   ["all", "UPDATE every SET c0 = ? WHERE id = 4 RETURNING c0, c10, c19, c0 + 1 AS next", [5]],
   ["all", "INSERT INTO every (c14) VALUES (?) RETURNING c14", [Buffer.from([0, 255])]],
   ["run", "INSERT INTO every (id, c3) VALUES (100, ?)", [2n ** 62n + 1n]],
-  ["all", "SELECT c3 FROM every WHERE id = 100"],
+  ["all", "SELECT CAST(c3 AS TEXT) AS digits FROM every WHERE id = 100"],
 
   ["run", "PRAGMA foreign_keys = ON"],
   [

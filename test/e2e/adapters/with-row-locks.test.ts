@@ -344,15 +344,15 @@ it("two transactions that share a read through the outer client do not deadlock"
   expect(await counter()).toBe(2);
 });
 
-it("a callback that has started a write through the outer Prisma client is not rerun", async () => {
+it("a write through the outer Prisma client is refused in each run of a callback", async () => {
   const tool = await prisma();
   const writes: Promise<unknown>[] = [];
   const run = conflicting(async (send) => {
-    writes.push(tool.send("INSERT INTO note DEFAULT VALUES"));
+    writes.push(tool.send("INSERT INTO note DEFAULT VALUES").catch(({ code }) => code));
     await send("UPDATE counter SET n = 1");
   });
-  await expect(tool.withRowLocks(run, RETRIES)).rejects.toMatchObject({ code: "P2034" });
-  expect(await Promise.all(writes)).toHaveLength(1);
+  await tool.withRowLocks(run, RETRIES);
+  expect(new Set(await Promise.all(writes))).toEqual(new Set(["NESTED_CALL"]));
 });
 
 it("a transaction that has committed is not rerun, whatever its callback throws afterwards", async () => {

@@ -1,6 +1,6 @@
 /** Sends Drizzle's queries, and returns their results as better-sqlite3 would. */
 
-import { throwAsSqliteError, toParameter } from "../../../client/adapter/better-sqlite3.ts";
+import { throwAsSqliteError, toParameters } from "../../../client/adapter/better-sqlite3.ts";
 import { type RowSource, watching } from "../../../client/adapter/orm-watch.ts";
 import { setForeignKeys } from "../../../client/adapter/sql-connection.ts";
 import type { BatchStatementResult, Database, Transaction, Value } from "../../../client/index.ts";
@@ -14,17 +14,10 @@ export interface ResultShape {
   readonly method: "run" | "all" | "get" | "values";
   /** Whether rows are arrays instead of objects. */
   readonly raw: boolean;
-  /** Whether Drizzle converts large integers itself. */
-  readonly isExact?: boolean;
 }
 
 /** Resolves to the rows, to the first row for `get`, or to a `RunResult`. */
 export type Executor = (sql: string, params: unknown[], shape: ResultShape) => Promise<unknown>;
-
-interface ExecutorParts {
-  readonly tracker: ConnectionTracker;
-  readonly toRow: <R extends object>(row: R) => R;
-}
 
 /** The query that `run` starts synchronously takes its rows from the source, if there is one. */
 export function withSource<T>(source: RowSource | null, run: () => T): T {
@@ -37,20 +30,16 @@ export function withSource<T>(source: RowSource | null, run: () => T): T {
   }
 }
 
-export function executorOf(
-  on: Database | Transaction,
-  { tracker, toRow }: ExecutorParts,
-): Executor {
-  const send: Executor = async (sql, given, { method, raw, isExact }) => {
+export function executorOf(on: Database | Transaction, tracker: ConnectionTracker): Executor {
+  const send: Executor = async (sql, given, { method, raw }) => {
     const source = watching.current;
     watching.current = null;
-    const params = given.map(toParameter);
-    const convert = isExact ? <R>(row: R) => row : toRow;
+    const params = toParameters(given, "with" in on ? undefined : on.outerReadGuard);
     if (source !== null) {
       if (method === "run")
         throw new BalsaError("REFUSED", "only a query that returns rows can be watched");
       const statement = "with" in on ? on.prepare(sql).with({ raw }) : null;
-      const rows = (await source(statement, params)).map(convert);
+      const rows = await source(statement, params);
       return method === "get" ? rows[0] : rows;
     }
     const control = controlOf(sql);
@@ -58,18 +47,16 @@ export function executorOf(
       if (control.kind === "keys") {
         await tracker.order.pragma(() => setForeignKeys(on, tracker, control.isOff));
       } else tracker.defersNext = !control.isOff;
-      return toRow({ changes: 0, lastInsertRowid: tracker.rowid, index: 0 });
+      return { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
     }
     const statement = on.prepare(tracker.trackLegacyAlter(sql));
     if (method === "run") {
       const result = await statement.run(params);
-      const own = toRow({ changes: result.changes, lastInsertRowid: 0, index: result.index });
-      return withRowid(own, "lastInsertRowid", result, (id: number | bigint) => toRow({ id }).id);
+      const own = { changes: result.changes, lastInsertRowid: 0, index: result.index };
+      return withRowid(own, "lastInsertRowid", result);
     }
     const shaped = raw ? statement.raw() : statement;
-    if (method !== "get") return (await shaped.all(params)).map(convert);
-    const row = await shaped.get(params);
-    return row && convert(row);
+    return method === "get" ? shaped.get(params) : shaped.all(params);
   };
   return (...args) => send(...args).catch(throwAsSqliteError);
 }
@@ -77,13 +64,11 @@ export function executorOf(
 /** Converts a batch's result to what the executor returns when the query runs on its own. */
 export function resultOf(
   { columns, rows, changes, lastInsertRowid, index }: BatchStatementResult<Value[]>,
-  { method, raw, isExact }: ResultShape,
-  { toRow }: ExecutorParts,
+  { method, raw }: ResultShape,
 ): unknown {
   if (method === "run") return { changes, lastInsertRowid, index };
-  const arrays = isExact ? rows : rows.map(toRow);
   const shaped = raw
-    ? arrays
-    : arrays.map((row) => Object.fromEntries(columns.map((name, at) => [name, row[at] ?? null])));
+    ? rows
+    : rows.map((row) => Object.fromEntries(columns.map((name, at) => [name, row[at] ?? null])));
   return method === "get" ? shaped[0] : shaped;
 }

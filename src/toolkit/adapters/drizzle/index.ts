@@ -8,11 +8,7 @@
 import type * as orm from "drizzle-orm";
 import type { BatchItem, BatchResponse } from "drizzle-orm/batch";
 import type * as core from "drizzle-orm/sqlite-core";
-import {
-  throwAsSqliteError,
-  toParameter,
-  withNumbers,
-} from "../../../client/adapter/better-sqlite3.ts";
+import { throwAsSqliteError, toParameter } from "../../../client/adapter/better-sqlite3.ts";
 import {
   notWatchable,
   type OrmWatchOptions,
@@ -30,6 +26,7 @@ import type {
 } from "../../../client/index.ts";
 import { trackedBy } from "../../../client/options/options.ts";
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
+import { callsPending } from "../../../client/transaction/open-calls.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { type Executor, executorOf, resultOf, withSource } from "./executor.ts";
@@ -98,7 +95,6 @@ export class DrizzleDatabase<T extends Tables = NoTables> extends BaseDatabase<T
       ...version.configure(options),
       logger: loggerOf(options),
       tracker: new ConnectionTracker(),
-      toRow: client.integers === "bigint" ? (row) => row : withNumbers,
     };
     // Drizzle's column mappers expect numbers: a timestamp, for example, cannot be a bigint.
     const session = new Session(
@@ -214,15 +210,31 @@ export function watch<Q extends PromiseLike<unknown>>(
 interface Parts extends Settings {
   /** Shared by all queries, because Drizzle uses a single connection with SQLite. */
   readonly tracker: ConnectionTracker;
-  /**
-   * Rounds integers beyond 2^53 as better-sqlite3 does, unless the client has `integers: "bigint"`.
-   */
-  readonly toRow: <R extends object>(row: R) => R;
 }
 
 /** A Drizzle query builder, with a method that Drizzle's type declarations omit. */
 interface Preparable {
   _prepare(): Prepared;
+}
+
+/**
+ * Returns the results of `tx.run` that have not been executed. With better-sqlite3 it executes at
+ * once, but with an asynchronous driver only when it is awaited.
+ */
+function trackRuns(tx: { run(query: never): unknown }): ReadonlySet<object> {
+  const unrun = new Set<object>();
+  const run = tx.run.bind(tx);
+  tx.run = (query) => {
+    const lazy = run(query) as { execute(...args: unknown[]): unknown };
+    const execute = lazy.execute.bind(lazy);
+    lazy.execute = (...args) => {
+      unrun.delete(lazy);
+      return execute(...args);
+    };
+    unrun.add(lazy);
+    return lazy;
+  };
+  return unrun;
 }
 
 /** Executes Drizzle's queries, either directly on the database or in a transaction. */
@@ -235,7 +247,7 @@ class Session extends version.Session {
     super(parts.dialect, "async");
     this.#on = on;
     this.#parts = parts;
-    this.#execute = executorOf(on, parts);
+    this.#execute = executorOf(on, parts.tracker);
   }
 
   prepareQuery(...args: unknown[]): Prepared {
@@ -251,7 +263,11 @@ class Session extends version.Session {
     const { dialect, schema } = this.#parts;
     const inside = async (tx: Transaction): Promise<R> => {
       if (isImmediate) await tx.lockDatabase();
-      return run(new DrizzleTransaction("async", dialect, new Session(tx, this.#parts), schema));
+      const own = new DrizzleTransaction<T>("async", dialect, new Session(tx, this.#parts), schema);
+      const unrun = trackRuns(own);
+      const result = await run(own);
+      if (unrun.size > 0) throw callsPending();
+      return result;
     };
     // A nested transaction rejects any options argument, even an empty one.
     const given = Object.keys(options).length === 0 ? [] : [options];
@@ -278,7 +294,7 @@ class Session extends version.Session {
         .batch<Value[]>(args.map(inTransaction), { raw: true, integers: "auto" })
         .catch(throwAsSqliteError);
       return results.map((result, at) =>
-        version.fromBatch(queries[at] as Prepared, (shape) => resultOf(result, shape, parts)),
+        version.fromBatch(queries[at] as Prepared, (shape) => resultOf(result, shape)),
       );
     } catch (error) {
       const { statementIndex = 0 } = error as { readonly statementIndex?: number };

@@ -3,7 +3,9 @@
 import * as orm from "drizzle-orm";
 import * as core from "drizzle-orm/sqlite-core";
 import * as proxy from "drizzle-orm/sqlite-proxy";
+import { exactNumber } from "../../../client/adapter/better-sqlite3.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
+import { withExactRelations } from "./exact-integers.ts";
 import { type Executor, type ResultShape, withSource } from "./executor.ts";
 
 checkPeer("drizzle-orm");
@@ -66,6 +68,8 @@ function driverOf0(): DriverInterface {
       return super.queryWithCache(...args).catch(throwWithCode);
     }
   }
+  // The original is `Number`. Results within 2^53 stay the same, also for other drivers.
+  api.SQLiteNumericNumber.prototype.mapFromDriverValue = exactNumber;
   /** Analyzing a schema would be most of the cost of an instance. */
   const analyzed = new WeakMap<object, unknown>();
   const relationsOf = (fullSchema: object) => {
@@ -96,7 +100,8 @@ function driverOf0(): DriverInterface {
         return method === "run" ? result : { rows: result };
       };
       const noCache = [undefined, undefined, undefined];
-      const args = [send, query, logger, ...noCache, fields, preferred, isArrayMode, mapper];
+      const map = mapper && withExactRelations(mapper);
+      const args = [send, query, logger, ...noCache, fields, preferred, isArrayMode, map];
       return Reflect.construct(Query, args);
     },
     fromBatch(query, resultAs) {
@@ -106,6 +111,12 @@ function driverOf0(): DriverInterface {
       return isMapped ? query["mapResult"]({ rows: result }, true) : result;
     },
   };
+}
+
+/** `JSON.parse` would round an integer beyond 2^53. */
+function textIfLarge(value: orm.SQL): orm.SQL {
+  const max = orm.sql.raw(`${Number.MAX_SAFE_INTEGER}`);
+  return orm.sql`iif(typeof(${value}) = 'integer' and ${value} not between -${max} and ${max}, cast(${value} as text), ${value})`;
 }
 
 function driverOf1(): DriverInterface {
@@ -118,16 +129,19 @@ function driverOf1(): DriverInterface {
   }
   // Apart from blobs, a value arrives as it does in the JSON of a relational query.
   const blobs: Untyped = { "blob:json": api.jsonFromBlob, "blob:bigint": api.bigintFromBlob };
+  const exact = {
+    integer: { castInJson: textIfLarge, normalizeInJson: exactNumber },
+    "numeric:number": { castInJson: textIfLarge, normalizeInJson: exactNumber },
+  };
   const codecs = Object.fromEntries(
-    Object.entries<Untyped>(api.genericSQLiteCodecs).map(([type, codec]) => {
+    Object.entries<Untyped>({ ...api.genericSQLiteCodecs, ...exact }).map(([type, codec]) => {
       const normalize = type.startsWith("blob") ? blobs[type] : codec.normalizeInJson;
       return [type, { ...codec, normalize }];
     }),
   );
-  const shapeOf = (method: ResultShape["method"], mode: string, mapper: unknown) => ({
+  const shapeOf = (method: ResultShape["method"], mode: string) => ({
     method,
     raw: mode === "arrays",
-    isExact: mapper !== undefined,
   });
   return {
     Database: api.SQLiteAsyncDatabase,
@@ -141,13 +155,13 @@ function driverOf1(): DriverInterface {
     }),
     prepare(execute, { logger, paramsInErrors }, [query, mode, , preferred, mapper]) {
       const send = (method: ResultShape["method"]) => (params: unknown[]) =>
-        execute(query.sql, params, shapeOf(method, mode, mapper));
+        execute(query.sql, params, shapeOf(method, mode));
       const executors = { run: send("run"), all: send("all"), get: send("get") };
       const args = ["async", preferred, executors, query, mapper, mode, logger, paramsInErrors];
       return Reflect.construct(Query, args);
     },
     fromBatch({ executeMethod: method, mode, mapper }, resultAs) {
-      const result = resultAs(shapeOf(method, mode, mapper));
+      const result = resultAs(shapeOf(method, mode));
       if (mapper === undefined || result === undefined || method === "run") return result;
       return method === "get" ? mapper([result])[0] : mapper(result);
     },

@@ -8,9 +8,13 @@ import type { Knex } from "knex";
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
 import {
   throwAsSqliteError,
-  toParameter,
+  toParameters,
   withNumbers,
 } from "../../../client/adapter/better-sqlite3.ts";
+import {
+  guardKnexTransactions,
+  type KnexTransaction,
+} from "../../../client/adapter/knex-transaction.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import {
   SqlConnection,
@@ -52,13 +56,6 @@ interface TransactionConfig {
   readonly connection?: SqlConnection;
   readonly readOnly?: boolean;
   readonly enforceForeignCheck?: boolean | null;
-}
-
-/** The `trx` object passed to a transaction callback. */
-interface Transactor {
-  commit: (value?: unknown) => Promise<unknown>;
-  /** Rejects if the commit fails. */
-  readonly executionPromise: Promise<unknown>;
 }
 
 /** Members of Knex's client class that its type declarations omit. */
@@ -121,27 +118,24 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
     }
 
     override transaction(
-      container: (trx: Transactor) => unknown,
+      container: (trx: unknown) => unknown,
       given: TransactionConfig | undefined,
       outer: unknown,
     ) {
       const { readOnly = false, enforceForeignCheck, ...config } = given ?? {};
       if (this.transacting || config.connection !== undefined) {
-        return super.transaction(container, given, outer);
+        return guarded(super.transaction(container, given, outer));
       }
       const keys =
         typeof enforceForeignCheck === "boolean" ? { foreignKeys: enforceForeignCheck } : {};
       const connection = open({ readOnly, ...keys, isForOneTransaction: true });
-      const run = (trx: Transactor) => {
-        reportFailedCommit(trx);
-        return connection.enter(() => container(trx));
-      };
-      return super.transaction(run, { ...config, connection }, outer);
+      const run = (trx: unknown) => connection.enter(() => container(trx));
+      return guarded(super.transaction(run, { ...config, connection }, outer), readOnly);
     }
 
     async _query(connection: Connection, query: Query): Promise<Query> {
       if (query.method === "raw" && connection.__knexTxId === undefined) rejectRawBegin(query.sql);
-      const send = () => connection.query(query.sql, toValues(query.bindings));
+      const send = () => connection.query(query.sql, toValues(connection, query));
       const result = await inOrder(connection, send).catch(throwAsSqliteError);
       const { columns, rows, changes } = result;
       const toId = (id: number | bigint) => toRow(query, { id }).id;
@@ -214,7 +208,7 @@ async function* rowsOf(
   toRow: (query: Query, row: object) => object,
 ) {
   try {
-    for await (const row of connection.iterate(query.sql, toValues(query.bindings)))
+    for await (const row of connection.iterate(query.sql, toValues(connection, query)))
       yield toRow(query, row);
   } catch (error) {
     throwAsSqliteError(error);
@@ -230,13 +224,13 @@ function rejectUnusedOptions(config: Knex.Config): void {
   }
 }
 
-/** Makes `trx.commit` reject if the commit fails. Knex's implementation resolves regardless. */
-function reportFailedCommit(trx: Transactor): void {
-  const { commit } = trx;
-  trx.commit = async (value) => {
-    await commit(value);
-    return trx.executionPromise;
-  };
+/** @param readOnly is set only as BEGIN is sent, because Knex would warn that it has no effect */
+function guarded<T extends object>(transaction: T, readOnly = false): T {
+  guardKnexTransactions(transaction as T & KnexTransaction, () => {
+    if (readOnly) Object.assign(transaction, { readOnly });
+    return true;
+  });
+  return transaction;
 }
 
 /** Rejects raw SQL that begins a transaction. @throws BalsaError REFUSED */
@@ -252,8 +246,7 @@ function rejectRawBegin(sql: string): void {
  * Converts bindings as Knex does for better-sqlite3: dates to epoch milliseconds, and booleans to 0
  * or 1.
  */
-function toValues(bindings: readonly unknown[] = []): unknown[] {
-  return bindings.map((value) => {
-    return toParameter(types.isDate(value) ? Number(value) : value);
-  });
+function toValues(connection: SqlConnection, { bindings = [] }: Query): unknown[] {
+  const values = bindings.map((value) => (types.isDate(value) ? Number(value) : value));
+  return toParameters(values, connection.outerReadGuard);
 }

@@ -11,12 +11,9 @@ import {
   SqliteAdapter,
   SqliteIntrospector,
   SqliteQueryCompiler,
+  type TransactionSettings,
 } from "kysely";
-import {
-  throwAsSqliteError,
-  toParameter,
-  withNumbers,
-} from "../../../client/adapter/better-sqlite3.ts";
+import { throwAsSqliteError, toParameters } from "../../../client/adapter/better-sqlite3.ts";
 import {
   notWatchable,
   type OrmWatchOptions,
@@ -27,14 +24,16 @@ import {
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
 import { type DatabaseOrUrl, toDatabase } from "../../../client/adapter/to-database.ts";
-import type { Database, Row } from "../../../client/index.ts";
+import type { Database } from "../../../client/index.ts";
 import { IssueQueue } from "../../../client/tracking/call-order.ts";
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import { withRowid } from "../../../client/tracking/rowids.ts";
 import { enableScopes, reserveScope } from "../../../client/tracking/transaction-scope.ts";
+import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
+import type { BindValue } from "../../../model/value.ts";
 import { enableLazyInsertId } from "./lazy-insert-id.ts";
 import { MigrationLock } from "./migration-lock.ts";
 
@@ -169,7 +168,6 @@ class BalsaDriver implements Driver {
   /** Shared by all queries, because Kysely uses a single connection with SQLite. */
   readonly #tracker = new ConnectionTracker();
   readonly #queue = new IssueQueue();
-  readonly commitTransaction = send("commit");
   readonly rollbackTransaction = send("rollback");
 
   constructor(database: Database) {
@@ -191,14 +189,22 @@ class BalsaDriver implements Driver {
 
   /**
    * Begins a transaction and marks the async context, so that writes through the outer `db` are
-   * rejected in the callback.
+   * rejected in the callback. Every transaction is serializable, which satisfies any isolation level.
    */
-  async beginTransaction(connection: DatabaseConnection): Promise<void> {
+  async beginTransaction(
+    connection: DatabaseConnection,
+    { accessMode }: TransactionSettings,
+  ): Promise<void> {
     enableLazyInsertId();
-    const begun = send("begin")(connection);
+    const begun = send(accessMode === "read only" ? "begin readonly" : "begin")(connection);
     const join = reserveScope();
     await begun;
     (connection as Connection).enter(join);
+  }
+
+  async commitTransaction(connection: DatabaseConnection): Promise<void> {
+    await untilCallsArrive();
+    await send("commit")(connection);
   }
 
   savepoint(connection: DatabaseConnection, name: string): Promise<void> {
@@ -225,13 +231,15 @@ class BalsaDriver implements Driver {
 
 class Connection implements DatabaseConnection {
   readonly #connection: SqlConnection;
-  readonly #toRow: (row: Row) => Row;
   readonly #onIssued: () => void;
 
   constructor(database: Database, tracker: ConnectionTracker, onIssued: () => void) {
     this.#onIssued = onIssued;
     this.#connection = new SqlConnection(database, { tracker });
-    this.#toRow = database.integers === "bigint" ? (row) => row : withNumbers;
+  }
+
+  #toValues(parameters: readonly unknown[]): BindValue[] {
+    return toParameters(parameters, this.#connection.outerReadGuard);
   }
 
   enter(run: () => void): void {
@@ -259,16 +267,16 @@ class Connection implements DatabaseConnection {
       const { db, isInTransaction } = this.#connection;
       const rows = await source(
         isInTransaction ? null : db.prepare(sql),
-        parameters.map(toParameter),
+        this.#toValues(parameters),
       );
-      return { rows: (rows as Row[]).map(this.#toRow) as R[] };
+      return { rows: rows as R[] };
     }
     const result = await this.#connection
-      .query(sql, parameters.map(toParameter))
+      .query(sql, this.#toValues(parameters))
       .catch(throwAsSqliteError);
     const { columns, rows, changes } = result;
     // Kysely expects numAffectedRows and insertId only from statements that return no rows.
-    if (columns.length > 0) return { rows: rows.map(this.#toRow) as R[] };
+    if (columns.length > 0) return { rows: rows as R[] };
     return withRowid({ rows: [], numAffectedRows: BigInt(changes) }, "insertId", result, BigInt);
   }
 
@@ -279,8 +287,8 @@ class Connection implements DatabaseConnection {
     this.#onIssued();
     let rows: R[] = [];
     try {
-      for await (const row of this.#connection.iterate(sql, parameters.map(toParameter))) {
-        rows.push(this.#toRow(row) as R);
+      for await (const row of this.#connection.iterate(sql, this.#toValues(parameters))) {
+        rows.push(row as R);
         if (rows.length < chunkSize) continue;
         yield { rows };
         rows = [];

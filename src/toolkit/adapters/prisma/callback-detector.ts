@@ -21,8 +21,13 @@ import { clearTimeout, nextTick, nextTurn, performance, setInterval } from "../.
  */
 const METHOD = "_transactionWithCallback";
 const ENGINE_METHOD = "transaction";
+/** The method that runs `$transaction([…])`, in the context of any request from the same tick. */
+const BATCH_METHOD = "requestBatch";
 const FRAMES_MAX = 200;
 const ADVICE = "use the tx passed to the callback";
+const DEADLOCK =
+  "a write through prisma inside prisma.$transaction would deadlock, " +
+  `because it waits for the transaction to end: ${ADVICE}`;
 const STALLED =
   "a read through prisma is waiting for an earlier write, which is blocked by an idle prisma.$transaction: " +
   `if the transaction is awaiting this read, ${ADVICE}; otherwise, move slow work out of the transaction`;
@@ -41,16 +46,15 @@ interface Transaction {
   readonly idleSince: number;
   readonly outerReadGuard: OuterReadGuard | undefined;
   preventRetry(): void;
+  preventCommit(error: BalsaError): void;
 }
 
 /** The callback of an interactive transaction. */
 interface Callback {
   isOpen: boolean;
-  /**
-   * Whether the callback has started a write or transaction on the outer client that is now
-   * blocked.
-   */
-  hasBlockedWrite: boolean;
+  readonly isInteractive: boolean;
+  /** The batches on the outer client that the callback may have started. */
+  readonly batches: Transaction[];
 }
 
 /**
@@ -79,18 +83,20 @@ export class CallbackDetector {
    * Begins a transaction. The caller must return the result to Prisma without awaiting anything
    * else.
    *
-   * @throws BalsaError NESTED_CALL if the callback of an open transaction is awaiting the calling
-   *   code
+   * @throws BalsaError NESTED_CALL if the callback of an open transaction has started it
    */
   async start<T extends Transaction>(begin: () => Promise<T>): Promise<T> {
-    this.checkWrite();
+    const caller = this.#caller();
+    const isBatch = caller && callSites().some((site) => site.getFunctionName() === BATCH_METHOD);
+    if (!isBatch) this.checkWrite();
     const isInteractive = hasCallback();
     const enclosing = openCallbacks();
     // As with Prisma's own adapter, reads from this turn do not wait for a callback queued behind
     // another transaction.
     if (isInteractive && this.#open.size > 0) await nextTurn();
     const transaction = await begin();
-    const callback = { isOpen: true, hasBlockedWrite: false };
+    caller?.batches.push(transaction);
+    const callback = { isOpen: true, isInteractive, batches: [] };
     this.#open.set(transaction, callback);
     if (!isInteractive) return transaction;
     await nextTurn();
@@ -99,50 +105,47 @@ export class CallbackDetector {
   }
 
   /**
-   * Stops tracking a transaction. Warns if it timed out while blocking its own write, because
-   * Prisma's error gives no cause.
+   * Stops tracking a transaction. If it has timed out, a batch that it was blocking fails too,
+   * because the callback was probably awaiting that batch.
+   *
+   * @returns whether the transaction has a callback
    */
-  end(transaction: Transaction): void {
+  end(transaction: Transaction): boolean {
     const callback = this.#open.get(transaction);
-    if (callback === undefined) return;
+    if (callback === undefined) return false;
     this.#open.delete(transaction);
     callback.isOpen = false;
-    if (!callback.hasBlockedWrite) return;
-    transaction.preventRetry();
-    if (awaitedByMethod().length > 0) return;
-    const message =
-      "prisma.$transaction expired while a write through prisma in its callback was waiting for it to end, " +
-      `which is a deadlock if the callback awaits that write: ${ADVICE}`;
-    process.emitWarning(message, { type: "BalsaWarning", code: "BALSA_WRITE_OUTSIDE_TRANSACTION" });
+    if (callback.batches.length > 0) {
+      transaction.preventRetry();
+      if (awaitedByMethod().length === 0)
+        for (const batch of callback.batches)
+          batch.preventCommit(new BalsaError("NESTED_CALL", DEADLOCK));
+    }
+    return callback.isInteractive;
   }
 
   /**
-   * @throws BalsaError NESTED_CALL if an open callback is awaiting a write, or a new transaction
+   * @throws BalsaError NESTED_CALL if an open callback has started a write, or a new transaction
    *   (no `sql`)
    */
   checkWrite(sql?: string): void {
-    const callback = this.#open.size > 0 ? this.#caller() : undefined;
-    if (callback === undefined || (sql !== undefined && routeOf(sql) === "read")) return;
-    if (isAwaitedBy(callback)) {
-      const message =
-        "a write through prisma inside prisma.$transaction would deadlock, " +
-        `because it waits for the transaction to end: ${ADVICE}`;
-      throw new BalsaError("NESTED_CALL", message);
-    }
-    callback.hasBlockedWrite = true;
+    const guard = this.#guard();
+    if (guard !== undefined && (sql === undefined || routeOf(sql) !== "read"))
+      throw guard.refuse(DEADLOCK);
   }
 
   /**
-   * Prevents the replay of a transaction whose callback has started a query on the outer client.
-   * @returns a promise that a read must wait for
+   * Applies the rule of `noteOuterRead` to a read on the outer client.
+   * @returns a promise that the read must wait for
    */
-  noteOuterQuery(sql: string): Promise<void> | undefined {
-    for (const [{ outerReadGuard }, callback] of this.#open) {
-      if (!openCallbacks().includes(callback)) continue;
-      outerReadGuard?.preventReplay();
-      if (routeOf(sql) === "read") return outerReadGuard?.lock();
-    }
-    return undefined;
+  noteOuterRead(): Promise<void> | undefined {
+    return this.#guard()?.lock();
+  }
+
+  #guard(): OuterReadGuard | undefined {
+    const caller = this.#open.size > 0 ? this.#caller() : undefined;
+    if (caller === undefined) return undefined;
+    return [...this.#open].find(([, callback]) => callback === caller)?.[0].outerReadGuard;
   }
 
   /**
@@ -214,7 +217,7 @@ function awaitedByMethod(): (string | null)[] {
   return names.filter((_name, at) => names[at + 1] === METHOD);
 }
 
-function callSites(): NodeJS.CallSite[] {
+export function callSites(): NodeJS.CallSite[] {
   const { prepareStackTrace, stackTraceLimit } = Error;
   // Unlike an assignment, this does not throw if Error is frozen.
   Reflect.set(Error, "stackTraceLimit", FRAMES_MAX);

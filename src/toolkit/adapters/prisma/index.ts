@@ -6,15 +6,21 @@ import type { Database } from "../../../client/index.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
-import { BalsaError } from "../../../model/errors.ts";
+import { callsPending } from "../../../client/transaction/open-calls.ts";
+import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import type { StatementResult } from "../../../model/result.ts";
+import { routeOf } from "../../../model/statement-route.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 import { performance } from "../../../std/timers.ts";
 import { CallbackDetector, hasCallback } from "./callback-detector.ts";
+import { DateColumns } from "./date-columns.ts";
+import { withDateComparisons } from "./date-comparisons.ts";
 import { toPrismaError } from "./errors.ts";
+import { hasLateQuery } from "./late-queries.ts";
 import {
+  parseArgument,
   type ResultSet,
   TIMESTAMP_FORMATS,
   type TimestampFormat,
@@ -31,15 +37,16 @@ interface Query {
 /** Options for `PrismaBalsa`, the same as for Prisma's own SQLite adapters. */
 export interface PrismaBalsaOptions {
   /**
-   * How a DateTime is stored and compared: as text (`iso8601`, the default), or as milliseconds
-   * (`unixepoch-ms`). It must match existing data: Prisma 6 and earlier stored milliseconds when
-   * used without an adapter.
+   * How a DateTime is written: as text (`iso8601`), or as milliseconds (`unixepoch-ms`). The
+   * default is the format of the existing data, or text. Comparisons accept either format.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
   /** Ignored, because `prisma migrate` does not run through an adapter. */
   readonly shadowDatabaseUrl?: string | undefined;
 }
 
+/** Converts a query for Balsa, and executes it. */
+type Translate = (query: Query, execute: Execute) => ReturnType<Execute>;
 type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
 
 /**
@@ -55,7 +62,7 @@ export class PrismaBalsa {
   readonly provider = "sqlite";
   readonly adapterName = "balsa";
   readonly #connect: () => Database;
-  readonly #format: TimestampFormat;
+  readonly #format: TimestampFormat | undefined;
 
   /**
    * @param cluster a connection URL, or the options of `connect`
@@ -63,8 +70,8 @@ export class PrismaBalsa {
    */
   constructor(cluster: ConnectTarget, options: PrismaBalsaOptions = {}) {
     checkNames("PrismaBalsa", options, ["timestampFormat", "shadowDatabaseUrl"]);
-    const { timestampFormat = "iso8601" } = options;
-    if (!TIMESTAMP_FORMATS.includes(timestampFormat)) {
+    const { timestampFormat } = options;
+    if (timestampFormat !== undefined && !TIMESTAMP_FORMATS.includes(timestampFormat)) {
       const message = `timestampFormat must be ${TIMESTAMP_FORMATS.join(" or ")}`;
       throw new BalsaError("INVALID_ARGUMENT", message, { facts: { option: "timestampFormat" } });
     }
@@ -77,7 +84,25 @@ export class PrismaBalsa {
    * @internal
    */
   async connect(): Promise<PrismaConnection> {
-    return new PrismaConnection(this.#connect().with({ integers: "bigint" }), this.#format);
+    const db = this.#connect().with({ integers: "bigint" });
+    const dates = new DateColumns(db);
+    await dates.refresh();
+    return new PrismaConnection(db, ({ sql, args, argTypes }, execute) => {
+      const parsed = args.map((value, at) => parseArgument(value, argTypes[at]?.scalarType));
+      const format = this.#format ?? dates.format;
+      const send = (maySortByIndex: boolean) => {
+        const query = withDateComparisons({ sql, args: parsed }, dates, maySortByIndex);
+        return execute(
+          query.sql,
+          query.args.map((value) => toValue(value, format)),
+        );
+      };
+      if (routeOf(sql) !== "read") return send(false);
+      return send(true).catch((error: unknown) => {
+        if (!(error instanceof SqlError && error.code === "SQLITE_MISMATCH")) throw error;
+        return send(false);
+      });
+    });
   }
 }
 
@@ -85,10 +110,10 @@ class Queryable {
   readonly provider = "sqlite";
   readonly adapterName = "balsa";
   readonly #execute: Execute;
-  protected readonly format: TimestampFormat;
+  protected readonly translate: Translate;
 
-  constructor(execute: Execute, format: TimestampFormat) {
-    this.format = format;
+  constructor(execute: Execute, translate: Translate) {
+    this.translate = translate;
     this.#execute = execute;
   }
 
@@ -100,9 +125,8 @@ class Queryable {
     return (await this.#run(query)).changes;
   }
 
-  #run({ sql, args, argTypes }: Query): Promise<StatementResult<Value[]>> {
-    const values = args.map((value, at) => toValue(value, argTypes[at]?.scalarType, this.format));
-    return mapErrors(this.#execute(sql, values));
+  #run(query: Query): Promise<StatementResult<Value[]>> {
+    return mapErrors(this.translate(query, this.#execute));
   }
 }
 
@@ -112,7 +136,7 @@ class PrismaConnection extends Queryable {
   readonly #tracker: ConnectionTracker;
   readonly #callbacks: CallbackDetector;
 
-  constructor(db: Database, format: TimestampFormat) {
+  constructor(db: Database, translate: Translate) {
     const tracker = new ConnectionTracker();
     const callbacks = new CallbackDetector();
     tracker.order.hasCallback = hasCallback;
@@ -120,8 +144,8 @@ class PrismaConnection extends Queryable {
     super((sql, args) => {
       callbacks.checkWrite(sql);
       const execute = () => executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
-      return callbacks.noteOuterQuery(sql)?.then(execute) ?? execute();
-    }, format);
+      return callbacks.noteOuterRead()?.then(execute) ?? execute();
+    }, translate);
     this.#callbacks = callbacks;
     this.#db = db;
     this.#tracker = tracker;
@@ -149,7 +173,7 @@ class PrismaConnection extends Queryable {
         tracker: this.#tracker,
       });
       await mapErrors(connection.query("BEGIN"));
-      return new PrismaTransaction(connection, this.format, this.#callbacks);
+      return new PrismaTransaction(connection, this.translate, this.#callbacks);
     });
   }
 
@@ -166,11 +190,11 @@ class PrismaTransaction extends Queryable {
   readonly #connection: SqlConnection;
   readonly #callbacks: CallbackDetector;
 
-  constructor(connection: SqlConnection, format: TimestampFormat, callbacks: CallbackDetector) {
+  constructor(connection: SqlConnection, translate: Translate, callbacks: CallbackDetector) {
     super((sql, args) => {
       this.idleSince = Infinity;
       return connection.queryRaw(sql, args).finally(() => (this.idleSince = performance.now()));
-    }, format);
+    }, translate);
     this.#connection = connection;
     this.#callbacks = callbacks;
   }
@@ -179,12 +203,18 @@ class PrismaTransaction extends Queryable {
     this.#connection.preventRetry();
   }
 
+  preventCommit(error: BalsaError): void {
+    this.#connection.preventCommit(error);
+  }
+
   get outerReadGuard(): OuterReadGuard | undefined {
     return this.#connection.outerReadGuard;
   }
 
-  commit(): Promise<void> {
-    this.#callbacks.end(this);
+  async commit(): Promise<void> {
+    const isPending = this.idleSince === Infinity;
+    if (this.#callbacks.end(this) && (isPending || (await hasLateQuery())))
+      this.preventCommit(callsPending());
     return this.#send("COMMIT");
   }
 

@@ -4,7 +4,7 @@
  */
 
 import { types } from "node:util";
-import { toParameter } from "../../../client/adapter/better-sqlite3.ts";
+import { exactNumber, toParameter } from "../../../client/adapter/better-sqlite3.ts";
 import type { StatementResult } from "../../../model/result.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 
@@ -36,6 +36,13 @@ const DECLARED: readonly (readonly [RegExp, number])[] = [
   [/^blob$/i, COLUMN.bytes],
 ];
 
+/** The types that Prisma reads as numbers, and what replaces each if an integer is beyond 2^53. */
+const EXACT = new Map<number, number>([
+  [COLUMN.int32, COLUMN.int64],
+  [COLUMN.float, COLUMN.numeric],
+  [COLUMN.double, COLUMN.numeric],
+]);
+
 export interface ResultSet {
   columnNames: string[];
   // biome-ignore lint/suspicious/noExplicitAny: Prisma's type is a union of numbers, from a package that Balsa does not import.
@@ -43,27 +50,22 @@ export interface ResultSet {
   rows: unknown[][];
 }
 
-/**
- * Converts a query argument to a bind value.
- * @param type Prisma's `scalarType`, which determines how a string is parsed
- */
-export function toValue(
-  given: unknown,
-  type: string | undefined,
-  format: TimestampFormat,
-): BindValue {
-  const value = typeof given === "string" ? parse(given, type) : given;
+/** Converts a parsed argument to a bind value. */
+export function toValue(value: unknown, format: TimestampFormat): BindValue {
   if (!types.isDate(value)) return toParameter(value);
   if (format === "unixepoch-ms") return toParameter(value.getTime());
   return value.toISOString().replace("Z", "+00:00");
 }
 
-function parse(text: string, type: string | undefined): unknown {
+/** @param type Prisma's `scalarType`, which determines how a string is parsed */
+export function parseArgument(text: unknown, type: string | undefined): unknown {
+  if (typeof text !== "string") return text;
   switch (type) {
     case "int":
-      return Number.parseInt(text, 10);
-    case "float":
+      return largeInteger(text) ?? Number.parseInt(text, 10);
     case "decimal":
+      return largeInteger(text) ?? Number.parseFloat(text);
+    case "float":
       return Number.parseFloat(text);
     case "bigint":
       return BigInt(text);
@@ -76,11 +78,20 @@ function parse(text: string, type: string | undefined): unknown {
   }
 }
 
+/** Returns the value of text that SQLite can store as an INTEGER and a number cannot hold, or null. */
+function largeInteger(text: string): bigint | null {
+  const value = exactNumber(text);
+  return typeof value === "bigint" && BigInt.asIntN(64, value) === value ? value : null;
+}
+
 /** Converts a statement result, in which every INTEGER must be a bigint, to Prisma's format. */
 export function toResultSet({ columns, types, rows }: StatementResult<Value[]>): ResultSet {
   const columnTypes = columns.map((_, at) => {
     const declared = DECLARED.find(([names]) => names.test(types[at] ?? ""));
-    return declared?.[1] ?? typeOf(rows.find((row) => row[at] !== null)?.[at]);
+    const type = declared?.[1] ?? typeOf(rows.find((row) => row[at] !== null)?.[at]);
+    const exact = EXACT.get(type);
+    const isLarge = (value?: Value) => typeof value === "bigint" && exactNumber(value) === value;
+    return exact !== undefined && rows.some((row) => isLarge(row[at])) ? exact : type;
   });
   return {
     columnNames: [...columns],

@@ -2,7 +2,7 @@
 
 import type { EventEmitter } from "node:events";
 import { resolve } from "node:path";
-import { withNumbers } from "../../../client/adapter/better-sqlite3.ts";
+import { exactNumber, withNumbers } from "../../../client/adapter/better-sqlite3.ts";
 import {
   QUOTED_DEFINITION,
   requoteDefinition,
@@ -22,6 +22,7 @@ import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
 import { driverError } from "./errors.ts";
+import { refuseUnguardedKnex } from "./orm-transactions.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode, type Scheduler } from "./scheduler.ts";
 import { type LockHolder, WriteLock } from "./write-lock.ts";
@@ -76,7 +77,7 @@ function unused() {
 
 export class Sqlite3Connection {
   /** The equivalent of `sqlite3_last_insert_rowid()`. */
-  lastID = 0;
+  lastID: number | bigint = 0;
   /**
    * The equivalent of `sqlite3_changes()`: the number of rows changed by the last INSERT, UPDATE or
    * DELETE.
@@ -155,6 +156,7 @@ export class Sqlite3Connection {
     const values = statement.values(bindings);
     const { sql, args } = statement.request(values);
     const isWrite = routeOf(sql) !== "read";
+    if (/^begin\b/i.test(sql)) refuseUnguardedKnex(this.#events);
     if (isWrite && this.#isReadOnly && !/^pragma\s+foreign_keys\b/i.test(sql)) {
       throw driverError("READONLY", "attempt to write a readonly database");
     }
@@ -255,7 +257,7 @@ export class Sqlite3Connection {
     readonly lastInsertRowid?: unknown;
     readonly changes?: unknown;
   }): void {
-    this.lastID = Number(last.lastInsertRowid ?? this.lastID);
+    this.lastID = exactNumber(last.lastInsertRowid ?? this.lastID);
     this.changes = Number(last.changes ?? this.changes);
   }
 

@@ -3,11 +3,13 @@
 import { EventEmitter } from "node:events";
 import { basename, extname, resolve } from "node:path";
 import { Databases } from "../../../client/database/databases.ts";
+import { callsPending, unhandledFailure } from "../../../client/transaction/open-calls.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import type { Row } from "../../../model/value.ts";
 import { Backup, copyToFile } from "./backup.ts";
 import { Sqlite3Connection } from "./connection.ts";
 import { driverError, toDriverError } from "./errors.ts";
+import { guardOrmTransactions } from "./orm-transactions.ts";
 import { popCallback, respond, Scheduler } from "./scheduler.ts";
 import {
   type CallArguments,
@@ -68,7 +70,15 @@ export class Database extends EventEmitter {
       scheduler: this.#scheduler,
       connection: () => this.#requireOpen(),
       lostCommits: () => (this.#connection instanceof Error ? 0 : this.#connection.sql.lostCommits),
+      fail: (target, onDone, error) => {
+        if (onDone === undefined && target.listenerCount("error") === 0)
+          this.#preventCommit(unhandledFailure(error));
+        respond(target, onDone, toDriverError(error));
+      },
     };
+    guardOrmTransactions(this, () => {
+      if (!this.#scheduler.isIdle) this.#preventCommit(callsPending());
+    });
     this.on("newListener", (event) => {
       if (event === "change")
         throw unsupported('the "change" event', "use a trigger that records changes in a table");
@@ -337,6 +347,10 @@ export class Database extends EventEmitter {
     throw this.#connection;
   }
 
+  #preventCommit(error: BalsaError): void {
+    if (this.#connection instanceof Sqlite3Connection) this.#connection.sql.preventCommit(error);
+  }
+
   #withMode(isSerialized: boolean, run: ((this: Database) => void) | undefined): this {
     const before = this.#scheduler.isSerialized;
     this.#scheduler.isSerialized = isSerialized;
@@ -355,7 +369,7 @@ export class Database extends EventEmitter {
       try {
         await work();
       } catch (error) {
-        return () => respond(this, callback, toDriverError(error));
+        return () => this.#owner.fail(this, callback, error);
       }
       return () => {
         respond(this, callback, null);

@@ -5,7 +5,7 @@ import { splitStatements, type Token } from "../../../model/tokenizer.ts";
 import { type Args, Real } from "../../../model/value.ts";
 import { driverError } from "./errors.ts";
 
-type Parameter = null | number | string | Real | Buffer;
+type Parameter = null | number | bigint | string | Real | Buffer;
 
 /**
  * Parameter values, keyed by 1-based position or by prefixed name. `undefined` leaves the parameter
@@ -32,7 +32,7 @@ function isValue(value: object): boolean {
 }
 
 function toParameter(value: unknown): Parameter | undefined {
-  if (value === null || typeof value === "string") return value;
+  if (value === null || typeof value === "string" || typeof value === "bigint") return value;
   if (typeof value === "boolean") return Number(value);
   // Only 32-bit integers are bound as INTEGER.
   if (typeof value === "number") return (value | 0) === value ? value | 0 : new Real(value);

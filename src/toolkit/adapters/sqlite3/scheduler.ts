@@ -35,6 +35,10 @@ export class Scheduler {
   #pending = 0;
   #last = Promise.resolve();
 
+  get isIdle(): boolean {
+    return this.#pending === 0;
+  }
+
   /** Queues a call, and invokes `admit` once the call may start. */
   schedule(admit: () => void, isExclusive = false): void {
     if (this.#pending > 0 && (this.#isLocked || isExclusive || this.isSerialized)) {

@@ -23,6 +23,8 @@ export interface StatementOwner {
   readonly scheduler: Scheduler;
   /** See `SqlConnection.lostCommits`. */
   lostCommits(): number;
+  /** Reports the error of a call. If nothing receives it, the open transaction cannot commit. */
+  fail(target: EventEmitter, callback: Callback | undefined, error: unknown): void;
   /** @throws Error if the database is closed or could not be opened */
   connection(): Sqlite3Connection;
 }
@@ -34,7 +36,10 @@ export interface StatementOwner {
  */
 export class Statement extends EventEmitter {
   declare readonly sql: string;
-  /** The rowid of the connection's last insert. Valid in the `run` callback. */
+  /**
+   * The rowid of the connection's last insert. Valid in the `run` callback. Beyond 2^53 it is a
+   * bigint, like any integer in a result.
+   */
   declare lastID: number;
   /**
    * The number of rows changed by the connection's last INSERT, UPDATE or DELETE. Valid in the
@@ -113,7 +118,7 @@ export class Statement extends EventEmitter {
   run(...args: CallArguments<RunCallback>): this {
     return this.#bindAndCall(args, async (connection) => {
       await this.#execute(connection);
-      this.lastID = connection.lastID;
+      this.lastID = connection.lastID as number;
       this.changes = connection.changes;
       return [];
     });
@@ -260,7 +265,7 @@ export class Statement extends EventEmitter {
         const results = await work(connection);
         return () => respond(this, callback, null, ...results);
       } catch (error) {
-        return () => respond(this, callback, toDriverError(error));
+        return () => this.#owner.fail(this, callback, error);
       }
     });
     return this;

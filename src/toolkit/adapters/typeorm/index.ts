@@ -10,8 +10,10 @@ import * as typeorm from "typeorm";
 import {
   DataSource,
   type EntityManager,
+  type EntityMetadata,
   type Migration,
   MigrationExecutor,
+  type ObjectLiteral,
   QueryFailedError,
   QueryResult,
   type QueryRunner,
@@ -20,11 +22,12 @@ import type { BaseDataSourceOptions } from "typeorm/data-source/BaseDataSourceOp
 import { BetterSqlite3Driver } from "typeorm/driver/better-sqlite3/BetterSqlite3Driver.js";
 import { BetterSqlite3QueryRunner } from "typeorm/driver/better-sqlite3/BetterSqlite3QueryRunner.js";
 import type { IsolationLevel } from "typeorm/driver/types/IsolationLevel.js";
+import type { ColumnMetadata } from "typeorm/metadata/ColumnMetadata.js";
 import { BroadcasterResult } from "typeorm/subscriber/BroadcasterResult.js";
 import {
+  exactNumber,
   throwAsSqliteError,
-  toParameter,
-  withNumbers,
+  toParameters,
 } from "../../../client/adapter/better-sqlite3.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
@@ -32,6 +35,7 @@ import { connector } from "../../../client/database/database.ts";
 import type { ConnectOptions, Database } from "../../../client/index.ts";
 import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
+import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
@@ -133,7 +137,8 @@ export class BalsaDataSource extends DataSource {
 interface Attempt {
   readonly runner: Runner;
   /** Set if the cluster has ended the transaction, such as after a conflict or a timeout. */
-  loss: { readonly error: BalsaError; readonly atMs: number } | null;
+  loss: BalsaError | null;
+  state: "open" | "committed" | "rolledBack";
 }
 
 /** The transaction whose callback has started the running code. */
@@ -170,21 +175,13 @@ class BalsaDriver extends BetterSqlite3Driver {
     throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
   }
 
-  get hasExactIntegers(): boolean {
-    return this.#cluster.integers === "bigint";
-  }
-
-  get idleMs(): number {
-    return this.#cluster.idleMs ?? CALL_DEFAULTS.idleMs;
-  }
-
   override async connect(): Promise<void> {
     const db = this.#connect();
     const { locking } = resolveConnectOptions(this.#cluster).call;
     const connections: Connections<Runner> =
       locking === "rows"
         ? new ConnectionPool(db)
-        : new ConnectionQueue(new SqlConnection(db), this.idleMs);
+        : new ConnectionQueue(new SqlConnection(db), this.#cluster.idleMs ?? CALL_DEFAULTS.idleMs);
     this.#open = { db, connections };
   }
 
@@ -196,6 +193,21 @@ class BalsaDriver extends BetterSqlite3Driver {
 
   override createQueryRunner(): QueryRunner {
     return this.#open?.connections.joined?.borrow() ?? new Runner(this);
+  }
+
+  /** TypeORM cannot convert a bigint for a column of the type `Number`. */
+  override prepareHydratedValue(value: unknown, column: ColumnMetadata): unknown {
+    if (typeof value !== "bigint" || column.type !== Number)
+      return super.prepareHydratedValue(value, column);
+    const untyped = Object.create(column, { type: { value: "integer" } });
+    return super.prepareHydratedValue(exactNumber(value), untyped);
+  }
+
+  /** TypeORM counts back from the last rowid, and does so with numbers. */
+  override createGeneratedMap(metadata: EntityMetadata, rowid: unknown, at: number, count: number) {
+    if (typeof rowid !== "bigint") return super.createGeneratedMap(metadata, rowid, at, count);
+    const column = metadata.generatedColumns.find((one) => one.generationStrategy === "increment");
+    return column?.createValueMap(exactNumber(rowid - BigInt(count - at - 1))) as ObjectLiteral;
   }
 }
 
@@ -211,7 +223,7 @@ class Runner extends BetterSqlite3QueryRunner {
   /** The current or last transaction, or null if there has been none. */
   attempt: Attempt | null = null;
   /**
-   * Whether its owner has released the runner since that transaction was lost. TypeORM does not
+   * Whether its owner has released the runner since that transaction began. TypeORM does not
    * reject its use on SQLite.
    */
   #isAbandoned = false;
@@ -229,7 +241,8 @@ class Runner extends BetterSqlite3QueryRunner {
     this.#refuseStraggler("BEGIN");
     this.#ticket = connections.enter(this);
     this.#lostCommit = null;
-    this.attempt = { runner: this, loss: null };
+    this.#isAbandoned = false;
+    this.attempt = { runner: this, loss: null, state: "open" };
     try {
       await super.startTransaction(isolationLevel);
     } finally {
@@ -240,8 +253,8 @@ class Runner extends BetterSqlite3QueryRunner {
 
   override async commitTransaction(): Promise<void> {
     try {
+      await untilCallsArrive();
       await super.commitTransaction();
-      if (this.attempt !== null) this.attempt.loss = null;
     } catch (error) {
       const isLost = this.isTransactionActive && !this.driver.connections.isInTransaction(this);
       if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
@@ -267,7 +280,7 @@ class Runner extends BetterSqlite3QueryRunner {
 
   override release(): Promise<void> {
     if (this.#borrowers > 0) this.#borrowers -= 1;
-    else if (this.attempt?.loss != null) this.#isAbandoned = true;
+    else this.#isAbandoned = this.attempt !== null;
     return super.release();
   }
 
@@ -327,7 +340,7 @@ class Runner extends BetterSqlite3QueryRunner {
     const start = performance.now();
     try {
       if (sql.includes(HISTORY_COLUMNS)) await this.#refuseRepeatedMigration(sql, parameters);
-      const result = await this.#execute(sql, toArgs(parameters), ticket);
+      const result = await this.#execute(sql, parameters, ticket);
       const ms = performance.now() - start;
       if (ms > (options.maxQueryExecutionTime || ms))
         logger.logQuerySlow(ms, sql, parameters, this);
@@ -362,25 +375,30 @@ class Runner extends BetterSqlite3QueryRunner {
   }
 
   /**
-   * Fails a call that was meant for a transaction that the cluster has ended. Its code may still
-   * have branches running, and their statements would otherwise commit on their own.
+   * Fails a call that was meant for a transaction that has ended. Its code may still have branches
+   * running, and their statements would otherwise commit on their own.
    */
   #refuseStraggler(sql: string): void {
     const attempt = this.#isAbandoned ? this.attempt : callbacks.getStore();
-    if (attempt?.loss == null || attempt.runner.driver !== this.driver) return;
-    // Unrelated work, such as a timer, can inherit the callback's context, so other runners are
-    // refused only briefly.
-    const isRecent = performance.now() - attempt.loss.atMs < this.driver.idleMs;
+    if (attempt == null || attempt.runner.driver !== this.driver) return;
+    const { loss, state } = attempt;
+    if (loss === null && state === "open") return;
+    const isOwn = attempt.runner === this;
     const mayWrite = routeOf(sql) !== "read" || beginsTransaction(sql);
-    if (attempt.runner !== this && !(isRecent && mayWrite)) return;
-    const advice = this.#isAbandoned ? "; create a new query runner" : "";
-    const message = `the statement was not executed, because its transaction has been rolled back${advice}`;
-    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: attempt.loss.error });
+    // After a commit, the data source serves work that the callback has started for later, and an
+    // entity's lazy relations still read through the runner.
+    const isRefused =
+      state === "committed" ? isOwn && mayWrite : mayWrite || (isOwn && loss !== null);
+    if (!isRefused) return;
+    const end = state === "committed" ? "committed" : "been rolled back";
+    const advice = this.#isAbandoned ? ", or create a new query runner" : "";
+    const message = `the statement was not executed, because its transaction has ${end}: await each statement in it${advice}`;
+    throw new BalsaError("TRANSACTION_ABORTED", message, { cause: loss });
   }
 
   async #execute(
     sql: string,
-    args: Args = [],
+    parameters: readonly unknown[] = [],
     ticket: Ticket<Runner> | null = null,
   ): Promise<QueryResult> {
     const { connections } = this.driver;
@@ -390,23 +408,39 @@ class Runner extends BetterSqlite3QueryRunner {
         // A ROLLBACK in progress may yet report that the transaction was lost.
         while (attempt !== null && connection.transition !== null) await connection.transition;
         if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
-        return connection.query(sql, args).catch((error: unknown) => {
-          const isLoss = error instanceof BalsaError && !STATEMENT_ERRORS.includes(error.code);
-          if (isLoss && attempt !== null) attempt.loss ??= { error, atMs: performance.now() };
-          throw error;
-        });
+        const result = connection.query(sql, toArgs(parameters, connection));
+        return attempt === null ? result : noteEnd(attempt, sql, result);
       })
       .catch(throwAsSqliteError);
     const result = new QueryResult();
     if (columns.length > 0) {
-      result.records = this.driver.hasExactIntegers ? [...rows] : rows.map(withNumbers);
+      result.records = [...rows];
       result.raw = result.records;
     } else {
       result.affected = changes;
       // TypeORM derives the IDs of inserted rows from this value.
-      result.raw = Number(lastInsertRowid);
+      result.raw = exactNumber(lastInsertRowid);
     }
     return result;
+  }
+}
+
+/** Records whether a statement of the transaction has ended it. */
+async function noteEnd<T>(attempt: Attempt, sql: string, result: Promise<T>): Promise<T> {
+  const { kind } = controlOf(sql);
+  // Statements that follow a COMMIT or ROLLBACK in progress wait for it, and are checked then.
+  if (attempt.state === "open" && kind === "rollback") attempt.state = "rolledBack";
+  try {
+    const value = await result;
+    if (attempt.state === "open" && kind === "commit") attempt.state = "committed";
+    return value;
+  } catch (error) {
+    if (
+      error instanceof BalsaError &&
+      (kind === "commit" || !STATEMENT_ERRORS.includes(error.code))
+    )
+      attempt.loss ??= error;
+    throw error;
   }
 }
 
@@ -418,11 +452,10 @@ function beginsTransaction(sql: string): boolean {
  * Converts spread parameters as better-sqlite3 does: arrays are flattened, and an object holds
  * named values.
  */
-function toArgs(parameters: readonly unknown[]): Args {
+function toArgs(parameters: readonly unknown[], { outerReadGuard }: SqlConnection): Args {
   const [first] = parameters;
   const isNamed = parameters.length === 1 && first?.constructor === Object;
-  if (!isNamed) return parameters.flat().map(toParameter);
-  return Object.fromEntries(
-    Object.entries(first).map(([name, value]) => [name, toParameter(value)]),
-  );
+  if (!isNamed) return toParameters(parameters.flat(), outerReadGuard);
+  const values = toParameters(Object.values(first), outerReadGuard);
+  return Object.fromEntries(Object.keys(first).map((name, at) => [name, values[at] ?? null]));
 }
