@@ -30,7 +30,7 @@ export const LOGGED_FILE_BYTES_MAX = 4 * 1024 * 1024;
 export const UPLOAD_IDLE_MS_MAX = 120_000;
 /** Matches the tables and views that blobs, jobs, migrations and the console add to a database. */
 export const LIBRARY_TABLE =
-  /^db_(blob(_chunk|_content|_value)?|job(_schedule)?|migration|console_load)$/;
+  /^db_(blob(_chunk|_content|_value)?|job(_schedule|_pattern)?|migration|console_load)$/;
 
 /**
  * SQLite's error if a foreign key references the blob tables before the client has created them.

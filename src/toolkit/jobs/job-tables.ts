@@ -76,6 +76,11 @@ CREATE TABLE IF NOT EXISTS db_job_schedule (
   id TEXT PRIMARY KEY NOT NULL,
   last_at INTEGER NOT NULL
 );
+CREATE TABLE IF NOT EXISTS db_job_pattern (
+  id TEXT PRIMARY KEY NOT NULL,
+  pattern TEXT NOT NULL,
+  timezone TEXT NOT NULL
+);
 `;
 
 /** Tables from an earlier release lack the triggers, of which this is the latest. */
@@ -347,5 +352,11 @@ SELECT :name, :payload, :priority, :maxAttempts, :runAt FROM db_job_schedule WHE
 
 export const ADVANCE_SCHEDULE = `UPDATE db_job_schedule SET last_at = ${NOW} WHERE ${IS_RUN_DUE}`;
 
-export const READ_SCHEDULE = `SELECT last_at AS lastAt, ${CLOCK} AS now FROM db_job_schedule
-WHERE id = :id AND ${HAS_VALID_TIME}`;
+export const STORE_PATTERN = "REPLACE INTO db_job_pattern VALUES (:id, :pattern, :timezone)";
+
+/** Skips the runs up to :now, unless another instance has advanced the schedule. */
+export const RESTART_SCHEDULE =
+  "UPDATE db_job_schedule SET last_at = :now WHERE id = :id AND last_at = :lastAt AND last_at < :now";
+
+export const READ_SCHEDULE = `SELECT last_at AS lastAt, ${CLOCK} AS now, pattern, timezone
+FROM db_job_schedule LEFT JOIN db_job_pattern USING (id) WHERE id = :id AND ${HAS_VALID_TIME}`;

@@ -63,7 +63,7 @@ interface JobRow extends Omit<JobInfo, "database" | "payload" | "runAt" | "dueAt
 const JOB_OPTIONS = ["key", "keyUntil", "replace", "priority", "maxAttempts", "delayMs", "runAt"];
 
 /**
- * A job queue with at-least-once delivery, stored in the tables `db_job` and `db_job_schedule`.
+ * A job queue with at-least-once delivery, stored in tables whose names begin with `db_job`.
  * The type argument maps each job name to the type of its payload, and is not checked at runtime.
  *
  * @throws BalsaError INVALID_ARGUMENT if `db` is not a client, or an option is invalid

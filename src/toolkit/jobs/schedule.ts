@@ -2,6 +2,7 @@
 
 import { Cron } from "croner";
 import { checkNames } from "../../model/option-names.ts";
+import type { StatementInput } from "../../model/statement.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { performance } from "../../std/timers.ts";
 import type { LoopPlan } from "./all-databases.ts";
@@ -25,6 +26,8 @@ const SLEEP_MS_MAX = 600_000;
 
 interface ScheduleTerms {
   readonly id: string;
+  readonly pattern: string;
+  readonly timezone: string;
   readonly cron: Cron;
   readonly job: ReturnType<typeof resolveJob> & { readonly name: string };
 }
@@ -35,6 +38,8 @@ export function planSchedule(name: string, pattern: string, options: ScheduleOpt
   const terms = {
     job: { name: checkText("name", name), ...resolveJob({ ...options, payload }) },
     id: checkText("id", id),
+    pattern,
+    timezone,
     cron: parsePattern(checkText("pattern", pattern), checkText("timezone", timezone)),
   };
   return {
@@ -53,6 +58,8 @@ class Schedule implements PollingLoop {
   /** When to read the schedule again, on the monotonic clock. */
   #checkAt = 0;
   #next: Run | null = null;
+  /** An instance stores its pattern only once, so that two versions of a service do not alternate. */
+  #hasStoredPattern = false;
 
   constructor(parts: LoopParts, terms: ScheduleTerms) {
     const db = parts.group === null ? parts.db : parts.db.with({ signal: parts.group.signal });
@@ -98,8 +105,23 @@ class Schedule implements PollingLoop {
     this.#isStale = false;
     const read = db.with({ consistency: "linearizable" }).prepare<ScheduleState>(sql.READ_SCHEDULE);
     const rows = await read.all({ id: this.#terms.id }).catch(sql.ignoreMissingTables);
-    let state = rows?.[0] ?? (await this.#advance(null));
-    if (this.#nextRun(state).runAt <= state.now) state = await this.#advance(this.#nextRun(state));
+    const { id, pattern, timezone, job } = this.#terms;
+    const store = { sql: sql.STORE_PATTERN, args: { id, pattern, timezone } };
+    let state = rows?.[0] ?? (await this.#write([store]));
+    if (!this.#hasStoredPattern && (state.pattern !== pattern || state.timezone !== timezone)) {
+      // The past times of a new pattern were not missed, unless the former one has missed a run.
+      const { lastAt, now } = state;
+      const restart = { sql: sql.RESTART_SCHEDULE, args: { id, lastAt, now } };
+      state = await this.#write(isUpToDate(state) ? [restart, store] : [store]);
+    }
+    this.#hasStoredPattern = true;
+    const run = this.#nextRun(state);
+    if (run.runAt <= state.now) {
+      state = await this.#write([
+        { sql: sql.ADD_SCHEDULED, args: { id, ...run, ...job } },
+        { sql: sql.ADVANCE_SCHEDULE, args: { id, ...run } },
+      ]);
+    }
     const leftMs = this.#nextRun(state).runAt - state.now;
     // The run is still due if a trigger ignores the change.
     const delayMs = leftMs > 0 ? leftMs : ERROR_PAUSE_MS;
@@ -116,21 +138,13 @@ class Schedule implements PollingLoop {
     return this.#next;
   }
 
-  /**
-   * Adds the job for `run` if it is due and no other instance has added it, and returns the
-   * schedule's state.
-   */
-  async #advance(run: Run | null): Promise<ScheduleState> {
+  /** Creates the schedule if it is new, applies the changes, and returns its state. */
+  async #write(changes: readonly StatementInput[]): Promise<ScheduleState> {
     const { db } = this.#parts;
-    const { id, job } = this.#terms;
+    const { id } = this.#terms;
     const statements = [
       { sql: sql.REGISTER_SCHEDULE, args: { id } },
-      ...(run === null
-        ? []
-        : [
-            { sql: sql.ADD_SCHEDULED, args: { id, ...run, ...job } },
-            { sql: sql.ADVANCE_SCHEDULE, args: { id, ...run } },
-          ]),
+      ...changes,
       { sql: sql.READ_SCHEDULE, args: { id } },
     ];
     const results = await sql.withJobTables(db, () => db.batch<object>(statements));
@@ -147,6 +161,19 @@ interface Run {
 interface ScheduleState {
   readonly lastAt: number;
   readonly now: number;
+  /** Those of the instance that started last, or null if it did not store them. */
+  readonly pattern: string | null;
+  readonly timezone: string | null;
+}
+
+/** Whether the stored pattern is valid, and has no run that is due. */
+function isUpToDate({ pattern, timezone, lastAt, now }: ScheduleState): boolean {
+  try {
+    const next = parsePattern(pattern ?? "", timezone ?? "").nextRun(new Date(lastAt));
+    return next === null || next.getTime() > now;
+  } catch {
+    return false;
+  }
 }
 
 function parsePattern(pattern: string, timezone: string): Cron {

@@ -747,6 +747,14 @@ describe("schedules", () => {
     },
   );
 
+  test("a changed pattern adds a job at once only if the former pattern has missed a run", async () => {
+    await runAt("2027-01-02T12:00Z", "0 6 1 * *");
+    await runAt("2027-01-10T12:00Z", "0 6 5 * *");
+    expect(await runs()).toEqual([]);
+    await runAt("2027-02-10T12:00Z", "0 6 7 * *");
+    expect(await runs()).toEqual(["2027-02-07T06:00:00.000Z"]);
+  });
+
   test("runs that were missed during downtime become one job", async () => {
     for (const day of ["01", "09", "10"]) await runAt(`2027-01-${day}T12:00Z`, "0 6 * * *");
     expect(await runs()).toEqual(["2027-01-02T06:00:00.000Z", "2027-01-10T06:00:00.000Z"]);
