@@ -18,8 +18,6 @@ import type { FromGatherThread, GatheredPart, ToGatherThread } from "./gather-ma
 const MAIN = threadEntry("toolkit/gather/gather-main");
 
 export class GatheredRows {
-  /** Whether no database has delivered a result, so that the tables do not exist. */
-  isEmpty = true;
   readonly #thread = new Worker(MAIN, { name: "balsa gather", ...threadOptions(MAIN) });
   /** The thread responds in order. */
   readonly #pending: { resolve(rows: Row[]): void; reject(error: unknown): void }[] = [];
@@ -45,8 +43,12 @@ export class GatheredRows {
 
   /** Resolves when the rows are stored. The first part of a table determines its columns. */
   async add(part: GatheredPart): Promise<void> {
-    this.isEmpty = false;
     await this.#request({ kind: "add", ...part });
+  }
+
+  /** Sets the type and collation of each column. Call it after the last part. */
+  async declare(table: string, declarations: readonly string[]): Promise<void> {
+    await this.#request({ kind: "declare", table, declarations });
   }
 
   async query({ sql, args = [] }: StatementInput): Promise<Row[]> {

@@ -24,6 +24,7 @@ export interface GatheredPart {
 
 export type ToGatherThread =
   | ({ readonly kind: "add" } & GatheredPart)
+  | { readonly kind: "declare"; readonly table: string; readonly declarations: readonly string[] }
   | { readonly kind: "query"; readonly sql: string; readonly args: unknown }
   | { readonly kind: "close" };
 
@@ -75,6 +76,30 @@ function add(part: GatheredPart): Row[] {
   return [];
 }
 
+/** Gives a table's columns their types and collations, without converting the stored values. */
+function declare(table: string, declarations: readonly string[]): Row[] {
+  const columns = (tables.get(table)?.columns ?? []).map(
+    (name, at) => `${quoteName(name)} ${declarations[at] ?? ""}`,
+  );
+  file.unsafeMode(true).exec("PRAGMA writable_schema = ON");
+  file
+    .prepare("UPDATE sqlite_schema SET sql = ? WHERE name = ?")
+    .run(`CREATE TABLE ${quoteName(table)} (database TEXT, ${columns.join()})`, table);
+  file.exec("PRAGMA writable_schema = RESET").unsafeMode(false);
+  return [];
+}
+
+function respond(request: Exclude<ToGatherThread, { kind: "close" }>): Row[] {
+  switch (request.kind) {
+    case "add":
+      return add(request);
+    case "declare":
+      return declare(request.table, request.declarations);
+    case "query":
+      return file.prepare<unknown[], Row>(request.sql).all(request.args);
+  }
+}
+
 function failureOf(error: unknown): Failure {
   if (error instanceof BalsaError) return toFailure(error);
   // All other errors of better-sqlite3 concern the parameters or the kind of statement.
@@ -88,10 +113,7 @@ port.on("message", (request: ToGatherThread) => {
     return port.close();
   }
   try {
-    const rows =
-      request.kind === "add"
-        ? add(request)
-        : file.prepare<unknown[], Row>(request.sql).all(request.args);
+    const rows = respond(request);
     port.postMessage({ kind: "rows", rows } satisfies FromGatherThread);
   } catch (error) {
     port.postMessage({ kind: "failure", failure: failureOf(error) } satisfies FromGatherThread);

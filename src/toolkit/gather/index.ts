@@ -14,6 +14,7 @@ import { routeOf } from "../../model/statement-route.ts";
 import type { IntegerMode, Row, Value } from "../../model/value.ts";
 import { toInteger } from "../../wire/value-codec.ts";
 import { hasCode, onShard } from "../shards/shard.ts";
+import { declarationsOf } from "./declarations.ts";
 import { GatheredRows } from "./gather-client.ts";
 
 /** Options for `gather`. A query is SQL text, or `{ sql, args }`. */
@@ -50,7 +51,7 @@ const PART_BYTES = 256 * 1024;
  *
  * Each database is read from one snapshot, with the client's options. There is no common snapshot.
  * The rows are stored in a temporary file, and `sql` runs on a worker thread. Values keep their
- * storage class, but columns lose their affinity and collation.
+ * storage class, and columns have the affinity and collation that they have in the first database.
  *
  * @param database a client from `connect` or `connectShards`, or a connection URL
  * @throws SqlError or BalsaError if any read fails, naming `facts.database` and its `facts.shard`;
@@ -85,11 +86,19 @@ async function gatherFrom<R>(client: Database, options: GatherOptions): Promise<
   const [{ routes }] = Databases.partsOf(databases);
   const gathered = new GatheredRows(signal);
   const waiting = names.values();
-  const copyAll = async () => {
-    for (const name of waiting) {
-      if (gathered.isClosed) return;
+  /** The columns' declarations for each table, from the first database that could be read. */
+  let declarations: string[][] | undefined;
+  const copyNext = async (isFirst: boolean) => {
+    for (let next = waiting.next(); !next.done && !gathered.isClosed; next = waiting.next()) {
+      const name = next.value;
       const db = client.database(name).with({ signal, raw: true, integers: "bigint" });
-      await copy(db, tables, gathered, bytesMax).catch(async (error: unknown) => {
+      const read = async () => {
+        const found =
+          declarations ?? (await Promise.all(tables.map(([, each]) => declarationsOf(db, each))));
+        await copy(db, tables, gathered, bytesMax);
+        declarations = found;
+      };
+      await read().catch(async (error: unknown) => {
         // A database that was dropped after it was listed is skipped. A read can fail in this way
         // only before its first row.
         const isListed = async () =>
@@ -100,14 +109,18 @@ async function gatherFrom<R>(client: Database, options: GatherOptions): Promise<
         const { shard } = routes.linkOf({ writeOptions: { database: name } });
         throw withDatabaseName(name, shard === null ? error : onShard(shard, error));
       });
+      if (isFirst && declarations !== undefined) return;
     }
   };
   try {
-    await Promise.all(Array.from({ length: CONCURRENCY }, copyAll));
-    if (gathered.isEmpty) {
+    await copyNext(true);
+    await Promise.all(Array.from({ length: CONCURRENCY }, () => copyNext(false)));
+    if (declarations === undefined) {
       const which = prefix ? `database whose name begins with "${prefix}"` : "named database";
       throw new BalsaError("NO_SUCH_DATABASE", `there is no ${which} to gather rows from`);
     }
+    for (const [at, [table]] of tables.entries())
+      await gathered.declare(table, declarations[at] ?? []);
     // The caller declares the type of the rows; it is not checked.
     return (await gathered.query(query)).map((row) => toRow(row, integers)) as R[];
   } finally {

@@ -99,6 +99,17 @@ describe("migrateAll", () => {
     });
   });
 
+  test("migrateAll includes a database that is created while it runs", async () => {
+    await create("n-b", "n-c");
+    let created: Promise<void> | undefined;
+    const onProgress = () => {
+      created ??= create("n-a");
+    };
+    const { applied } = await migrateAll(db, folder, { prefix: "n-", onProgress });
+    expect(applied).toEqual(["n-b", "n-c", "n-a"]);
+    await created;
+  });
+
   test("a database that is dropped during migrateAll is not a failure", async () => {
     await create("d-a", "d-b", "d-c");
     let dropped: Promise<void> | undefined;
@@ -177,6 +188,27 @@ describe("gather", () => {
     expect(await gather(exact, { prefix: "g-", tables: { sale: tables.sale }, sql })).toEqual(
       expected,
     );
+  });
+
+  test("gathered columns compare as in their tables, and keep their values", async () => {
+    await create("c-a", "c-b");
+    for (const [name, email] of [
+      ["c-a", "ana@x"],
+      ["c-b", "ANA@x"],
+    ] as const) {
+      await db.database(name).exec(`CREATE TABLE t (email TEXT COLLATE NOCASE, age INT, zip TEXT);
+        INSERT INTO t VALUES ('${email}', 30, '007')`);
+    }
+    const queries = {
+      t: { sql: "SELECT * FROM t WHERE age > ?; -- adults", args: [17] },
+      u: "SELECT age AS v FROM t UNION ALL SELECT zip FROM t",
+      p: "PRAGMA user_version",
+    };
+    const sql = `SELECT count(DISTINCT email) AS emails, sum(age = '30') AS ages, sum(zip < 1) AS zips,
+      (SELECT max(v) FROM u) AS v FROM t`;
+    expect(await gather(db, { prefix: "c-", tables: queries, sql })).toEqual([
+      { emails: 1, ages: 2, zips: 2, v: "007" },
+    ]);
   });
 
   test("gather reads a database again if its snapshot was taken away", async () => {
