@@ -65,6 +65,12 @@ describe("a source", () => {
     },
   );
 
+  test("a stream that has been read to its end is rejected as a blob source", async () => {
+    const source = Readable.from([Buffer.from("a")]);
+    await piecesOf(source);
+    await expect(piecesOf(source)).rejects.toThrow("already been read");
+  });
+
   test("a stalled blob source is closed when its upload is cancelled", async () => {
     const stop = new AbortController();
     const silent = new Readable({ read: () => {} });

@@ -67,6 +67,11 @@ function iteratorOf(source: unknown): Pieces {
     return { next, return: async () => ({ value: await reader.cancel(), done: true }) };
   }
   if (given instanceof Readable) {
+    // It would yield nothing, and replace the blob with an empty one.
+    if (given.readableEnded && given.readableDidRead) {
+      const message = "the source stream has already been read to its end: pass a new one";
+      throw new BalsaError("INVALID_ARGUMENT", message);
+    }
     const pieces = given[Symbol.asyncIterator]();
     const end = async (): Promise<IteratorResult<unknown>> => {
       given.destroy();
