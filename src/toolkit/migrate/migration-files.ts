@@ -4,9 +4,9 @@
 
 import { createHash } from "node:crypto";
 import { readdir, readFile, realpath, stat } from "node:fs/promises";
-import { basename, join } from "node:path";
+import { basename, dirname, join } from "node:path";
 import { BalsaError } from "../../model/errors.ts";
-import { placedStatements, statementTexts } from "../../model/tokenizer.ts";
+import { foldCase, placedStatements, statementTexts } from "../../model/tokenizer.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { decodeUtf8 } from "../../std/utf8.ts";
 import { isRollback, NUMBERED, nameRefusal } from "./file-names.ts";
@@ -246,6 +246,24 @@ async function readJournal(path: string): Promise<Map<string, number>> {
     );
   } catch (error) {
     throw new Error(`${JOURNAL} is not valid: ${messageOf(error)}`, { cause: error });
+  }
+}
+
+/** Returns the names of the indexes that Drizzle knows after a migration, if it has a snapshot. */
+export async function drizzleIndexesOf({ name, path, tool }: Migration): Promise<string[] | null> {
+  if (tool === null) return null;
+  const file = tool.kind === "drizzle-journal" ? `meta/${name.split("_")[0]}_` : "";
+  try {
+    const { tables = {}, ddl = [] } = JSON.parse(
+      (await readFile(join(dirname(path), `${file}snapshot.json`), "utf8")).trimStart(),
+    );
+    // Drizzle 1.0 has one list of all objects.
+    return [
+      ...Object.values<{ indexes: object }>(tables).flatMap(({ indexes }) => Object.keys(indexes)),
+      ...ddl.map((entity: { readonly name: string }) => entity.name),
+    ].map(foldCase);
+  } catch {
+    return null;
   }
 }
 

@@ -4,7 +4,7 @@ import type { Database, Transaction } from "../../client/index.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { foldCase, quoteText } from "../../model/tokenizer.ts";
-import type { Migration } from "./migration-files.ts";
+import { drizzleIndexesOf, type Migration } from "./migration-files.ts";
 import {
   dropStatement,
   findRebuilds,
@@ -13,16 +13,36 @@ import {
   type Step,
   withKeptObjects,
 } from "./rebuilds.ts";
-import { Schema, type Statement, statementsOf } from "./statements.ts";
+import { type Head, Schema, type Statement, statementsOf } from "./statements.ts";
 
 type StatementError = SqlError | BalsaError;
 
 export const KEYS_OFF = "PRAGMA foreign_keys = OFF";
 /** A rebuild by Prisma, Drizzle or Atlas, which lists all indexes that their schema still has. */
-const GENERATED_REBUILD = /^-- RedefineTables?\b|^CREATE TABLE `(?:__)?new_/m;
+const GENERATED_REBUILD = /-- RedefineTables?\b|CREATE TABLE `(?:__)?new_/;
 /** An index as those tools write it. A partial index or an expression is usually added by hand. */
 const GENERATED_INDEX =
   /^CREATE (?:UNIQUE )?INDEX ([`"])[^`"]+\1 ON \1[^`"]+\1 ?\((?:\1[^`"]+\1(?: ASC| DESC)?(?:, ?)?)+\)$/;
+
+/** What a migration does to the schema. */
+interface Outline {
+  readonly heads: readonly Head[];
+  readonly rebuilt: readonly string[];
+}
+
+/** Every migration may need the outlines of all others, in every database. */
+const outlines = new WeakMap<Migration, Outline>();
+
+function outlineOf(migration: Migration): Outline {
+  let outline = outlines.get(migration);
+  if (outline === undefined) {
+    const statements = statementsOf(migration.sql);
+    const rebuilt = [...findRebuilds(statements).values()].map(({ table }) => table);
+    outline = { heads: statements.flatMap(({ head }) => head ?? []), rebuilt };
+    outlines.set(migration, outline);
+  }
+  return outline;
+}
 
 /** Whether the error was caused by a statement rather than by the cluster. */
 export function isStatementError(error: unknown): error is StatementError {
@@ -68,20 +88,20 @@ export class MigrationScript {
   /** @returns the statements, and a condition that holds while the schema is as they assume */
   async build(db: Database | Transaction): Promise<{ statements: string[]; condition: string }> {
     const own = this.own();
-    const rebuilt = [...findRebuilds(own).values()].map(({ table }) => table);
-    const hasRebuilt = this.#earlier.some(({ sql }) => /\b(?:drop|rename)\b/i.test(sql));
-    const needsSchema = rebuilt.length > 0 || (hasRebuilt && own.some(({ head }) => head !== null));
-    const schema = needsSchema ? await readSchema(db) : [];
-    const mentioned = new Set(own.flatMap(({ head }) => (head === null ? [] : keyOf(head))));
+    const { heads, rebuilt } = outlineOf(this.migration);
+    const hasRebuilt = () => this.#earlier.some((each) => outlineOf(each).rebuilt.length > 0);
+    const schema =
+      rebuilt.length > 0 || (heads.length > 0 && hasRebuilt()) ? await readSchema(db) : [];
+    const mentioned = new Set(heads.map(keyOf));
     this.#attached = schema.filter(({ type }) => type === "trigger" || type === "index");
     const replaced = this.#carriedOver(
       this.#attached.filter(
         (each) => mentioned.has(keyOf(each)) || this.#abandoned.has(keyOf(each)),
       ),
     );
-    const isGenerated = GENERATED_REBUILD.test(this.migration.sql);
+    const isManaged = await this.#managedIndexes();
     const mayKeep = (object: SchemaObject) =>
-      !this.#abandoned.has(keyOf(object)) && !(isGenerated && GENERATED_INDEX.test(object.sql));
+      !this.#abandoned.has(keyOf(object)) && !(object.type === "index" && isManaged(object));
     // A file that was written for SQLite creates again what an earlier rebuild has lost there.
     const drops = new Map<number, Step[]>();
     for (const object of replaced) {
@@ -100,16 +120,22 @@ export class MigrationScript {
     return { statements: this.#steps.map(({ sql }) => sql), condition: unchanged(tables, schema) };
   }
 
+  /** Returns a test for the indexes that this file would list if its tool still wanted them. */
+  async #managedIndexes(): Promise<(index: SchemaObject) => boolean> {
+    if (!GENERATED_REBUILD.test(this.migration.sql)) return () => false;
+    const previous = this.#earlier.at(-1);
+    const known = previous === undefined ? null : await drizzleIndexesOf(previous);
+    return ({ name, sql }) => known?.includes(name) ?? GENERATED_INDEX.test(sql);
+  }
+
   /** Selects the objects that exist only because the rebuild of an earlier file has kept them. */
   #carriedOver(objects: readonly SchemaObject[]): SchemaObject[] {
     if (objects.length === 0) return [];
     const plain = new Schema();
     const known = new Set<string>();
-    for (const { sql } of this.#earlier) {
-      plain.apply(sql);
-      const statements = statementsOf(sql);
-      for (const { table } of findRebuilds(statements).values()) known.add(table);
-      for (const { head } of statements) if (head?.verb === "create") known.add(keyOf(head));
+    for (const { heads, rebuilt } of this.#earlier.map(outlineOf)) {
+      plain.applyHeads(heads);
+      for (const name of [...rebuilt, ...heads.map(keyOf)]) known.add(name);
     }
     return objects.filter(
       (each) =>
@@ -144,9 +170,7 @@ export class MigrationScript {
     const key = keyOf(culprit);
     const isObsolete =
       (culprit.type === "index" && message.includes("no such column")) ||
-      this.#later.some(({ sql }) =>
-        statementsOf(sql).some(({ head }) => head && keyOf(head) === key),
-      );
+      this.#later.some((each) => outlineOf(each).heads.map(keyOf).includes(key));
     if (!isObsolete) throw this.#located(error, step);
     this.#abandoned.add(key);
   }

@@ -16,7 +16,7 @@ import {
 } from "../../model/tokenizer.ts";
 
 /** The start of a statement that creates, drops or alters a schema object. */
-interface Head {
+export interface Head {
   readonly verb: string;
   readonly type: string;
   readonly isTemporary: boolean;
@@ -126,8 +126,11 @@ export class Schema {
   readonly tables = new Map<string, Set<string>>();
 
   apply(sql: string): this {
-    for (const { head } of statementsOf(sql))
-      if (head !== null && !head.isTemporary) this.#apply(head);
+    return this.applyHeads(statementsOf(sql).flatMap(({ head }) => head ?? []));
+  }
+
+  applyHeads(heads: readonly Head[]): this {
+    for (const head of heads) if (!head.isTemporary) this.#apply(head);
     return this;
   }
 

@@ -438,10 +438,6 @@ test.for([
      ${COPY_FIRST.replaceAll(" name", " title")}
      ALTER TABLE account RENAME COLUMN title TO name; ALTER TABLE log RENAME TO audit;`,
   ],
-  [
-    "is larger than a request",
-    `PRAGMA foreign_keys = OFF; ${COPY_FIRST} PRAGMA foreign_keys = ON; ${"SELECT 1;".repeat(10_001)}`,
-  ],
 ])("a rebuild that %s keeps triggers, indexes, views and the counter", async ([, sql]) => {
   write("1.sql", ACCOUNTS);
   write("2.sql", `${sql} INSERT INTO account (name) VALUES ('d')`);
@@ -513,6 +509,35 @@ test("a generated rebuild drops the indexes that its tool no longer lists, but n
   write("2.sql", "-- RedefineTables\nCREATE TABLE n (a); DROP TABLE t; ALTER TABLE n RENAME TO t");
   await migrate(db, folder);
   expect(await objectNames()).toEqual(["partial"]);
+});
+
+test("Drizzle's rebuilds keep child rows, a full-text index, and indexes that it does not know", async () => {
+  mkdirSync(join(folder, "meta"));
+  const entries = ["0_a", "1_b", "2_empty"].map((tag, at) => ({ tag, when: at + 1 }));
+  write("meta/_journal.json", JSON.stringify({ entries }));
+  write("meta/0_snapshot.json", JSON.stringify({ tables: { t: { indexes: { Known: {} } } } }));
+  write(
+    "0_a.sql",
+    `CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE TABLE u (id, a REFERENCES t ON DELETE CASCADE);
+     CREATE INDEX known ON t (a) WHERE a; CREATE INDEX "custom" ON "t" ("a");
+     CREATE VIRTUAL TABLE f USING fts5(a, content = t);
+     CREATE TRIGGER added AFTER INSERT ON t BEGIN INSERT INTO f (rowid, a) VALUES (new.id, new.a); END;
+     CREATE TRIGGER gone AFTER DELETE ON t BEGIN INSERT INTO f (f, rowid, a) VALUES ('delete', old.id, old.a); END;
+     INSERT INTO t VALUES (1, 'tea'); INSERT INTO u VALUES (1, 1)`,
+  );
+  const rebuild = (table: string, columns: string) =>
+    `CREATE TABLE \`__new_${table}\` (${columns}); INSERT INTO __new_${table} SELECT * FROM ${table};
+     DROP TABLE ${table};--> statement-breakpoint\nALTER TABLE __new_${table} RENAME TO ${table};`;
+  write(
+    "1_b.sql",
+    `PRAGMA foreign_keys=OFF; ${rebuild("t", "id INTEGER PRIMARY KEY AUTOINCREMENT, a NOT NULL")}
+     PRAGMA foreign_keys=ON; ${rebuild("u", "id, a NOT NULL REFERENCES t ON DELETE CASCADE")}
+     INSERT INTO t (a) VALUES ('tea'); ${"SELECT 1;".repeat(10_001)}`,
+  );
+  write("2_empty.sql", "-- nothing");
+  for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toHaveLength(3);
+  expect(await objectNames()).toEqual(["added", "custom", "gone"]);
+  expect([await count("u"), await count("f('tea')")]).toEqual([1, 2]);
 });
 
 test("a rebuild that renames the old table first keeps the foreign keys that refer to it", async () => {
