@@ -67,8 +67,12 @@ function guardSpawn(
   const { prototype } = childProcess.ChildProcess;
   const spawn = Reflect.get(prototype, "spawn");
   Reflect.set(prototype, "spawn", function (this: ChildProcess, request: SpawnRequest) {
-    const env = Object.fromEntries((request.envPairs ?? []).map((pair) => pair.split(/=(.*)/s)));
-    const envPairs = Object.entries({ ...env, ...additions(env) }).map((pair) => pair.join("="));
+    const pairs = request.envPairs;
+    const added = additions(Object.fromEntries((pairs ?? []).map((pair) => pair.split(/=(.*)/s))));
+    const envPairs = pairs && [
+      ...pairs.filter((pair) => !Object.hasOwn(added, pair.slice(0, pair.indexOf("=")))),
+      ...Object.entries(added).map((pair) => pair.join("=")),
+    ];
     reservations.hold();
     try {
       return spawn.call(this, { ...request, envPairs });
