@@ -27,7 +27,7 @@ export function hostNameOf(address: string): string {
 
 /**
  * Returns null if the address cannot name a tenant.
- * @param ownAddresses lists the cluster's hosts, with or without a port. It is called only if needed
+ * @param ownAddresses lists the cluster's hosts, with or without a port
  */
 export function tenantOf(address: string, ownAddresses: () => string[]): HostTenant | null {
   const host = hostNameOf(address);
