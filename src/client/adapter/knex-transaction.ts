@@ -43,11 +43,11 @@ export const isGuarded = (connection: object): boolean => callsOf.has(connection
  */
 export function guardKnexTransactions(
   target: KnexTransaction,
-  isOnCluster: (connection: object) => boolean,
+  isOnCluster: (connection: object, transaction: KnexTransaction) => boolean,
 ): void {
   const { query } = target;
   target.query = function (connection, sql, ...rest) {
-    const isFirst = /^(?:BEGIN|SAVEPOINT)\b/.test(sql) && isOnCluster(connection);
+    const isFirst = /^(?:BEGIN|SAVEPOINT)\b/.test(sql) && isOnCluster(connection, this);
     if (isFirst) guard(this, connection, sql.startsWith("SAVEPOINT"));
     const isReadOnly = isFirst && this.readOnly === true && sql.startsWith("BEGIN");
     return query.call(this, connection, isReadOnly ? "BEGIN READONLY;" : sql, ...rest);

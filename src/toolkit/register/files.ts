@@ -40,6 +40,7 @@ interface MappedFile {
   readonly database: string;
 }
 
+const REMOTE = /^(https?|wss?|libsql):\/\//;
 const DAY_MS = 86_400_000;
 /** A file has no time limits, so a transaction gets as long as the nodes allow. */
 const PATIENT = { deadlineMs: 60_000, idleMs: DAY_MS, totalMs: DAY_MS };
@@ -100,6 +101,13 @@ export class FileRoutes {
     );
   }
 
+  /** Whether a name stands for a database in memory, or for a file that may stay local. */
+  isLocal(filename: unknown): boolean {
+    const isRemote =
+      filename === undefined || (typeof filename === "string" && REMOTE.test(filename));
+    return !isRemote && this.#replicatedPath(filename) === null;
+  }
+
   /** Where the files of BALSA_FILES are expected: in this directory, or beside an opened file. */
   mappedPaths(): string[] {
     const folders = [".", ...[...this.#byDatabase.values()].map(({ path }) => dirname(path))];
@@ -145,9 +153,7 @@ function pathOf(name: string): string | null {
   const [, uri, query] = /^file:(?:\/\/[^/]*)?([^?#]*)(?:\?([^#]*))?/.exec(name) ?? [];
   const file = uri === undefined ? name : decodeURIComponent(uri);
   const isInMemory = file === ":memory:" || new URLSearchParams(query).get("mode") === "memory";
-  return isInMemory || file === "" || /^(https?|wss?|libsql):\/\//.test(name)
-    ? null
-    : resolve(file);
+  return isInMemory || file === "" || REMOTE.test(name) ? null : resolve(file);
 }
 
 function redirectionOf(path: string, options: ConnectOptions): Redirection {

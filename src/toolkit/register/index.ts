@@ -13,7 +13,7 @@ import { variableWarnings } from "../../model/environment-names.ts";
 import { guardChildren, withPreload } from "./children.ts";
 import { FileRoutes } from "./files.ts";
 import { guardDrivers, warnAboutModule } from "./guards.ts";
-import { redirectBetterSqlite3, reportFailedCommits } from "./knex.ts";
+import { guardTransactions, redirectBetterSqlite3 } from "./knex.ts";
 import { redirectingSqlite3 } from "./sqlite3.ts";
 import { expectRedirection } from "./unused.ts";
 
@@ -51,7 +51,7 @@ loader.prototype.load = function (path) {
   }
   loadFile.call(this, path);
   if (isOfKnex(KNEX_DIALECT, file)) redirectBetterSqlite3(this.exports.prototype, routes);
-  if (isOfKnex(KNEX_TRANSACTION, file)) reportFailedCommits(this.exports.prototype);
+  if (isOfKnex(KNEX_TRANSACTION, file)) guardTransactions(this.exports.prototype, routes);
 };
 
 /** Knex is recognized by its main file, because an alias or a fork has another folder name. */

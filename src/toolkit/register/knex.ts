@@ -4,16 +4,21 @@
  */
 
 import {
+  exactNumber,
   throwAsSqliteError,
   toParameter,
   withNumbers,
 } from "../../client/adapter/better-sqlite3.ts";
+import {
+  guardKnexTransactions,
+  type KnexTransaction,
+} from "../../client/adapter/knex-transaction.ts";
 import { SqlConnection } from "../../client/adapter/sql-connection.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { routeOf } from "../../model/statement-route.ts";
 import { splitStatements } from "../../model/tokenizer.ts";
-import { terminalText } from "../../std/terminal-text.ts";
+import sqlite3 from "../adapters/sqlite3/index.ts";
 import type { FileRoutes, Redirection } from "./files.ts";
 import { checked } from "./statements.ts";
 
@@ -29,51 +34,23 @@ interface CompiledQuery {
 }
 
 interface Dialect {
+  readonly dialect: string;
   readonly connectionSettings: { readonly filename?: string; readonly options?: DriverOptions };
   acquireRawConnection(): Promise<unknown>;
   _formatBindings(bindings: CompiledQuery["bindings"]): unknown[];
   _query(connection: unknown, query: CompiledQuery): Promise<unknown>;
 }
 
-interface KnexTransaction {
-  readonly client: {
-    readonly dialect: string;
-    query(connection: unknown, sql: string): Promise<unknown>;
-  };
-  /** Rejects the promise of the whole transaction, which releases its connection. */
-  _rejecter(error: unknown): void;
-  isCompleted(): boolean;
-  commit(connection: unknown, value: unknown): Promise<unknown>;
-}
-
 /**
- * Makes `trx.commit()` reject if COMMIT fails. Knex resolves it, so a lost transaction would look
- * committed.
+ * Guards the transactions on redirected files and on libSQL URLs. `balsa/sqlite3` guards its own.
  */
-export function reportFailedCommits(prototype: KnexTransaction): void {
-  const { commit } = prototype;
-  prototype.commit = function (connection, value) {
-    if (this.isCompleted() || !/sqlite|libsql/.test(this.client.dialect))
-      return commit.call(this, connection, value);
-    const committed = commitOrFail.call(this, connection, value);
-    // The application may not await its commit, and must not crash because of that.
-    committed.catch((error: Error) =>
-      console.error(terminalText(`balsa/register: a transaction has failed: ${error.message}`)),
-    );
-    return committed;
-  };
-  const commitOrFail = async function (this: KnexTransaction, connection: unknown, value: unknown) {
-    const reject = this._rejecter;
-    const errors: unknown[] = [];
-    const committed = commit.call(this, connection, value);
-    this._rejecter = (error) => errors.push(error);
-    const result = await committed;
-    if (result !== undefined || errors.length === 0) return result;
-    // The transaction may still be open, and must not return to the pool.
-    await this.client.query(connection, "ROLLBACK").catch(() => {});
-    reject(errors.at(-1));
-    throw errors.at(-1);
-  };
+export function guardTransactions(prototype: KnexTransaction, routes: FileRoutes): void {
+  guardKnexTransactions(prototype, (connection, transaction) => {
+    if (connection instanceof PooledConnection) return true;
+    if (connection instanceof sqlite3.Database || connection instanceof SqlConnection) return false;
+    const { dialect, connectionSettings }: Partial<Dialect> = Reflect.get(transaction, "client");
+    return /sqlite|libsql/.test(`${dialect}`) && !routes.isLocal(connectionSettings?.filename);
+  });
 }
 
 export function redirectBetterSqlite3(prototype: Dialect, routes: FileRoutes): void {
@@ -130,7 +107,7 @@ class PooledConnection {
     );
     const isExact = query.options?.safeIntegers ?? this.#options.safeIntegers;
     const { columns, rows, changes, lastInsertRowid } = result;
-    const lastID = isExact ? BigInt(lastInsertRowid) : Number(lastInsertRowid);
+    const lastID = isExact ? BigInt(lastInsertRowid) : exactNumber(lastInsertRowid);
     const response =
       columns.length === 0
         ? { changes, lastInsertRowid: lastID }

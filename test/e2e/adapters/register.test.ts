@@ -132,6 +132,22 @@ test.for([...DIALECTS, "libSQL", "sqlite3 in version 0.21"])(
   },
 );
 
+test.for(DIALECTS)(
+  "Knex on %s keeps large rowids, and commits no pending query",
+  async (client) => {
+    const result = await run(`${KNEX} const k = open("${client}");
+    await k.raw("CREATE TABLE t (n INTEGER PRIMARY KEY)");
+    await k.transaction(async (trx) => {
+      await trx("t").insert({ n: 1 });
+      trx("t").insert({ n: 2 }).catch(() => {});
+    }).catch(() => console.log("failed"));
+    console.log(...(await k("t").insert({ n: k.raw("9007199254740993") })));
+    await k.destroy();`);
+    expect(result.out, result.log).toBe("failed\n9007199254740993n");
+    expect(await stored()).toEqual([9007199254740993n]);
+  },
+);
+
 test("a connection keeps the pragmas of afterCreate, and writable_schema outside a transaction", async () => {
   await cluster.connect().databases.create(name);
   const admin = new ClusterAdmin(`${cluster.url}/${name}`);
