@@ -42,7 +42,10 @@ interface Rename {
   readonly undo: string;
 }
 
-/** The name of a table that stays as a backup. Any other renamed table takes its triggers along. */
+/**
+ * Marks a renamed table as a backup, as does a name that contains its former one. Any other renamed
+ * table takes its triggers along.
+ */
 const BACKUP = /old|bak|backup|te?mp|orig|prev/;
 
 /** Returns the rebuilds by the index of the statement that drops or renames the old table. */
@@ -82,7 +85,10 @@ export function findRebuilds(statements: readonly Statement[]): Map<number, Rebu
     if (oldTable !== null && drop !== undefined) {
       const relink = relinkStatements(back, table, oldTable);
       rebuilds.set(at, { table, end: Math.max(last.at, drop.at), relink });
-    } else if (oldTable === null || (copies.length > 0 && BACKUP.test(oldTable.replace(table, ""))))
+    } else if (
+      oldTable === null ||
+      (copies.length > 0 && (oldTable.includes(table) || BACKUP.test(oldTable)))
+    )
       rebuilds.set(at, { table, end: last.at, relink: [] });
   }
   return rebuilds;
@@ -278,7 +284,8 @@ function trial(trigger: Tracked, table: Tracked): string {
     .slice(0, words.indexOf("on"))
     .filter((word, at) => word !== "," && !(at === 0 && /^(before|after)$/.test(word)));
   const name = quoteName(table.name);
-  const [first = "rowid"] = columnsOf(headOf(table.sql)?.rest ?? []);
+  const columnsOfTable = [...columnsOf(headOf(table.sql)?.rest ?? [])];
+  const [first = "rowid"] = columnsOfTable.find(([, words]) => !words.includes("as")) ?? [];
   if (event === "delete") return `DELETE FROM ${name} WHERE 0`;
   if (event === "insert") return `INSERT INTO ${name} (${quoteName(first)}) SELECT NULL WHERE 0`;
   const columns = listed.length > 0 ? listed.map((each) => renamed(each, trigger)) : [first];

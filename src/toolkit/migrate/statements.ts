@@ -142,7 +142,7 @@ export class Schema {
       else for (const each of this.tables.values()) each.delete(`${type} ${name}`);
     } else if (verb === "drop") this.tables.delete(name);
     else if (verb === "create") {
-      const columns = type === "table" ? columnsOf(rest) : [];
+      const columns = type === "table" ? [...columnsOf(rest).keys()] : [];
       this.tables.set(name, parts ?? new Set(columns.map((column) => `column ${column}`)));
     } else if (parts !== undefined) this.#alter(head, parts);
   }
@@ -159,19 +159,22 @@ export class Schema {
   }
 }
 
-/** Returns the first word of each column definition in `(a TEXT, b, PRIMARY KEY (a))`. */
-export function columnsOf(words: readonly string[]): string[] {
-  const columns: string[] = [];
+/**
+ * Returns the columns in `(a TEXT, b, PRIMARY KEY (a))`, each with the further words of its
+ * definition that are outside parentheses.
+ */
+export function columnsOf(words: readonly string[]): Map<string, string[]> {
+  const items: string[][] = [];
   let depth = 0;
   for (const [at, word] of words.entries()) {
     if (word === "(") depth += 1;
     else if (word === ")") depth -= 1;
     if (depth === 0) break;
-    const next = words[at + 1] ?? "";
-    if (depth === 1 && (at === 0 || word === ",") && !CONSTRAINTS.includes(next))
-      columns.push(next);
+    if (depth === 1 && (at === 0 || word === ",")) items.push([]);
+    else if (depth === 1) items.at(-1)?.push(word);
   }
-  return columns;
+  const columns = items.filter(([name = ""]) => !CONSTRAINTS.includes(name));
+  return new Map(columns.map(([name = "", ...rest]) => [name, rest]));
 }
 
 /** Returns the temporary objects that the statements leave behind. */

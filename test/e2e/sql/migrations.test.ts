@@ -414,13 +414,13 @@ test.for([
   ["copies first", COPY_FIRST],
   [
     "renames first",
-    `ALTER TABLE account RENAME TO x; CREATE TABLE account ${COLUMNS};
+    `ALTER TABLE account RENAME TO x; CREATE TABLE account ${COLUMNS.replace("(", "(g AS (1), ")};
      INSERT INTO account SELECT id, name FROM x; DROP TABLE x;`,
   ],
   [
     "keeps the old table",
     `CREATE TABLE n ${COLUMNS}; INSERT INTO n SELECT id, name FROM account;
-     ALTER TABLE account RENAME TO account_old; ALTER TABLE n RENAME TO account;`,
+     ALTER TABLE account RENAME TO account_v1; ALTER TABLE n RENAME TO account;`,
   ],
   [
     "uses a backup and other spellings",
