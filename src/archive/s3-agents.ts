@@ -3,7 +3,7 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { Agent } from "node:http";
-import { Agent as SecureAgent } from "node:https";
+import https from "node:https";
 import { unescape as decodePercents } from "node:querystring";
 import { messageOf } from "../std/error-message.ts";
 
@@ -31,7 +31,7 @@ export async function createAgents(endpoint: string): Promise<S3Agents> {
   if (proxy === null)
     return {
       httpAgent: new Agent(POOL),
-      httpsAgent: new SecureAgent({ ...POOL, ...trust }),
+      httpsAgent: new https.Agent({ ...POOL, ...trust }),
       proxy,
     };
   const { HttpProxyAgent } = await import("http-proxy-agent");

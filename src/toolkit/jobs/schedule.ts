@@ -58,7 +58,7 @@ class Schedule implements PollingLoop {
   /** When to read the schedule again, on the monotonic clock. */
   #checkAt = 0;
   #next: Run | null = null;
-  /** An instance stores its pattern only once, so that two versions of a service do not alternate. */
+  /** The pattern is stored only once, so that two versions of a service do not alternate. */
   #hasStoredPattern = false;
 
   constructor(parts: LoopParts, terms: ScheduleTerms) {

@@ -5,10 +5,10 @@
  */
 
 import { nameAt, quoteName, quoteText, tokenize } from "../../model/tokenizer.ts";
-import { columnsOf, headOf, namesIn, type Statement } from "./statements.ts";
+import { columnsOf, headOf, type MigrationStatement, namesIn } from "./statements.ts";
 
 /** A row of `sqlite_schema`, with names in lower case. */
-export interface SchemaObject {
+export interface SchemaRow {
   readonly type: string;
   readonly name: string;
   /** The table or view of an index or trigger, and otherwise the object's own name. */
@@ -17,11 +17,11 @@ export interface SchemaObject {
 }
 
 /** A statement to send: the migration's statement at index `at`, or one that is added near it. */
-export interface Step {
+export interface ScriptStep {
   readonly sql: string;
   readonly at: number;
   /** The object that an added statement keeps. */
-  readonly keeps?: SchemaObject;
+  readonly keeps?: SchemaRow;
 }
 
 interface Rebuild {
@@ -33,7 +33,7 @@ interface Rebuild {
 }
 
 /** An object whose `sql` does not reflect the renames that the migration has made since. */
-interface Tracked extends SchemaObject {
+interface Tracked extends SchemaRow {
   readonly renames: readonly Rename[];
 }
 
@@ -49,8 +49,8 @@ interface Rename {
 const BACKUP = /old|bak|backup|te?mp|orig|prev/;
 
 /** Returns the rebuilds by the index of the statement that drops or renames the old table. */
-export function findRebuilds(statements: readonly Statement[]): Map<number, Rebuild> {
-  const byName = new Map<string, Statement[]>();
+export function findRebuilds(statements: readonly MigrationStatement[]): Map<number, Rebuild> {
+  const byName = new Map<string, MigrationStatement[]>();
   for (const statement of statements) {
     const { head, write } = statement;
     for (const name of [head?.name, head?.newName, write?.table]) {
@@ -98,13 +98,13 @@ export function findRebuilds(statements: readonly Statement[]): Map<number, Rebu
  * Foreign keys have followed the old table to its temporary name. The new table collects them by
  * taking that name for a moment.
  */
-function relinkStatements({ text }: Statement, table: string, oldTable: string): string[] {
+function relinkStatements({ text }: MigrationStatement, table: string, oldTable: string): string[] {
   const token = tokenize(text).find((each) => nameAt(text, each) === table);
   const [spelled, old] = [text.slice(token?.start, token?.end), quoteName(oldTable)];
   return [`ALTER TABLE ${spelled} RENAME TO ${old}`, `ALTER TABLE ${old} RENAME TO ${spelled}`];
 }
 
-function removes({ head }: Statement, name: string): boolean {
+function removes({ head }: MigrationStatement, name: string): boolean {
   if (head?.name !== name || (head.type !== "table" && head.type !== "view")) return false;
   return head.verb === "drop" || head.newName !== null;
 }
@@ -116,10 +116,10 @@ function removes({ head }: Statement, name: string): boolean {
  * @param mayKeep false for an object that is left to SQLite
  */
 export function withKeptObjects(
-  statements: readonly Statement[],
-  schema: readonly SchemaObject[],
-  mayKeep: (object: SchemaObject) => boolean,
-): Step[] {
+  statements: readonly MigrationStatement[],
+  schema: readonly SchemaRow[],
+  mayKeep: (object: SchemaRow) => boolean,
+): ScriptStep[] {
   const rebuilds = findRebuilds(statements);
   const objects = new Map<string, Tracked>(
     schema.map((object) => [keyOf(object), { ...object, renames: [] }]),
@@ -127,9 +127,9 @@ export function withKeptObjects(
   const lastMention = new Map(
     statements.flatMap(({ head, at }) => (head ? [[keyOf(head), at]] : [])),
   );
-  const steps: Step[] = [];
+  const steps: ScriptStep[] = [];
   // Rebuilds that overlap end together, because a trigger may use both tables.
-  let [end, kept, closing] = [-1, new Map<string, Tracked>(), [] as Step[]];
+  let [end, kept, closing] = [-1, new Map<string, Tracked>(), [] as ScriptStep[]];
   for (const statement of statements) {
     const { at, head, text } = statement;
     const rebuild = rebuilds.get(at);
@@ -167,16 +167,20 @@ export function withKeptObjects(
   return steps;
 }
 
-export function keyOf({ type, name }: Pick<SchemaObject, "type" | "name">): string {
+export function keyOf({ type, name }: Pick<SchemaRow, "type" | "name">): string {
   return `${type} ${name}`;
 }
 
-export function dropStatement({ type, name }: SchemaObject): string {
+export function dropStatement({ type, name }: SchemaRow): string {
   return `DROP ${type} IF EXISTS ${quoteName(name)}`;
 }
 
 /** Applies a statement to the schema. `isLasting` is false for the renames of a rebuild. */
-function track(objects: Map<string, Tracked>, { head, text }: Statement, isLasting: boolean): void {
+function track(
+  objects: Map<string, Tracked>,
+  { head, text }: MigrationStatement,
+  isLasting: boolean,
+): void {
   if (head === null) return;
   const { verb, type, name, table, newName, renamedColumn } = head;
   if (verb === "create") {
@@ -212,7 +216,7 @@ function track(objects: Map<string, Tracked>, { head, text }: Statement, isLasti
 function dependentsOf(
   table: string,
   objects: readonly Tracked[],
-  rebuild: readonly Statement[],
+  rebuild: readonly MigrationStatement[],
 ): Tracked[] {
   if (!rebuild.some(({ head }) => typeof head?.newName === "string")) return [];
   const read = new Set(rebuild.flatMap(({ text }) => [...namesIn(text)]));
@@ -248,7 +252,7 @@ function restoreSteps(
   kept: readonly Tracked[],
   objects: ReadonlyMap<string, Tracked>,
   at: number,
-): Step[] {
+): ScriptStep[] {
   const stepsOf = (keeps: Tracked, sqls: readonly string[]) =>
     sqls.map((sql) => ({ sql, at, keeps }));
   // An object is created under the names that it knows, so that SQLite renames them in it.

@@ -9,11 +9,11 @@ import {
   dropStatement,
   findRebuilds,
   keyOf,
-  type SchemaObject,
-  type Step,
+  type SchemaRow,
+  type ScriptStep,
   withKeptObjects,
 } from "./rebuilds.ts";
-import { type Head, Schema, type Statement, statementsOf } from "./statements.ts";
+import { type Head, type MigrationStatement, Schema, statementsOf } from "./statements.ts";
 
 type StatementError = SqlError | BalsaError;
 
@@ -63,8 +63,8 @@ export class MigrationScript {
   /** The objects that have turned out not to fit the new schema. */
   readonly #abandoned = new Set<string>();
   /** The triggers and indexes that the last build has read. */
-  #attached: readonly SchemaObject[] = [];
-  #steps: readonly Step[] = [];
+  #attached: readonly SchemaRow[] = [];
+  #steps: readonly ScriptStep[] = [];
 
   constructor(migration: Migration, folder: readonly Migration[]) {
     const at = folder.indexOf(migration);
@@ -74,7 +74,7 @@ export class MigrationScript {
   }
 
   /** Returns the file's statements, with foreign keys set as its tool would have them. */
-  own(): Statement[] {
+  own(): MigrationStatement[] {
     const { sql, keys } = this.migration;
     let isInTransaction = keys === "off-in-transaction";
     return statementsOf(sql).map((statement) => {
@@ -100,10 +100,10 @@ export class MigrationScript {
       ),
     );
     const isManaged = await this.#managedIndexes();
-    const mayKeep = (object: SchemaObject) =>
+    const mayKeep = (object: SchemaRow) =>
       !this.#abandoned.has(keyOf(object)) && !(object.type === "index" && isManaged(object));
     // A file that was written for SQLite creates again what an earlier rebuild has lost there.
-    const drops = new Map<number, Step[]>();
+    const drops = new Map<number, ScriptStep[]>();
     for (const object of replaced) {
       const first = own.find(({ head }) => head !== null && keyOf(head) === keyOf(object));
       if (first !== undefined && first.head?.verb !== "create") continue;
@@ -121,7 +121,7 @@ export class MigrationScript {
   }
 
   /** Returns a test for the indexes that this file would list if its tool still wanted them. */
-  async #managedIndexes(): Promise<(index: SchemaObject) => boolean> {
+  async #managedIndexes(): Promise<(index: SchemaRow) => boolean> {
     if (!GENERATED_REBUILD.test(this.migration.sql)) return () => false;
     const previous = this.#earlier.at(-1);
     const known = previous === undefined ? null : await drizzleIndexesOf(previous);
@@ -129,7 +129,7 @@ export class MigrationScript {
   }
 
   /** Selects the objects that exist only because the rebuild of an earlier file has kept them. */
-  #carriedOver(objects: readonly SchemaObject[]): SchemaObject[] {
+  #carriedOver(objects: readonly SchemaRow[]): SchemaRow[] {
     if (objects.length === 0) return [];
     const plain = new Schema();
     const known = new Set<string>();
@@ -175,7 +175,7 @@ export class MigrationScript {
     this.#abandoned.add(key);
   }
 
-  #located(error: StatementError, step: Step | undefined): StatementError {
+  #located(error: StatementError, step: ScriptStep | undefined): StatementError {
     const { path, sql } = this.migration;
     const start = statementsOf(sql)[step?.at ?? -1]?.start;
     const line = start === undefined ? "" : `:${sql.slice(0, start).split("\n").length}`;
@@ -195,10 +195,11 @@ export class MigrationScript {
 export function keysAdvice({ keys }: Migration, code: string): string {
   if (keys === "on" || code !== "SQLITE_CONSTRAINT_FOREIGNKEY") return "";
   const also = keys === "off" ? "" : ", and mark it as running without a transaction";
-  return `. A file in this format runs with foreign keys off; if it needs their actions, begin it with PRAGMA foreign_keys = ON${also}`;
+  const advice = `if it needs their actions, begin it with PRAGMA foreign_keys = ON${also}`;
+  return `. A file in this format runs with foreign keys off; ${advice}`;
 }
 
-async function readSchema(db: Database | Transaction): Promise<SchemaObject[]> {
+async function readSchema(db: Database | Transaction): Promise<SchemaRow[]> {
   const select = `SELECT type, lower(name), lower(tbl_name), sql FROM sqlite_schema WHERE sql NOT NULL`;
   const rows = await db.prepare(select).raw().all();
   return rows.map(([type, name, table, sql]) => {
@@ -207,7 +208,7 @@ async function readSchema(db: Database | Transaction): Promise<SchemaObject[]> {
 }
 
 /** Builds an SQL condition that holds while these tables have the objects in `schema`. */
-function unchanged(tables: ReadonlySet<string>, schema: readonly SchemaObject[]): string {
+function unchanged(tables: ReadonlySet<string>, schema: readonly SchemaRow[]): string {
   if (tables.size === 0) return "1";
   const texts = schema.filter(({ table }) => tables.has(table)).map(({ sql }) => quoteText(sql));
   return `(SELECT count(*) = ${texts.length} AND total(sql IN (${texts.join()})) = count(*)

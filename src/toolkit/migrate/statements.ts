@@ -32,7 +32,7 @@ export interface Head {
 }
 
 /** A statement of a migration. Names are in lower case. */
-export interface Statement {
+export interface MigrationStatement {
   readonly text: string;
   /** Its index among the statements, and its position in the file. */
   readonly at: number;
@@ -47,7 +47,7 @@ const HEAD =
 const CONSTRAINTS = ["constraint", "primary", "unique", "check", "foreign"];
 const WRITES = ["with", "insert", "update", "delete", "replace"];
 
-export function statementsOf(sql: string): Statement[] {
+export function statementsOf(sql: string): MigrationStatement[] {
   return Array.from(placedStatements(sql, HEAD_TOKENS), ({ text, start }, at) => {
     return { text, at, start, head: headOf(text), write: writeOf(text) };
   });
@@ -82,7 +82,7 @@ function withoutSchema(words: readonly string[]): readonly string[] {
   return words[1] === "." ? words.slice(2) : words;
 }
 
-function writeOf(text: string): Statement["write"] {
+function writeOf(text: string): MigrationStatement["write"] {
   if (!WRITES.includes(foldCase(/^\w*/.exec(text)?.[0] ?? ""))) return null;
   const words: string[] = [];
   let depth = 0;

@@ -425,7 +425,8 @@ test.for([
   [
     "uses a backup and other spellings",
     `BEGIN; CREATE TEMP TABLE b AS SELECT id, name FROM account; DROP TABLE IF EXISTS main.[ACCOUNT];
-     CREATE TABLE "account" ${COLUMNS}; WITH r AS (SELECT * FROM b) INSERT OR IGNORE INTO main.\`aCCount\` SELECT * FROM r; COMMIT;`,
+     CREATE TABLE "account" ${COLUMNS};
+     WITH r AS (SELECT * FROM b) INSERT OR IGNORE INTO main.\`aCCount\` SELECT * FROM r; COMMIT;`,
   ],
   [
     "rebuilds two tables, and one twice",
