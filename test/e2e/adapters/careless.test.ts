@@ -27,17 +27,18 @@ import {
   fileOf,
   installOrms,
   knexOnSqlite3,
+  MANUAL,
   ORMS,
   prismaClient,
   sequelizeOn,
   TOOLS,
 } from "./tools.ts";
 
-const ALL = Object.entries({ ...TOOLS, ...ORMS });
-/** These have BEGIN and COMMIT instead of a callback, and may queue statements before a COMMIT. */
-const WITHOUT_CALLBACK = ["Prisma", "sqlite3", "libSQL"];
-/** In these, the outer handle is another connection, as it is on a local file. */
-const OTHER_CONNECTION = [...WITHOUT_CALLBACK, "Sequelize", "Knex on sqlite3"];
+const ALL = Object.entries({ ...TOOLS, ...ORMS, ...MANUAL });
+/** These send BEGIN and COMMIT as statements, and may queue others between them. */
+const DRIVERS = ["Prisma", "sqlite3", "libSQL"];
+/** In these, the outer handle is another connection. */
+const OTHER_CONNECTION = [...DRIVERS, "Sequelize", "Knex on sqlite3", ...Object.keys(MANUAL)];
 const TABLE = "CREATE TABLE item (id INTEGER PRIMARY KEY)";
 const LARGE = 2n ** 53n + 1n;
 
@@ -69,7 +70,7 @@ function survive(event: "unhandledRejection" | "uncaughtException"): void {
 }
 
 describe.each(ALL)("with %s", (name, open) => {
-  if (!WITHOUT_CALLBACK.includes(name)) {
+  if (!DRIVERS.includes(name)) {
     test.each([
       ["a failing statement", [1]],
       ["a valid statement", [2]],

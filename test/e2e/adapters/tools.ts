@@ -208,6 +208,51 @@ export function knexOnSqlite3(url: string): Knex {
   return knex({ client, connection, useNullAsDefault: true });
 }
 
+/** Transactions that the application begins and ends itself. */
+export const MANUAL: typeof TOOLS = {
+  "Knex without a callback"(url) {
+    const k = knex({ client: knexClient(url) });
+    return {
+      ...onKnex(k),
+      async transaction(run) {
+        const trx = await k.transaction();
+        await transact(
+          () => run(async (sql) => trx.raw(sql)),
+          (isCommit) => (isCommit ? trx.commit() : trx.rollback()),
+        );
+      },
+    };
+  },
+  "Kysely without a callback"(url) {
+    const k = new Kysely({ dialect: new BalsaDialect({ database: url }) });
+    onTestFinished(() => k.destroy());
+    return {
+      async transaction(run) {
+        const trx = await k.startTransaction().execute();
+        await transact(
+          () => run((sql) => kyselySql.raw(sql).execute(trx)),
+          (isCommit) => (isCommit ? trx.commit() : trx.rollback()).execute(),
+        );
+      },
+      send: (sql) => kyselySql.raw(sql).execute(k),
+    };
+  },
+  async "TypeORM without a callback"(url) {
+    const source = await new BalsaDataSource(url).initialize();
+    onTestFinished(() => source.destroy());
+    return {
+      async transaction(run) {
+        const runner = source.createQueryRunner();
+        await runner.startTransaction();
+        const end = (isCommit: boolean) =>
+          isCommit ? runner.commitTransaction() : runner.rollbackTransaction();
+        await transact(() => run((sql) => runner.query(sql)), end).finally(() => runner.release());
+      },
+      send: (sql) => source.query(sql),
+    };
+  },
+};
+
 /** The tools that run on an adapter, and decide on their own when to commit. */
 export const ORMS: typeof TOOLS = {
   async "Prisma's client"(url) {

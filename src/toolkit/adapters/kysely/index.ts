@@ -29,11 +29,13 @@ import { IssueQueue } from "../../../client/tracking/call-order.ts";
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import { withRowid } from "../../../client/tracking/rowids.ts";
 import { enableScopes, reserveScope } from "../../../client/tracking/transaction-scope.ts";
-import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
+import { callsPending, untilCallsArrive } from "../../../client/transaction/open-calls.ts";
+import { notAwaited } from "../../../client/transaction/transaction-steps.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { BindValue } from "../../../model/value.ts";
+import { guardControlledCommits } from "./controlled-commit.ts";
 import { enableLazyInsertId } from "./lazy-insert-id.ts";
 import { MigrationLock } from "./migration-lock.ts";
 
@@ -159,6 +161,9 @@ class BalsaAdapter extends SqliteAdapter {
   }
 }
 
+const isBalsaAdapter = (adapter: object): boolean => adapter instanceof BalsaAdapter;
+const refuseCommit = (connection: DatabaseConnection) => (connection as Connection).refuseCommit();
+
 const send = (sql: string) => async (connection: DatabaseConnection) => {
   await connection.executeQuery(CompiledQuery.raw(sql));
 };
@@ -168,7 +173,6 @@ class BalsaDriver implements Driver {
   /** Shared by all queries, because Kysely uses a single connection with SQLite. */
   readonly #tracker = new ConnectionTracker();
   readonly #queue = new IssueQueue();
-  readonly rollbackTransaction = send("rollback");
 
   constructor(database: Database) {
     this.#database = database;
@@ -196,6 +200,7 @@ class BalsaDriver implements Driver {
     { accessMode }: TransactionSettings,
   ): Promise<void> {
     enableLazyInsertId();
+    guardControlledCommits(isBalsaAdapter, refuseCommit);
     const begun = send(accessMode === "read only" ? "begin readonly" : "begin")(connection);
     const join = reserveScope();
     await begun;
@@ -204,7 +209,11 @@ class BalsaDriver implements Driver {
 
   async commitTransaction(connection: DatabaseConnection): Promise<void> {
     await untilCallsArrive();
-    await send("commit")(connection);
+    await (connection as Connection).end("commit");
+  }
+
+  rollbackTransaction(connection: DatabaseConnection): Promise<void> {
+    return (connection as Connection).end("rollback");
   }
 
   savepoint(connection: DatabaseConnection, name: string): Promise<void> {
@@ -232,6 +241,8 @@ class BalsaDriver implements Driver {
 class Connection implements DatabaseConnection {
   readonly #connection: SqlConnection;
   readonly #onIssued: () => void;
+  /** Whether a transaction is ending, or still needs the rollback after its failed commit. */
+  #isEnding = false;
 
   constructor(database: Database, tracker: ConnectionTracker, onIssued: () => void) {
     this.#onIssued = onIssued;
@@ -240,6 +251,19 @@ class Connection implements DatabaseConnection {
 
   #toValues(parameters: readonly unknown[]): BindValue[] {
     return toParameters(parameters, this.#connection.outerReadGuard);
+  }
+
+  refuseCommit(): void {
+    this.#connection.preventCommit(callsPending());
+  }
+
+  /** Until Kysely knows of the end, it passes on queries that would commit on their own. */
+  async end(sql: "commit" | "rollback"): Promise<void> {
+    this.#isEnding = false;
+    const ended = send(sql)(this);
+    this.#isEnding = true;
+    await (sql === "commit" ? ended : ended.finally(() => (this.#isEnding = false)));
+    this.#isEnding = false;
   }
 
   enter(run: () => void): void {
@@ -262,6 +286,7 @@ class Connection implements DatabaseConnection {
 
   async executeQuery<R>({ sql, parameters, query }: CompiledQuery): Promise<QueryResult<R>> {
     this.#onIssued();
+    if (this.#isEnding) throw notAwaited();
     const source = watching.sources.get(query);
     if (source !== undefined) {
       const { db, isInTransaction } = this.#connection;

@@ -377,9 +377,11 @@ class Runner extends BetterSqlite3QueryRunner {
   /**
    * Fails a call that was meant for a transaction that has ended. Its code may still have branches
    * running, and their statements would otherwise commit on their own.
+   *
+   * @param issuedIn the transaction that has ended since the call was issued, if any
    */
-  #refuseStraggler(sql: string): void {
-    const attempt = this.#isAbandoned ? this.attempt : callbacks.getStore();
+  #refuseStraggler(sql: string, issuedIn: Attempt | null = null): void {
+    const attempt = issuedIn ?? (this.#isAbandoned ? this.attempt : callbacks.getStore());
     if (attempt == null || attempt.runner.driver !== this.driver) return;
     const { loss, state } = attempt;
     if (loss === null && state === "open") return;
@@ -407,7 +409,9 @@ class Runner extends BetterSqlite3QueryRunner {
       .run(this, ticket, async (connection) => {
         // A ROLLBACK in progress may yet report that the transaction was lost.
         while (attempt !== null && connection.transition !== null) await connection.transition;
-        if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
+        const hasEnded = attempt !== null && !connection.isOpen && controlOf(sql).kind === "none";
+        if (hasEnded) this.#refuseStraggler(sql, attempt);
+        else if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
         const result = connection.query(sql, toArgs(parameters, connection));
         return attempt === null ? result : noteEnd(attempt, sql, result);
       })

@@ -1,0 +1,35 @@
+/**
+ * Keeps `startTransaction()` from committing while its queries are pending. Kysely queues the
+ * commit behind them, where the driver cannot tell that they were not awaited.
+ */
+
+import { Command, ControlledTransaction, type DatabaseConnection } from "kysely";
+import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
+
+let isInstalled = false;
+
+/**
+ * Installs the wrapper, which changes only the transactions of Balsa's dialect.
+ * @param onPending is called before the commit of a transaction with a pending query
+ */
+export function guardControlledCommits(
+  isOwn: (adapter: object) => boolean,
+  onPending: (connection: DatabaseConnection) => void,
+): void {
+  if (isInstalled) return;
+  isInstalled = true;
+  const prototype: ControlledTransaction<unknown> = ControlledTransaction.prototype;
+  const { commit } = prototype;
+  prototype.commit = function (this: typeof prototype) {
+    const [command, executor] = [commit.call(this), this.getExecutor()];
+    if (!isOwn(executor.adapter) || this.isCommitted || this.isRolledBack) return command;
+    return new Command(async () => {
+      let isLate = false;
+      await Promise.all([
+        untilCallsArrive().then(() => (isLate = true)),
+        executor.provideConnection(async (connection) => isLate && onPending(connection)),
+        command.execute(),
+      ]);
+    });
+  };
+}
