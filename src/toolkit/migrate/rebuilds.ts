@@ -8,7 +8,7 @@ import { nameAt, quoteName, quoteText, tokenize } from "../../model/tokenizer.ts
 import { columnsOf, headOf, type MigrationStatement, namesIn } from "./statements.ts";
 
 /** A row of `sqlite_schema`, with names in lower case. */
-export interface SchemaRow {
+export interface StoredDefinition {
   readonly type: string;
   readonly name: string;
   /** The table or view of an index or trigger, and otherwise the object's own name. */
@@ -21,7 +21,7 @@ export interface ScriptStep {
   readonly sql: string;
   readonly at: number;
   /** The object that an added statement keeps. */
-  readonly keeps?: SchemaRow;
+  readonly keeps?: StoredDefinition;
 }
 
 interface Rebuild {
@@ -33,7 +33,7 @@ interface Rebuild {
 }
 
 /** An object whose `sql` does not reflect the renames that the migration has made since. */
-interface Tracked extends SchemaRow {
+interface Tracked extends StoredDefinition {
   readonly renames: readonly Rename[];
 }
 
@@ -117,8 +117,8 @@ function removes({ head }: MigrationStatement, name: string): boolean {
  */
 export function withKeptObjects(
   statements: readonly MigrationStatement[],
-  schema: readonly SchemaRow[],
-  mayKeep: (object: SchemaRow) => boolean,
+  schema: readonly StoredDefinition[],
+  mayKeep: (object: StoredDefinition) => boolean,
 ): ScriptStep[] {
   const rebuilds = findRebuilds(statements);
   const objects = new Map<string, Tracked>(
@@ -167,11 +167,11 @@ export function withKeptObjects(
   return steps;
 }
 
-export function keyOf({ type, name }: Pick<SchemaRow, "type" | "name">): string {
+export function keyOf({ type, name }: Pick<StoredDefinition, "type" | "name">): string {
   return `${type} ${name}`;
 }
 
-export function dropStatement({ type, name }: SchemaRow): string {
+export function dropStatement({ type, name }: StoredDefinition): string {
   return `DROP ${type} IF EXISTS ${quoteName(name)}`;
 }
 

@@ -9,8 +9,8 @@ import {
   dropStatement,
   findRebuilds,
   keyOf,
-  type SchemaRow,
   type ScriptStep,
+  type StoredDefinition,
   withKeptObjects,
 } from "./rebuilds.ts";
 import { type Head, type MigrationStatement, Schema, statementsOf } from "./statements.ts";
@@ -63,7 +63,7 @@ export class MigrationScript {
   /** The objects that have turned out not to fit the new schema. */
   readonly #abandoned = new Set<string>();
   /** The triggers and indexes that the last build has read. */
-  #attached: readonly SchemaRow[] = [];
+  #attached: readonly StoredDefinition[] = [];
   #steps: readonly ScriptStep[] = [];
 
   constructor(migration: Migration, folder: readonly Migration[]) {
@@ -100,7 +100,7 @@ export class MigrationScript {
       ),
     );
     const isManaged = await this.#managedIndexes();
-    const mayKeep = (object: SchemaRow) =>
+    const mayKeep = (object: StoredDefinition) =>
       !this.#abandoned.has(keyOf(object)) && !(object.type === "index" && isManaged(object));
     // A file that was written for SQLite creates again what an earlier rebuild has lost there.
     const drops = new Map<number, ScriptStep[]>();
@@ -121,7 +121,7 @@ export class MigrationScript {
   }
 
   /** Returns a test for the indexes that this file would list if its tool still wanted them. */
-  async #managedIndexes(): Promise<(index: SchemaRow) => boolean> {
+  async #managedIndexes(): Promise<(index: StoredDefinition) => boolean> {
     if (!GENERATED_REBUILD.test(this.migration.sql)) return () => false;
     const previous = this.#earlier.at(-1);
     const known = previous === undefined ? null : await drizzleIndexesOf(previous);
@@ -129,7 +129,7 @@ export class MigrationScript {
   }
 
   /** Selects the objects that exist only because the rebuild of an earlier file has kept them. */
-  #carriedOver(objects: readonly SchemaRow[]): SchemaRow[] {
+  #carriedOver(objects: readonly StoredDefinition[]): StoredDefinition[] {
     if (objects.length === 0) return [];
     const plain = new Schema();
     const known = new Set<string>();
@@ -199,7 +199,7 @@ export function keysAdvice({ keys }: Migration, code: string): string {
   return `. A file in this format runs with foreign keys off; ${advice}`;
 }
 
-async function readSchema(db: Database | Transaction): Promise<SchemaRow[]> {
+async function readSchema(db: Database | Transaction): Promise<StoredDefinition[]> {
   const select = `SELECT type, lower(name), lower(tbl_name), sql FROM sqlite_schema WHERE sql NOT NULL`;
   const rows = await db.prepare(select).raw().all();
   return rows.map(([type, name, table, sql]) => {
@@ -208,7 +208,7 @@ async function readSchema(db: Database | Transaction): Promise<SchemaRow[]> {
 }
 
 /** Builds an SQL condition that holds while these tables have the objects in `schema`. */
-function unchanged(tables: ReadonlySet<string>, schema: readonly SchemaRow[]): string {
+function unchanged(tables: ReadonlySet<string>, schema: readonly StoredDefinition[]): string {
   if (tables.size === 0) return "1";
   const texts = schema.filter(({ table }) => tables.has(table)).map(({ sql }) => quoteText(sql));
   return `(SELECT count(*) = ${texts.length} AND total(sql IN (${texts.join()})) = count(*)
