@@ -18,7 +18,7 @@ export interface KnexTransaction {
     query(connection: object, query: string | object): Promise<unknown>;
     _query(connection: object, query: { readonly sql: string }): Promise<unknown>;
   };
-  /** Sends one of Knex's own statements, and reports its error only to the transaction's promise. */
+  /** Sends one of Knex's own statements. Its error reaches only the transaction's promise. */
   query(connection: object, sql: string, ...rest: unknown[]): Promise<unknown>;
   commit: End;
   /** Commits a nested transaction. */

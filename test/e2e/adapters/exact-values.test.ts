@@ -103,8 +103,9 @@ describe("Prisma's dates", () => {
       [key, "after"],
     ]),
   )("compare as instants, with an index on (%s) and rows from %s connecting", async (key, when) => {
-    await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (${key})`);
     const prisma = await prismaClient(cluster.url);
+    if (key === "id" && when === "after") await prisma.$connect();
+    await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (${key})`);
     if (when === "after") await prisma.$connect();
     await db.exec(ROWS);
     const ids = (rows: { id: number }[]) => rows.map(({ id }) => id).join("");
@@ -128,7 +129,8 @@ describe("Prisma's dates", () => {
       _max: { expires: true },
     });
     expect(ends).toEqual({ _min: { expires: at(1) }, _max: { expires: at(6) } });
-    const raw = prisma.$queryRaw`SELECT id FROM Coupon c WHERE c.expires BETWEEN ${at(2)} AND ${at(5)} AND ${at(5)} > expires ORDER BY id`;
+    const raw = prisma.$queryRaw`SELECT id FROM Coupon c WHERE c.expires BETWEEN ${at(2)} AND ${at(5)}
+      AND ${at(5)} > expires ORDER BY id`;
     expect(ids(await raw)).toBe("234");
     await prisma.coupon.updateMany({
       where: { expires: at(2) },

@@ -1,6 +1,6 @@
 /**
- * Keeps integers beyond 2^53 exact where Drizzle would convert them to numbers: in its column types,
- * and in the JSON that holds the nested rows of a relational query.
+ * Keeps integers beyond 2^53 exact where Drizzle would convert them to numbers: in its column
+ * types, and in the JSON that holds the nested rows of a relational query.
  */
 
 import { exactNumber } from "../../../client/adapter/better-sqlite3.ts";

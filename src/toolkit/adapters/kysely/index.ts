@@ -193,7 +193,7 @@ class BalsaDriver implements Driver {
 
   /**
    * Begins a transaction and marks the async context, so that writes through the outer `db` are
-   * rejected in the callback. Every transaction is serializable, which satisfies any isolation level.
+   * rejected in the callback. It is serializable, which satisfies any isolation level.
    */
   async beginTransaction(
     connection: DatabaseConnection,

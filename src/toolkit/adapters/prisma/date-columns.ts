@@ -36,12 +36,19 @@ const COLUMNS = `
   WHERE t.schema = 'main' AND t.type = 'table' AND t.name != '_prisma_migrations'
     AND t.name NOT GLOB 'db_*' AND upper(c.type) IN ('DATETIME', 'TIMESTAMP', 'DATE')`;
 
+const ALL_COLUMNS = `SELECT t.name, c.name FROM pragma_table_list t, pragma_table_info(t.name) c
+  WHERE t.schema = 'main' AND t.type = 'table'`;
+
 type Found = [table: string, name: string, withoutRowid: number, position: number | null];
 
 export class DateColumns {
   /** How most of the sampled columns store dates. */
   format: TimestampFormat = "iso8601";
+  /** The sample that `expect` has started, which statements must wait for, or null. */
+  pending: Promise<void> | null = null;
   readonly #db: Database;
+  /** Each column of any type that a sample has seen or looked for, as "table.column". */
+  readonly #known = new Set<string>();
   #byName = new Map<string, DateColumn[]>();
   #refreshAtMs = 0;
 
@@ -58,6 +65,13 @@ export class DateColumns {
     const all = this.#byName.get(name) ?? [];
     const own = all.filter((column) => column.table === table);
     return own.length > 0 ? own : all;
+  }
+
+  /** Starts a sample if the column is new, as after a migration. */
+  expect(name: string, table: string): void {
+    if (this.#known.has(`${table}.${name}`)) return;
+    this.#known.add(`${table}.${name}`);
+    this.pending ??= this.refresh().finally(() => (this.pending = null));
   }
 
   /** Takes a new sample. If that fails, the previous one stays. */
@@ -77,6 +91,7 @@ export class DateColumns {
   }
 
   async #sample(): Promise<DateColumn[]> {
+    const all = await this.#db.prepare(ALL_COLUMNS).raw().all();
     const found = (await this.#db.prepare(COLUMNS).raw().all()) as Found[];
     const columns: DateColumn[] = [];
     for (let from = 0; from < found.length; from += SAMPLES_PER_BATCH) {
@@ -96,6 +111,7 @@ export class DateColumns {
         });
       }
     }
+    for (const names of all) this.#known.add(foldCase(names.join(".")));
     return columns;
   }
 }

@@ -87,7 +87,7 @@ const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-01"), Date.parse("9999-12-31")]
  */
 export function withDateComparisons(
   given: Fragment,
-  dates: Pick<DateColumns, "find">,
+  dates: Pick<DateColumns, "find" | "expect">,
   maySortByIndex: boolean,
 ): Fragment {
   if (!given.args.some(types.isDate) && !CANDIDATE.test(given.sql)) return given;
@@ -96,7 +96,7 @@ export function withDateComparisons(
 
 class Rewriter {
   readonly #given: Fragment;
-  readonly #dates: Pick<DateColumns, "find">;
+  readonly #dates: Pick<DateColumns, "find" | "expect">;
   readonly #tokens: readonly Token[];
   /** The text of each token, with words in lower case. */
   readonly #words: readonly string[];
@@ -109,7 +109,7 @@ class Rewriter {
   /** The columns that are sorted by their stored values. */
   readonly #sorted = new Set<DateColumn>();
 
-  constructor(given: Fragment, dates: Pick<DateColumns, "find">) {
+  constructor(given: Fragment, dates: Pick<DateColumns, "find" | "expect">) {
     const { sql, args } = given;
     this.#given = given;
     this.#dates = dates;
@@ -253,7 +253,10 @@ class Rewriter {
     if (token?.kind !== "quoted" && token?.kind !== "word") return null;
     if (BEFORE.has(this.#word(last)) || this.#word(last + 1) === "(") return null;
     const table = last > start ? nameAt(sql, this.#tokens[last - 2]) : null;
-    const columns = this.#dates.find(nameAt(sql, token) ?? "", table);
+    const name = nameAt(sql, token) ?? "";
+    // With a schema, the qualifier cannot be an alias.
+    if (table !== null && last === start + 4) this.#dates.expect(name, table);
+    const columns = this.#dates.find(name, table);
     const exact = columns.find((column) => column.table === table);
     return { sql: sql.slice(this.#tokens[start]?.start, token.end), end: last + 1, columns, exact };
   }
@@ -309,7 +312,7 @@ function rangeOf(
     return { sql, args: [BigInt(low), day, texts[0], texts[2], texts[1], texts[3]] };
   }
   if (exact?.index === "first" && (low === null || high === null)) {
-    // A single range lets the index sort too. It extends into the other type only if that has a match.
+    // A single range lets the index sort too. It includes the other type only if that has a match.
     const own = quoteName(exact.name);
     const find = `SELECT ${own} FROM ${quoteName(exact.table)} WHERE ${own} BETWEEN`;
     return high === null

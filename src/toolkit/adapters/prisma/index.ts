@@ -89,9 +89,10 @@ export class PrismaBalsa {
     await dates.refresh();
     return new PrismaConnection(db, ({ sql, args, argTypes }, execute) => {
       const parsed = args.map((value, at) => parseArgument(value, argTypes[at]?.scalarType));
-      const format = this.#format ?? dates.format;
-      const send = (maySortByIndex: boolean) => {
+      const send = (maySortByIndex: boolean): ReturnType<Execute> => {
         const query = withDateComparisons({ sql, args: parsed }, dates, maySortByIndex);
+        if (dates.pending !== null) return dates.pending.then(() => send(maySortByIndex));
+        const format = this.#format ?? dates.format;
         return execute(
           query.sql,
           query.args.map((value) => toValue(value, format)),

@@ -78,7 +78,7 @@ export function parseArgument(text: unknown, type: string | undefined): unknown 
   }
 }
 
-/** Returns the value of text that SQLite can store as an INTEGER and a number cannot hold, or null. */
+/** Returns the value of text that fits SQLite's INTEGER but not a number, or null. */
 function largeInteger(text: string): bigint | null {
   const value = exactNumber(text);
   return typeof value === "bigint" && BigInt.asIntN(64, value) === value ? value : null;
