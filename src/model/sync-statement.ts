@@ -155,8 +155,8 @@ export class SyncStatement<R = Row> {
 }
 
 /**
- * A `SyncStatement` with bound values, as returned by the `sql` tag. A method such as `run` executes
- * it, and a procedure fails if it builds a write that it never executes.
+ * A `SyncStatement` with bound values, as returned by the `sql` tag. A method such as `run`
+ * executes it, and a procedure fails if it builds a write that it never executes.
  */
 export class SyncQuery<R = Row> extends SqlFragment {
   readonly #prepare: (sql: string) => SyncStatement<R>;

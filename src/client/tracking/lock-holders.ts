@@ -4,7 +4,7 @@
  */
 
 /** A transaction that has been given its database's lock. */
-export interface LockHolder {
+export interface LockedTransaction {
   readonly client: object;
   readonly clusterId: string | null;
   /** The term of the leader that gave it the lock. */
@@ -15,11 +15,11 @@ export interface LockHolder {
   readonly waiters: (() => void)[];
 }
 
-/** Only the latest holder of each database counts, so that two replays never wait for each other. */
-const holders = new Map<string, LockHolder>();
+/** Only a database's latest holder counts, so that two replays never wait for each other. */
+const holders = new Map<string, LockedTransaction>();
 
 /** @returns a function to call when the holder has ended, or has been given the lock again */
-export function addHolder(database: string, holder: LockHolder): () => void {
+export function addHolder(database: string, holder: LockedTransaction): () => void {
   holders.set(database, holder);
   return () => {
     if (holders.get(database) === holder) holders.delete(database);
@@ -37,7 +37,7 @@ export function lostHolder(
   client: object,
   database: string,
   { clusterId, leaderTerm }: { readonly clusterId: string | null; readonly leaderTerm: number },
-): LockHolder | null {
+): LockedTransaction | null {
   const holder = holders.get(database);
   if (holder === undefined || holder.client === client || holder.clusterId !== clusterId)
     return null;

@@ -30,7 +30,7 @@ import type { Client } from "../core/client.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options/options.ts";
 import { currentLink } from "../routing/cluster-link.ts";
 import { publishRetry } from "../tracking/diagnostics.ts";
-import { addHolder, hasHolders, type LockHolder } from "../tracking/lock-holders.ts";
+import { addHolder, hasHolders, type LockedTransaction } from "../tracking/lock-holders.ts";
 import { StepRowids } from "../tracking/rowids.ts";
 import { isInScopeOf, type OuterReadGuard } from "../tracking/transaction-scope.ts";
 import type { UnseenFailure } from "../tracking/unseen-failure.ts";
@@ -123,7 +123,7 @@ export class HeldSteps implements OuterReadGuard {
   #isReplayable = true;
   /** See `BeginResponse.lockedAt`. */
   #lockedAt: LogPosition | undefined;
-  #holder: { readonly state: LockHolder; readonly remove: () => void } | null = null;
+  #holder: { readonly state: LockedTransaction; readonly remove: () => void } | null = null;
   #locked: Promise<void> | null = null;
   #barrier: Promise<void> | null = null;
   /** Null before the first step and after the end. */

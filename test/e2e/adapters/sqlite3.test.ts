@@ -12,6 +12,7 @@ import sqlite3, { type Database } from "../../../src/toolkit/adapters/sqlite3/in
 import { clear } from "../../compat/clear.ts";
 import { compileExtension } from "../../support/data/extension.ts";
 import { originals } from "./drivers.ts";
+import { sequelizeOn } from "./tools.ts";
 
 /** Creates a callback that records its label, its error and its results. */
 type Note = (label: string) => (error?: unknown, ...results: unknown[]) => void;
@@ -271,3 +272,18 @@ test("loadExtension() accepts an extension that the nodes have loaded", async ()
   expect(await load("exam.so")).toMatchObject({ code: "REFUSED" });
   await new Promise((resolve) => db.close(resolve));
 });
+
+test("Sequelize's rebuilds keep the child rows with foreign keys on, and its dropTable fails", async () => {
+  const sequelize = await sequelizeOn(cluster.url);
+  const db = cluster.connect();
+  await db.exec(`CREATE TABLE post (id INTEGER PRIMARY KEY, title TEXT, old TEXT);
+    CREATE TABLE tag (post REFERENCES post (id) ON DELETE CASCADE);
+    INSERT INTO post VALUES (1, 'a', 'b'); INSERT INTO tag VALUES (1)`);
+  const schema = sequelize.getQueryInterface();
+  await schema.changeColumn("post", "title", { type: "TEXT", allowNull: false });
+  await schema.renameColumn("post", "title", "name");
+  await schema.removeColumn("post", "old");
+  await expect(schema.dropTable("post")).rejects.toThrow("FOREIGN KEY");
+  const rows = await db.prepare("SELECT post.* FROM tag JOIN post ON post.id = tag.post").all();
+  expect(rows).toEqual([{ id: 1, name: "a" }]);
+}, 600_000);

@@ -44,6 +44,8 @@ const clusters = new Map<string, Cluster>();
 
 const QUERY = /^(?:select|with|values)\b/i;
 const CREATE_TEMP = /^create\s+temp(?:orary)?\s/i;
+/** How Sequelize saves a table's rows before it drops the table and creates it again. */
+const SEQUELIZE_BACKUP = /^INSERT INTO `([^`]+)_backup` SELECT .* FROM `\1`;?$/s;
 const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 
 /**
@@ -75,6 +77,12 @@ function unused() {
   return { client: null, connections: 0, lock: new WriteLock() };
 }
 
+/** As in the `sqlite3` package, a new connection has foreign keys off. */
+function newConnection(client: Database): SqlConnection {
+  const tracker = new ConnectionTracker({ rowid: 0n, changes: 0, keys: "off" });
+  return new SqlConnection(client, { tracker });
+}
+
 export class Sqlite3Connection {
   /** The equivalent of `sqlite3_last_insert_rowid()`. */
   lastID: number | bigint = 0;
@@ -90,6 +98,8 @@ export class Sqlite3Connection {
   readonly #scheduler: Pick<Scheduler, "busyMs" | "queuedReads">;
   /** Null unless the open transaction has asked for a lock. */
   #holder: LockHolder | null = null;
+  /** The next write of a rebuild by Sequelize, or null if the last write did not begin one. */
+  #rebuildDrop: string | null = null;
 
   /**
    * @param events emits the `trace` and `profile` events.
@@ -112,8 +122,7 @@ export class Sqlite3Connection {
     cluster.client ??= cluster.connect();
     cluster.connections += 1;
     this.#cluster = cluster;
-    const tracker = new ConnectionTracker({ rowid: 0n, changes: 0, keys: "off" });
-    this.sql = new SqlConnection(cluster.client, { tracker });
+    this.sql = newConnection(cluster.client);
     this.#isReadOnly = isReadOnly;
     this.#events = events;
     this.#scheduler = scheduler;
@@ -165,13 +174,14 @@ export class Sqlite3Connection {
     }
     const start = performance.now();
     const given = QUOTED_DEFINITION.test(sql) ? await requoteDefinition(this.sql, sql) : sql;
+    const connection = isWrite ? this.#connectionFor(sql) : this.sql;
     const rows = await this.#run(given, async (text, strings) => {
       const toRow = (row: Row) => withOriginalNames(withNumbers(row), strings);
       if (onRow !== undefined && !isWrite && QUERY.test(sql)) {
         for await (const row of this.sql.iterate(text, args)) onRow(toRow(row));
         return [];
       }
-      const result = await this.sql.query(text, args).catch((error: unknown) => {
+      const result = await connection.query(text, args).catch((error: unknown) => {
         if (error instanceof SqlError) this.#recordLastValues(error.facts);
         throw error;
       });
@@ -181,6 +191,18 @@ export class Sqlite3Connection {
     if (onRow !== undefined) for (const row of rows) onRow(row);
     callUserCode(() => this.#events.emit("profile", statement.text, performance.now() - start));
     return rows;
+  }
+
+  /**
+   * Sequelize rebuilds a table with separate writes, and leaves foreign keys on. Its DROP TABLE runs
+   * with them off, so that the rows that refer to the table are kept.
+   */
+  #connectionFor(write: string): SqlConnection {
+    const isRebuild = this.#rebuildDrop !== null && write.replace(/;$/, "") === this.#rebuildDrop;
+    const table = SEQUELIZE_BACKUP.exec(write)?.[1];
+    this.#rebuildDrop = table === undefined ? null : `DROP TABLE \`${table}\``;
+    if (!isRebuild || this.sql.isInTransaction) return this.sql;
+    return newConnection(this.#cluster.client as Database);
   }
 
   /**
