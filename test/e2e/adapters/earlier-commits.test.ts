@@ -238,7 +238,7 @@ it("the outer client's session reads see all earlier commits inside db.transacti
   const db = cluster.connect({ consistency: "session" });
   const transact: Transact = (body) =>
     db.transaction((tx) => body((text) => tx.prepare(text).run()));
-  expect(await lostDeposits(afterWrite(transact), readOn(db))).toBe(0);
+  expect(await lostDeposits(transact, readOn(db))).toBe(0);
 });
 
 describe.each([
