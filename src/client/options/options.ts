@@ -159,7 +159,10 @@ export interface ConnectOptions extends CallOptions, SecurityOptions {
   readonly discover?: boolean | undefined;
   /** The database to use, which must exist. In a URL, it is the path. Default "main". */
   readonly database?: string | undefined;
-  /** Timeout for each connection attempt, in milliseconds. Default 2,000, range 10 to 60,000. */
+  /**
+   * Timeout for each connection attempt, in milliseconds. On a slow link, it grows to a few round
+   * trips, as does `silenceMs`. Default 2,000, range 10 to 60,000.
+   */
   readonly connectTimeoutMs?: number | undefined;
   /**
    * How long a node with pending requests may stay silent before it is treated as failed, in
