@@ -30,11 +30,16 @@ afterEach(() => cluster.stop());
 
 interface Orm {
   send(text: string): Promise<unknown>;
-  /** With Prisma, `expire` ends the transaction as its timeout would. */
-  transaction(run: (expire?: () => Promise<void>) => Promise<void>): Promise<void>;
+  transaction(run: () => Promise<void>): Promise<void>;
 }
 
-const outsideTransactions = AsyncLocalStorage.snapshot();
+const emptyContext = AsyncLocalStorage.snapshot();
+
+/** Runs a function as another request would: in its own turn and async context. */
+async function asOtherRequest<T>(run: () => T): Promise<Awaited<T>> {
+  await nextTurn();
+  return await emptyContext(run);
+}
 
 /**
  * Hides the awaiting code from V8's async stack trace, which stops at a promise with two reactions.
@@ -65,11 +70,10 @@ async function prisma() {
   const engine = { transaction: async () => await start() };
   async function _transactionWithCallback(run: Parameters<Orm["transaction"]>[0]) {
     const started = await engine.transaction();
-    let expired: Promise<void> | undefined;
     try {
-      await run(() => (expired = started.rollback()));
+      await run();
     } finally {
-      await (expired ?? started.commit());
+      await started.commit();
     }
   }
   async function send(text: string) {
@@ -153,18 +157,15 @@ test("Prisma refuses an outer write even if the transaction is only awaited late
   expect(error).toMatchObject({ code: "NESTED_CALL" });
 });
 
-test("Prisma accepts an outer write or transaction that the callback does not await", async () => {
+test("Prisma refuses an outer write or transaction that the callback does not await", async () => {
   const orm = await prisma();
-  const started: Promise<unknown>[] = [];
+  let outcomes: Promise<PromiseSettledResult<unknown>[]> | undefined;
   await orm.transaction(async () => {
-    started.push(
-      orm.send(WRITE),
-      orm.transaction(async () => {}),
-    );
+    outcomes = Promise.allSettled([orm.send(WRITE), orm.transaction(async () => {})]);
     await nextTurn();
   });
-  await Promise.all(started);
-  expect(cluster.executed).toEqual([WRITE]);
+  expect(await outcomes).toMatchObject(Array(2).fill({ reason: { code: "NESTED_CALL" } }));
+  expect(cluster.executed).toEqual([]);
 });
 
 /**
@@ -188,11 +189,12 @@ function holdWrites() {
 }
 
 /**
- * Issues a write and, in a later turn, a read, as Prisma's batching does. The callback is not seen
- * to await either call.
+ * Issues another request's write and, in a later turn, a read, as Prisma's batching does. The
+ * callback is not seen to await the read.
  */
 async function writeThenRead(orm: Orm) {
-  const write = indirectly(orm.send(WRITE));
+  const write = indirectly(asOtherRequest(() => orm.send(WRITE)));
+  await nextTurn();
   await nextTurn();
   const read = indirectly(orm.send("SELECT 1"));
   await nextTurn();
@@ -200,7 +202,7 @@ async function writeThenRead(orm: Orm) {
 }
 
 const ORIGINS = [
-  ["another request", (orm: Orm) => outsideTransactions(writeThenRead, orm), 4000],
+  ["another request", (orm: Orm) => asOtherRequest(() => writeThenRead(orm)), 4000],
   ["a task that the callback started", writeThenRead, 1000],
 ] as const;
 
@@ -240,10 +242,11 @@ test.each(ORIGINS)(
 
 test("a Prisma read waits for an earlier transaction that has no callback", async () => {
   const orm = await prisma();
+  const other = await prisma();
   const { order } = holdWrites();
   const transaction = await orm.startWithoutCallback();
   const read = orm.send("SELECT 1");
-  await (await prisma()).send("SELECT 2");
+  await other.send("SELECT 2");
   expect(order).toEqual(["read"]);
   await transaction.commit();
   await read;
@@ -260,39 +263,17 @@ test.each(ORMS)(
   },
 );
 
-test("Prisma accepts an outer write from another client's transaction that the callback does not await", async () => {
-  const [orm, other] = [await prisma(), await prisma()];
-  await orm.transaction(async () => {
-    await indirectly(other.transaction(async () => void (await orm.send(WRITE))));
-  });
-  expect(cluster.executed).toEqual([WRITE]);
-});
-
 test("a read through Prisma does not wait for a transaction that is queued behind another", async () => {
   const orm = await prisma();
   const read = gate();
   let queued: Promise<void> | undefined;
   await orm.transaction(async () => {
     // Issue both calls from outside the callback's async context, as Prisma's batching may.
-    await outsideTransactions(() => {
+    await asOtherRequest(() => {
       queued = orm.transaction(() => read.opened);
       return indirectly(Promise.resolve().then(() => orm.send("SELECT 1")));
     });
     read.open();
   });
   await queued;
-});
-
-test.each([
-  ["warns if a transaction expires", true, 1],
-  ["does not warn if a transaction ends normally", false, 0],
-])("Prisma %s while it blocks its own outer write", async (_title, expires, warnings) => {
-  const emitWarning = vi.spyOn(process, "emitWarning").mockImplementation(() => {});
-  onTestFinished(() => emitWarning.mockRestore());
-  const orm = await prisma();
-  await orm.transaction(async (expire) => {
-    await indirectly(orm.send(WRITE));
-    if (expires) await indirectly(nextTurn().then(expire));
-  });
-  expect(emitWarning).toHaveBeenCalledTimes(warnings);
 });

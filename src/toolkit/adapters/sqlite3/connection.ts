@@ -194,8 +194,8 @@ export class Sqlite3Connection {
   }
 
   /**
-   * Sequelize rebuilds a table with separate writes, and leaves foreign keys on. Its DROP TABLE runs
-   * with them off, so that the rows that refer to the table are kept.
+   * Sequelize rebuilds a table with separate writes, and leaves foreign keys on. Its DROP TABLE
+   * runs with them off, so that the rows that refer to the table are kept.
    */
   #connectionFor(write: string): SqlConnection {
     const isRebuild = this.#rebuildDrop !== null && write.replace(/;$/, "") === this.#rebuildDrop;

@@ -25,7 +25,7 @@ describe("writes that would differ between nodes", () => {
       "INSERT INTO t SELECT file FROM 'pragma_database_list'",
       "INSERT INTO t SELECT sum(pgsize) FROM 'dbstat'",
       "CREATE VIEW v AS SELECT * FROM main . 'PRAGMA_page_count'",
-      "DELETE FROM 'sqlite_stat1'",
+      "UPDATE 'sqlite_stat1' SET stat = '1'",
     ]) {
       expect(leader.fail(sql), sql).toMatchObject({ code: "REFUSED", outcome: "not-applied" });
     }
