@@ -8,6 +8,8 @@ import { SqlFragment, type TemplateValue } from "./template.ts";
 
 /** Maximum length of the text that an error quotes. */
 const QUOTED_MAX = 80;
+/** The only expression that starts with the verb of a write. */
+const REPLACE_FUNCTION = /^\s*replace\s*\(/i;
 
 export class UnrunQueries {
   /** By the query's `args`, an array that all of its uses and copies share. */
@@ -44,7 +46,7 @@ export class UnrunQueries {
   /** Returns the quoted start of a write that has not been executed, or null if there is none. */
   findWrite(): string | null {
     for (const { sql } of this.#queries.values()) {
-      if (routeOf(sql) === "read") continue;
+      if (routeOf(sql) === "read" || REPLACE_FUNCTION.test(sql)) continue;
       const text = sql.trim().replace(/\s+/g, " ");
       return `"${text.length > QUOTED_MAX ? `${text.slice(0, QUOTED_MAX)}…` : text}"`;
     }

@@ -3,6 +3,7 @@
 import { spawnSync } from "node:child_process";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { connect, type Database, type Transaction } from "../../src/client/index.ts";
+import { gate } from "../support/runner/gate.ts";
 import { insert, TransactionCluster } from "./transaction-cluster.ts";
 
 let cluster: TransactionCluster;
@@ -74,6 +75,22 @@ const CARELESS: [what: string, message: string, body: Body][] = [
     },
   ],
   [
+    "a detached function throws before it reaches the client",
+    "not handled",
+    async (tx) => {
+      await insert(tx);
+      detach(async () => JSON.parse("{"));
+    },
+  ],
+  [
+    "a detached function passes an invalid value",
+    "not handled",
+    async (tx) => {
+      detach(async () => tx.sql`DELETE FROM t WHERE n = ${undefined as never}`);
+      await insert(tx);
+    },
+  ],
+  [
     "a refused write through the outer client has no handler",
     "not handled",
     async (tx) => {
@@ -121,7 +138,12 @@ const CAREFUL: [what: string, body: Body][] = [
   [
     "a read or a fragment is built and never used",
     (tx) => {
-      [tx.sql`SELECT 1`, tx.sql`AND n = 1`, tx.prepare("DELETE FROM t")].forEach(ignore);
+      [
+        tx.sql`SELECT 1`,
+        tx.sql`AND n = 1`,
+        tx.sql`replace(n, 1, 2)`,
+        tx.prepare("DELETE FROM t"),
+      ].forEach(ignore);
       return insert(tx);
     },
   ],
@@ -153,16 +175,37 @@ test.each(CAREFUL)("a transaction commits if %s", async (_, body) => {
   expect(cluster.steps.at(-1)).toBe("commit");
 });
 
+test("another request's unhandled rejection does not stop a transaction that has caught a failure", async () => {
+  const [caught, rejected] = [gate(), gate()];
+  const transaction = db.transaction(async (tx) => {
+    await fail(tx).catch(caught.open);
+    await rejected.opened;
+  });
+  await caught.opened;
+  process.once("unhandledRejection", rejected.open);
+  void Promise.reject(new Error("unrelated"));
+  await transaction;
+  expect(cluster.steps.at(-1)).toBe("commit");
+});
+
 test.each([
-  ["throw", 1, ""],
-  ["warn", 0, "lost"],
+  ["throw", "", 1, ""],
+  ["throw", 'process.on("uncaughtException", console.error);', 0, "lost"],
+  ["warn", "", 0, "lost"],
 ])(
-  "an unhandled rejection keeps its effect with --unhandled-rejections=%s",
-  (mode, status, out) => {
+  "an unhandled rejection keeps its effect with --unhandled-rejections=%s %s",
+  (mode, setup, status, out) => {
     const module = new URL("../../src/client/tracking/unseen-failure.ts", import.meta.url);
     const program = `
+    ${setup}
+    const { UnseenFailure: OfOtherCopy } = await import("${module}?copy");
+    new OfOtherCopy().open(() => false);
     const unseen = new (await import("${module}")).UnseenFailure();
-    unseen.watch();
+    let context = "";
+    unseen.open(() => context === "own");
+    Promise.reject(new Error("unrelated"));
+    for (const _ of [1, 2]) await new Promise(setImmediate);
+    context = "own";
     Promise.reject(new Error("lost"));
     setImmediate(() => process.stdout.write(unseen.found.reason.message));`;
     const flags = ["--import", "tsx", `--unhandled-rejections=${mode}`, "--input-type=module"];
@@ -170,7 +213,7 @@ test.each([
     expect(child).toMatchObject({
       status,
       stdout: out,
-      stderr: expect.stringContaining("Error: lost"),
+      stderr: expect.stringContaining("Error: unrelated"),
     });
   },
 );

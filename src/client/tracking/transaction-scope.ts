@@ -15,6 +15,8 @@ type InnerCall = Parameters<typeof databaseNameOf>[0] & { readonly consistency: 
 export interface OuterReadGuard {
   /** Records a call that failed before it was sent. As for any call, its error must be handled. */
   noteFailure(): void;
+  /** Makes unhandled errors count in a function that an ORM runs in its own async context. */
+  addContext(isInContext: () => boolean): void;
   /** Returns the error for a refused call. The transaction does not commit unless it is handled. */
   refuse(message: string): BalsaError;
   /**
@@ -91,6 +93,13 @@ function enclosing(matches: (scope: Scope) => boolean): Scope | null {
 /** Whether `noteOuterRead` would attribute the caller's reads to this guard's transaction. */
 export function isInScopeOf(guard: OuterReadGuard): boolean {
   return enclosing((scope) => scope.guard === guard) !== null;
+}
+
+/** Whether the guard's function, which may have returned since, has started the caller. */
+export function wasStartedBy(guard: OuterReadGuard): boolean {
+  let scope = scopes.getStore();
+  while (scope !== undefined && scope.guard !== guard) scope = scope.outer;
+  return scope !== undefined;
 }
 
 /** Whether the caller is running inside the callback of an open transaction on any client. */

@@ -1,41 +1,72 @@
 /**
- * Detects that the application has not handled the failure of a transaction's call.
+ * Detects that a transaction's function has started work that failed, and that nothing has handled
+ * the error, as with `forEach(async …)`.
  *
- * The error may pass through an ORM and through any number of async functions, as in
- * `forEach(async …)`, so only Node knows whether its last promise has a handler. Any unhandled
- * rejection between a failure and the end of the transaction therefore counts.
+ * The error may come from any code and pass through any number of async functions, so only Node
+ * knows whether its last promise has a handler. Node reports it in that promise's async context,
+ * which identifies the transaction.
  */
 
-/** The open transactions with a failed call. Only they need a listener on the process. */
+import { nextTurn } from "../../std/timers.ts";
+
+/** The open transactions. */
 const watching = new Set<UnseenFailure>();
+/** Marks the listeners of all copies of this module, because a bundle may have several. */
+const IS_WATCHER = Symbol.for("balsa.unseenFailure");
+
+function report(reason: unknown): void {
+  for (const each of watching) each.report(reason);
+}
 
 function onUnhandled(reason: unknown): void {
-  for (const each of watching) each.found = { reason };
-  watching.clear();
+  report(reason);
+  if (!process.listeners("unhandledRejection").every((listener) => IS_WATCHER in listener)) return;
   // A listener suppresses Node's own reaction, which is to end the process by default.
+  process.off("unhandledRejection", onUnhandled);
   if (process.listenerCount("unhandledRejection") === 0) void Promise.reject(reason);
+  void nextTurn().then(updateListeners);
+}
+Object.assign(onUnhandled, { [IS_WATCHER]: true });
+
+function updateListeners(): void {
+  process.off("unhandledRejection", onUnhandled).off("uncaughtExceptionMonitor", report);
+  if (watching.size === 0) return;
+  process.prependListener("unhandledRejection", onUnhandled).on("uncaughtExceptionMonitor", report);
 }
 
 export class UnseenFailure {
-  /** The unhandled rejection, or null if there has been none. */
+  /** The unhandled error, or null if there has been none. */
   found: { readonly reason: unknown } | null = null;
-  #isClosed = false;
+  /** Tests of whether the transaction's function has started the running code. */
+  readonly #contexts: (() => boolean)[] = [];
+  /** Whether a call from an unknown context has failed, whose error may surface anywhere. */
+  #countsAll = false;
 
-  /** Whether a call has failed, and a rejection may still turn out to be unhandled. */
-  get isWatching(): boolean {
-    return watching.has(this);
+  /** Starts watching. From now on, an unhandled error counts if `isInContext` returns true. */
+  open(isInContext: () => boolean): void {
+    this.addContext(isInContext);
+    if (watching.add(this).size === 1) updateListeners();
   }
 
-  /** Call this before a promise is rejected for a failed call. */
-  watch(): void {
-    if (this.#isClosed || this.found !== null) return;
-    if (watching.size === 0) process.prependOnceListener("unhandledRejection", onUnhandled);
-    watching.add(this);
+  addContext(isInContext: () => boolean): void {
+    this.#contexts.push(isInContext);
+  }
+
+  /** Call this in the context of a call that has failed. */
+  noteFailure(): void {
+    this.#countsAll ||= !this.#isInContext();
+  }
+
+  /** Call this in the context of an unhandled error. */
+  report(reason: unknown): void {
+    if (this.#countsAll || this.#isInContext()) this.found ??= { reason };
   }
 
   close(): void {
-    this.#isClosed = true;
-    if (watching.delete(this) && watching.size === 0)
-      process.off("unhandledRejection", onUnhandled);
+    if (watching.delete(this) && watching.size === 0) updateListeners();
+  }
+
+  #isInContext(): boolean {
+    return this.#contexts.some((isInContext) => isInContext());
   }
 }

@@ -202,7 +202,11 @@ export class HeldSteps implements OuterReadGuard {
   }
 
   noteFailure(): void {
-    this.#parts.unseen.watch();
+    this.#parts.unseen.noteFailure();
+  }
+
+  addContext(isInContext: () => boolean): void {
+    this.#parts.unseen.addContext(isInContext);
   }
 
   refuse(message: string): BalsaError {

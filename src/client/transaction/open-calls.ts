@@ -20,7 +20,7 @@ export class OpenCalls {
   track<T>(run: () => Promise<T>): Promise<T> {
     const promise: Promise<T> = run().then(this.#succeeded, (error: unknown) => {
       this.#pending -= 1;
-      this.unseen.watch();
+      this.unseen.noteFailure();
       try {
         return throwWithCaller(error);
       } finally {
@@ -45,7 +45,7 @@ export class OpenCalls {
     await untilCallsArrive();
     if (this.#pending > 0 || this.hasLateCall) throw callsPending();
     // Node reports unhandled rejections after all microtasks.
-    if (this.unseen.isWatching) await nextTurn();
+    await nextTurn();
     if (this.unseen.found !== null) throw unhandledFailure(this.unseen.found.reason);
     const write = this.unrun.findWrite();
     if (write !== null)
@@ -80,7 +80,7 @@ export function callsPending(): BalsaError {
 }
 
 export function unhandledFailure(cause: unknown): BalsaError {
-  return rolledBack("a call in it failed, and the error was not handled: await each call", cause);
+  return rolledBack("an error was not handled while it ran (see `cause`): await each call", cause);
 }
 
 function rolledBack(why: string, cause?: unknown): BalsaError {

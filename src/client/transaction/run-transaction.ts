@@ -14,7 +14,7 @@ import type { NumberedCall } from "../call/write-call.ts";
 import type { Client } from "../core/client.ts";
 import type { ResolvedCallOptions, ResolvedTransactionOptions } from "../options/options.ts";
 import { publishRetry } from "../tracking/diagnostics.ts";
-import { noteOuterRead, refuseInside } from "../tracking/transaction-scope.ts";
+import { noteOuterRead, refuseInside, wasStartedBy } from "../tracking/transaction-scope.ts";
 import { HeldSteps, isConflict } from "./held-steps.ts";
 import { OpenCalls } from "./open-calls.ts";
 import { checkFunction, type Shared, Transaction } from "./transaction.ts";
@@ -129,6 +129,7 @@ async function runHeld<T>(
   try {
     // The function may look at `tx.served` before its first query.
     if (readOnly) await steps.opened();
+    else shared.calls.unseen.open(() => wasStartedBy(steps));
     const result = await runIn(shared, run);
     if (shared.ended !== null) throw shared.ended;
     const { numbered } = steps;
