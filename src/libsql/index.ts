@@ -17,8 +17,8 @@ export interface ClusterFetch {
 /**
  * Returns a `fetch` that executes libSQL requests in this process through Balsa's own client.
  * Requests can therefore use any node, and each write takes effect exactly once even if the leader
- * fails. The path `/db/NAME/` selects a database, which by default is that of `cluster`. The host
- * in a request's URL is ignored, but one that names another database is refused.
+ * fails. The path `/db/NAME/` selects a database, which by default is that of `cluster`. Use the
+ * host `balsa`: one that seems to name another database, such as `shop.example.com`, is refused.
  *
  * @param cluster a URL or options, as for `connect`
  * @throws BalsaError INVALID_ARGUMENT for an invalid URL, or an invalid or misspelled option

@@ -10,7 +10,7 @@ import {
   resolveConnectOptions,
 } from "../client/options/options.ts";
 import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
-import { databaseNameOf } from "../model/databases.ts";
+import { databaseNameOf, MAIN } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { HostTenant } from "../model/host-tenant.ts";
 import { includesRole } from "../model/users.ts";
@@ -130,7 +130,8 @@ export class LibsqlService {
       cached = this.#clientFor(caller.delegation);
       cached.requests += 1;
       const baton = readBaton(request);
-      if (tenant && tenant.name !== databaseNameOf(call))
+      // A path overrides a host that may be an alias of the cluster.
+      if (tenant && tenant.name !== databaseNameOf(call) && (tenant.isCertain || database === null))
         await this.#checkHost(cached.client, tenant);
       owner = nodeOf(baton);
       const stream =
@@ -161,8 +162,11 @@ export class LibsqlService {
 
   /** @throws BalsaError INVALID_ARGUMENT if the host stands for a tenant, which it cannot select */
   async #checkHost(client: Client, { host, name, isCertain }: HostTenant): Promise<void> {
-    if (!isCertain && !(await this.#exists(client, name))) return;
-    const own = this.#node === 0 ? "use the host balsa" : "add it to --allowed-hosts";
+    const isInProcess = this.#node === 0;
+    // Only a node is reached through aliases.
+    const mayBeAlias = !isCertain && (!isInProcess || databaseNameOf(this.#call) !== MAIN);
+    if (mayBeAlias && !(await this.#exists(client, name))) return;
+    const own = isInProcess ? "use the host balsa" : "add it to --allowed-hosts";
     const message =
       `the host ${host} seems to name the database ${name}, but only the path selects a database: ` +
       `end the URL with /db/${name}/. If the host only names the cluster, ${own}`;

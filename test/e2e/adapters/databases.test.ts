@@ -224,7 +224,7 @@ test.for([
   ["acme.localhost", "/db/main", {}, 400],
   ["acme.example.com", "", {}, 400],
   ["acme.localhost", "/db/acme", {}, 200],
-  ["db-1.example.com", "", {}, 200],
+  ["acme.example.com", "/db/main", {}, 200],
 ] as const)(
   "a libSQL request for %s%s with the headers %j gets the status %i",
   async ([host, path, headers, status]) => {
@@ -245,6 +245,21 @@ test.for([
       ]);
   },
 );
+
+test("a host that names no database may be an alias of a node, but not of clusterFetch", async () => {
+  const inProcess = clusterFetch(cluster.url);
+  onTestFinished(() => inProcess.close());
+  const host = "acme-org.example.com";
+  const request = { method: "POST", body: JSON.stringify({ stmt: { sql: "SELECT 1" } }) };
+  const responses = [
+    await inProcess(`http://${host}/v1/execute`, request),
+    await fetch(`http://${cluster.endpoints[0]}/v1/execute`, {
+      ...request,
+      headers: { "x-forwarded-host": host },
+    }),
+  ];
+  expect(responses.map(({ status }) => status)).toEqual([400, 200]);
+});
 
 test("clusterFetch uses the database in the request's path, or else that of its own URL", async () => {
   for (const [own, path] of [
