@@ -14,6 +14,7 @@ type Environment = NodeJS.Dict<string>;
 
 /** The argument of `ChildProcess.prototype.spawn`, which starts every asynchronous child. */
 interface SpawnRequest {
+  readonly args?: readonly string[];
   readonly envPairs?: readonly string[];
 }
 
@@ -52,12 +53,26 @@ export function guardChildren(preloadUrl: string, mappedPaths: () => readonly st
       const isOwn = typeof env === "object" && OWN_PROCESS in env;
       if (typeof env === "object") options.env = { ...env, ...additions(env) };
       // Node ignores --import in a worker that evaluates a script.
-      if (options.eval && !isOwn)
-        options.execArgv = [...(options.execArgv ?? []), "--require", fileURLToPath(preloadUrl)];
+      if (options.eval && !isOwn) addRequire(options, fileURLToPath(preloadUrl));
       return Reflect.construct(Worker, [file, options], subclass);
     },
   });
   syncBuiltinESMExports();
+}
+
+/** Prefers the environment, because with `execArgv` a worker no longer inherits Node's flags. */
+function addRequire(options: WorkerOptions, path: string): void {
+  const { env = process.env, execArgv = [] } = options;
+  if (typeof env === "symbol") options.execArgv = [...execArgv, "--require", path];
+  else {
+    const NODE_OPTIONS = `${env["NODE_OPTIONS"] ?? ""} --require ${JSON.stringify(path)}`;
+    options.env = { ...env, NODE_OPTIONS };
+  }
+}
+
+/** Node's permission model would stop a child from reading the preload. It blocks addons too. */
+function isSandboxed(command: readonly string[]): boolean {
+  return command.some((part) => /(?:^|\s)--(?:experimental-)?permission\b/.test(part));
 }
 
 function guardSpawn(
@@ -68,7 +83,8 @@ function guardSpawn(
   const spawn = Reflect.get(prototype, "spawn");
   Reflect.set(prototype, "spawn", function (this: ChildProcess, request: SpawnRequest) {
     const pairs = request.envPairs;
-    const added = additions(Object.fromEntries((pairs ?? []).map((pair) => pair.split(/=(.*)/s))));
+    const env = Object.fromEntries((pairs ?? []).map((pair) => pair.split(/=(.*)/s)));
+    const added = isSandboxed(request.args ?? []) ? {} : additions(env);
     const envPairs = pairs && [
       ...pairs.filter((pair) => !Object.hasOwn(added, pair.slice(0, pair.indexOf("=")))),
       ...Object.entries(added).map((pair) => pair.join("=")),
@@ -96,7 +112,9 @@ function guardSpawnSync(
     Reflect.set(childProcess, name, (...args: unknown[]) => {
       reservations.hold();
       try {
-        return Reflect.apply(run, childProcess, args.map(withAdditions));
+        const command = args.flat().filter((part) => typeof part === "string");
+        const given = isSandboxed(command) ? args : args.map(withAdditions);
+        return Reflect.apply(run, childProcess, given);
       } finally {
         reservations.drop();
       }

@@ -232,6 +232,23 @@ test("no child or worker creates a local database, and its own env gets no URL",
   expect([hasData("other.db"), hasData("jobs.db")]).toEqual([false, false]);
 });
 
+test("a worker that evaluates a script inherits Node's flags, and a sandboxed child starts", async () => {
+  writeFileSync(
+    join(cwd, "parent.cjs"),
+    `const script = 'console.log(process.noDeprecation)';
+     new (require("node:worker_threads").Worker)(script, { eval: true });`,
+  );
+  const result = await run(
+    `import { execFileSync } from "node:child_process";
+    const [node, stdio] = [process.execPath, "inherit"];
+    const flag = process.allowedNodeEnvironmentFlags.has("--permission") ? "--permission" : "--experimental-permission";
+    execFileSync(node, ["--no-deprecation", "--max-old-space-size=200", "parent.cjs"], { stdio });
+    execFileSync(node, [flag, "-p", "'sandboxed'"], { env: {}, stdio });`,
+    { BALSA_FILES: "jobs.db=jobs" },
+  );
+  expect([result.ok, result.out], result.log).toEqual([true, "true\nsandboxed"]);
+});
+
 test.for(["new", "plain file"])(
   "a %s placeholder can be neither copied nor written",
   async (kind) => {
