@@ -56,6 +56,7 @@ export function withoutValues(sql: string, length = LENGTH_MAX, isCompiled = fal
   let end = 0;
   let [previous, beforePrevious] = ["", ""];
   let areNamesResolved = isCompiled;
+  let isPragma = false;
   for (const token of tokenize(start)) {
     const own = start.slice(token.start, token.end);
     const { kind } = token;
@@ -66,12 +67,14 @@ export function withoutValues(sql: string, length = LENGTH_MAX, isCompiled = fal
     if (isUnescaped || (kind === "illegal" && !isCut)) return "";
     const word = foldCase(own);
     if (UNRESOLVED.test(word)) areNamesResolved = false;
+    if (previous === "" || previous === ";") isPragma = word === "pragma";
     const isName =
       (BEFORE_NAME.test(previous) && beforePrevious !== "distinct") || start[token.end] === ".";
     const isValue =
       VALUE_KINDS.has(kind) ||
       (kind === "quoted" && !areNamesResolved && !isName) ||
       (kind === "word" && previous === "default" && !AFTER_DEFAULT.test(word)) ||
+      (kind === "word" && previous === "=" && isPragma) ||
       word === "true" ||
       word === "false";
     if (text !== "" && token.start > end) text += " ";

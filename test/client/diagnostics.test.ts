@@ -79,6 +79,13 @@ test.for<[string, Error | null, string | null, string | null]>([
     "SELECT a IS DISTINCT FROM ?",
     "SELECT a IS DISTINCT FROM ?",
   ],
+  [
+    "SELECT secret(1)",
+    new SqlError("SQLITE_ERROR", "no such function"),
+    "SELECT secret(?)",
+    INVALID,
+  ],
+  ["PRAGMA key = secret", null, "PRAGMA key = ?", "PRAGMA key = ?"],
   ["VALUES ('O'secret', 'O'secret')", new Error("lost"), null, null],
   [
     'CREATE TABLE "t" (a DEFAULT "secret", b DEFAULT secret)',

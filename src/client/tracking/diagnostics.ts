@@ -101,8 +101,6 @@ const { "balsa:call:start": starts, "balsa:call:end": ends } = CHANNELS;
 const { "balsa:retry": retries, "balsa:leader": leaders } = CHANNELS;
 
 const SQL_LENGTH_MAX = 4_000;
-/** The errors of a statement in which a mistake in quoting may have turned a value into words. */
-const MISQUOTED = /syntax error|unrecognized token|incomplete input|no such column/;
 
 /** Thrown to exit a transaction's function when the client sends ROLLBACK. */
 export const ROLLED_BACK = new Error("ROLLBACK");
@@ -308,7 +306,8 @@ export class ObservedCall implements CallMessage {
   #finalText(): string | null {
     const errors = this.hasFailed ? [this.#error] : this.#returnedErrors;
     const sqlErrors = errors.filter((error) => error instanceof SqlError);
-    if (sqlErrors.some(({ message }) => MISQUOTED.test(message))) return INVALID_SQL;
+    // In a statement that does not compile, wrong quoting may have turned a value into words.
+    if (sqlErrors.some(({ code }) => code === "SQLITE_ERROR")) return INVALID_SQL;
     // The statements after a failed one may not have been compiled.
     const isAlone = this.#statements.length === 1 && this.method !== "exec";
     const hasRun = isAlone && sqlErrors[0]?.code.startsWith("SQLITE_CONSTRAINT") === true;
