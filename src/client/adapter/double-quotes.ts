@@ -147,11 +147,12 @@ export async function requoteDefinition(connection: SqlConnection, given: string
  */
 function refuseFutureColumn(sql: string, token: Token): void {
   const name = unquote(sql, token);
-  if (!/[\p{L}\p{N}_]/u.test(name)) return;
   const tokens = tokenize(sql);
   const words = tokens.map((one) => (one.kind === "semicolon" ? ";" : wordOf(sql, one)));
   const at = tokens.findIndex(({ start }) => start === token.start);
-  if (words[at - 4] === "raise") return;
+  const isJoined = [at - 1, at + 1].some((next) => isOperator(sql, tokens[next], "||"));
+  const separator = isJoined ? /^[^\p{L}\p{N}_]*$/u : /^[\s,;:|./-]*$/;
+  if (words[at - 4] === "raise" || separator.test(name)) return;
   // A trigger's WHEN clause and each statement of its body have separate scopes.
   const body = words[1] === "trigger" ? words.indexOf("begin") : -1;
   const start = at < body ? words.indexOf("when") : Math.max(body, words.lastIndexOf(";", at), 0);

@@ -331,9 +331,9 @@ function moreOrphans(table: string): SqlError {
 function orphanedByDrop(table: string): SqlError {
   return new SqlError(
     "SQLITE_CONSTRAINT_FOREIGNKEY",
-    `FOREIGN KEY constraint failed: DROP TABLE would leave rows of ${table} without a parent. To remove a table, ` +
-      "first run DELETE FROM on it, or drop the tables that refer to it. To rebuild one, use a single transaction " +
-      "or script, or first send PRAGMA foreign_keys = OFF outside a transaction",
+    `FOREIGN KEY constraint failed: DROP TABLE would leave rows of ${table} without a parent. To rebuild a table, ` +
+      "use a single transaction, or first send PRAGMA foreign_keys = OFF outside a transaction. To remove it, first " +
+      "drop the tables that refer to it, or run DELETE FROM on it, which also deletes the rows with ON DELETE CASCADE",
   );
 }
 
