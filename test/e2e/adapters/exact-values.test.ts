@@ -1,4 +1,4 @@
-/** Tests that the ORMs neither round an integer nor compare dates by their spelling. */
+/** Tests that the ORMs neither round an integer nor turn a column into a string. */
 
 import { relations } from "drizzle-orm";
 import { integer, numeric, sqliteTable, text } from "drizzle-orm/sqlite-core";
@@ -7,8 +7,6 @@ import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
-import { DateColumns } from "../../../src/toolkit/adapters/prisma/date-columns.ts";
-import { withDateComparisons } from "../../../src/toolkit/adapters/prisma/date-comparisons.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
@@ -87,101 +85,6 @@ describe("an integer beyond 2^53", () => {
     expect([price.toFixed(), id, size.toFixed()]).toEqual([`${LARGE}`, LARGE, `${LARGE}`]);
     await db.exec(`UPDATE Coupon SET id = ${LARGE}`);
     await expect(prisma.coupon.findMany()).rejects.toThrow(`${LARGE}`);
-  });
-});
-
-describe("Prisma's dates", () => {
-  const at = (hour: number) => new Date(Date.UTC(2026, 0, 5, hour));
-  /** The row with the id N expires at N o'clock. */
-  const ROWS = `INSERT INTO Coupon (id, expires) VALUES (1, '2026-01-05T01:00:00.000+00:00'),
-    (2, ${at(2).getTime()}), (3, '2026-01-05 03:00:00'), (4, '2026-01-05T04:00:00.000Z'),
-    (5, ${at(5).getTime()}), (6, '2026-01-05 06:00:00'), (7, NULL)`;
-
-  test.each(
-    ["id", "expires", "price, expires"].flatMap((key) => [
-      [key, "before"],
-      [key, "after"],
-    ]),
-  )("compare as instants, with an index on (%s) and rows from %s connecting", async (key, when) => {
-    const prisma = await prismaClient(cluster.url);
-    if (key === "id" && when === "after") await prisma.$connect();
-    await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (${key})`);
-    if (when === "after") await prisma.$connect();
-    await db.exec(ROWS);
-    const ids = (rows: { id: number }[]) => rows.map(({ id }) => id).join("");
-    const find = async (query: object) => ids(await prisma.coupon.findMany(query));
-    const where = (expires: unknown) => find({ where: { expires }, orderBy: { id: "asc" } });
-    for (let hour = 1; hour <= 6; hour += 1) {
-      const filters = ["lt", "lte", "equals", "gte", "gt"].map((name) =>
-        where({ [name]: at(hour) }),
-      );
-      const [less, more] = ["123456".slice(0, hour - 1), "123456".slice(hour)];
-      expect(await Promise.all(filters)).toEqual([less, less + hour, `${hour}`, hour + more, more]);
-    }
-    const some = [at(2), at(3), at(4)];
-    expect(await where({ in: some })).toBe("234");
-    expect(await where({ notIn: some })).toBe("156");
-    expect(await where({ not: at(3) })).toBe("12456");
-    expect(await find({ orderBy: { expires: "desc" } })).toBe("6543217");
-    expect(await find({ orderBy: { expires: "asc" }, cursor: { id: 3 }, take: 3 })).toBe("345");
-    const ends = await prisma.coupon.aggregate({
-      _min: { expires: true },
-      _max: { expires: true },
-    });
-    expect(ends).toEqual({ _min: { expires: at(1) }, _max: { expires: at(6) } });
-    const raw = prisma.$queryRaw`SELECT id FROM Coupon c WHERE c.expires BETWEEN ${at(2)} AND ${at(5)}
-      AND ${at(5)} > expires ORDER BY id`;
-    expect(ids(await raw)).toBe("234");
-    await prisma.coupon.updateMany({
-      where: { expires: at(2) },
-      data: { issued: at(0), expires: at(9) },
-    });
-    expect(await prisma.coupon.deleteMany({ where: { expires: { lt: at(6) } } })).toEqual({
-      count: 4,
-    });
-  });
-
-  test.each([
-    [`${at(1).getTime()}`, at(2).getTime()],
-    ["'2026-01-05T01:00:00.000+00:00'", "2026-01-05T02:00:00.000+00:00"],
-  ])("are written in the format of the existing %s", async (existing, expected) => {
-    await db.exec(`${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${existing})`);
-    await (await prismaClient(cluster.url)).coupon.create({ data: { id: 2, expires: at(2) } });
-    expect(await db.prepare("SELECT expires FROM Coupon WHERE id = 2").pluck().get()).toBe(
-      expected,
-    );
-  });
-
-  test.each([`${at(3).getTime()}`, "'2026-01-05 03:00:00'"])(
-    "sort as instants when %s joins an indexed column of ISO text",
-    async (other) => {
-      await db.exec(`${COUPON}; CREATE INDEX by_date ON Coupon (expires)`);
-      await db.exec("INSERT INTO Coupon (id, expires) VALUES (1, '2026-01-05T01:00:00.000+00:00')");
-      const prisma = await prismaClient(cluster.url);
-      const latest = async () =>
-        (await prisma.coupon.findFirst({ orderBy: { expires: "desc" } })).id;
-      expect(await latest()).toBe(1);
-      await db.exec(`INSERT INTO Coupon (id, expires) VALUES (3, ${other})`);
-      expect(await latest()).toBe(3);
-    },
-  );
-
-  test.each(["<", ">", "="])("still use an index for %s", async (operator) => {
-    await db.exec(
-      `${COUPON}; CREATE INDEX by_date ON Coupon (expires); INSERT INTO Coupon (expires) VALUES (1)`,
-    );
-    const dates = new DateColumns(db);
-    await dates.refresh();
-    const order = operator === "=" ? "" : "ORDER BY Coupon.expires LIMIT 9";
-    const given = {
-      sql: `SELECT * FROM Coupon WHERE Coupon.expires ${operator} ? ${order}`,
-      args: [at(1)],
-    };
-    const { sql, args } = withDateComparisons(given, dates, true);
-    const plan = await db.prepare(`EXPLAIN QUERY PLAN ${sql}`).all(args as string[]);
-    const steps = plan.filter(({ parent }) => parent === 0).map(({ detail }) => detail);
-    expect(steps.join()).toMatch(/SEARCH Coupon USING INDEX|MULTI-INDEX OR/);
-    expect(steps.join()).not.toMatch(/SCAN|TEMP B-TREE/);
   });
 });
 

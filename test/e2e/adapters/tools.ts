@@ -153,11 +153,21 @@ model Coupon {
   expires DateTime?
   issued  DateTime  @default(now())
   price   Decimal?
+  visits  Visit[]
+}
+model Visit {
+  id       Int      @id
+  at       DateTime @unique
+  expires  String?
+  couponId Int?
+  coupon   Coupon?  @relation(fields: [couponId], references: [id])
+
+  @@unique([couponId, at])
 }`;
 
 /** Installs Sequelize and a generated Prisma client, and returns a `require` for them. */
 export async function installOrms(): Promise<NodeJS.Require> {
-  const names = ["prisma@7.10.1", "@prisma/client@7.10.1", "sequelize@6.37.8"];
+  const names = ["@prisma/client@7.10.1", "prisma@7.10.1", "sequelize@6.37.8"];
   const dir = await cachedPackages("orms", names, {
     async afterInstall(cwd) {
       writeFileSync(join(cwd, "schema.prisma"), PRISMA_SCHEMA);

@@ -14,6 +14,8 @@ import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.
 import { BalsaError } from "../../../model/errors.ts";
 import { routeOf } from "../../../model/statement-route.ts";
 import { clearTimeout, nextTick, nextTurn, performance, setInterval } from "../../../std/timers.ts";
+import { BatchedReads } from "./batched-reads.ts";
+import { callSites } from "./call-sites.ts";
 
 /**
  * Prisma's private method that awaits ENGINE_METHOD to start a transaction, then calls and awaits
@@ -23,7 +25,6 @@ const METHOD = "_transactionWithCallback";
 const ENGINE_METHOD = "transaction";
 /** The method that runs `$transaction([…])`, in the context of any request from the same tick. */
 const BATCH_METHOD = "requestBatch";
-const FRAMES_MAX = 200;
 const ADVICE = "use the tx passed to the callback";
 const DEADLOCK =
   "a write through prisma inside prisma.$transaction would deadlock, " +
@@ -78,6 +79,7 @@ export class CallbackDetector {
    * placeholder.
    */
   readonly #open = new Map<Transaction, Callback>();
+  readonly #batched = new BatchedReads(() => this.#transaction());
 
   /**
    * Begins a transaction. The caller must return the result to Prisma without awaiting anything
@@ -99,6 +101,8 @@ export class CallbackDetector {
     const callback = { isOpen: true, isInteractive, batches: [] };
     this.#open.set(transaction, callback);
     if (!isInteractive) return transaction;
+    this.#batched.watch(transaction);
+    transaction.outerReadGuard?.addContext(() => context.getStore()?.includes(callback) === true);
     await nextTurn();
     passToCallback([callback, ...enclosing]);
     return transaction;
@@ -114,6 +118,7 @@ export class CallbackDetector {
     const callback = this.#open.get(transaction);
     if (callback === undefined) return false;
     this.#open.delete(transaction);
+    this.#batched.unwatch(transaction);
     callback.isOpen = false;
     if (callback.batches.length > 0) {
       transaction.preventRetry();
@@ -129,23 +134,20 @@ export class CallbackDetector {
    *   (no `sql`)
    */
   checkWrite(sql?: string): void {
-    const guard = this.#guard();
+    const guard = this.#transaction()?.outerReadGuard;
     if (guard !== undefined && (sql === undefined || routeOf(sql) !== "read"))
       throw guard.refuse(DEADLOCK);
   }
 
-  /**
-   * Applies the rule of `noteOuterRead` to a read on the outer client.
-   * @returns a promise that the read must wait for
-   */
-  noteOuterRead(): Promise<void> | undefined {
-    return this.#guard()?.lock();
+  /** Runs a statement on the outer client, under the rule of `noteOuterRead`. */
+  runOuter<T>(run: () => Promise<T>): Promise<T> {
+    return this.#batched.run(run) ?? this.#transaction()?.outerReadGuard?.lock().then(run) ?? run();
   }
 
-  #guard(): OuterReadGuard | undefined {
+  /** Returns the transaction of `#caller`. */
+  #transaction(): Transaction | undefined {
     const caller = this.#open.size > 0 ? this.#caller() : undefined;
-    if (caller === undefined) return undefined;
-    return [...this.#open].find(([, callback]) => callback === caller)?.[0].outerReadGuard;
+    return caller && [...this.#open].find(([, callback]) => callback === caller)?.[0];
   }
 
   /**
@@ -215,15 +217,4 @@ function passToCallback(callbacks: readonly Callback[]): void {
 function awaitedByMethod(): (string | null)[] {
   const names = callSites().map((site) => site.getFunctionName());
   return names.filter((_name, at) => names[at + 1] === METHOD);
-}
-
-export function callSites(): NodeJS.CallSite[] {
-  const { prepareStackTrace, stackTraceLimit } = Error;
-  // Unlike an assignment, this does not throw if Error is frozen.
-  Reflect.set(Error, "stackTraceLimit", FRAMES_MAX);
-  Reflect.set(Error, "prepareStackTrace", (_error: Error, sites: unknown) => sites);
-  const sites: unknown = new Error().stack;
-  Reflect.set(Error, "stackTraceLimit", stackTraceLimit);
-  Reflect.set(Error, "prepareStackTrace", prepareStackTrace);
-  return Array.isArray(sites) ? sites : [];
 }

@@ -1,41 +1,23 @@
 /**
  * Rewrites a statement so that it compares and sorts dates as instants, whether a row holds
- * milliseconds, ISO text or the text of CURRENT_TIMESTAMP. See docs/decisions/clients.md#dates.
+ * milliseconds, ISO text or the text of CURRENT_TIMESTAMP.
  */
 
 import { types } from "node:util";
+import { quoteName, quoteText, type Token } from "../../../model/tokenizer.ts";
+import { type DateColumn, type DateColumns, IRREGULAR, sampleOf } from "./date-columns.ts";
 import {
-  nameAt,
-  quoteName,
-  quoteText,
-  type Token,
-  tokenize,
-  wordOf,
-} from "../../../model/tokenizer.ts";
-import type { DateColumn, DateColumns } from "./date-columns.ts";
-
-/** A piece of SQL with the values of its parameters. */
-export interface Fragment {
-  readonly sql: string;
-  readonly args: readonly unknown[];
-}
-
-/** A column's name with its qualifiers. */
-interface Reference {
-  readonly sql: string;
-  /** The position of the token after it. */
-  readonly end: number;
-  /** The date columns that it may name, as far as they are known. */
-  readonly columns: readonly DateColumn[];
-  /** Its column, if its qualifier is that column's table. */
-  readonly exact: DateColumn | undefined;
-}
+  BEFORE,
+  type ColumnReference,
+  type DateStatement,
+  type Fragment,
+  words,
+} from "./date-statement.ts";
 
 /** A replacement for the tokens from the current one up to `end`. */
 type Edit = Fragment & { readonly end: number };
+type Operand = Omit<ColumnReference, "end">;
 
-/** What a statement without date parameters must contain to be affected. */
-const CANDIDATE = /\border\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]/i;
 /** Each comparison, and its form with the operands swapped. */
 const SWAPPED = new Map(
   Object.entries({
@@ -49,137 +31,88 @@ const SWAPPED = new Map(
     "!=": "<>",
   }),
 );
-const CLAUSES = new Set([
-  "select",
-  "from",
-  "where",
-  "set",
-  "group",
-  "having",
-  "order",
-  "limit",
-  "returning",
-]);
-/** The tokens after which an operand begins that no operator to its left can claim. */
-const BEFORE = new Set([
-  "(",
-  ",",
-  "select",
-  "where",
-  "on",
-  "having",
-  "by",
-  "and",
-  "or",
-  "not",
-  "when",
-  "then",
-  "else",
-]);
-const AFTER_KEY = new Set(["asc", "desc", "nulls", "limit", "is", ",", ")", ";", ""]);
+const AFTER_KEY = words("asc desc nulls limit is having order , ) ; ");
+const COMPOUND = words("union intersect except");
 /** Greater than any date in milliseconds, and less than any text. */
 const NUMBER_MAX = 9e18;
-const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-01"), Date.parse("9999-12-31")];
+/** More than any offset from UTC. */
+const MARGIN_MS = 15 * 3_600_000;
+const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-02"), Date.parse("9999-12-31")];
 
-/**
- * @param maySortByIndex lets the index of a column with a single format sort a page of rows. The
- *   statement then repeats the column's sample, and fails with SQLITE_MISMATCH if that has changed.
- */
-export function withDateComparisons(
-  given: Fragment,
-  dates: Pick<DateColumns, "find" | "expect">,
-  maySortByIndex: boolean,
-): Fragment {
-  if (!given.args.some(types.isDate) && !CANDIDATE.test(given.sql)) return given;
-  return new Rewriter(given, dates).rewrite(maySortByIndex);
-}
-
-class Rewriter {
-  readonly #given: Fragment;
-  readonly #dates: Pick<DateColumns, "find" | "expect">;
-  readonly #tokens: readonly Token[];
-  /** The text of each token, with words in lower case. */
-  readonly #words: readonly string[];
-  /** The values of the parameters, by the positions of their tokens. */
-  readonly #values = new Map<number, unknown>();
+export class DateComparisons {
+  /** The columns that an index could sort, depending on their scans. */
+  readonly candidates: DateColumn[] = [];
+  readonly #statement: DateStatement;
+  readonly #dates: DateColumns;
   /** The positions of the columns that subqueries select for a comparison with an instant. */
   readonly #selected = new Set<number>();
   /** The position of the number of rows in the last LIMIT, or -1 if no index may sort. */
-  #limitAt = -1;
-  /** The columns that are sorted by their stored values. */
-  readonly #sorted = new Set<DateColumn>();
+  readonly #limitAt: number = -1;
+  /** The columns that are sorted by their stored values, and the format of each. */
+  readonly #sorted = new Map<DateColumn, string>();
 
-  constructor(given: Fragment, dates: Pick<DateColumns, "find" | "expect">) {
-    const { sql, args } = given;
-    this.#given = given;
+  /**
+   * @param maySortByIndex lets the index of a column with a single format sort a page of rows. The
+   *   statement then repeats the column's sample, and fails with SQLITE_MISMATCH if that has changed.
+   */
+  constructor(statement: DateStatement, dates: DateColumns, maySortByIndex: boolean) {
+    this.#statement = statement;
     this.#dates = dates;
-    this.#tokens = tokenize(sql);
-    this.#words = this.#tokens.map((one) => wordOf(sql, one) ?? sql.slice(one.start, one.end));
-    let count = 0;
-    for (const [at, { kind }] of this.#tokens.entries()) {
-      if (kind !== "parameter") continue;
-      const number = Number(this.#word(at).slice(1)) || count + 1;
-      count = Math.max(count, number);
-      this.#values.set(at, args[number - 1]);
-    }
-    // SQLite reports a wrong number of parameters.
-    if (count !== args.length || [...this.#values.keys()].some((at) => this.#word(at)[0] !== "?"))
-      this.#tokens = [];
+    const at = statement.words.lastIndexOf("limit") + 1;
+    const hasLimit = at > 0 && Number(statement.values.get(at) ?? this.#word(at)) >= 0;
+    if (maySortByIndex && hasLimit && this.#word(at + 1) !== ",") this.#limitAt = at;
   }
 
-  rewrite(maySortByIndex: boolean): Fragment {
-    const { sql } = this.#given;
-    if (/^(?:create|alter)$/.test(this.#word(0))) return this.#given;
-    const limitAt = this.#words.lastIndexOf("limit") + 1;
-    const hasLimit = limitAt > 0 && Number(this.#values.get(limitAt) ?? this.#word(limitAt)) >= 0;
-    if (maySortByIndex && hasLimit && this.#word(limitAt + 1) !== ",") this.#limitAt = limitAt;
+  /** Returns the new statement, or null if nothing has to change. */
+  rewrite(): Fragment | null {
+    const { sql, tokens, values } = this.#statement;
     const args: unknown[] = [];
-    /** The current clause at each depth of parentheses. */
-    const clauses = [""];
     let [text, from, isChanged] = ["", 0, false];
-    for (let at = 0; at < this.#tokens.length; at += 1) {
-      const word = this.#word(at);
-      if (word === "(") clauses.push("");
-      else if (word === ")") clauses.pop();
-      else if (CLAUSES.has(word)) clauses[clauses.length - 1] = word;
-      const found = this.#editAt(at, clauses.at(-1));
+    for (let at = 0; at < tokens.length; at += 1) {
+      const found = this.#editAt(at);
       isChanged ||= found !== null;
       const edit =
-        found ??
-        (this.#values.has(at) ? { sql: "?", args: [this.#values.get(at)], end: at + 1 } : null);
+        found ?? (values.has(at) ? { sql: "?", args: [values.get(at)], end: at + 1 } : null);
       if (edit === null) continue;
-      text += sql.slice(from, this.#tokens[at]?.start) + edit.sql;
+      text += sql.slice(from, tokens[at]?.start) + edit.sql;
       for (const value of edit.args) args.push(value);
       at = edit.end - 1;
-      from = (this.#tokens[at] as Token).end;
+      from = (tokens[at] as Token).end;
     }
-    return isChanged ? { sql: text + sql.slice(from), args } : this.#given;
+    return isChanged ? { sql: text + sql.slice(from), args } : null;
   }
 
-  #editAt(at: number, clause: string | undefined): Edit | null {
+  #editAt(at: number): Edit | null {
+    const statement = this.#statement;
+    const clause = statement.clauses[at];
     if (at === this.#limitAt) return this.#checkedLimit(at);
     if (!BEFORE.has(this.#word(at - 1))) return null;
     // In `SET a = ?, b = ?`, these are assignments.
     if (clause === "set" && this.#word(at - 1) === ",") return null;
-    if (this.#values.has(at)) return this.#dateWithColumn(at);
+    if (statement.values.has(at)) return this.#dateWithColumn(at);
     if (this.#word(at + 1) === "(") return this.#aggregate(at);
-    const column = this.#reference(at);
-    if (column === null) return null;
-    const isKey = clause === "order" && AFTER_KEY.has(this.#word(column.end));
-    if (
-      this.#selected.has(at) ||
-      (isKey && column.columns.length > 0 && !this.#sortsByIndex(column))
-    )
-      return { sql: instant(column.sql), args: [], end: column.end };
-    return this.#columnWithDates(column) ?? this.#columnWithColumn(column);
+    const found = statement.reference(at);
+    if (found === null) return null;
+    if (this.#selected.has(at) || (this.#isKey(found) && !this.#sortsByIndex(found)))
+      return { sql: instant(found.sql), args: [], end: found.end };
+    return this.#columnWithDates(found) ?? this.#columnWithColumn(found);
+  }
+
+  /** Whether a date is a key of ORDER BY or GROUP BY. A compound query allows no expression there. */
+  #isKey({ column, end }: ColumnReference): boolean {
+    const { clauses, words } = this.#statement;
+    if (column === undefined || !AFTER_KEY.has(this.#word(end))) return false;
+    if (clauses[end - 1] === "group") return true;
+    return clauses[end - 1] === "order" && !words.some((word) => COMPOUND.has(word));
   }
 
   /** Decides whether to leave a column as it is, so that its index sorts it. */
-  #sortsByIndex({ columns, exact, end }: Reference): boolean {
-    const column = exact ?? (columns.length === 1 ? columns[0] : undefined);
-    if (column === undefined || end >= this.#limitAt) return false;
-    if (column.index === "none" || column.formats.length !== 1) return false;
-    this.#sorted.add(column);
+  #sortsByIndex({ column, end }: ColumnReference): boolean {
+    if (column === undefined || column.index === "none" || end >= this.#limitAt) return false;
+    this.candidates.push(column);
+    const [format, ...others] = regularFormats(column, this.#dates) ?? [];
+    if (format === undefined || others.length > 0) return false;
+    this.#sorted.set(column, format);
     return true;
   }
 
@@ -187,24 +120,34 @@ class Rewriter {
   #checkedLimit(at: number): Edit | null {
     if (this.#sorted.size === 0) return null;
     const changes = [...this.#sorted].map(
-      ({ sample, formats: [format = ""] }) =>
-        `EXISTS (SELECT 1 FROM (${sample}) WHERE format != ${quoteText(format)})`,
+      ([column, format]) =>
+        `EXISTS (SELECT 1 FROM (${sampleOf(column)}) WHERE format != ${quoteText(format)})`,
     );
-    const args = [this.#values.get(at) ?? Number(this.#word(at))];
+    const args = [this.#statement.values.get(at) ?? Number(this.#word(at))];
     return { sql: `iif(${changes.join(" OR ")}, 'mixed', ?)`, args, end: at + 1 };
   }
 
   /** `? < column` */
   #dateWithColumn(at: number): Edit | null {
     const [date, operator] = [this.#date(at), SWAPPED.get(this.#word(at + 1))];
-    const column = date !== null && operator !== undefined ? this.#reference(at + 2) : null;
-    if (column === null || !this.#endsOperand(column.end)) return null;
-    return { ...comparison(column, `${operator} ?`, [date as number]), end: column.end };
+    if (date === null || operator === undefined) return null;
+    const found = this.#statement.reference(at + 2);
+    if (found === null || !this.#endsOperand(found.end)) return null;
+    const test = { sql: `${operator} ?`, args: [BigInt(date)] };
+    return { ...comparison(found, test, [date], this.#dates), end: found.end };
   }
 
   /** `column < ?`, `column IN (?, ?)` or `column BETWEEN ? AND ?` */
-  #columnWithDates(column: Reference): Edit | null {
-    const verb = column.end + Number(this.#word(column.end) === "not");
+  #columnWithDates(found: ColumnReference): Edit | null {
+    const test = this.#test(found.end);
+    return (
+      test && { ...comparison(found, test, test.args.map(Number), this.#dates), end: test.end }
+    );
+  }
+
+  /** Parses a comparison with dates from its operator on, and converts them to milliseconds. */
+  #test(start: number): Edit | null {
+    const verb = start + Number(this.#word(start) === "not");
     const word = this.#word(verb);
     const places = [verb + 1];
     if (word === "between") places.push(verb + 3);
@@ -216,105 +159,112 @@ class Rewriter {
     const after = (places.at(-1) as number) + 1;
     if (dates.includes(null) || !this.#endsOperand(after)) return null;
     const end = word === "in" ? after + 1 : after;
-    const test = this.#words.slice(column.end, end).map((one) => (one[0] === "?" ? "?" : one));
-    return { ...comparison(column, test.join(" "), dates as number[]), end };
+    const test = this.#statement.words.slice(start, end).map((one) => (one[0] === "?" ? "?" : one));
+    return { sql: test.join(" "), args: (dates as number[]).map(BigInt), end };
   }
 
   /** `column < other`, or `column < (SELECT other FROM …)` as for a cursor. */
-  #columnWithColumn(column: Reference): Edit | null {
-    if (column.columns.length === 0 || !SWAPPED.has(this.#word(column.end))) return null;
-    const isQuery = this.#word(column.end + 1) === "(" && this.#word(column.end + 2) === "select";
-    const other = this.#reference(column.end + (isQuery ? 3 : 1));
-    if (other === null || other.columns.length === 0) return null;
+  #columnWithColumn(left: ColumnReference): Edit | null {
+    const { column, end } = left;
+    if (column === undefined || !SWAPPED.has(this.#word(end))) return null;
+    const isQuery = this.#word(end + 1) === "(" && this.#word(end + 2) === "select";
+    const other = this.#statement.reference(end + (isQuery ? 3 : 1));
+    if (other?.column === undefined) return null;
     if (isQuery ? this.#word(other.end) !== "from" : !this.#endsOperand(other.end)) return null;
-    if (isQuery && column.exact === other.exact && this.#sortsByIndex(column)) return null;
-    const left = `${instant(column.sql)} ${this.#word(column.end)}`;
-    if (!isQuery) return { sql: `${left} ${instant(other.sql)}`, args: [], end: other.end };
-    this.#selected.add(column.end + 3);
-    return { sql: instant(column.sql), args: [], end: column.end };
+    if (isQuery && column === other.column && this.#sortsByIndex(left)) return null;
+    const sql = instant(left.sql);
+    if (!isQuery)
+      return { sql: `${sql} ${this.#word(end)} ${instant(other.sql)}`, args: [], end: other.end };
+    this.#selected.add(end + 3);
+    return { sql, args: [], end };
   }
 
-  /** Prisma's `MAX(column) AS _max$column`. Prisma parses the resulting text. */
+  /** `min(column)` or `max(column)`, compared with dates, as a key, or as Prisma selects it. */
   #aggregate(at: number): Edit | null {
-    const [name, column] = [this.#word(at), this.#reference(at + 2)];
-    if ((name !== "min" && name !== "max") || column === null || column.columns.length === 0)
-      return null;
-    if (this.#word(column.end) !== ")" || !/^`_m(?:in|ax)\$/.test(this.#word(column.end + 2)))
-      return null;
-    const sql = `strftime('%Y-%m-%dT%H:%M:%f+00:00', ${name}(${instant(column.sql)}) / 1000.0, 'unixepoch')`;
-    return { sql, args: [], end: column.end + 1 };
-  }
-
-  #reference(start: number): Reference | null {
-    const { sql } = this.#given;
-    let last = start;
-    while (this.#word(last + 1) === ".") last += 2;
-    const token = this.#tokens[last];
-    if (token?.kind !== "quoted" && token?.kind !== "word") return null;
-    if (BEFORE.has(this.#word(last)) || this.#word(last + 1) === "(") return null;
-    const table = last > start ? nameAt(sql, this.#tokens[last - 2]) : null;
-    const name = nameAt(sql, token) ?? "";
-    // With a schema, the qualifier cannot be an alias.
-    if (table !== null && last === start + 4) this.#dates.expect(name, table);
-    const columns = this.#dates.find(name, table);
-    const exact = columns.find((column) => column.table === table);
-    return { sql: sql.slice(this.#tokens[start]?.start, token.end), end: last + 1, columns, exact };
+    const name = this.#word(at);
+    const found = name === "min" || name === "max" ? this.#statement.reference(at + 2) : null;
+    if (found === null || this.#word(found.end) !== ")") return null;
+    const [sql, end] = [`${name}(${instant(found.sql)})`, found.end + 1];
+    const test = this.#test(end);
+    if (test !== null) return { ...test, sql: `${sql} ${test.sql}` };
+    if (this.#isKey({ ...found, end })) return { sql, args: [], end };
+    if (found.column === undefined || !/^`_m(?:in|ax)\$/.test(this.#word(end + 1))) return null;
+    const text = `strftime('%Y-%m-%dT%H:%M:%f+00:00', ${sql} / 1000.0, 'unixepoch')`;
+    return { sql: text, args: [], end };
   }
 
   #word(at: number): string {
-    return this.#words[at] ?? "";
+    return this.#statement.word(at);
   }
 
   /** Returns the milliseconds of a parameter that is a valid date, or null. */
   #date(at: number): number | null {
-    const value = this.#values.get(at);
+    const value = this.#statement.values.get(at);
     return types.isDate(value) && !Number.isNaN(value.getTime()) ? value.getTime() : null;
   }
 
   #endsOperand(at: number): boolean {
-    return this.#tokens[at]?.kind !== "operator" || [")", ","].includes(this.#word(at));
+    return this.#statement.tokens[at]?.kind !== "operator" || [")", ","].includes(this.#word(at));
   }
 }
 
 /** SQL for the milliseconds of a date in any format. */
-function instant(column: string): string {
+export function instant(column: string): string {
   return `iif(typeof(${column}) = 'text', coalesce(round(unixepoch(${column}, 'subsec') * 1000), ${column}), ${column})`;
 }
 
-/** @param test what follows the column, such as `< ?` */
-function comparison(column: Reference, test: string, dates: readonly number[]): Fragment {
-  const exact = { sql: `${instant(column.sql)} ${test}`, args: dates.map(BigInt) };
-  const hasNoIndex = column.exact?.index === "none";
+/** Returns the formats of a large table's column if each sorts like its instants, or null. */
+function regularFormats(column: DateColumn, dates: DateColumns): readonly string[] | null {
+  const scan = dates.scanned(column);
+  return scan?.isLarge && !scan.formats.includes(IRREGULAR) ? scan.formats : null;
+}
+
+/**
+ * @param test what follows the column, such as `< ?`
+ * @param instants the milliseconds that it compares with
+ */
+export function comparison(
+  operand: Operand,
+  test: Fragment,
+  instants: readonly number[],
+  dates: DateColumns,
+): Fragment {
+  const { sql, column } = operand;
+  const exact = { sql: `${instant(sql)} ${test.sql}`, args: test.args };
   // The text of a year beyond these does not sort with the others.
-  const isExtreme = dates.some((ms) => ms < FIRST_MS || ms > LAST_MS);
-  if (hasNoIndex || isExtreme || /^(?:not|<>|!=)/.test(test)) return exact;
-  const low = test[0] === "<" ? null : dates.reduce((one, other) => Math.min(one, other));
-  const high = test[0] === ">" ? null : dates.reduce((one, other) => Math.max(one, other));
-  const range = rangeOf(column, low, high);
+  const isExtreme = instants.some((ms) => ms < FIRST_MS || ms > LAST_MS);
+  if (column?.index === "none" || isExtreme || /^(?:not|<>|!=)/.test(test.sql)) return exact;
+  const low = test.sql[0] === "<" ? null : instants.reduce((one, other) => Math.min(one, other));
+  const high = test.sql[0] === ">" ? null : instants.reduce((one, other) => Math.max(one, other));
+  const isRegular = column !== undefined && regularFormats(column, dates) !== null;
+  const range = rangeOf(operand, low, high, isRegular ? 0 : MARGIN_MS);
   return { sql: `((${range.sql}) AND ${exact.sql})`, args: [...range.args, ...exact.args] };
 }
 
 /**
  * A condition that an index can serve, and that includes each spelling of the dates between the
  * bounds. SQLite sorts numbers before text, and within a day, a space before "T".
+ *
+ * @param marginMs how far the text of a date may be from its time in UTC
  */
 function rangeOf(
-  { sql: name, exact }: Reference,
+  { sql: name, column }: Operand,
   low: number | null,
   high: number | null,
+  marginMs: number,
 ): Fragment {
   const second = (ms: number) => new Date(ms).toISOString().slice(0, 19);
-  const day = low === null ? "" : second(low).slice(0, 10);
-  const last = high === null ? "~" : `${second(high)}~`;
-  if (low !== null && low === high) {
+  const day = low === null ? "" : second(low - marginMs).slice(0, 10);
+  const last = high === null ? "~" : `${second(high + marginMs)}~`;
+  if (low !== null && low === high && marginMs === 0) {
     const texts = [second(low), last].flatMap((text) => [text.replace("T", " "), text]);
     const sql = `${name} IN (?, ?) OR ${name} BETWEEN ? AND ? OR ${name} BETWEEN ? AND ?`;
     return { sql, args: [BigInt(low), day, texts[0], texts[2], texts[1], texts[3]] };
   }
-  if (exact?.index === "first" && (low === null || high === null)) {
+  if (column?.index === "first" && (low === null || high === null)) {
     // A single range lets the index sort too. It includes the other type only if that has a match.
-    const own = quoteName(exact.name);
-    const find = `SELECT ${own} FROM ${quoteName(exact.table)} WHERE ${own} BETWEEN`;
+    const own = quoteName(column.name);
+    const find = `SELECT ${own} FROM ${quoteName(column.table)} WHERE ${own} BETWEEN`;
     return high === null
       ? {
           sql: `${name} >= coalesce((${find} ? AND ${NUMBER_MAX} ORDER BY 1 LIMIT 1), ?)`,

@@ -7,16 +7,15 @@ import { type ConnectTarget, toConnectOptions } from "../../../client/options/ur
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { callsPending } from "../../../client/transaction/open-calls.ts";
-import { BalsaError, SqlError } from "../../../model/errors.ts";
+import { BalsaError } from "../../../model/errors.ts";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import type { StatementResult } from "../../../model/result.ts";
-import { routeOf } from "../../../model/statement-route.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 import { performance } from "../../../std/timers.ts";
 import { CallbackDetector, hasCallback } from "./callback-detector.ts";
 import { DateColumns } from "./date-columns.ts";
-import { withDateComparisons } from "./date-comparisons.ts";
+import { executeWithDates } from "./dates.ts";
 import { toPrismaError } from "./errors.ts";
 import { hasLateQuery } from "./late-queries.ts";
 import {
@@ -25,7 +24,6 @@ import {
   TIMESTAMP_FORMATS,
   type TimestampFormat,
   toResultSet,
-  toValue,
 } from "./values.ts";
 
 interface Query {
@@ -37,8 +35,8 @@ interface Query {
 /** Options for `PrismaBalsa`, the same as for Prisma's own SQLite adapters. */
 export interface PrismaBalsaOptions {
   /**
-   * How a DateTime is written: as text (`iso8601`), or as milliseconds (`unixepoch-ms`). The
-   * default is the format of the existing data, or text. Comparisons accept either format.
+   * How a DateTime is written to a column that has no format yet: as text (`iso8601`), or as
+   * milliseconds (`unixepoch-ms`). The default is the format of most other columns, or text.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
   /** Ignored, because `prisma migrate` does not run through an adapter. */
@@ -85,24 +83,11 @@ export class PrismaBalsa {
    */
   async connect(): Promise<PrismaConnection> {
     const db = this.#connect().with({ integers: "bigint" });
-    const dates = new DateColumns(db);
+    const dates = new DateColumns(db, this.#format);
     await dates.refresh();
     return new PrismaConnection(db, ({ sql, args, argTypes }, execute) => {
       const parsed = args.map((value, at) => parseArgument(value, argTypes[at]?.scalarType));
-      const send = (maySortByIndex: boolean): ReturnType<Execute> => {
-        const query = withDateComparisons({ sql, args: parsed }, dates, maySortByIndex);
-        if (dates.pending !== null) return dates.pending.then(() => send(maySortByIndex));
-        const format = this.#format ?? dates.format;
-        return execute(
-          query.sql,
-          query.args.map((value) => toValue(value, format)),
-        );
-      };
-      if (routeOf(sql) !== "read") return send(false);
-      return send(true).catch((error: unknown) => {
-        if (!(error instanceof SqlError && error.code === "SQLITE_MISMATCH")) throw error;
-        return send(false);
-      });
+      return executeWithDates({ sql, args: parsed }, dates, execute);
     });
   }
 }
@@ -110,11 +95,9 @@ export class PrismaBalsa {
 class Queryable {
   readonly provider = "sqlite";
   readonly adapterName = "balsa";
-  readonly #execute: Execute;
-  protected readonly translate: Translate;
+  readonly #execute: (query: Query) => ReturnType<Execute>;
 
-  constructor(execute: Execute, translate: Translate) {
-    this.translate = translate;
+  constructor(execute: (query: Query) => ReturnType<Execute>) {
     this.#execute = execute;
   }
 
@@ -127,7 +110,7 @@ class Queryable {
   }
 
   #run(query: Query): Promise<StatementResult<Value[]>> {
-    return mapErrors(this.translate(query, this.#execute));
+    return mapErrors(this.#execute(query));
   }
 }
 
@@ -136,17 +119,20 @@ class PrismaConnection extends Queryable {
   /** Shared by all queries, because Prisma's SQLite adapter uses a single connection. */
   readonly #tracker: ConnectionTracker;
   readonly #callbacks: CallbackDetector;
+  readonly #translate: Translate;
 
   constructor(db: Database, translate: Translate) {
     const tracker = new ConnectionTracker();
     const callbacks = new CallbackDetector();
     tracker.order.hasCallback = hasCallback;
     tracker.order.guardRead = (writes) => callbacks.guardRead(writes);
-    super((sql, args) => {
-      callbacks.checkWrite(sql);
-      const execute = () => executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
-      return callbacks.noteOuterRead()?.then(execute) ?? execute();
-    }, translate);
+    const execute: Execute = (sql, args) =>
+      executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
+    super((query) => {
+      callbacks.checkWrite(query.sql);
+      return callbacks.runOuter(() => translate(query, execute));
+    });
+    this.#translate = translate;
     this.#callbacks = callbacks;
     this.#db = db;
     this.#tracker = tracker;
@@ -174,7 +160,7 @@ class PrismaConnection extends Queryable {
         tracker: this.#tracker,
       });
       await mapErrors(connection.query("BEGIN"));
-      return new PrismaTransaction(connection, this.translate, this.#callbacks);
+      return new PrismaTransaction(connection, this.#translate, this.#callbacks);
     });
   }
 
@@ -192,10 +178,11 @@ class PrismaTransaction extends Queryable {
   readonly #callbacks: CallbackDetector;
 
   constructor(connection: SqlConnection, translate: Translate, callbacks: CallbackDetector) {
-    super((sql, args) => {
+    super((query) => {
       this.idleSince = Infinity;
-      return connection.queryRaw(sql, args).finally(() => (this.idleSince = performance.now()));
-    }, translate);
+      const result = translate(query, (sql, args) => connection.queryRaw(sql, args));
+      return result.finally(() => (this.idleSince = performance.now()));
+    });
     this.#connection = connection;
     this.#callbacks = callbacks;
   }

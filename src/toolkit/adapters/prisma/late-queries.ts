@@ -6,7 +6,7 @@
 
 import { promiseHooks } from "node:v8";
 import { nextTurn, queueMicrotask } from "../../../std/timers.ts";
-import { callSites } from "./callback-detector.ts";
+import { callSites } from "./call-sites.ts";
 
 /** Prisma's method that makes a query wait for a commit in progress. */
 const METHOD = "getTransaction";

@@ -57,9 +57,12 @@ export function toValue(value: unknown, format: TimestampFormat): BindValue {
   return value.toISOString().replace("Z", "+00:00");
 }
 
-/** @param type Prisma's `scalarType`, which determines how a string is parsed */
+/**
+ * Parses a string, or copies a Date, so that each date parameter is a separate object.
+ * @param type Prisma's `scalarType`, which determines how a string is parsed
+ */
 export function parseArgument(text: unknown, type: string | undefined): unknown {
-  if (typeof text !== "string") return text;
+  if (typeof text !== "string") return types.isDate(text) ? new Date(text) : text;
   switch (type) {
     case "int":
       return largeInteger(text) ?? Number.parseInt(text, 10);

@@ -1,0 +1,379 @@
+/** Tests dates, batched reads and unhandled errors with Prisma's own client. */
+
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { DateColumns } from "../../../src/toolkit/adapters/prisma/date-columns.ts";
+import { executeWithDates } from "../../../src/toolkit/adapters/prisma/dates.ts";
+import { clear } from "../../compat/clear.ts";
+import { gate } from "../../support/runner/gate.ts";
+import { installOrms, prismaClient } from "./tools.ts";
+
+const COUPON =
+  "CREATE TABLE Coupon (id INTEGER PRIMARY KEY, expires DATETIME, issued DATETIME DEFAULT CURRENT_TIMESTAMP, price DECIMAL)";
+const VISIT =
+  "CREATE TABLE Visit (id INTEGER PRIMARY KEY, at DATETIME UNIQUE, expires TEXT, couponId INT)";
+
+type Client = Awaited<ReturnType<typeof prismaClient>>;
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  [cluster] = await Promise.all([TestCluster.start({ nodes: 1 }), installOrms()]);
+  db = cluster.connect();
+}, 600_000);
+afterAll(() => cluster.stop());
+beforeEach(() => clear(db).then(() => {}));
+
+const numbers = (count: number) =>
+  `WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < ${count})`;
+const ids = (rows: { id: number }[]) => rows.map(({ id }) => id).join("");
+
+describe("Prisma's dates", () => {
+  const at = (hour: number) => new Date(Date.UTC(2026, 0, 5, hour));
+  /** The row with the id N expires at N o'clock. */
+  const ROWS = `INSERT INTO Coupon (id, expires) VALUES (1, '2026-01-05T01:00:00.000+00:00'),
+    (2, ${at(2).getTime()}), (3, '2026-01-05 03:00:00'), (4, '2026-01-05T04:00:00.000Z'),
+    (5, ${at(5).getTime()}), (6, '2026-01-04T22:00:00-08:00'), (7, NULL)`;
+
+  test.each(
+    ["id", "expires", "price, expires"].flatMap((key) => [
+      [key, "before"],
+      [key, "after"],
+    ]),
+  )("compare as instants, with an index on (%s) and rows from %s connecting", async (key, when) => {
+    const prisma = await prismaClient(cluster.url);
+    if (key === "id" && when === "after") await prisma.$connect();
+    await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (${key})`);
+    if (when === "after") await prisma.$connect();
+    await db.exec(ROWS);
+    const find = async (query: object) => ids(await prisma.coupon.findMany(query));
+    const where = (expires: unknown) => find({ where: { expires }, orderBy: { id: "asc" } });
+    for (let hour = 1; hour <= 6; hour += 1) {
+      const filters = ["lt", "lte", "equals", "gte", "gt"].map((name) =>
+        where({ [name]: at(hour) }),
+      );
+      const [less, more] = ["123456".slice(0, hour - 1), "123456".slice(hour)];
+      expect(await Promise.all(filters)).toEqual([less, less + hour, `${hour}`, hour + more, more]);
+    }
+    const some = [at(2), at(3), at(4)];
+    expect(await where({ in: some })).toBe("234");
+    expect(await where({ notIn: some })).toBe("156");
+    expect(await where({ not: at(3) })).toBe("12456");
+    expect(await find({ orderBy: { expires: "desc" } })).toBe("6543217");
+    expect(await find({ orderBy: { expires: "asc" }, cursor: { id: 3 }, take: 3 })).toBe("345");
+    const ends = await prisma.coupon.aggregate({
+      _min: { expires: true },
+      _max: { expires: true },
+    });
+    expect(ends).toEqual({ _min: { expires: at(1) }, _max: { expires: at(6) } });
+    const raw = prisma.$queryRaw`SELECT id FROM Coupon c WHERE c.expires BETWEEN ${at(2)} AND ${at(5)}
+      AND ${at(5)} > expires ORDER BY id`;
+    expect(ids(await raw)).toBe("234");
+    await prisma.coupon.updateMany({
+      where: { expires: at(2) },
+      data: { issued: at(0), expires: at(9) },
+    });
+    expect(await prisma.coupon.deleteMany({ where: { expires: { lt: at(6) } } })).toEqual({
+      count: 4,
+    });
+  });
+
+  test.each([
+    [`${at(1).getTime()}`, at(2).getTime()],
+    ["'2026-01-05T01:00:00.000+00:00'", "2026-01-05T02:00:00.000+00:00"],
+  ])("are written in the format of the existing %s", async (existing, expected) => {
+    await db.exec(`${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${existing})`);
+    await (await prismaClient(cluster.url)).coupon.create({ data: { id: 2, expires: at(2) } });
+    expect(await db.prepare("SELECT expires FROM Coupon WHERE id = 2").pluck().get()).toBe(
+      expected,
+    );
+  });
+
+  test.each([`${at(3).getTime()}`, "'2026-01-05 03:00:00'"])(
+    "sort as instants when %s joins an indexed column of ISO text",
+    async (other) => {
+      await db.exec(`${COUPON}; CREATE INDEX by_date ON Coupon (expires)`);
+      await db.exec(`${numbers(2000)} INSERT INTO Coupon (id, expires)
+        SELECT 2 - id, iif(id = 1, '2026', '2025') || '-01-05T01:00:00.000+00:00' FROM n`);
+      const prisma = await prismaClient(cluster.url);
+      const latest = async () =>
+        (await prisma.coupon.findFirst({ orderBy: { expires: "desc" } })).id;
+      expect(await latest()).toBe(1);
+      await db.exec(`INSERT INTO Coupon (id, expires) VALUES (3, ${other})`);
+      expect(await latest()).toBe(3);
+    },
+  );
+
+  test("do not affect a field that only has the name of another table's date", async () => {
+    await db.exec(`${COUPON}; ${VISIT}; ${ROWS};
+      INSERT INTO Visit VALUES (1, 1, '9', 1), (2, 2, '10', 2), (3, 3, '1 year', 3)`);
+    const prisma = await prismaClient(cluster.url);
+    expect(ids(await prisma.visit.findMany({ orderBy: { expires: "asc" } }))).toBe("321");
+    const ends = { _min: { expires: "1 year" }, _max: { expires: "9" } };
+    const wanted = { _min: { expires: true }, _max: { expires: true } };
+    expect(await prisma.visit.aggregate(wanted)).toEqual(ends);
+    const renamed = prisma.$queryRaw`SELECT id, -id || '' expires FROM Coupon ORDER BY expires`;
+    expect(ids(await renamed)).toBe("1234567");
+    const byCoupon = { orderBy: { coupon: { expires: "desc" } } };
+    expect(ids(await prisma.visit.findMany(byCoupon))).toBe("321");
+  });
+
+  test("are written in the format of their own column", async () => {
+    const iso = (hour: number) => at(hour).toISOString().replace("Z", "+00:00");
+    await db.exec(`${COUPON}; ${VISIT}; INSERT INTO Visit (id, at) VALUES (1, ${+at(1)});
+      INSERT INTO Coupon VALUES (1, '${iso(1)}', ${+at(1)}, 0)`);
+    const prisma = await prismaClient(cluster.url);
+    await prisma.coupon.createMany({
+      data: [2, 3].map((id) => ({ id, expires: at(id), issued: at(id) })),
+    });
+    await prisma.coupon.update({ where: { id: 1 }, data: { expires: at(5), issued: at(5) } });
+    await prisma.$executeRaw`INSERT INTO Coupon VALUES (4, coalesce(NULL, ${at(4)}), ${at(4)}, 0)`;
+    expect(await db.prepare("SELECT expires, issued FROM Coupon ORDER BY id").raw().all()).toEqual(
+      [5, 2, 3, 4].map((hour) => [iso(hour), +at(hour)]),
+    );
+    const raw = prisma.$queryRaw`SELECT id FROM Coupon WHERE coalesce(expires, '') > ${at(3)}
+      AND datetime(issued / 1000, 'unixepoch') < datetime(${at(5)})`;
+    expect(ids(await raw)).toBe("4");
+  });
+
+  test.each(["at", "couponId, at"])("stay unique in a mixed key on (%s)", async (key) => {
+    await db.exec(`${COUPON}; ${ROWS}; ${VISIT.replace(" UNIQUE", "")};
+      CREATE UNIQUE INDEX by_key ON Visit (${key});
+      INSERT INTO Visit SELECT id, expires, NULL, 1 FROM Coupon WHERE id < 7`);
+    const prisma = await prismaClient(cluster.url);
+    for (let hour = 1; hour <= 6; hour += 1) {
+      const create = { id: 9, couponId: 1, at: at(hour) };
+      const where =
+        key === "at" ? { at: at(hour) } : { couponId_at: { couponId: 1, at: at(hour) } };
+      await expect(prisma.visit.create({ data: create })).rejects.toMatchObject({ code: "P2002" });
+      const update = { expires: "" };
+      if (key === "at")
+        expect((await prisma.visit.upsert({ where, create, update })).id).toBe(hour);
+      const page = prisma.visit.findMany({ cursor: where, orderBy: { at: "asc" }, take: 2 });
+      expect(ids(await page)).toBe("123456".slice(hour - 1, hour + 1));
+    }
+    await prisma.visit.create({ data: { id: 9, couponId: 1, at: at(9) } });
+    expect(await prisma.visit.count()).toBe(7);
+  });
+
+  test("can sort a raw UNION", async () => {
+    await db.exec(`${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, 20), (2, 10)`);
+    const prisma = await prismaClient(cluster.url);
+    const union = prisma.$queryRaw`SELECT id, expires FROM Coupon WHERE id = 1
+      UNION SELECT id, expires FROM Coupon WHERE id = 2 ORDER BY expires`;
+    expect(ids(await union)).toBe("21");
+  });
+
+  test("compare as instants in groups", async () => {
+    await db.exec(`${COUPON}; ${ROWS}; UPDATE Coupon SET price = (id + 1) / 2`);
+    const prisma = await prismaClient(cluster.url);
+    const prices = async (expires: object) => {
+      const query = { by: ["price"], having: { expires }, orderBy: { _max: { expires: "desc" } } };
+      return (await prisma.coupon.groupBy(query))
+        .map(({ price }: { price: object }) => price)
+        .join("");
+    };
+    expect(await prices({ _max: { gt: at(2) } })).toBe("32");
+    expect(await prices({ _min: { in: [at(1), at(5)] } })).toBe("31");
+    await db.exec(`UPDATE Coupon SET expires = ${+at(1)} WHERE id > 1`);
+    expect(await prisma.coupon.groupBy({ by: ["expires"] })).toEqual([{ expires: at(1) }]);
+  });
+
+  test.each(
+    ["expires", "price, expires"].flatMap((key) =>
+      [`${+at(3)}`, "'2026-01-05 03:00:00'", "'2026-01-04T19:00:00.000-08:00'"].map((odd) => [
+        key,
+        odd,
+      ]),
+    ),
+  )("find the latest row by an index on (%s) if only that row is %s", async (key, odd) => {
+    await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (${key});
+      ${numbers(2000)}
+      INSERT INTO Coupon (id, price, expires) SELECT id, id % 2, iif(id = 101, ${odd},
+        iif(id % 2, '2026-01-05', iif(id % 4, '2025-01-01', '2027-01-01')) || 'T01:00:00.000+00:00') FROM n`);
+    const prisma = await prismaClient(cluster.url);
+    const latest = await prisma.coupon.findFirst({
+      where: { price: 1 },
+      orderBy: { expires: "desc" },
+    });
+    expect(latest.id).toBe(101);
+    expect(ids(await prisma.coupon.findMany({ where: { expires: at(3) } }))).toBe("101");
+  });
+
+  test.each(["<", ">", "="])("still use an index for %s", async (operator) => {
+    await db.exec(
+      `${COUPON}; CREATE INDEX by_date ON Coupon (expires);
+      ${numbers(2000)} INSERT INTO Coupon (expires) SELECT id FROM n`,
+    );
+    const dates = new DateColumns(db);
+    await dates.refresh();
+    const order = operator === "=" ? "" : "ORDER BY Coupon.expires LIMIT 9";
+    const given = {
+      sql: `SELECT * FROM Coupon WHERE Coupon.expires ${operator} ? ${order}`,
+      args: [at(1)],
+    };
+    const plan = await executeWithDates(given, dates, (sql, args) =>
+      db.prepare(`EXPLAIN QUERY PLAN ${sql}`).all([...args]),
+    );
+    const steps = plan.filter(({ parent }) => parent === 0).map(({ detail }) => detail);
+    expect(steps.join()).toMatch(/SEARCH Coupon USING INDEX|MULTI-INDEX OR/);
+    expect(steps.join()).not.toMatch(/SCAN|TEMP B-TREE/);
+  });
+});
+
+describe.each(["first", "last"])("a callback that is %s in a batch of findUnique", (place) => {
+  const where = { id: 1 };
+  type Step = (tx: Client) => Promise<unknown>;
+
+  beforeEach(async () => {
+    await db.exec(`${COUPON}; ${VISIT}; INSERT INTO Coupon (id, price) VALUES (1, 0)`);
+  });
+
+  /** Runs `step` in a transaction, in the same tick as the `findUnique` of another request. */
+  async function inOneTick(prisma: Client, before: Step, step: Step) {
+    const [ready, go] = [gate(), gate()];
+    const read = async () => {
+      await go.opened;
+      return `${(await prisma.coupon.findUnique({ where, include: { visits: true } })).price}`;
+    };
+    const early = place === "last" ? read() : null;
+    const transaction = prisma.$transaction(
+      async (tx: Client) => {
+        await before(tx);
+        ready.open();
+        await go.opened;
+        return await step(tx);
+      },
+      { timeout: 60_000 },
+    );
+    await ready.opened;
+    const other = early ?? read();
+    go.open();
+    return Promise.allSettled([transaction, other]);
+  }
+  const write: Step = (tx) => tx.coupon.update({ where, data: { price: 5 } });
+  const stored = () => db.prepare("SELECT price FROM Coupon").pluck().get();
+
+  test("does not fail another request's read by using tx", async () => {
+    const prisma = await prismaClient(cluster.url);
+    const outcomes = await inOneTick(prisma, write, async (tx) => {
+      await tx.coupon.findUnique({ where });
+    });
+    expect(outcomes).toMatchObject([{ status: "fulfilled" }, { status: "fulfilled" }]);
+    expect(await stored()).toBe(5);
+  });
+
+  test.each([{}, { include: { visits: true } }])(
+    "fails alone if it reads %j through the outer client after a write",
+    async (shape) => {
+      const prisma = await prismaClient(cluster.url);
+      let seen: unknown;
+      const outcomes = await inOneTick(prisma, write, async () => {
+        seen = await prisma.coupon.findUnique({ where, ...shape });
+      });
+      expect(outcomes).toMatchObject([{ reason: { code: "NESTED_CALL" } }, { value: "0" }]);
+      expect([seen, await stored()]).toEqual([undefined, 0]);
+    },
+  );
+
+  test.each(["findUniqueOrThrow", "findFirst"])(
+    "fails alone if its outer %s would miss a new row",
+    async (method) => {
+      const prisma = await prismaClient(cluster.url);
+      const outcomes = await inOneTick(
+        prisma,
+        (tx) => tx.coupon.create({ data: { id: 2 } }),
+        () => prisma.coupon[method]({ where: { id: 2 } }),
+      );
+      expect(outcomes).toMatchObject([{ reason: { code: "NESTED_CALL" } }, { value: "0" }]);
+    },
+  );
+
+  test("may read through both clients at once before a write", async () => {
+    const prisma = await prismaClient(cluster.url);
+    const outcomes = await inOneTick(
+      prisma,
+      async () => {},
+      async (tx) => {
+        await Promise.all([tx.coupon.count(), prisma.coupon.findUnique({ where })]);
+        await write(tx);
+      },
+    );
+    expect(outcomes).toMatchObject([{ status: "fulfilled" }, { status: "fulfilled" }]);
+  });
+
+  test.each([{}, { include: { visits: true } }])(
+    "loses no update if it reads %j through the outer client before a write",
+    async (shape) => {
+      const prisma = await prismaClient(cluster.url);
+      const [locked, started] = [gate(), gate()];
+      // This transaction has the lock, and commits once the callback is reading.
+      const rival = db.transaction(async (tx) => {
+        await tx.prepare("UPDATE Coupon SET price = price + 1").run();
+        locked.open();
+        await started.opened;
+        await tx.prepare("SELECT count(*) FROM Coupon").get();
+      });
+      await locked.opened;
+      const outcomes = await inOneTick(
+        prisma,
+        async () => {},
+        async (tx) => {
+          started.open();
+          const { price } = await prisma.coupon.findUnique({ where, ...shape });
+          await tx.coupon.update({ where, data: { price: price.add(1) } });
+        },
+      );
+      await rival;
+      expect(outcomes).toMatchObject([{ status: "fulfilled" }, { status: "fulfilled" }]);
+      expect(await stored()).toBe(2);
+    },
+  );
+});
+
+describe("an unhandled rejection", () => {
+  const count = () => db.prepare("SELECT count(*) FROM Coupon").pluck().get();
+  const updateMissing = async (client: Client) => {
+    await client.coupon.update({ where: { id: 9 }, data: { price: 1 } });
+  };
+  function nextUnhandled(): Promise<unknown> {
+    const { open, opened } = gate();
+    process.on("unhandledRejection", open);
+    onTestFinished(() => void process.off("unhandledRejection", open));
+    return opened;
+  }
+
+  beforeEach(async () => {
+    await db.exec(COUPON);
+  });
+
+  test("rolls back the transaction whose callback has caused it", async () => {
+    const prisma = await prismaClient(cluster.url);
+    const rejected = nextUnhandled();
+    const transaction = prisma.$transaction(async (tx: Client) => {
+      await tx.coupon.create({ data: { id: 1 } });
+      [tx].forEach(updateMissing);
+      await rejected;
+    });
+    await expect(transaction).rejects.toThrow("not handled");
+    expect(await count()).toBe(0);
+  });
+
+  test("of another request does not roll back a transaction that has caught errors", async () => {
+    const prisma = await prismaClient(cluster.url);
+    const [written, rejected] = [gate(), nextUnhandled()];
+    const transaction = prisma.$transaction(async (tx: Client) => {
+      await tx.coupon.create({ data: { id: 1 } });
+      await tx.coupon.create({ data: { id: 1 } }).catch(() => {});
+      await updateMissing(tx).catch(() => {});
+      written.open();
+      await rejected;
+    });
+    await written.opened;
+    void (async () => await prisma.coupon.findUniqueOrThrow({ where: { id: 9 } }))();
+    await transaction;
+    expect(await count()).toBe(1);
+  });
+});
