@@ -43,8 +43,7 @@ const TIME_MS = 3_600_000;
 const SAVEPOINT = /^(?=(?:savepoint|release|rollback)\b)/i;
 const WRITE = /^(insert|update|delete|replace|with)\b/i;
 /** The writes that `migrate` adds to a script. They change no row to which a foreign key refers. */
-const MIGRATE_WRITE =
-  /^UPDATE (db_migration|_prisma_migrations|sqlite_sequence) |^(UPDATE|DELETE FROM) ".* WHERE 0$/;
+const MIGRATE_WRITE = /^(UPDATE|DELETE FROM) (db_migration|_prisma_migrations|sqlite_sequence) /;
 
 export class LargeScript {
   readonly #texts: readonly string[];

@@ -11,10 +11,9 @@ import { CHECK_ORPHANS } from "../../model/pragma.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import type { Migration } from "./migration-files.ts";
 import { isStatementError, joined, keysAdvice, type MigrationScript } from "./script.ts";
-import { keysOf, temporaryObjects } from "./statements.ts";
+import { temporaryObjects } from "./statements.ts";
 
 const UNDO = new Error("undo");
-const RESTART = new Error("restart");
 
 /** @throws the error that running the migrations would throw */
 export async function dryRun(
@@ -25,22 +24,14 @@ export async function dryRun(
 ): Promise<void> {
   const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   const passed = new Set<Migration>();
-  const keysOfScript = (script: MigrationScript) =>
-    keysOf(joined(script.own().map(({ text }) => text)), script.migration.keys !== "on");
   const run = async (tx: Transaction, foreignKeys: boolean) => {
     for (const script of pending) {
       const { migration } = script;
-      const keys = foreignKeys && hasKeys ? keysOfScript(script) : "on";
+      const keys = foreignKeys && hasKeys ? script.keys : "on";
       if (keys === "off") throw UNDO;
-      const { statements } = await script.build(tx);
-      await tx.exec(joined(statements)).catch((error) => {
+      await tx.exec(joined(await script.build(tx))).catch((error) => {
         if (!isStatementError(error)) throw error;
-        try {
-          script.recover(error, 0);
-        } catch (located) {
-          throw keys === "either" ? UNDO : located;
-        }
-        throw RESTART;
+        throw keys === "either" ? UNDO : script.located(error, 0);
       });
       if (hasKeys && (await hasNewOrphans(tx)) && !passed.has(migration))
         throw orphanError(migration);
@@ -51,7 +42,7 @@ export async function dryRun(
   };
   for (const foreignKeys of [true, false]) {
     if (passed.size === pending.length) return;
-    if (!foreignKeys && pending.some((each) => keysOfScript(each) === "on"))
+    if (!foreignKeys && pending.some((each) => each.keys === "on"))
       warnInexact((pending[passed.size] as MigrationScript).migration);
     const options = {
       locking: "database",
@@ -62,10 +53,8 @@ export async function dryRun(
       idleMs: totalMs,
       longRunning: true,
     } as const;
-    for (let outcome: unknown = RESTART; outcome !== UNDO; ) {
-      outcome = await db.transaction((tx) => run(tx, foreignKeys), options).catch((error) => error);
-      if (outcome !== UNDO && outcome !== RESTART) throw outcome;
-    }
+    const outcome = await db.transaction((tx) => run(tx, foreignKeys), options).catch((e) => e);
+    if (outcome !== UNDO) throw outcome;
   }
 }
 

@@ -62,17 +62,9 @@ function numberOf(name: string): string | undefined {
   return VERSION.exec(name)?.[2];
 }
 
-/** Tells what two names share, as a file does with its copy or with its renumbered self. */
-export function likenessOf(one: string, other: string): "number" | "label" | null {
+export function haveSameNumber(one: string, other: string): boolean {
   const [first, second] = [one, other].map((name) => versionOf(name)?.parts.join());
-  if (first === second) return first !== undefined || extendsText(one, other) ? "number" : null;
-  return extendsText(labelOf(one), labelOf(other)) ? "label" : null;
-}
-
-/** Whether two texts are equal, or one only adds what a file manager adds to a copy's name. */
-function extendsText(one: string, other: string): boolean {
-  const [short = "", long = ""] = [one, other].map((each) => each.toLowerCase()).sort();
-  return long.startsWith(short) && /^(?:$|[ .(-]|_?copy)/.test(long.slice(short.length));
+  return first !== undefined && first === second;
 }
 
 /** Returns a name without its number. */

@@ -14,7 +14,7 @@ import { dryRun } from "./dry-run.ts";
 import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
 import { type Migration, type MigrationFolder, readMigrations } from "./migration-files.ts";
 import { Plan } from "./plan.ts";
-import { isStatementError, joined, KEYS_OFF, MigrationScript } from "./script.ts";
+import { isStatementError, joined, MigrationScript } from "./script.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
@@ -93,11 +93,13 @@ const SPARE_ATTEMPTS = 10;
  *
  * `PRAGMA foreign_keys` in a file works as it does in `db.exec`. A migration fails if it creates
  * orphaned rows.
- * A table that a migration rebuilds keeps its triggers, indexes and AUTOINCREMENT counter.
+ * A rebuilt table keeps its AUTOINCREMENT counter.
  *
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
  * @throws SqlError with the file and line of the failed statement; that migration is rolled back
+ * @throws BalsaError REFUSED, with the statements to add, if a rebuilt table would lose a trigger or
+ *   a unique index; that migration is rolled back
  * @throws BalsaError INVALID_ARGUMENT, before anything is changed, if the folder cannot be read, an
  *   applied file has changed, a pending file is refused, or `baseline` is required; otherwise the
  *   same codes as `db.exec`
@@ -196,12 +198,10 @@ async function applyPending(
 ): Promise<string[]> {
   const done: string[] = [];
   const writer = db.with({ deadlineMs, longRunning: true });
-  let isNew: boolean | undefined;
   const attempt = async (plan: Plan) => {
     const forgotten = plan.pending.find(({ name }) => done.includes(name));
     if (forgotten !== undefined) throw notRecorded(forgotten);
-    isNew ??= plan.isNew;
-    const { pending, history } = plan.toRun(choices, isNew);
+    const { pending, history } = plan.toRun(choices);
     if (pending.length === 0) return record(writer, plan);
     for (const [at, next] of pending.entries()) {
       // The first migration carries the updates, so a wrong baseline is not kept if it fails.
@@ -360,8 +360,7 @@ async function record(db: Database, plan: Plan): Promise<boolean> {
 
 /**
  * Runs a migration and the statements that update the history as one script. Returns false, having
- * changed nothing, if another client has come first: the history does not have `rowCount` rows, or
- * a table that the migration rebuilds has been altered.
+ * changed nothing, if another client has come first, so that the history does not have `rowCount` rows.
  */
 async function write(
   db: Database,
@@ -369,23 +368,17 @@ async function write(
   records: readonly string[],
   script: MigrationScript | null,
 ): Promise<boolean> {
-  for (;;) {
-    const built = await script?.build(db.with({ consistency: "linearizable" }));
-    const condition = `count(*) = ${rowCount} AND ${built?.condition ?? 1}`;
-    const guards = [CREATE, `SELECT json(iif(${condition}, '0', 'malformed')) FROM ${TABLE}`];
-    // The pragma makes the request check for new orphans, and lets it run with foreign keys off if
-    // the migration requires it.
-    const own = built === undefined ? [] : [...built.statements, KEYS_OFF];
-    try {
-      // The records come last, so that they do not set last_insert_rowid() for the migration.
-      await db.exec(joined([...guards, ...own, ...records]));
-      return true;
-    } catch (error) {
-      if (!isStatementError(error)) throw error;
-      const isGuard = error.statementIndex === guards.length - 1;
-      if (isGuard && error.message === "malformed JSON") return false;
-      if (script === null) throw error;
-      script.recover(error, guards.length);
-    }
+  const guard = `SELECT json(iif(count(*) = ${rowCount}, '0', 'malformed')) FROM ${TABLE}`;
+  const guards = [CREATE, guard];
+  const own = (await script?.build(db.with({ consistency: "linearizable" }))) ?? [];
+  try {
+    // The records come last, so that they do not set last_insert_rowid() for the migration.
+    await db.exec(joined([...guards, ...own, ...records]));
+    return true;
+  } catch (error) {
+    if (!isStatementError(error)) throw error;
+    const isGuard = error.statementIndex === guards.indexOf(guard);
+    if (isGuard && error.message === "malformed JSON") return false;
+    throw script?.located(error, guards.length) ?? error;
   }
 }

@@ -4,7 +4,8 @@
 
 import { BalsaError } from "../../model/errors.ts";
 import { statementTexts } from "../../model/tokenizer.ts";
-import { isLater, isMisordered, labelOf, likenessOf } from "./file-names.ts";
+import { conflictOf, isSafeToRepeat } from "./conflicts.ts";
+import { haveSameNumber, isLater, isMisordered, labelOf } from "./file-names.ts";
 import {
   type History,
   isOwnTable,
@@ -16,10 +17,12 @@ import {
   toolStatements,
 } from "./history.ts";
 import { checksumsOfParts, type Migration, type MigrationFolder } from "./migration-files.ts";
-import { conflictOf, Schema } from "./statements.ts";
+import { Schema } from "./statements.ts";
 
 /** The baseline of a database that has none of the migrations. */
 const NONE = "none";
+/** A comment, so that it can be added to an applied file, and also holds for a new database. */
+const REPEAT = /^\s*--\s*balsa:repeat\b/m;
 
 /**
  * What the caller has said about migrations that the history leaves in doubt; see `MigrateOptions`.
@@ -93,27 +96,21 @@ export class Plan {
     );
   }
 
-  /** Whether no migration is applied. */
-  get isNew(): boolean {
-    return this.records.size === 0 && this.history.applied.length === 0;
-  }
-
-  /**
-   * Returns the migration of which a pending one seems to be a copy: it has the same statements,
-   * and the same number or label. A new database accepts the same label, since the folder may
-   * always have had both files.
-   */
-  originalOf(migration: Migration, isNew = this.isNew): Migration | null {
+  /** Returns the migration of which a pending one seems to be a copy, with the same statements. */
+  originalOf(migration: Migration): Migration | null {
     const { name, checksums, tool, sql } = migration;
-    if (tool?.kind === "drizzle-journal") return null;
-    const at = this.#migrations.indexOf(migration);
-    const original = this.#migrations.find((other, index) => {
-      if (other.checksums[0] !== checksums[0] || (index >= at && !this.records.has(other)))
-        return false;
-      const likeness = likenessOf(name, other.name);
-      return likeness === "number" || (likeness === "label" && !isNew);
-    });
-    return original !== undefined && statementTexts(sql).length > 0 ? original : null;
+    if (tool?.kind === "drizzle-journal" || REPEAT.test(sql)) return null;
+    const all = this.#migrations;
+    const at = all.indexOf(migration);
+    const twins = all.filter(
+      (other, index) =>
+        other.checksums[0] === checksums[0] && (index < at || this.records.has(other)),
+    );
+    const last = twins.at(-1);
+    if (last === undefined || statementTexts(sql).length === 0) return null;
+    const between = all.slice(all.indexOf(last) + 1, at).map((each) => each.sql);
+    const sameNumber = twins.find((other) => haveSameNumber(name, other.name));
+    return sameNumber ?? (isSafeToRepeat(sql, between) ? null : last);
   }
 
   /** The number of rows in Balsa's table after the statements of `updates`. */
@@ -151,18 +148,18 @@ export class Plan {
    * which ones the database has.
    * @throws BalsaError INVALID_ARGUMENT if running them would be a guess
    */
-  toRun(choices: Choices, isNew = this.isNew): this {
+  toRun(choices: Choices): this {
     this.#chooseSkipped(choices);
     let isOrderAccepted = false;
     for (const migration of this.pending) {
       const { name, path } = migration;
       const isNamed = name === nameOf(choices.assumeNew);
       const run = `pass --assume-new ${name} or the option assumeNew`;
-      const original = isNamed ? null : this.originalOf(migration, isNew);
+      const original = isNamed ? null : this.originalOf(migration);
       if (original !== null) {
         throw invalid(
           `${path} seems to be a copy of ${original.name}, which has the same statements: delete it; ` +
-            `to run them again, give it a number and a name of its own, or ${run}`,
+            "to run them again, add the line -- balsa:repeat to it",
         );
       }
       // The late files of one branch are accepted together, by naming the first.

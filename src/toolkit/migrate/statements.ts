@@ -20,6 +20,9 @@ export interface Head {
   readonly verb: string;
   readonly type: string;
   readonly isTemporary: boolean;
+  readonly isUnique: boolean;
+  /** Whether it has IF EXISTS or IF NOT EXISTS. */
+  readonly isConditional: boolean;
   readonly name: string;
   /** The table of an index or trigger that is created, and otherwise `name`. */
   readonly table: string;
@@ -38,8 +41,8 @@ export interface MigrationStatement {
   readonly at: number;
   readonly start: number;
   readonly head: Head | null;
-  /** The table whose rows it writes. */
-  readonly write: { readonly table: string; readonly isInsert: boolean } | null;
+  /** The table whose rows it writes. A copy is an INSERT with a SELECT. */
+  readonly write: { readonly table: string; readonly isCopy: boolean } | null;
 }
 
 const HEAD =
@@ -53,7 +56,7 @@ export function statementsOf(sql: string): MigrationStatement[] {
   });
 }
 
-export function headOf(text: string): Head | null {
+function headOf(text: string): Head | null {
   const tokens = /^(?:create|drop|alter)\b/i.test(text) ? tokenize(text) : [];
   const start = tokens.slice(0, 6).map((token) => `${wordOf(text, token)} `);
   const [head, verb = "", kind, type = ""] = HEAD.exec(start.join("")) ?? [];
@@ -70,6 +73,8 @@ export function headOf(text: string): Head | null {
     verb,
     type,
     isTemporary: kind?.startsWith("temp") === true,
+    isUnique: kind === "unique ",
+    isConditional: head.endsWith(" exists "),
     name,
     table,
     newName: isRename && rest.length === 3 ? to : null,
@@ -96,7 +101,9 @@ function writeOf(text: string): MigrationStatement["write"] {
   const [verb] = words;
   const at = (words[1] === "or" ? 3 : 1) + (verb === "update" ? 0 : 1);
   const [table] = withoutSchema(words.slice(at));
-  return table === undefined ? null : { table, isInsert: verb === "insert" || verb === "replace" };
+  const isInsert = verb === "insert" || verb === "replace";
+  const isCopy = isInsert && /select/i.test(text) && namesIn(text).has("select");
+  return table === undefined ? null : { table, isCopy };
 }
 
 /** Returns all keywords and identifiers in some SQL, in lower case. */
@@ -107,15 +114,9 @@ export function namesIn(sql: string): Set<string> {
   return names;
 }
 
-/** Returns a table that one migration changes and the other names, so that their order matters. */
-export function conflictOf(one: string, other: string): string | null {
-  const changedBy = (sql: string, names: ReadonlySet<string>) =>
-    statementsOf(sql)
-      .map(({ head, write }) =>
-        head?.verb === "alter" ? head.newName : (head?.name ?? write?.table),
-      )
-      .find((name) => typeof name === "string" && names.has(name));
-  return changedBy(one, namesIn(other)) ?? changedBy(other, namesIn(one)) ?? null;
+/** Identifies a schema object. Triggers can have the names of tables. */
+export function keyOf({ type, name }: Head): string {
+  return `${type} ${name}`;
 }
 
 /** Follows the tables and views that statements create. */
@@ -126,11 +127,7 @@ export class Schema {
   readonly tables = new Map<string, Set<string>>();
 
   apply(sql: string): this {
-    return this.applyHeads(statementsOf(sql).flatMap(({ head }) => head ?? []));
-  }
-
-  applyHeads(heads: readonly Head[]): this {
-    for (const head of heads) if (!head.isTemporary) this.#apply(head);
+    for (const { head } of statementsOf(sql)) if (head?.isTemporary === false) this.#apply(head);
     return this;
   }
 
@@ -142,7 +139,7 @@ export class Schema {
       else for (const each of this.tables.values()) each.delete(`${type} ${name}`);
     } else if (verb === "drop") this.tables.delete(name);
     else if (verb === "create") {
-      const columns = type === "table" ? [...columnsOf(rest).keys()] : [];
+      const columns = type === "table" ? columnsOf(rest) : [];
       this.tables.set(name, parts ?? new Set(columns.map((column) => `column ${column}`)));
     } else if (parts !== undefined) this.#alter(head, parts);
   }
@@ -159,22 +156,16 @@ export class Schema {
   }
 }
 
-/**
- * Returns the columns in `(a TEXT, b, PRIMARY KEY (a))`, each with the further words of its
- * definition that are outside parentheses.
- */
-export function columnsOf(words: readonly string[]): Map<string, string[]> {
-  const items: string[][] = [];
+/** Returns the names of the columns in `(a TEXT, b, PRIMARY KEY (a))`. */
+function columnsOf(words: readonly string[]): string[] {
+  const names: string[] = [];
   let depth = 0;
   for (const [at, word] of words.entries()) {
-    if (word === "(") depth += 1;
-    else if (word === ")") depth -= 1;
+    depth += Number(word === "(") - Number(word === ")");
     if (depth === 0) break;
-    if (depth === 1 && (at === 0 || word === ",")) items.push([]);
-    else if (depth === 1) items.at(-1)?.push(word);
+    if (depth === 1 && (at === 0 || word === ",")) names.push(words[at + 1] ?? "");
   }
-  const columns = items.filter(([name = ""]) => !CONSTRAINTS.includes(name));
-  return new Map(columns.map(([name = "", ...rest]) => [name, rest]));
+  return names.filter((name) => !CONSTRAINTS.includes(name));
 }
 
 /** Returns the temporary objects that the statements leave behind. */

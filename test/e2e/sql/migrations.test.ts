@@ -393,126 +393,160 @@ test("a migration cannot read the rowid of its own record", async () => {
   await expect(migrate(db, folder)).rejects.toThrow(/has no value here/);
 });
 
+const TRIGGER =
+  "CREATE TRIGGER added AFTER INSERT ON account BEGIN INSERT INTO audit VALUES (new.name); END";
+const UNIQUE = "CREATE UNIQUE INDEX by_name ON account (name)";
 const ACCOUNTS = `CREATE TABLE Account (id INTEGER PRIMARY KEY AUTOINCREMENT, name, note);
-  CREATE TABLE audit (name);
-  CREATE UNIQUE INDEX by_name ON account (name);
-  CREATE INDEX by_note ON account (note);
-  CREATE VIEW names AS SELECT name FROM account;
-  CREATE VIEW first_name AS SELECT * FROM names LIMIT 1;
-  INSERT INTO account (name) VALUES ('a'), ('b'), ('c'); DELETE FROM account WHERE id = 3;
-  CREATE TRIGGER added AFTER INSERT ON account BEGIN INSERT INTO audit VALUES (new.name); END;
-  CREATE TRIGGER changed AFTER UPDATE OF name ON account BEGIN SELECT old.name; END;
-  CREATE TRIGGER removed BEFORE DELETE ON account BEGIN SELECT old.name; END;`;
+  CREATE TABLE audit (name); CREATE INDEX by_note ON account (note); ${UNIQUE};
+  INSERT INTO account (name) VALUES ('a'), ('b'), ('c'); DELETE FROM account WHERE id = 3; ${TRIGGER};`;
 const COLUMNS = "(id INTEGER PRIMARY KEY AUTOINCREMENT, name NOT NULL)";
-const COPY_FIRST = `CREATE TABLE n ${COLUMNS}; INSERT INTO n SELECT id, name FROM account;
-  DROP TABLE account; ALTER TABLE n RENAME TO account;`;
+const copy = (from: string, to: string) =>
+  `CREATE TABLE ${to} ${COLUMNS}; INSERT INTO ${to} SELECT id, name FROM ${from};`;
+const COPY_FIRST = `${copy("account", "n")} DROP TABLE account; ALTER TABLE n RENAME TO account;`;
+const TO_BACKUP = "ALTER TABLE account RENAME TO x;";
+const WITHOUT_BOTH = "DROP TRIGGER IF EXISTS Added; DROP INDEX IF EXISTS by_name;";
 const column = (sql: string) => db.prepare(sql).pluck().all();
 const objectNames = () =>
   column("SELECT name FROM sqlite_schema WHERE type != 'table' AND sql NOT NULL ORDER BY 1");
+const nextId = () => column("INSERT INTO account (name) VALUES ('z') RETURNING id");
 
-test.for([
+/** Writes the files, and applies each one at once if `isStepwise`. */
+async function addFiles(files: readonly string[], isStepwise = false): Promise<void> {
+  for (const [at, sql] of files.entries()) {
+    if (isStepwise && at > 0) await migrate(db, folder);
+    write(`${at + 1}.sql`, sql);
+  }
+}
+
+/** Checks that the schema and the rows are those that SQLite has after the same statements. */
+async function expectAsSqlite(sql: string): Promise<void> {
+  const control = new Sqlite(":memory:").exec(sql);
+  const schema = "SELECT name, sql FROM sqlite_schema WHERE tbl_name != 'db_migration' ORDER BY 1";
+  for (const query of [schema, "SELECT * FROM account", "SELECT * FROM audit"])
+    expect(await db.prepare(query).raw().all()).toEqual(control.prepare(query).raw().all());
+}
+
+const SHAPES: [string, ...string[]][] = [
   ["copies first", COPY_FIRST],
+  ["renames first", `${TO_BACKUP} ${copy("x", "account")} DROP TABLE x;`],
+  ["keeps a backup", `DROP TABLE IF EXISTS x; ${TO_BACKUP} ${copy("x", "account")}`],
+  ["copies nothing", `DROP TABLE account; CREATE TABLE IF NOT EXISTS account ${COLUMNS};`],
   [
-    "renames first",
-    `ALTER TABLE account RENAME TO x; CREATE TABLE account ${COLUMNS.replace("(", "(g AS (1), ")};
-     INSERT INTO account SELECT id, name FROM x; DROP TABLE x;`,
+    "only seeds",
+    `DROP TABLE account; CREATE TABLE account ${COLUMNS}; INSERT INTO account (name) VALUES ('s');`,
   ],
   [
-    "keeps the old table",
-    `CREATE TABLE n ${COLUMNS}; INSERT INTO n SELECT id, name FROM account;
-     ALTER TABLE account RENAME TO account_v1; ALTER TABLE n RENAME TO account;`,
+    "creates its objects while the old table has them",
+    `${TO_BACKUP} ${copy("x", "account")} ${TRIGGER.replace("added", "IF NOT EXISTS added")};
+     ${UNIQUE.replace("by_name", "IF NOT EXISTS by_name")}; DROP TABLE x;`,
   ],
   [
-    "uses a backup and other spellings",
+    "uses other spellings",
     `BEGIN; CREATE TEMP TABLE b AS SELECT id, name FROM account; DROP TABLE IF EXISTS main.[ACCOUNT];
      CREATE TABLE "account" ${COLUMNS};
      WITH r AS (SELECT * FROM b) INSERT OR IGNORE INTO main.\`aCCount\` SELECT * FROM r; COMMIT;`,
   ],
   [
-    "rebuilds two tables, and one twice",
-    `PRAGMA foreign_keys = OFF; CREATE TABLE m (name); INSERT INTO m SELECT * FROM audit; DROP TABLE audit;
-     ${COPY_FIRST} ALTER TABLE m RENAME TO audit; PRAGMA foreign_keys = ON; ${COPY_FIRST}`,
+    "runs twice",
+    `PRAGMA foreign_keys = OFF; ${COPY_FIRST} PRAGMA foreign_keys = ON; ${COPY_FIRST}`,
   ],
   [
-    "follows renames",
-    `ALTER TABLE account RENAME name TO title; ALTER TABLE audit RENAME TO log;
-     ${COPY_FIRST.replaceAll(" name", " title")}
-     ALTER TABLE account RENAME COLUMN title TO name; ALTER TABLE log RENAME TO audit;`,
+    "drops the table in an earlier file",
+    `${copy("account", "n")} DROP TABLE account;`,
+    "ALTER TABLE n RENAME TO account;",
   ],
-])("a rebuild that %s keeps triggers, indexes, views and the counter", async ([, sql]) => {
-  write("1.sql", ACCOUNTS);
-  write("2.sql", `${sql} INSERT INTO account (name) VALUES ('d')`);
-  expect(await tryMigrations(db, folder)).toEqual(["1", "2"]);
-  const runs = await Promise.all([migrate(db, folder), migrate(db, folder)]);
-  expect(runs.flat().sort()).toEqual(["1", "2"]);
-  expect(await column("SELECT id FROM account ORDER BY 1")).toEqual([1, 2, 4]);
-  expect(await column("SELECT * FROM audit")).toEqual(["d"]);
-  expect(await column("SELECT * FROM names ORDER BY 1")).toEqual(["a", "b", "d"]);
-  const kept = (await objectNames()).filter((name) => name !== "by_note");
-  expect(kept).toEqual(["added", "by_name", "changed", "first_name", "names", "removed"]);
-});
+  ["renames the table in an earlier file", TO_BACKUP, `${copy("x", "account")} DROP TABLE x;`],
+];
 
-test("a rebuild keeps the counter of an empty table, and a trigger that is added just before", async () => {
-  await db.exec(`${ACCOUNTS} DELETE FROM account`);
-  write("1.sql", COPY_FIRST);
-  const exec = Object.getPrototypeOf(db).exec;
-  const spy = vi.spyOn(Object.getPrototypeOf(db), "exec");
-  onTestFinished(() => spy.mockRestore());
-  spy.mockImplementationOnce(async (sql) => {
-    await db.exec("CREATE TRIGGER late AFTER INSERT ON account BEGIN SELECT 1; END");
-    return exec.call(db, sql);
-  });
-  await migrate(db, folder, RUN_ALL);
-  expect(await objectNames()).toContain("late");
-  expect(await column("INSERT INTO account (name) VALUES ('d') RETURNING id")).toEqual([4]);
-});
+test.for(SHAPES.flatMap((shape) => [false, true].map((each) => [shape[0], each, shape] as const)))(
+  "a rebuild that %s fails until it restores its objects, and keeps the counter (stepwise: %s)",
+  async ([, isStepwise, [, ...rebuild]]) => {
+    const files = [ACCOUNTS, ...rebuild];
+    await addFiles(files, isStepwise);
+    await expect(tryMigrations(db, folder)).rejects.toThrow("would lack the trigger added");
+    const { code, message } = await migrate(db, folder).catch((error) => error);
+    expect(code).toBe("REFUSED");
+    expect(await count("db_migration")).toBe(files.length - 1);
+    const advice = message.match(/^(?:DROP|CREATE) .*/gm).join("\n");
+    expect(advice).toContain(TRIGGER);
+    expect(advice).toContain(UNIQUE);
+    write("9.sql", advice);
+    for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toHaveLength(2);
+    await expectAsSqlite(files.join("") + advice);
+    expect(await nextId()).toEqual([4]);
+    expect(await column("SELECT name FROM sqlite_sequence WHERE name LIKE '%:account'")).toEqual(
+      [],
+    );
+  },
+);
 
 test.for([
-  "AFTER INSERT ON account BEGIN SELECT new.note; END",
-  "UPDATE OF note ON account BEGIN SELECT 1; END",
-  "AFTER DELETE ON account BEGIN UPDATE account SET note = 1; END",
-])("a rebuild that breaks the trigger %s fails until a migration drops it", async (trigger) => {
-  write("1.sql", `${ACCOUNTS} CREATE TRIGGER noted ${trigger}`);
-  write("2.sql", COPY_FIRST);
-  for (const run of [tryMigrations, migrate])
-    await expect(run(db, folder)).rejects.toThrow("2.sql:2: the trigger noted does not fit");
-  expect(await column("SELECT count(note) FROM account")).toEqual([0]);
-  write("3.sql", "DROP TRIGGER IF EXISTS Noted");
-  for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toEqual(["2", "3"]);
+  [
+    "a trigger and an index under new names",
+    `${COPY_FIRST} DROP TRIGGER IF EXISTS added; ${TRIGGER.replace("added", "added_2")};
+     CREATE UNIQUE INDEX other ON "account"("name");`,
+  ],
+  ["a constraint instead of an index", `${COPY_FIRST.replace("NOT NULL", "UNIQUE")} ${TRIGGER};`],
+  ["objects that it drops first", `${WITHOUT_BOTH} ${COPY_FIRST}`],
+  [
+    "a reset counter",
+    `${WITHOUT_BOTH} ${COPY_FIRST} DELETE FROM sqlite_sequence WHERE name = 'account';`,
+  ],
+  ["a rename and its reversal", `${TO_BACKUP} ALTER TABLE x RENAME TO account;`],
+])("a rebuild with %s does what SQLite does", async ([title, sql = ""]) => {
+  await addFiles([ACCOUNTS, sql]);
+  await migrate(db, folder);
+  await expectAsSqlite(ACCOUNTS + sql);
+  expect(await nextId()).toEqual([title === "a reset counter" ? 3 : 4]);
 });
 
-test("later migrations may assume that a rebuild has lost the triggers and indexes", async () => {
-  write("1.sql", ACCOUNTS);
-  write("2.sql", COPY_FIRST);
+test("a row that a rebuild adds after the copy does not reuse an id", async () => {
+  const seeded = COPY_FIRST.replace("DROP", "INSERT INTO n (name) VALUES ('d'); DROP");
+  await addFiles([ACCOUNTS, seeded + WITHOUT_BOTH]);
   await migrate(db, folder);
-  write("3.sql", "DROP VIEW first_name; DROP VIEW names; ALTER TABLE account DROP name");
-  write(
-    "4.sql",
-    `CREATE TRIGGER added AFTER INSERT ON account BEGIN SELECT 1; END; CREATE INDEX by_name ON account (id);
-     DROP TRIGGER IF EXISTS changed; DROP TRIGGER IF EXISTS removed`,
-  );
-  write("5.sql", COPY_FIRST.replace(", name FROM", ", 'x' FROM"));
-  write(
-    "6.sql",
-    `CREATE TRIGGER IF NOT EXISTS added AFTER INSERT ON account BEGIN INSERT INTO audit VALUES ('new'); END;
-     INSERT INTO account (name) VALUES ('d')`,
-  );
-  await migrate(db, folder);
-  expect(await column("SELECT * FROM audit")).toEqual(["new"]);
+  expect(await column("SELECT id FROM account")).toEqual([1, 2, 4]);
 });
+
+test("the check follows renames before and after a rebuild", async () => {
+  const rebuild = `ALTER TABLE account RENAME TO client; ${COPY_FIRST.replaceAll("account", "client")}
+    ALTER TABLE client RENAME TO customer;`;
+  await addFiles([ACCOUNTS, rebuild]);
+  await expect(migrate(db, folder)).rejects.toThrow("table customer would lack the trigger added");
+  write("2.sql", rebuild + WITHOUT_BOTH);
+  await migrate(db, folder);
+  expect(await column("INSERT INTO customer (name) VALUES ('z') RETURNING id")).toEqual([4]);
+});
+
+test("the check covers the triggers of a view, and those that no migration has created", async () => {
+  await db.exec(`CREATE VIEW v AS SELECT 1 AS a;
+    CREATE TRIGGER put INSTEAD OF INSERT ON v BEGIN SELECT '${"é".repeat(20_000)}'; END`);
+  write("1.sql", "DROP VIEW v; CREATE VIEW v AS SELECT 2 AS a");
+  await expect(migrate(db, folder, RUN_ALL)).rejects.toThrow("would lack the trigger put");
+});
+
+test.for(["", "PRAGMA foreign_keys = OFF;"])(
+  "a migration that begins with '%s' can delete statistics",
+  async (pragma) => {
+    await addFiles([`${ACCOUNTS} ANALYZE`, `${pragma} DELETE FROM sqlite_stat1`]);
+    for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toHaveLength(2);
+    expect(await count("sqlite_stat1 WHERE tbl = 'Account'")).toBe(0);
+  },
+);
 
 test("a generated rebuild drops the indexes that its tool no longer lists, but no others", async () => {
   write(
     "1.sql",
     `CREATE TABLE t (a); CREATE UNIQUE INDEX "t_a_key" ON "t"("a");
-     CREATE INDEX "partial" ON "t"("a") WHERE a > 0`,
+     CREATE UNIQUE INDEX "partial" ON "t"("a") WHERE a > 0`,
   );
   write("2.sql", "-- RedefineTables\nCREATE TABLE n (a); DROP TABLE t; ALTER TABLE n RENAME TO t");
+  await expect(migrate(db, folder)).rejects.toThrow("would lack the index partial");
+  write("3.sql", "DROP INDEX IF EXISTS partial");
   await migrate(db, folder);
-  expect(await objectNames()).toEqual(["partial"]);
+  expect(await objectNames()).toEqual([]);
 });
 
-test("Drizzle's rebuilds keep child rows, a full-text index, and indexes that it does not know", async () => {
+test("Drizzle's rebuilds keep child rows, and may lose only the indexes that its snapshots drop", async () => {
   mkdirSync(join(folder, "meta"));
   const entries = ["0_a", "1_b", "2_empty"].map((tag, at) => ({ tag, when: at + 1 }));
   write("meta/_journal.json", JSON.stringify({ entries }));
@@ -520,10 +554,7 @@ test("Drizzle's rebuilds keep child rows, a full-text index, and indexes that it
   write(
     "0_a.sql",
     `CREATE TABLE t (id INTEGER PRIMARY KEY AUTOINCREMENT, a); CREATE TABLE u (id, a REFERENCES t ON DELETE CASCADE);
-     CREATE INDEX known ON t (a) WHERE a; CREATE INDEX "custom" ON "t" ("a");
-     CREATE VIRTUAL TABLE f USING fts5(a, content = t);
-     CREATE TRIGGER added AFTER INSERT ON t BEGIN INSERT INTO f (rowid, a) VALUES (new.id, new.a); END;
-     CREATE TRIGGER gone AFTER DELETE ON t BEGIN INSERT INTO f (f, rowid, a) VALUES ('delete', old.id, old.a); END;
+     CREATE UNIQUE INDEX known ON t (a) WHERE a; CREATE UNIQUE INDEX "custom" ON "t" ("a");
      INSERT INTO t VALUES (1, 'tea'); INSERT INTO u VALUES (1, 1)`,
   );
   const rebuild = (table: string, columns: string) =>
@@ -536,30 +567,27 @@ test("Drizzle's rebuilds keep child rows, a full-text index, and indexes that it
      INSERT INTO t (a) VALUES ('tea'); ${"SELECT 1;".repeat(10_001)}`,
   );
   write("2_empty.sql", "-- nothing");
-  for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toHaveLength(3);
-  expect(await objectNames()).toEqual(["added", "custom", "gone"]);
-  expect([await count("u"), await count("f('tea')")]).toEqual([1, 2]);
+  await expect(migrate(db, folder)).rejects.toThrow("would lack the index custom");
+  write("2_empty.sql", "DROP INDEX IF EXISTS custom");
+  for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toHaveLength(2);
+  expect([await count("u"), await count("t")]).toEqual([1, 2]);
 });
 
-test("a rebuild that renames the old table first keeps the foreign keys that refer to it", async () => {
-  await db.exec(`CREATE TABLE Owner (id INTEGER PRIMARY KEY); INSERT INTO owner VALUES (1), (2);
-    CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO pet VALUES (1), (2)`);
-  write(
-    "1.sql",
-    `ALTER TABLE owner RENAME TO x; CREATE TABLE Owner (id INTEGER PRIMARY KEY, name);
-     INSERT INTO owner SELECT id, 'a' FROM x; DROP TABLE x`,
-  );
-  for (const run of [tryMigrations, migrate]) await run(db, folder, RUN_ALL);
-  await db.exec("DELETE FROM owner WHERE id = 1");
-  expect(await column("SELECT * FROM pet")).toEqual([2]);
-  expect(await column("SELECT name FROM sqlite_schema")).toContain("Owner");
+test.for([
+  ["table pet", "CREATE TABLE pet (account REFERENCES account ON DELETE CASCADE)"],
+  ["view names", "CREATE VIEW names AS SELECT name FROM account"],
+  ["trigger undo", "CREATE TRIGGER undo AFTER DELETE ON audit BEGIN DELETE FROM account; END"],
+])("a rebuild fails if the %s would follow the old table", async ([object, sql]) => {
+  await addFiles([ACCOUNTS + sql, `${WITHOUT_BOTH} ${TO_BACKUP} ${copy("x", "account")}`]);
+  await expect(migrate(db, folder)).rejects.toThrow(`the ${object} would refer to "x" instead`);
+  write("3.sql", `DROP ${object}; ${sql}`);
+  expect(await migrate(db, folder)).toEqual(["2", "3"]);
 });
 
-test("a renamed table takes its triggers along, although another table gets its name", async () => {
-  write("1.sql", `${ACCOUNTS} ALTER TABLE account RENAME TO customer; CREATE TABLE account (x)`);
+test("a renamed table keeps its triggers when a later file reuses its name", async () => {
+  await addFiles([ACCOUNTS, TO_BACKUP, "CREATE TABLE account (id REFERENCES x)"]);
   await migrate(db, folder);
-  const tables = "SELECT DISTINCT tbl_name FROM sqlite_schema WHERE type = 'trigger'";
-  expect(await column(tables)).toEqual(["customer"]);
+  expect(await column("SELECT tbl_name FROM sqlite_schema WHERE type = 'trigger'")).toEqual(["x"]);
 });
 
 test.for([

@@ -14,6 +14,7 @@ type Files = { readonly [path: string]: string | Buffer };
 
 const UP = "CREATE TABLE t (a)";
 const DOWN = "DROP TABLE t";
+const CENTS = "UPDATE t SET a = a * 100";
 const NO_HISTORY = { applied: [], toolRows: [], tables: [], schema: "", isDrizzleUnnamed: false };
 const before = process.cwd();
 let folder = "";
@@ -246,22 +247,58 @@ describe("history", () => {
     expect(await pending(history)).toEqual([]);
   });
 
-  test.for(["2_cents copy", "2_cents (1)", "02_other", "3_cents", "1_Cents_copy"])(
-    "%s is refused as a copy of an applied file",
-    async (name) => {
-      const history = { ...NO_HISTORY, ...(await historyOf({ "2_cents.sql": UP })) };
-      write({ "2_cents.sql": UP, [`${name}.sql`]: `-- again\r\n${UP};` });
-      await expect(pending(history)).rejects.toThrow(`${name}.sql seems to be a copy of 2_cents`);
-      const plan = new Plan(await readMigrations(folder), history).toRun({ assumeNew: name });
-      expect(plan.pending).toHaveLength(1);
-    },
-  );
+  test.for([
+    "2_cents copy",
+    "2_cents (1)",
+    "02_other",
+    "3_cents",
+    "3_cents_v2",
+    "3_other",
+    "1_Cents_copy",
+  ])("%s is refused as a copy of an applied file", async (name) => {
+    const history = { ...NO_HISTORY, ...(await historyOf({ "2_cents.sql": CENTS })) };
+    write({ "2_cents.sql": CENTS, [`${name}.sql`]: `-- again\r\n${CENTS};` });
+    await expect(pending(history)).rejects.toThrow(`${name}.sql seems to be a copy of 2_cents`);
+    const plan = new Plan(await readMigrations(folder), history).toRun({ assumeNew: name });
+    expect(plan.pending).toHaveLength(1);
+  });
 
-  test("a new database runs repeated statements, unless the files have the same number", async () => {
-    write({ "1_count.sql": UP, "2_count.sql": UP });
-    expect(await pending()).toEqual(["1_count", "2_count"]);
-    write({ "1_count.sql": UP, "1_count copy.sql": UP });
+  test("a new database also refuses a copy, unless a comment asks for the repetition", async () => {
+    write({ "1_a.sql": CENTS, "2_b.sql": CENTS });
     await expect(pending()).rejects.toThrow("seems to be a copy");
+    write({ "1_a.sql": CENTS, "2_b.sql": `-- balsa:repeat\n${CENTS}` });
+    expect(await pending()).toEqual(["1_a", "2_b"]);
+  });
+
+  test.for([
+    ["CREATE INDEX i ON t (a)", "DROP INDEX i"],
+    ["ALTER TABLE t ADD b; UPDATE t SET b = a", "ALTER TABLE t DROP b"],
+    [DOWN, UP],
+  ] as const)("%s may be repeated after %s", async ([sql, undo]) => {
+    const files = { "1_add.sql": sql, "2_undo.sql": undo };
+    const history = await historyOf(files);
+    write({ ...files, "3_add.sql": sql });
+    expect(await pending(history)).toEqual(["3_add"]);
+  });
+
+  test.for([
+    ["ALTER TABLE t RENAME a TO b", "CREATE INDEX i ON t (a)", true],
+    ["ALTER TABLE t DROP a", "ALTER TABLE t ADD b", true],
+    ["ALTER TABLE t ADD b", "CREATE TABLE c AS SELECT * FROM u, main.t", true],
+    ["UPDATE t SET a = 1", "INSERT INTO u SELECT a FROM (SELECT 1) JOIN t", true],
+    ["DROP INDEX i", "CREATE INDEX IF NOT EXISTS i ON t (a)", true],
+    ["ALTER TABLE t ADD b", "ALTER TABLE t ADD c; CREATE TABLE u (a REFERENCES t)", false],
+    ["CREATE TABLE status (a)", "ALTER TABLE t ADD status; UPDATE t SET status = 1", false],
+    [
+      "INSERT INTO status VALUES (1)",
+      "INSERT INTO u SELECT a, status FROM t ORDER BY a, status",
+      false,
+    ],
+  ] as const)("a late %s conflicts with an applied %s: %s", async ([late, applied, conflicts]) => {
+    const history = await historyOf({ "2.sql": applied });
+    write({ "1.sql": late, "2.sql": applied });
+    if (conflicts) await expect(pending(history)).rejects.toThrow("their order may matter");
+    else expect(await pending(history)).toEqual(["1"]);
   });
 
   test("line ends do not count as a change, even in a string", async () => {
