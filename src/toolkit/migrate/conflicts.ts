@@ -63,7 +63,7 @@ function* tablesIn(text: string): Generator<[string, Use]> {
 
 /**
  * Whether a migration can run again without harm: it changes no rows, or the migrations since its
- * first run have changed the object with which it begins, as when they have undone it.
+ * first run have undone the schema change with which it begins.
  */
 export function isSafeToRepeat(sql: string, between: readonly string[]): boolean {
   const changes = statementsOf(sql).filter(({ head, write }) => head !== null || write !== null);
@@ -74,6 +74,14 @@ export function isSafeToRepeat(sql: string, between: readonly string[]): boolean
       (head.verb === "alter" && head.rest[0] === "add"));
   if (changes.every(({ head }) => keepsRows(head))) return true;
   const first = changes[0]?.head ?? null;
-  const keysIn = (each: string) => statementsOf(each).map(({ head }) => head && keyOf(head));
-  return first !== null && between.some((each) => keysIn(each).includes(keyOf(first)));
+  const since = between.flatMap(statementsOf);
+  return first !== null && since.some(({ head }) => head !== null && undoes(head, first));
+}
+
+function undoes(later: Head, first: Head): boolean {
+  if (first.newName !== null) return later.newName === first.name;
+  if (keyOf(later) !== keyOf(first)) return false;
+  if (first.verb === "create") return later.verb === "drop" || later.newName !== null;
+  // SQLite itself refuses to repeat an ALTER TABLE that has not been undone.
+  return first.verb === "alter" || later.verb === "create";
 }

@@ -31,9 +31,10 @@ export function lossChecks(
     const check = (old: string, from: number, table: FollowedTable | null) =>
       ({ at: "end", sql: checkStatement(old, name, successor, table, from, folder) }) as const;
     const rows = left
-      .filter(({ formerTable }) => formerTable === name)
+      .filter(({ freedNames }) => freedNames.has(name))
       .map(({ type, name: own, sql }) => `(${[type, own, name, sql].map(quoteText).join()})`);
-    const fromFiles = `(WITH r (type, name, tbl_name, sql) AS (VALUES ${rows.join()}) SELECT * FROM r)`;
+    const fromFiles = `(SELECT column1 AS type, column2 AS name, column3 AS tbl_name, column4 AS sql
+      FROM (VALUES ${rows.join()}))`;
     return [
       ...(rows.length > 0 ? [check(fromFiles, 0, null)] : []),
       ...departures.flatMap(({ at, table }): AddedStatement[] => {
@@ -104,8 +105,8 @@ interface Attached {
   readonly sql: string;
   /** Null once the table is dropped. */
   table: string | null;
-  /** The name that the table has given up, until another table gets it. */
-  formerTable: string | null;
+  /** The names that the table has given up, each until another table gets it. */
+  readonly freedNames: Set<string>;
 }
 
 /** Returns the objects of the tables whose names earlier files have freed, as those define them. */
@@ -117,14 +118,14 @@ function leftBehind({ earlier, own, hasTool }: Surroundings): Attached[] {
     if (type === "trigger" || type === "index") {
       if (verb === "drop") objects.delete(keyOf(head));
       else if (type === "trigger" || (head.isUnique && !hasTool))
-        objects.set(keyOf(head), { type, name, sql, table, formerTable: null });
+        objects.set(keyOf(head), { type, name, sql, table, freedNames: new Set() });
       continue;
     }
     for (const each of objects.values()) {
-      if (each.formerTable === (verb === "create" ? name : newName)) each.formerTable = null;
-      else if (each.table === name && (verb === "drop" || newName !== null))
-        each.formerTable ??= name;
-      if (each.table === name && (verb === "drop" || newName !== null)) each.table = newName;
+      each.freedNames.delete((verb === "create" ? name : newName) ?? "");
+      if (each.table !== name || (verb !== "drop" && newName === null)) continue;
+      each.freedNames.add(name);
+      each.table = newName;
     }
   }
   // A table that lives on under another name is an old version only if it is copied or dropped.
@@ -134,7 +135,7 @@ function leftBehind({ earlier, own, hasTool }: Surroundings): Attached[] {
         (write?.isCopy || head?.verb === "drop") && namesIn(text).has(table),
     );
   return [...objects.values()].filter(
-    ({ table, formerTable }) => formerTable !== null && (table === null || isOldVersion(table)),
+    ({ table, freedNames }) => freedNames.size > 0 && (table === null || isOldVersion(table)),
   );
 }
 
@@ -149,7 +150,8 @@ export function describeLosses(message: string): string | null {
     const drop = `DROP ${type.toUpperCase()} IF EXISTS ${quoteName(name)};`;
     return isOwn
       ? `the new table ${table} would lack the ${type} ${name}. At the end of this migration or in a later one, ` +
-          `add both statements to keep it, or only the first if it is no longer needed:\n${drop}\n${sql};`
+          "add the first statement if it is no longer needed, or else both, adapted to any changed columns:" +
+          `\n${drop}\n${sql};`
       : `the ${type} ${name} would refer to ${oldName} instead of the new table ${table}, because it follows the rename. ` +
           `Create the ${type} again in this or a later migration, or drop the old table without renaming it. ` +
           "If it should follow, move the rename to a migration of its own.";

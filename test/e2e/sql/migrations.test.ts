@@ -455,6 +455,11 @@ const SHAPES: [string, ...string[]][] = [
     `${copy("account", "n")} DROP TABLE account;`,
     "ALTER TABLE n RENAME TO account;",
   ],
+  [
+    "renames and drops the table in an earlier file",
+    `${TO_BACKUP} ${copy("x", "n")} DROP TABLE x;`,
+    "ALTER TABLE n RENAME TO account;",
+  ],
   ["renames the table in an earlier file", TO_BACKUP, `${copy("x", "account")} DROP TABLE x;`],
 ];
 
@@ -527,9 +532,14 @@ test("the check covers the triggers of a view, and those that no migration has c
 test.for(["", "PRAGMA foreign_keys = OFF;"])(
   "a migration that begins with '%s' can delete statistics",
   async (pragma) => {
-    await addFiles([`${ACCOUNTS} ANALYZE`, `${pragma} DELETE FROM sqlite_stat1`]);
+    const pets = `CREATE TABLE pet (a REFERENCES account ON DELETE CASCADE); INSERT INTO pet VALUES (1);`;
+    await addFiles([
+      `${ACCOUNTS} ${pets} ANALYZE`,
+      `${pragma} ${WITHOUT_BOTH} ${COPY_FIRST} DELETE FROM sqlite_stat1`,
+    ]);
     for (const run of [tryMigrations, migrate]) expect(await run(db, folder)).toHaveLength(2);
-    expect(await count("sqlite_stat1 WHERE tbl = 'Account'")).toBe(0);
+    expect([await count("sqlite_stat1 WHERE tbl = 'pet'"), await count("pet")]).toEqual([0, 1]);
+    expect(await nextId()).toEqual([4]);
   },
 );
 

@@ -282,6 +282,14 @@ describe("history", () => {
   });
 
   test.for([
+    "CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t (a) VALUES (1)",
+    "DROP TABLE IF EXISTS t; CREATE TABLE t (a)",
+  ])("%s is still a copy after its table has been altered", async (sql) => {
+    write({ "1_a.sql": sql, "2_b.sql": "ALTER TABLE t ADD b", "3_c.sql": sql });
+    await expect(pending()).rejects.toThrow("3_c.sql seems to be a copy of 1_a");
+  });
+
+  test.for([
     ["ALTER TABLE t RENAME a TO b", "CREATE INDEX i ON t (a)", true],
     ["ALTER TABLE t DROP a", "ALTER TABLE t ADD b", true],
     ["ALTER TABLE t ADD b", "CREATE TABLE c AS SELECT * FROM u, main.t", true],
