@@ -98,8 +98,8 @@ const SPARE_ATTEMPTS = 10;
  * @param database a client, or a connection URL from which a temporary client is created
  * @returns the names of the migrations that this call applied
  * @throws SqlError with the file and line of the failed statement; that migration is rolled back
- * @throws BalsaError REFUSED, with the statements to add, if a rebuilt table would lose a trigger or
- *   a unique index; that migration is rolled back
+ * @throws BalsaError REFUSED, with the statements to add, if a rebuilt table would lose a trigger
+ *   or a unique index; that migration is rolled back
  * @throws BalsaError INVALID_ARGUMENT, before anything is changed, if the folder cannot be read, an
  *   applied file has changed, a pending file is refused, or `baseline` is required; otherwise the
  *   same codes as `db.exec`
@@ -360,7 +360,8 @@ async function record(db: Database, plan: Plan): Promise<boolean> {
 
 /**
  * Runs a migration and the statements that update the history as one script. Returns false, having
- * changed nothing, if another client has come first, so that the history does not have `rowCount` rows.
+ * changed nothing, if another client has come first, so that the history does not have `rowCount`
+ * rows.
  */
 async function write(
   db: Database,

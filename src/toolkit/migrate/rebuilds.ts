@@ -1,6 +1,6 @@
 /**
- * Finds where a migration gives the name of a table or view to another one, as all tools do to alter
- * a column (docs/decisions/clients.md#migrations).
+ * Finds where a migration gives the name of a table or view to another one, as all tools do to
+ * alter a column (docs/decisions/clients.md#migrations).
  */
 
 import type { MigrationStatement } from "./statements.ts";
