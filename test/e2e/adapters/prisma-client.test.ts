@@ -106,6 +106,17 @@ describe("Prisma's dates", () => {
     },
   );
 
+  test("sort as instants once Prisma has updated a row in a column of defaults", async () => {
+    await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (price, expires); ${numbers(2000)}
+      INSERT INTO Coupon (id, price, expires) SELECT id, 1, '2026-01-05 03:00:00' FROM n`);
+    const prisma = await prismaClient(cluster.url);
+    const first = () =>
+      prisma.coupon.findFirst({ where: { price: 1 }, orderBy: { expires: "asc" } });
+    await first();
+    await prisma.coupon.update({ where: { id: 101 }, data: { expires: at(1) } });
+    expect((await first()).id).toBe(101);
+  });
+
   test("do not affect a field that only has the name of another table's date", async () => {
     await db.exec(`${COUPON}; ${VISIT}; ${ROWS};
       INSERT INTO Visit VALUES (1, 1, '9', 1), (2, 2, '10', 2), (3, 3, '1 year', 3)`);

@@ -82,6 +82,8 @@ export class DateColumns {
   /** Each column of any type that a sample has seen or looked for, as "table.column". */
   readonly #known = new Set<string>();
   readonly #scans = new Map<string, ScanState>();
+  /** The format that the adapter last wrote to each column, which a scan may have missed. */
+  readonly #written = new Map<string, string>();
   #byTable = new Map<string, DateColumn[]>();
   #refreshAtMs = 0;
 
@@ -103,6 +105,10 @@ export class DateColumns {
     return own.length === 1 ? "unixepoch-ms" : (this.option ?? this.#usualFormat);
   }
 
+  noteWrite(column: DateColumn): void {
+    this.#written.set(keyOf(column), FORMAT_NAMES[this.formatFor(column)]);
+  }
+
   /** Starts a sample if the column is new, as after a migration. */
   expect(table: string, name: string): void {
     if (this.#known.has(`${table}.${name}`)) return;
@@ -119,7 +125,9 @@ export class DateColumns {
   /** Returns the formats of all rows, or null if they are unknown. Starts a scan if one is due. */
   scanned(column: DateColumn): ColumnScan | null {
     const { result } = this.#scanOf(column);
-    return result && { ...result, formats: [...new Set([...result.formats, ...column.formats])] };
+    if (result === null) return null;
+    const formats = result.formats.concat(column.formats, this.#written.get(keyOf(column)) ?? []);
+    return { ...result, formats: [...new Set(formats)] };
   }
 
   /** Returns the column's first scan, or null if it has ended. */
@@ -167,7 +175,7 @@ export class DateColumns {
   }
 
   #scanOf(column: DateColumn): ScanState {
-    const key = `${column.table}.${column.name}`;
+    const key = keyOf(column);
     const state = this.#scans.get(key) ?? { result: null, dueAtMs: 0, first: null };
     const startMs = performance.now();
     if (startMs < state.dueAtMs) return state;
@@ -199,6 +207,8 @@ export class DateColumns {
     }
   }
 }
+
+const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
 
 function toColumn([table, name, position, withoutRowid, inIndex, isUnique]: Found): DateColumn {
   return {

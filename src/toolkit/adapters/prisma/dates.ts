@@ -44,7 +44,9 @@ export async function executeWithDates<T>(
     const target = targets.get(value);
     // SQLite's date functions do not understand milliseconds.
     if (target === "date function") return toValue(value, dates.option ?? "iso8601");
-    return toValue(value, types.isDate(value) ? dates.formatFor(target) : "iso8601");
+    if (!types.isDate(value)) return toValue(value, "iso8601");
+    if (target !== undefined) dates.noteWrite(target);
+    return toValue(value, dates.formatFor(target));
   });
   try {
     return await execute(query.sql, values);
