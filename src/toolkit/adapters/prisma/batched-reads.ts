@@ -1,6 +1,6 @@
 /**
  * Applies the rule for outer reads to `findUnique`. Prisma's loader sends the calls of one tick
- * together, in the async context of the first caller, so the context does not show whose read it is.
+ * together, in the async context of the first caller, which does not show whose read it is.
  *
  * The loader does create each caller's promise in that caller's context. If an outer read resolves
  * a callback's promise, that callback made the read, and only that promise may have to fail.

@@ -53,7 +53,7 @@ export class DateComparisons {
 
   /**
    * @param maySortByIndex lets the index of a column with a single format sort a page of rows. The
-   *   statement then repeats the column's sample, and fails with SQLITE_MISMATCH if that has changed.
+   *   statement then repeats the column's sample, and fails with SQLITE_MISMATCH if it differs.
    */
   constructor(statement: DateStatement, dates: DateColumns, maySortByIndex: boolean) {
     this.#statement = statement;
@@ -98,7 +98,7 @@ export class DateComparisons {
     return this.#columnWithDates(found) ?? this.#columnWithColumn(found);
   }
 
-  /** Whether a date is a key of ORDER BY or GROUP BY. A compound query allows no expression there. */
+  /** Whether a date is a key of ORDER BY or GROUP BY, where the query allows an expression. */
   #isKey({ column, end }: ColumnReference): boolean {
     const { clauses, words } = this.#statement;
     if (column === undefined || !AFTER_KEY.has(this.#word(end))) return false;
