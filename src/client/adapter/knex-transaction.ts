@@ -3,8 +3,13 @@
  * commits while queries are pending, and ignores `readOnly` on SQLite.
  */
 
+import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../model/errors.ts";
-import { callsPending, untilCallsArrive } from "../transaction/open-calls.ts";
+import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
+import { callsPending, neverRan, untilCallsArrive } from "../transaction/open-calls.ts";
+import { runAsCallback } from "./callback-context.ts";
+import { type BuilderSource, trackBuilders } from "./knex-builders.ts";
+import { UndoneWrites } from "./undone-writes.ts";
 
 type End = (connection: object, value: unknown) => Promise<unknown>;
 
@@ -13,13 +18,15 @@ export interface KnexTransaction {
   readonly txid: string;
   readonly readOnly?: boolean;
   readonly outerTx?: KnexTransaction | null;
-  readonly trxClient: {
+  readonly trxClient: BuilderSource & {
     /** Receives Knex's own statements as strings, and rejects all queries after the end. */
     query(connection: object, query: string | object): Promise<unknown>;
     _query(connection: object, query: { readonly sql: string }): Promise<unknown>;
   };
   /** Sends one of Knex's own statements. Its error reaches only the transaction's promise. */
   query(connection: object, sql: string, ...rest: unknown[]): Promise<unknown>;
+  /** Begins the transaction, and then calls its callback. Old versions of Knex lack it. */
+  _onAcquire?(callback: (trx: unknown) => unknown, connection: object): unknown;
   commit: End;
   /** Commits a nested transaction. */
   release: End;
@@ -29,23 +36,45 @@ export interface KnexTransaction {
 interface Calls {
   started: number;
   pending: number;
+  /** Shared by all levels. */
+  readonly undone: UndoneWrites;
+  /** Whether the application commits it, so that no callback shows which code belongs to it. */
+  isManual: boolean;
 }
 
-/** For each connection, the calls of its latest transaction. */
-const callsOf = new WeakMap<object, Calls>();
+/** For each transaction, its own calls and those of the transactions around it. */
+const callsOf = new WeakMap<object, readonly Calls[]>();
+const guarded = new WeakSet<object>();
+/** The nested transaction whose callback has started the running code, and those around it. */
+const running = new AsyncLocalStorage<readonly Calls[]>();
 
 /** Whether a guarded transaction has used the connection. */
-export const isGuarded = (connection: object): boolean => callsOf.has(connection);
+export const isGuarded = (connection: object): boolean => guarded.has(connection);
 
 /**
  * @param target a transaction that has not begun yet, or the prototype of all transactions
  * @param isOnCluster whether a connection is one of Balsa's
+ * @param guardOf returns the guard of a connection's transaction, if Knex runs the callback outside
+ *   its scope
  */
 export function guardKnexTransactions(
   target: KnexTransaction,
   isOnCluster: (connection: object, transaction: KnexTransaction) => boolean,
+  guardOf: (connection: object) => OuterReadGuard | undefined = () => undefined,
 ): void {
-  const { query } = target;
+  const { query, _onAcquire } = target;
+  target._onAcquire &&= function (callback, connection) {
+    const watched = (trx: unknown) => {
+      const levels = callsOf.get(this) ?? [];
+      const [own, outer] = levels;
+      const run = () => runAsCallback(guardOf(connection), () => callback(trx));
+      if (own === undefined || outer === undefined) return run();
+      const result = running.run(levels, run);
+      own.isManual = typeof Object(result).then !== "function";
+      return result;
+    };
+    return _onAcquire?.call(this, watched, connection);
+  };
   target.query = function (connection, sql, ...rest) {
     const isFirst = /^(?:BEGIN|SAVEPOINT)\b/.test(sql) && isOnCluster(connection, this);
     if (isFirst) guard(this, connection, sql.startsWith("SAVEPOINT"));
@@ -55,19 +84,37 @@ export function guardKnexTransactions(
 }
 
 function guard(trx: KnexTransaction, connection: object, isNested: boolean): void {
-  const calls = (isNested ? callsOf.get(connection) : undefined) ?? { started: 0, pending: 0 };
-  callsOf.set(connection, calls);
+  const outer = callsOf.get(trx.outerTx ?? trx) ?? [];
+  const undone = outer[0]?.undone ?? new UndoneWrites();
+  const calls: Calls = { started: 0, pending: 0, undone, isManual: !trx._onAcquire };
+  const levels = [calls, ...outer];
+  callsOf.set(trx, levels);
+  guarded.add(connection);
   const { trxClient: client } = trx;
-  const [query, send] = [client.query.bind(client), client._query.bind(client)];
+  const findUnrun = trackBuilders(client);
+  const [query, original] = [client.query.bind(client), client._query.bind(client)];
+  const isInside = () => calls.isManual || running.getStore()?.includes(calls) === true;
+  const send: typeof original = (on, given) => {
+    const result = original(on, given);
+    const inside = [...levels, ...(running.getStore() ?? [])];
+    // A query on a nested transaction's own handle belongs to it, from whichever code it comes.
+    if (isNested) running.run(inside, () => undone.note(given.sql, result, isInside));
+    else undone.note(given.sql, result, () => true);
+    return result;
+  };
   let isEnding = false;
   let failure: { readonly error: unknown } | null = null;
 
   client.query = (on, given) => {
     if (typeof given === "string" && !given.startsWith("SAVEPOINT")) return query(on, given);
     if (isNested && isWritableOutside(trx)) return Promise.reject(notReadOnly());
-    calls.started += 1;
-    calls.pending += 1;
-    return query(on, given).finally(() => (calls.pending -= 1));
+    for (const level of levels) {
+      level.started += 1;
+      level.pending += 1;
+    }
+    return query(on, given).finally(() => {
+      for (const level of levels) level.pending -= 1;
+    });
   };
 
   async function sendEnd(end: { readonly sql: string }): Promise<unknown> {
@@ -75,6 +122,9 @@ function guard(trx: KnexTransaction, connection: object, isNested: boolean): voi
     try {
       await untilCallsArrive();
       if (pending > 0 || calls.started > started) throw callsPending();
+      const unrun = findUnrun();
+      if (unrun !== null) throw neverRan(unrun);
+      if (!isNested) undone.check();
       return await send(connection, end);
     } catch (error) {
       failure = { error };

@@ -28,6 +28,7 @@ import { ConnectionTracker } from "../tracking/connection-tracker.ts";
 import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
 import { opensSavepoint, Savepoints } from "../transaction/savepoints.ts";
 import type { Transaction } from "../transaction/transaction.ts";
+import { withExactArithmetic } from "./exact-arithmetic.ts";
 import { HeldTransaction } from "./held-transaction.ts";
 import { takeRowLockOptions } from "./with-row-locks.ts";
 
@@ -264,8 +265,9 @@ export class SqlConnection {
           raw ? { ...edit, rows: edit.rows.map(Object.values) } : edit,
         );
       }
-      const statement = on.prepare(this.#tracker.trackLegacyAlter(sql));
-      return (raw ? statement.raw() : statement).query(args) as Promise<object>;
+      const exact = withExactArithmetic(sql, args);
+      const statement = on.prepare(this.#tracker.trackLegacyAlter(exact.sql));
+      return (raw ? statement.raw() : statement).query(exact.args) as Promise<object>;
     };
     const open = this.#transaction();
     if (open !== null) return (await open.run(run)) as StatementResult<R>;

@@ -48,8 +48,7 @@ export class OpenCalls {
     await nextTurn();
     if (this.unseen.found !== null) throw unhandledFailure(this.unseen.found.reason);
     const write = this.unrun.findWrite();
-    if (write !== null)
-      throw rolledBack(`its function built ${write} and never ran it: await each query`);
+    if (write !== null) throw neverRan(write);
   }
 
   /**
@@ -77,6 +76,10 @@ export function callsPending(): BalsaError {
     "its function returned while one of its calls was still pending: " +
       "await each call, and use for…of or Promise.all instead of forEach(async …)",
   );
+}
+
+export function neverRan(write: string): BalsaError {
+  return rolledBack(`its function built ${write} and never ran it: await each query`);
 }
 
 export function unhandledFailure(cause: unknown): BalsaError {

@@ -45,12 +45,17 @@ interface Dialect {
  * Guards the transactions on redirected files and on libSQL URLs. `balsa/sqlite3` guards its own.
  */
 export function guardTransactions(prototype: KnexTransaction, routes: FileRoutes): void {
-  guardKnexTransactions(prototype, (connection, transaction) => {
-    if (connection instanceof PooledConnection) return true;
-    if (connection instanceof sqlite3.Database || connection instanceof SqlConnection) return false;
-    const { dialect, connectionSettings }: Partial<Dialect> = Reflect.get(transaction, "client");
-    return /sqlite|libsql/.test(`${dialect}`) && !routes.isLocal(connectionSettings?.filename);
-  });
+  guardKnexTransactions(
+    prototype,
+    (connection, transaction) => {
+      if (connection instanceof PooledConnection) return true;
+      if (connection instanceof sqlite3.Database || connection instanceof SqlConnection)
+        return false;
+      const { dialect, connectionSettings }: Partial<Dialect> = Reflect.get(transaction, "client");
+      return /sqlite|libsql/.test(`${dialect}`) && !routes.isLocal(connectionSettings?.filename);
+    },
+    (connection) => (connection instanceof PooledConnection ? connection.guard : undefined),
+  );
 }
 
 export function redirectBetterSqlite3(prototype: Dialect, routes: FileRoutes): void {
@@ -80,6 +85,10 @@ class PooledConnection {
   private constructor(sql: SqlConnection, options: DriverOptions) {
     this.#sql = sql;
     this.#options = options;
+  }
+
+  get guard(): SqlConnection["outerReadGuard"] {
+    return this.#sql.outerReadGuard;
   }
 
   static async open(

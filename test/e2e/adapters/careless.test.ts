@@ -4,6 +4,7 @@
  */
 
 import { inspect } from "node:util";
+import { integer, sqliteTable } from "drizzle-orm/sqlite-core";
 import knex from "knex";
 import { Kysely, sql } from "kysely";
 import {
@@ -18,7 +19,7 @@ import {
 } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
-import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
+import { type DrizzleTransaction, drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 import { BalsaDialect } from "../../../src/toolkit/adapters/kysely/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
@@ -105,7 +106,9 @@ describe.each(ALL)("with %s", (name, open) => {
       expect(await ids()).toEqual([]);
     });
 
-    test.each(["commit", "rollback"])("a statement that starts after the %s fails", async (end) => {
+    // A query runner is a connection, which TypeORM lets its owner use again.
+    const ends = name === "TypeORM without a callback" ? ["rollback"] : ["commit", "rollback"];
+    test.each(ends)("a statement that starts after the %s fails", async (end) => {
       const tool = await open(cluster.url);
       const ended = gate();
       let late: Promise<unknown> = Promise.resolve();
@@ -117,6 +120,33 @@ describe.each(ALL)("with %s", (name, open) => {
       await transaction.catch(() => {}).finally(ended.open);
       await expect(late).rejects.toThrow();
       expect(await ids()).toEqual(end === "commit" ? [1] : []);
+    });
+  }
+
+  if (!DRIVERS.includes(name) && !(name in MANUAL)) {
+    test("nothing commits if work that the callback has started throws unseen", async () => {
+      survive("unhandledRejection");
+      const tool = await open(cluster.url);
+      const transaction = tool.transaction(async (send) => {
+        await send(insert(1));
+        void Promise.reject(new Error("invalid item"));
+        await send(insert(2));
+      });
+      await expect(transaction).rejects.toThrow("not handled");
+      expect(await ids()).toEqual([]);
+    });
+
+    test("the transaction commits despite an unhandled error of another request", async () => {
+      survive("unhandledRejection");
+      const tool = await open(cluster.url);
+      const written = gate();
+      void written.opened.then(() => Promise.reject(new Error("unrelated")));
+      await tool.transaction(async (send) => {
+        await send(insert(1));
+        await send(insert(1)).catch(written.open);
+        await send(insert(2));
+      });
+      expect(await ids()).toEqual([1, 2]);
     });
   }
 
@@ -208,6 +238,77 @@ describe.each([
     expect(await ids()).toEqual([3]);
   });
 
+  test("a nested transaction can run alongside the queries of its parent", async () => {
+    await open().transaction((trx) =>
+      Promise.all([
+        trx.transaction((inner) => inner("item").insert({ id: 1 })),
+        (async () => {
+          for (const id of [2, 3, 4, 5]) await trx("item").insert({ id });
+        })(),
+        trx.transaction((inner) => inner("item").insert({ id: 6 })),
+      ]),
+    );
+    expect(await ids()).toEqual([1, 2, 3, 4, 5, 6]);
+  });
+
+  test("nothing commits if a nested transaction's rollback undoes a write of its parent", async () => {
+    const [begun, written] = [gate(), gate()];
+    const transaction = open().transaction(async (trx) => {
+      await trx("item").insert({ id: 1 });
+      await Promise.allSettled([
+        trx.transaction(async () => {
+          begun.open();
+          await written.opened;
+          throw new Error("undo");
+        }),
+        begun.opened.then(() => trx("item").insert({ id: 2 })).then(written.open),
+      ]);
+    });
+    await expect(transaction).rejects.toThrow("alongside");
+    expect(await ids()).toEqual([]);
+  });
+
+  test("a nested transaction undoes its own writes through the parent's handle", async () => {
+    await open().transaction(async (trx) => {
+      const nested = trx.transaction(async () => {
+        await trx("item").insert({ id: 1 });
+        throw new Error("undo");
+      });
+      await expect(nested).rejects.toThrow("undo");
+      const manual = await trx.transaction();
+      await trx("item").insert({ id: 2 });
+      await manual.rollback();
+      await trx("item").insert({ id: 3 });
+    });
+    expect(await ids()).toEqual([3]);
+  });
+
+  test.each<[string, (trx: knex.Knex) => unknown]>([
+    ["an insert", (trx) => trx("item").insert({ id: 2 })],
+    ["an increment", (trx) => trx("item").increment("id")],
+    ["a cloned delete", (trx) => trx("item").clone().del()],
+    ["a raw write", (trx) => trx.raw(insert(2))],
+  ])("nothing commits if %s is built and never run", async (_, build) => {
+    const transaction = open().transaction(async (trx) => {
+      await trx("item").insert({ id: 1 });
+      build(trx);
+    });
+    await expect(transaction).rejects.toThrow("never ran it");
+    expect(await ids()).toEqual([]);
+  });
+
+  test("a builder need not run if it only reads, or is embedded, cloned or printed", async () => {
+    const k = open();
+    await k.transaction(async (trx) => {
+      void [trx("item").where({ id: 1 }), trx.raw("id + 1"), trx.raw(insert(7)).toString()];
+      trx("item").del().toString();
+      await trx("item").insert({ id: 1 }).clone();
+      await trx.raw("? on conflict do nothing", [trx("item").insert({ id: 2 })]);
+      await trx.raw(k.raw("?", [trx("item").insert({ id: 3 })]).toString());
+    });
+    expect(await ids()).toEqual([1, 2, 3]);
+  });
+
   test("a read-only transaction cannot write, nor can it be nested in one that can", async () => {
     const k = open();
     const write = (trx: knex.Knex) => trx("item").insert({ id: 1 });
@@ -234,13 +335,35 @@ test("Kysely's read-only transactions can read, and cannot write", async () => {
   expect(await ids()).toEqual([]);
 });
 
-test("Drizzle's transaction does not commit without a tx.run() that was never awaited", async () => {
-  const transaction = drizzle(db).transaction(async (tx) => {
-    await tx.run(insert(1));
-    void tx.run(insert(2));
+describe("Drizzle's transaction", () => {
+  const item = sqliteTable("item", { id: integer() });
+
+  test.each<[string, (tx: DrizzleTransaction) => unknown]>([
+    ["tx.run()", (tx) => tx.run(insert(2))],
+    ["a write in tx.all()", (tx) => tx.all(`${insert(2)} RETURNING id`)],
+    ["an insert", (tx) => tx.insert(item).values({ id: 2 }).returning()],
+    ["an update", (tx) => tx.update(item).set({ id: 2 })],
+    ["a delete", (tx) => tx.with().delete(item)],
+  ])("does not commit if %s is never awaited", async (_, build) => {
+    const transaction = drizzle(db).transaction(async (tx) => {
+      await tx.run(insert(1));
+      build(tx);
+    });
+    await expect(transaction).rejects.toThrow("never ran it");
+    expect(await ids()).toEqual([]);
   });
-  await expect(transaction).rejects.toThrow("await each call");
-  expect(await ids()).toEqual([]);
+
+  test("commits if a builder only reads, or is embedded, prepared or printed", async () => {
+    await drizzle(db).transaction(async (tx) => {
+      void [tx.select().from(item), tx.all("SELECT 1"), tx.delete(item).toSQL()];
+      tx.delete(item).prepare();
+      const into = tx.insert(item);
+      await into.values({ id: 1 });
+      await into.values({ id: 2 }).run();
+      await tx.run(tx.insert(item).values({ id: 3 }));
+    });
+    expect(await ids()).toEqual([1, 2, 3]);
+  });
 });
 
 test("a transaction does not commit if an adapter has rejected a parameter unseen", async () => {

@@ -1,16 +1,19 @@
 /** Tests that the ORMs neither round an integer nor turn a column into a string. */
 
-import { relations } from "drizzle-orm";
+import { relations, sql } from "drizzle-orm";
 import { integer, numeric, sqliteTable, text } from "drizzle-orm/sqlite-core";
+import knex from "knex";
 import { EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { clear } from "../../compat/clear.ts";
-import { fileOf, installOrms, prismaClient, TOOLS, type Tool } from "./tools.ts";
+import { PAIRS } from "./drivers.ts";
+import { fileOf, installOrms, prismaClient, sequelizeOn, TOOLS, type Tool } from "./tools.ts";
 
 const LARGE = 2n ** 53n + 1n;
 const COUPON =
@@ -67,6 +70,69 @@ describe("an integer beyond 2^53", () => {
     ]);
   });
 
+  const parent = () => db.prepare("SELECT parent FROM node").pluck().get();
+
+  test("stays exact in Knex's increment and decrement", async () => {
+    const k = knex({ client: knexClient(cluster.url) });
+    onTestFinished(() => k.destroy());
+    await k("node").increment("parent", 2);
+    expect(await parent()).toBe(LARGE + 2n);
+    await k("node").decrement("parent", 10);
+    expect(await parent()).toBe(Number(LARGE - 8n));
+    await k("node").increment("parent", LARGE as never);
+    expect(await parent()).toBe(2n * LARGE - 8n);
+  });
+
+  test("stays exact when Drizzle adds a number to it", async () => {
+    const node = sqliteTable("node", { parent: integer() });
+    const orm = drizzle(db);
+    const add = () => orm.update(node).set({ parent: sql`${node.parent} + ${2}` });
+    await add();
+    await orm.batch([add()]);
+    expect(await parent()).toBe(LARGE + 4n);
+  });
+
+  const pairs = PAIRS.filter(({ name }) => /knex|kysely|drizzle|typeorm|sqlite3/.test(name));
+  test.each(pairs)("stays exact in the arithmetic of an assignment with $name", async (pair) => {
+    const driver = await pair.balsa(cluster.endpoints);
+    onTestFinished(async () => void (await driver.close()));
+    const set = "note = ?, parent = coalesce(parent, ?) * ? - ?, size = (? + node.size)";
+    await driver.run(`UPDATE node SET ${set} WHERE id > ?`, ["a", 0, 3, 2 ** 32, 2 ** 33, 1]);
+    const upsert = `INSERT INTO node (id) VALUES (${LARGE}) ON CONFLICT DO UPDATE SET size = size + ?`;
+    await driver.run(upsert, [2 ** 33]);
+    expect(await db.prepare("SELECT note, parent, size FROM node").raw().get()).toEqual([
+      ...["a", LARGE * 3n - 2n ** 32n, LARGE + 2n ** 34n],
+    ]);
+  });
+
+  test("can be assigned in a row value, which stays as it is written", async () => {
+    const row = sql`UPDATE node SET (note, parent) = (max('a', 'b'), ${2} + 1)`;
+    await drizzle(db).run(row);
+    expect(await parent()).toBe(3);
+  });
+
+  test("stays exact in TypeORM's aggregates", async () => {
+    const columns = { id: { type: Number, primary: true } } as const;
+    const entities = [new EntitySchema({ name: "node", columns })];
+    const source = await new BalsaDataSource(cluster.url, { entities }).initialize();
+    onTestFinished(() => source.destroy());
+    const nodes = source.getRepository<{ id: number }>("node");
+    await nodes.insert({ id: 2 });
+    const results = [nodes.sum("id"), nodes.maximum("id"), nodes.minimum("id")];
+    expect(await Promise.all(results)).toEqual([LARGE + 2n, LARGE, 2]);
+    expect(await nodes.sum("id", { id: 3 })).toBe(null);
+  });
+
+  test("stays exact in Sequelize's aggregates", async () => {
+    const sequelize = await sequelizeOn(cluster.url);
+    const { BIGINT } = sequelize.Sequelize;
+    const options = { tableName: "node", timestamps: false };
+    const nodes = sequelize.define("node", { parent: BIGINT }, options);
+    await db.exec("INSERT INTO node (parent) VALUES (2)");
+    const results = [nodes.sum("parent"), nodes.max("parent"), nodes.min("parent"), nodes.count()];
+    expect(await Promise.all(results)).toEqual([LARGE + 2n, LARGE, 2, 2]);
+  });
+
   test("stays exact in sqlite3's parameters and lastID", async () => {
     const file = new sqlite3.Database(fileOf(cluster.url));
     const lastID = await new Promise((resolve) => {
@@ -86,6 +152,24 @@ describe("an integer beyond 2^53", () => {
     await db.exec(`UPDATE Coupon SET id = ${LARGE}`);
     await expect(prisma.coupon.findMany()).rejects.toThrow(`${LARGE}`);
   });
+});
+
+test.each([
+  ...["n + ?", "? - n * 2", "(n + ?)", "-n * ?", "n / ?", "(n + ?) / 2", "n / 2 + ?", "t + ?"],
+  ...["n + ? || 'x'", "n + ? > 8", "?", "(?)", "n + ? IS NULL", "NULL + ?", "r * ?", "n % 4 + ?"],
+  ...["CASE WHEN n THEN n + ? END", "(SELECT n + ?) / 2", "n + ? -- note\n", "NOT n - ?"],
+])("an assignment of %s to small values stores what better-sqlite3 does", async (expression) => {
+  const stored = async (config: knex.Knex.Config) => {
+    const k = knex({ ...config, useNullAsDefault: true });
+    onTestFinished(() => k.destroy());
+    await k.raw("CREATE TABLE v (n INTEGER, r REAL, t TEXT, untyped)");
+    await k.raw("INSERT INTO v VALUES (7, 0.1, '5', NULL)");
+    await k.raw(`UPDATE v SET t = ${expression}, untyped = ${expression}`, [2, 2]);
+    return k.raw("SELECT t, quote(untyped) FROM v");
+  };
+  expect(await stored({ client: knexClient(cluster.url) })).toEqual(
+    await stored({ client: "better-sqlite3", connection: { filename: ":memory:" } }),
+  );
 });
 
 test.each([

@@ -4,7 +4,7 @@
  */
 
 import { DataSource, EntitySchema, type QueryRunner } from "typeorm";
-import { afterAll, beforeAll, beforeEach, expect, test } from "vitest";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { withRowLocks } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
@@ -57,6 +57,18 @@ const PROGRAMS: Record<string, (source: DataSource) => Promise<unknown>> = {
       ]);
       return nested.catch(failure);
     }),
+  async "a runner can be used again after its commit and release"(source) {
+    const runner = source.createQueryRunner();
+    for (const name of ["Faro", "Beja"]) {
+      await runner.startTransaction();
+      await source.transaction((manager) => manager.save("town", { name }));
+      await runner.commitTransaction();
+      await runner.release();
+      await runner.manager.insert("town", { name: `${name} 2` });
+      await runner.manager.transaction((manager) => manager.save("town", { name: `${name} 3` }));
+      await runner.release();
+    }
+  },
   async "inserted rows get their ids"(source) {
     const { identifiers } = await source.manager.insert("town", [
       { name: "Faro" },
@@ -207,6 +219,98 @@ test("a lost transaction's late calls through its manager fail, as do its late w
   expect(await Promise.allSettled(late)).toMatchObject([refused, refused, refused]);
   expect(await unrelated).toEqual([{ name: "Beja" }]);
   expect(await names(balsa)).toEqual([{ name: "Beja" }]);
+});
+
+test.each(["commit", "rollback"])("a timer from a callback writes after the %s", async (end) => {
+  const source = await new BalsaDataSource(`${cluster.url}?totalMs=1000`, options()).initialize();
+  onTestFinished(() => source.destroy());
+  const flushed = gate();
+  const errors: string[] = [];
+  const transaction = source.transaction(async () => {
+    const timer = setInterval(async () => {
+      await transaction.catch(() => {});
+      await source
+        .query("INSERT OR IGNORE INTO town (name) VALUES ('Faro')")
+        .then(flushed.open, ({ message }) => errors.push(message));
+    }, 50);
+    void flushed.opened.then(() => clearInterval(timer));
+    if (end === "rollback") throw new Error("undo");
+  });
+  await transaction.catch(() => {});
+  await expect.poll(() => names(source), { timeout: 10_000 }).toEqual([{ name: "Faro" }]);
+  expect(errors.filter((message) => end === "commit" || !/timer/.test(message))).toEqual([]);
+});
+
+describe.each(["", "?locking=rows"])("concurrent nested transactions%s", (query) => {
+  let source: DataSource;
+  beforeEach(async () => {
+    source = await new BalsaDataSource(cluster.url + query, options()).initialize();
+    return () => source.destroy();
+  });
+  const nested = (on: Pick<DataSource, "transaction">, ...towns: string[]) =>
+    on.transaction(async (manager) => {
+      for (const name of towns) await manager.insert("town", { name });
+    });
+  const stored = async () => (await names(source)).map(({ name }: { name: string }) => name);
+
+  test("commit or roll back each on their own", async () => {
+    await source.transaction((manager) =>
+      Promise.allSettled([
+        nested(manager, "a", "b"),
+        nested(source, "c", "a"),
+        manager.transaction((inner) => Promise.all([nested(inner, "d"), nested(source, "e")])),
+      ]),
+    );
+    expect(await stored()).toEqual(["a", "b", "d", "e"]);
+  });
+
+  test("are all undone if one of them fails their parent", async () => {
+    const transaction = source.transaction(async (manager) => {
+      await add(source, "a");
+      await Promise.all([nested(manager, "a"), nested(manager, "b", "c")]);
+    });
+    await expect(transaction).rejects.toThrow("UNIQUE");
+    await add(source, "z");
+    expect(await stored()).toEqual(["z"]);
+  });
+
+  test("leave the data source usable if one of them ends the whole transaction", async () => {
+    const transaction = source.transaction(async (manager) => {
+      await add(source, "a");
+      await manager.transaction(() =>
+        source.query("INSERT OR ROLLBACK INTO town (name) VALUES ('a')"),
+      );
+    });
+    await expect(transaction).rejects.toThrow("UNIQUE");
+    await add(source, "z");
+    expect(await stored()).toEqual(["z"]);
+  });
+
+  test("fail their parent if a rollback undoes one of its writes", async () => {
+    const [begun, written] = [gate(), gate()];
+    const transaction = source.transaction((manager) =>
+      Promise.allSettled([
+        manager.transaction(async () => {
+          begun.open();
+          await written.opened;
+          throw new Error("undo");
+        }),
+        begun.opened.then(() => add(source, "a")).then(written.open),
+      ]),
+    );
+    await expect(transaction).rejects.toThrow("alongside");
+    await add(source, "z");
+    expect(await stored()).toEqual(["z"]);
+  });
+
+  test("keep their parent from committing if it does not await them", async () => {
+    const transaction = source.transaction(async (manager) => {
+      void nested(manager, "b", "c", "d");
+      await manager.insert("town", { name: "a" });
+    });
+    await expect(transaction).rejects.toThrow("still pending");
+    expect(await stored()).toEqual([]);
+  });
 });
 
 test("a runner can be reused after a lost transaction until it is released", async () => {

@@ -1,6 +1,7 @@
 /** Sends Drizzle's queries, and returns their results as better-sqlite3 would. */
 
 import { throwAsSqliteError, toParameters } from "../../../client/adapter/better-sqlite3.ts";
+import { withExactArithmetic } from "../../../client/adapter/exact-arithmetic.ts";
 import { type RowSource, watching } from "../../../client/adapter/orm-watch.ts";
 import { setForeignKeys } from "../../../client/adapter/sql-connection.ts";
 import type { BatchStatementResult, Database, Transaction, Value } from "../../../client/index.ts";
@@ -49,14 +50,15 @@ export function executorOf(on: Database | Transaction, tracker: ConnectionTracke
       } else tracker.defersNext = !control.isOff;
       return { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
     }
-    const statement = on.prepare(tracker.trackLegacyAlter(sql));
+    const { sql: text, args } = withExactArithmetic(sql, params);
+    const statement = on.prepare(tracker.trackLegacyAlter(text));
     if (method === "run") {
-      const result = await statement.run(params);
+      const result = await statement.run(args);
       const own = { changes: result.changes, lastInsertRowid: 0, index: result.index };
       return withRowid(own, "lastInsertRowid", result);
     }
     const shaped = raw ? statement.raw() : statement;
-    return method === "get" ? shaped.get(params) : shaped.all(params);
+    return method === "get" ? shaped.get(args) : shaped.all(args);
   };
   return (...args) => send(...args).catch(throwAsSqliteError);
 }

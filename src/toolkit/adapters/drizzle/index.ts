@@ -9,6 +9,7 @@ import type * as orm from "drizzle-orm";
 import type { BatchItem, BatchResponse } from "drizzle-orm/batch";
 import type * as core from "drizzle-orm/sqlite-core";
 import { throwAsSqliteError, toParameter } from "../../../client/adapter/better-sqlite3.ts";
+import { withExactArithmetic } from "../../../client/adapter/exact-arithmetic.ts";
 import {
   notWatchable,
   type OrmWatchOptions,
@@ -26,10 +27,11 @@ import type {
 } from "../../../client/index.ts";
 import { trackedBy } from "../../../client/options/options.ts";
 import { ConnectionTracker } from "../../../client/tracking/connection-tracker.ts";
-import { callsPending } from "../../../client/transaction/open-calls.ts";
+import { neverRan, untilCallsArrive } from "../../../client/transaction/open-calls.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { checkNames } from "../../../model/option-names.ts";
 import { type Executor, executorOf, resultOf, withSource } from "./executor.ts";
+import { trackWrites } from "./unrun-writes.ts";
 import { loggerOf, type Prepared, queryError, type Settings, version } from "./versions.ts";
 
 /** The schema in Drizzle 0.45, and the relations in 1.0. */
@@ -217,26 +219,6 @@ interface Preparable {
   _prepare(): Prepared;
 }
 
-/**
- * Returns the results of `tx.run` that have not been executed. With better-sqlite3 it executes at
- * once, but with an asynchronous driver only when it is awaited.
- */
-function trackRuns(tx: { run(query: never): unknown }): ReadonlySet<object> {
-  const unrun = new Set<object>();
-  const run = tx.run.bind(tx);
-  tx.run = (query) => {
-    const lazy = run(query) as { execute(...args: unknown[]): unknown };
-    const execute = lazy.execute.bind(lazy);
-    lazy.execute = (...args) => {
-      unrun.delete(lazy);
-      return execute(...args);
-    };
-    unrun.add(lazy);
-    return lazy;
-  };
-  return unrun;
-}
-
 /** Executes Drizzle's queries, either directly on the database or in a transaction. */
 class Session extends version.Session {
   readonly #on: Database | Transaction;
@@ -264,9 +246,12 @@ class Session extends version.Session {
     const inside = async (tx: Transaction): Promise<R> => {
       if (isImmediate) await tx.lockDatabase();
       const own = new DrizzleTransaction<T>("async", dialect, new Session(tx, this.#parts), schema);
-      const unrun = trackRuns(own);
+      const unrun = trackWrites(own);
       const result = await run(own);
-      if (unrun.size > 0) throw callsPending();
+      // A write that was awaited in a function that nothing awaits starts in a later microtask.
+      if (unrun.size > 0) await untilCallsArrive();
+      const [write] = unrun.values();
+      if (write !== undefined) throw neverRan(write);
       return result;
     };
     // A nested transaction rejects any options argument, even an empty one.
@@ -288,7 +273,9 @@ class Session extends version.Session {
     const [client, parts] = [this.#on as Database, this.#parts];
     const statements = queries.map((query) => query.getQuery());
     for (const { sql, params } of statements) parts.logger.logQuery(sql, params);
-    const args = statements.map(({ sql, params }) => ({ sql, args: params.map(toParameter) }));
+    const args = statements.map(({ sql, params }) =>
+      withExactArithmetic(sql, params.map(toParameter)),
+    );
     try {
       const results = await client
         .batch<Value[]>(args.map(inTransaction), { raw: true, integers: "auto" })

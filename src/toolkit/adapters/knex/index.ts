@@ -6,7 +6,10 @@ import { types } from "node:util";
 import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
+// @ts-expect-error Nor for its builder's class.
+import QueryBuilder from "knex/lib/query/querybuilder.js";
 import {
+  exactNumber,
   throwAsSqliteError,
   toParameters,
   withNumbers,
@@ -70,6 +73,21 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
     config: Knex.Config,
   ) => Knex.Client & SqliteMembers);
 
+/** Knex would round the amount of `increment` and `decrement`. */
+class ExactBuilder extends (QueryBuilder as new (
+  client: unknown,
+) => {
+  readonly _single: { counter: Record<string, unknown> };
+  _counter(column: string, amount: unknown): unknown;
+}) {
+  override _counter(column: string, amount: unknown): this {
+    super._counter(column, amount);
+    const exact = exactNumber(amount);
+    if (typeof exact === "bigint") this._single.counter[column] = exact;
+    return this;
+  }
+}
+
 /**
  * Creates a Knex client class that connects to a Balsa cluster.
  *
@@ -101,6 +119,10 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
     constructor(config: Knex.Config) {
       rejectUnusedOptions(config);
       super({ useNullAsDefault: true, ...config });
+    }
+
+    override queryBuilder(): Knex.QueryBuilder {
+      return new ExactBuilder(this) as unknown as Knex.QueryBuilder;
     }
 
     override async acquireConnection(): Promise<SqlConnection> {

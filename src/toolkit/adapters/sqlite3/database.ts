@@ -76,8 +76,12 @@ export class Database extends EventEmitter {
         respond(target, onDone, toDriverError(error));
       },
     };
-    guardOrmTransactions(this, () => {
-      if (!this.#scheduler.isIdle) this.#preventCommit(callsPending());
+    guardOrmTransactions(this, {
+      expectIdle: () => {
+        if (!this.#scheduler.isIdle) this.#preventCommit(callsPending());
+      },
+      guard: () =>
+        this.#connection instanceof Error ? undefined : this.#connection.sql.outerReadGuard,
     });
     this.on("newListener", (event) => {
       if (event === "change")

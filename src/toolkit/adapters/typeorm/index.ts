@@ -31,11 +31,12 @@ import {
 } from "../../../client/adapter/better-sqlite3.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
+import { UndoneWrites } from "../../../client/adapter/undone-writes.ts";
 import { connector } from "../../../client/database/database.ts";
 import type { ConnectOptions, Database } from "../../../client/index.ts";
 import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
-import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
+import { callsPending, untilCallsArrive } from "../../../client/transaction/open-calls.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
 import { controlOf } from "../../../model/control-statement.ts";
 import { BalsaError } from "../../../model/errors.ts";
@@ -45,6 +46,7 @@ import { quoteName } from "../../../model/tokenizer.ts";
 import type { Args } from "../../../model/value.ts";
 import { ConnectionPool } from "./connection-pool.ts";
 import { ConnectionQueue, type Connections, type Ticket } from "./connection-queue.ts";
+import { Nesting } from "./nesting.ts";
 
 checkPeer("typeorm");
 // With an older version, importing this name would fail before the check.
@@ -128,9 +130,32 @@ export class BalsaDataSource extends DataSource {
   override createEntityManager(queryRunner?: QueryRunner): EntityManager {
     const manager = super.createEntityManager(queryRunner);
     const transaction = manager.transaction.bind(manager) as (...args: unknown[]) => never;
-    manager.transaction = (...args: unknown[]) => transaction(...args.map(trackCallback));
-    return manager;
+    manager.transaction = (...args: unknown[]) => {
+      const run = () => transaction(...args.map(trackCallback));
+      const joined = (this.driver as BalsaDriver).joined;
+      const isNested = joined?.attempt != null && joined === (queryRunner ?? joined);
+      return (isNested ? joined.attempt?.nesting.current.nest(run) : run()) as never;
+    };
+    return Object.assign(manager, { callAggregateFun: exactAggregate });
   }
+}
+
+/** Replaces the method behind `sum`, `minimum` and `maximum`, which rounds a bigint. */
+async function exactAggregate(this: EntityManager, ...args: unknown[]): Promise<unknown> {
+  let exact: unknown;
+  const createQueryBuilder = (...given: []) => {
+    const builder = this.createQueryBuilder(...given);
+    const getRawOne = builder.getRawOne.bind(builder);
+    builder.getRawOne = async () => {
+      const row = await getRawOne();
+      exact = exactNumber(Object.values(row)[0]);
+      return row;
+    };
+    return builder;
+  };
+  const observed = Object.create(this, { createQueryBuilder: { value: createQueryBuilder } });
+  const rounded = await Object.getPrototypeOf(this).callAggregateFun.apply(observed, args);
+  return typeof exact === "bigint" ? exact : rounded;
 }
 
 /** One outermost transaction of a runner. */
@@ -139,12 +164,19 @@ interface Attempt {
   /** Set if the cluster has ended the transaction, such as after a conflict or a timeout. */
   loss: BalsaError | null;
   state: "open" | "committed" | "rolledBack";
+  /** When its COMMIT or ROLLBACK was sent. */
+  endedMs: number;
+  readonly nesting: Nesting;
+  readonly undone: UndoneWrites;
 }
 
 /** The transaction whose callback has started the running code. */
 const callbacks = new AsyncLocalStorage<Attempt | null>();
 /** Errors after which a transaction continues. */
 const STATEMENT_ERRORS: readonly string[] = ["REFUSED", "INVALID_ARGUMENT", "LIMIT_EXCEEDED"];
+
+const LATER_WORK =
+  ". Start a timer or other later work outside the transaction's callback, and use the data source in it";
 
 /** How TypeORM's insert into its table of migrations continues after the table's name. */
 const HISTORY_COLUMNS = '("timestamp", "name")';
@@ -175,6 +207,16 @@ class BalsaDriver extends BetterSqlite3Driver {
     throw new BalsaError("CLOSED", "the data source is not connected: call initialize() first");
   }
 
+  /** The runner of the open transaction, if the calling code began it. */
+  get joined(): Runner | undefined {
+    return this.#open?.connections.joined;
+  }
+
+  /** The longest time for which a transaction stays open. */
+  get totalMs(): number {
+    return this.#cluster.totalMs ?? CALL_DEFAULTS.totalMs;
+  }
+
   override async connect(): Promise<void> {
     const db = this.#connect();
     const { locking } = resolveConnectOptions(this.#cluster).call;
@@ -192,7 +234,7 @@ class BalsaDriver extends BetterSqlite3Driver {
   }
 
   override createQueryRunner(): QueryRunner {
-    return this.#open?.connections.joined?.borrow() ?? new Runner(this);
+    return this.joined?.borrow() ?? new Runner(this);
   }
 
   /** TypeORM cannot convert a bigint for a column of the type `Number`. */
@@ -223,8 +265,8 @@ class Runner extends BetterSqlite3QueryRunner {
   /** The current or last transaction, or null if there has been none. */
   attempt: Attempt | null = null;
   /**
-   * Whether its owner has released the runner since that transaction began. TypeORM does not
-   * reject its use on SQLite.
+   * Whether its owner has released the runner without committing that transaction. TypeORM does
+   * not reject its use on SQLite.
    */
   #isAbandoned = false;
   /** The number of calls that have joined a transaction and will release the runner too. */
@@ -242,7 +284,14 @@ class Runner extends BetterSqlite3QueryRunner {
     this.#ticket = connections.enter(this);
     this.#lostCommit = null;
     this.#isAbandoned = false;
-    this.attempt = { runner: this, loss: null, state: "open" };
+    this.attempt = {
+      runner: this,
+      loss: null,
+      state: "open",
+      endedMs: Infinity,
+      nesting: new Nesting(),
+      undone: new UndoneWrites(),
+    };
     try {
       await super.startTransaction(isolationLevel);
     } finally {
@@ -254,6 +303,8 @@ class Runner extends BetterSqlite3QueryRunner {
   override async commitTransaction(): Promise<void> {
     try {
       await untilCallsArrive();
+      if (this.attempt?.nesting.current.isIdle === false) throw callsPending();
+      if (this.transactionDepth === 1) this.attempt?.undone.check();
       await super.commitTransaction();
     } catch (error) {
       const isLost = this.isTransactionActive && !this.driver.connections.isInTransaction(this);
@@ -271,16 +322,21 @@ class Runner extends BetterSqlite3QueryRunner {
       await this.broadcaster.broadcast("BeforeTransactionRollback");
       return this.broadcaster.broadcast("AfterTransactionRollback");
     }
+    const nesting = this.attempt?.nesting.current;
+    if (nesting?.isIdle === false) await nesting.untilIdle();
+    const depth = this.transactionDepth;
     try {
       await super.rollbackTransaction();
     } finally {
+      // A lost transaction has no savepoints, and only the outermost level can end it.
+      if (depth > 1 && this.attempt?.loss != null) this.transactionDepth = depth - 1;
       this.#forgetEndedTransaction();
     }
   }
 
   override release(): Promise<void> {
     if (this.#borrowers > 0) this.#borrowers -= 1;
-    else this.#isAbandoned = this.attempt !== null;
+    else this.#isAbandoned = this.attempt !== null && this.attempt.state !== "committed";
     return super.release();
   }
 
@@ -386,6 +442,8 @@ class Runner extends BetterSqlite3QueryRunner {
     const { loss, state } = attempt;
     if (loss === null && state === "open") return;
     const isOwn = attempt.runner === this;
+    // Work that outlives any transaction, such as a periodic timer, cannot be a part of this one.
+    if (!isOwn && performance.now() - attempt.endedMs > this.driver.totalMs) return;
     const mayWrite = routeOf(sql) !== "read" || beginsTransaction(sql);
     // After a commit, the data source serves work that the callback has started for later, and an
     // entity's lazy relations still read through the runner.
@@ -393,7 +451,7 @@ class Runner extends BetterSqlite3QueryRunner {
       state === "committed" ? isOwn && mayWrite : mayWrite || (isOwn && loss !== null);
     if (!isRefused) return;
     const end = state === "committed" ? "committed" : "been rolled back";
-    const advice = this.#isAbandoned ? ", or create a new query runner" : "";
+    const advice = this.#isAbandoned ? ", or create a new query runner" : LATER_WORK;
     const message = `the statement was not executed, because its transaction has ${end}: await each statement in it${advice}`;
     throw new BalsaError("TRANSACTION_ABORTED", message, { cause: loss });
   }
@@ -413,6 +471,12 @@ class Runner extends BetterSqlite3QueryRunner {
         if (hasEnded) this.#refuseStraggler(sql, attempt);
         else if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
         const result = connection.query(sql, toArgs(parameters, connection));
+        if (ticket !== null && ticket === this.#ticket) {
+          const begun = this.attempt;
+          await result;
+          connection.outerReadGuard?.addContext(() => callbacks.getStore() === begun);
+        }
+        attempt?.undone.note(sql, result, attempt.nesting.current.isCurrent);
         return attempt === null ? result : noteEnd(attempt, sql, result);
       })
       .catch(throwAsSqliteError);
@@ -432,6 +496,7 @@ class Runner extends BetterSqlite3QueryRunner {
 /** Records whether a statement of the transaction has ended it. */
 async function noteEnd<T>(attempt: Attempt, sql: string, result: Promise<T>): Promise<T> {
   const { kind } = controlOf(sql);
+  if (kind === "commit" || kind === "rollback") attempt.endedMs = performance.now();
   // Statements that follow a COMMIT or ROLLBACK in progress wait for it, and are checked then.
   if (attempt.state === "open" && kind === "rollback") attempt.state = "rolledBack";
   try {
