@@ -74,7 +74,7 @@ export function withoutValues(sql: string, length = LENGTH_MAX, isCompiled = fal
       VALUE_KINDS.has(kind) ||
       (kind === "quoted" && !areNamesResolved && !isName) ||
       (kind === "word" && previous === "default" && !AFTER_DEFAULT.test(word)) ||
-      (kind === "word" && previous === "=" && isPragma) ||
+      (kind === "word" && isPragma && (previous === "=" || previous === "(")) ||
       word === "true" ||
       word === "false";
     if (text !== "" && token.start > end) text += " ";

@@ -85,6 +85,7 @@ test.for<[string, Error | null, string | null, string | null]>([
     "SELECT secret(?)",
     INVALID,
   ],
+  ["PRAGMA key(secret)", null, "PRAGMA key(?)", "PRAGMA key(?)"],
   ["PRAGMA key = secret", null, "PRAGMA key = ?", "PRAGMA key = ?"],
   ["VALUES ('O'secret', 'O'secret')", new Error("lost"), null, null],
   [

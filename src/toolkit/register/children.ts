@@ -18,6 +18,7 @@ interface SpawnRequest {
   readonly envPairs?: readonly string[];
 }
 
+const PERMISSION_FLAGS = ["--permission", "--experimental-permission"];
 const BY_NAME = /(?<!\S)(--import|--require|-r)[=\s]+"?balsa(-client)?\/register"?(?!\S)/g;
 
 /**
@@ -71,8 +72,10 @@ function addRequire(options: WorkerOptions, path: string): void {
 }
 
 /** Node's permission model would stop a child from reading the preload. It blocks addons too. */
-function isSandboxed(command: readonly string[]): boolean {
-  return command.some((part) => /(?:^|\s)--(?:experimental-)?permission\b/.test(part));
+function isSandboxed([, ...args]: readonly string[]): boolean {
+  // The arguments after the script are not Node's.
+  const flag = args.find((arg) => PERMISSION_FLAGS.includes(arg) || !arg.startsWith("-"));
+  return PERMISSION_FLAGS.includes(flag ?? "");
 }
 
 function guardSpawn(

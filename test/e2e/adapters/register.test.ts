@@ -219,7 +219,7 @@ test("no child or worker creates a local database, and its own env gets no URL",
     `import { execFileSync, fork } from "node:child_process"; import { once } from "node:events";
     import fs from "node:fs"; import { Worker } from "node:worker_threads";
     const [node, argv, stdio] = [process.execPath, ["other.db"], "inherit"];
-    execFileSync(node, ["--disallow-code-generation-from-strings", "child.cjs", ...argv], { env: {}, stdio });
+    execFileSync(node, ["--disallow-code-generation-from-strings", "child.cjs", ...argv, "--permission"], { env: {}, stdio });
     await once(fork("child.cjs", argv, { env: {}, execArgv: [] }), "exit");
     await once(new Worker("./child.cjs", { argv, env: {}, execArgv: [] }), "exit");
     await once(new Worker('require("./child.cjs")', { argv, eval: true }), "exit");
