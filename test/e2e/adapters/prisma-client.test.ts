@@ -106,14 +106,15 @@ describe("Prisma's dates", () => {
     },
   );
 
-  test("sort as instants once Prisma has updated a row in a column of defaults", async () => {
+  test("sort as instants once another client has updated a row in a column of defaults", async () => {
     await db.exec(`${COUPON}; CREATE INDEX by_key ON Coupon (price, expires); ${numbers(2000)}
       INSERT INTO Coupon (id, price, expires) SELECT id, 1, '2026-01-05 03:00:00' FROM n`);
     const prisma = await prismaClient(cluster.url);
     const first = () =>
       prisma.coupon.findFirst({ where: { price: 1 }, orderBy: { expires: "asc" } });
     await first();
-    await prisma.coupon.update({ where: { id: 101 }, data: { expires: at(1) } });
+    const other = await prismaClient(cluster.url);
+    await other.coupon.update({ where: { id: 101 }, data: { expires: at(1) } });
     expect((await first()).id).toBe(101);
   });
 
@@ -167,6 +168,61 @@ describe("Prisma's dates", () => {
     }
     await prisma.visit.create({ data: { id: 9, couponId: 1, at: at(9) } });
     expect(await prisma.visit.count()).toBe(7);
+  });
+
+  const iso = (hour: number) => `'${at(hour).toISOString().replace("Z", "+00:00")}'`;
+  const spaced = (hour: number) => `'2026-01-05 0${hour}:00:00'`;
+  const ms = (hour: number) => `${+at(hour)}`;
+
+  test.each([
+    ["ISO text", [iso, iso, iso, iso]],
+    ["milliseconds", [ms, ms, ms, ms]],
+    ["CURRENT_TIMESTAMP", [spaced, spaced, spaced, spaced]],
+    ["a mix", [iso, ms, spaced, ms]],
+  ])(
+    "compare as instants in raw queries on %s, whatever other tables hold",
+    async (name, formats) => {
+      const rows = formats.map((format, row) => `(${row + 1}, ${format(row + 1)}, ${format(9)})`);
+      await db.exec(`${COUPON}; ${VISIT}; INSERT INTO Coupon (id, expires, issued) VALUES ${rows};
+      CREATE TABLE Old (a DATE, b DATE, c DATE); INSERT INTO Old VALUES (1, 1, 1);
+      CREATE VIEW Recent AS SELECT id, expires FROM Coupon`);
+      const prisma = await prismaClient(cluster.url);
+      const find = async (sql: string) => ids(await prisma.$queryRawUnsafe(sql, at(3)));
+      for (const sql of [
+        "SELECT id FROM Coupon WHERE ? BETWEEN expires AND issued",
+        "SELECT id FROM Coupon WHERE (expires, id) <= (?, 3)",
+        "SELECT id FROM Coupon WHERE expires <= coalesce(?, issued)",
+        "SELECT id FROM Coupon JOIN Old WHERE ? NOT NULL ORDER BY expires LIMIT 3",
+        "SELECT id FROM Recent WHERE ? NOT NULL ORDER BY Recent.expires LIMIT 3",
+      ])
+        expect(await find(sql), sql).toBe("123");
+      const indirect = "WITH q AS (SELECT ? AS t) SELECT id FROM Coupon, q WHERE expires <= q.t";
+      if (name === "a mix") {
+        const { message } = await find(indirect).catch((error) => error);
+        await db.exec(/UPDATE .*;/.exec(message)?.[0] ?? "no advice");
+      }
+      expect(await find(indirect)).toBe("123");
+      await prisma.$executeRaw`INSERT INTO Visit (id, expires) VALUES (1, ${at(1)})`;
+      expect(await db.prepare("SELECT quote(expires) FROM Visit").pluck().get()).toBe(iso(1));
+    },
+  );
+
+  test.each([iso, ms, spaced])("repeat the stored value of their parent (%#)", async (format) => {
+    await db.exec(`${VISIT}; INSERT INTO Visit (id, at) VALUES (1, ${format(1)});
+      ${COUPON.replace("expires DATETIME", "$& REFERENCES Visit (at)")}`);
+    const prisma = await prismaClient(cluster.url);
+    await prisma.visit.create({ data: { id: 2, at: at(2) } });
+    await prisma.coupon.createMany({ data: [1, 2].map((id) => ({ id, expires: at(id) })) });
+    expect(await prisma.coupon.count()).toBe(2);
+  });
+
+  test("leave a join alone if its large tables share one format", async () => {
+    await db.exec(`${COUPON}; ${VISIT}; ${numbers(2000)} INSERT INTO Visit (at) SELECT id FROM n;
+      INSERT INTO Coupon (expires) SELECT at FROM Visit`);
+    const dates = new DateColumns(db);
+    await dates.refresh();
+    const sql = "SELECT 1 FROM Coupon c JOIN Visit v ON v.at = c.expires";
+    expect(await executeWithDates({ sql, args: [] }, dates, async (sent) => sent)).toBe(sql);
   });
 
   test("can sort a raw UNION", async () => {

@@ -20,7 +20,9 @@ export interface DateColumn {
   readonly index: "none" | "first" | "later";
   /** Whether the column is part of a unique key. */
   readonly isKey: boolean;
-  /** The formats in the sample. See `formatOf`. */
+  /** The table and the name of the column that its foreign key refers to. */
+  readonly parent: readonly [string, string] | null;
+  /** The formats in the sample, which omits views. See `formatOf`. */
   readonly formats: readonly string[];
 }
 
@@ -55,21 +57,29 @@ const SCAN_ROWS_PER_QUERY = 50_000;
 /** The time until a scan is repeated, as a multiple of its duration. */
 const SCAN_PAUSE_FACTOR = 500;
 
+const IS_DATE = "upper(c.type) IN ('DATETIME', 'TIMESTAMP', 'DATE')";
 /** Prisma's history has milliseconds in any database, and Balsa's tables are not models. */
 const COLUMNS = `
   SELECT t.name, c.name, c.cid, t.wr, (
     SELECT min(k.seqno + i.partial) FROM pragma_index_list(t.name) i, pragma_index_info(i.name) k
     WHERE k.name = c.name), (
     SELECT max(i."unique") FROM pragma_index_list(t.name) i, pragma_index_info(i.name) k
-    WHERE k.name = c.name)
+    WHERE k.name = c.name), (
+    SELECT json_array(f."table", coalesce(f."to",
+      (SELECT p.name FROM pragma_table_info(f."table") p WHERE p.pk = f.seq + 1)))
+    FROM pragma_foreign_key_list(t.name) f WHERE f."from" = c.name)
   FROM pragma_table_list t, pragma_table_info(t.name) c
   WHERE t.schema = 'main' AND t.type = 'table' AND t.name != '_prisma_migrations'
-    AND t.name NOT GLOB 'db_*' AND upper(c.type) IN ('DATETIME', 'TIMESTAMP', 'DATE')`;
+    AND t.name NOT GLOB 'db_*' AND ${IS_DATE}`;
+
+const VIEWS = "SELECT name FROM sqlite_schema WHERE type = 'view'";
+/** A view has no rowid, and may use an index of its tables. */
+const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, 0, NULL FROM pragma_table_info(?1) c WHERE ${IS_DATE}`;
 
 const ALL_COLUMNS = `SELECT t.name, c.name FROM pragma_table_list t, pragma_table_info(t.name) c
   WHERE t.schema = 'main' AND t.type = 'table'`;
 
-type Found = [string, string, number, number, number | null, number | null];
+type Found = [string, string, number, number, number | null, number | null, string | null];
 
 export class DateColumns {
   /** Work that all statements must wait for, so that they stay in order, or null. */
@@ -77,8 +87,6 @@ export class DateColumns {
   readonly #db: Database;
   /** The application's `timestampFormat`. */
   readonly option: TimestampFormat | undefined;
-  /** How most of the sampled columns store dates. */
-  #usualFormat: TimestampFormat = "iso8601";
   /** Each column of any type that a sample has seen or looked for, as "table.column". */
   readonly #known = new Set<string>();
   readonly #scans = new Map<string, ScanState>();
@@ -97,12 +105,25 @@ export class DateColumns {
     return this.#byTable.get(table) ?? [];
   }
 
+  has(table: string, name: string): boolean {
+    return this.#known.has(`${table}.${name}`);
+  }
+
+  /** Follows foreign keys to the column whose stored values this one must repeat. */
+  rootOf(column: DateColumn): DateColumn {
+    const path = new Set([column]);
+    for (const { parent } of path) {
+      const next = parent && this.#byTable.get(parent[0])?.find(({ name }) => name === parent[1]);
+      if (next) path.add(next);
+    }
+    return [...path].at(-1) ?? column;
+  }
+
   /** Returns the format in which a date is written to a column. */
-  formatFor(column: DateColumn | undefined): TimestampFormat {
-    // A column's default has this format, whatever the application writes.
-    const own = column?.formats.filter((format) => format !== CURRENT_TIMESTAMP) ?? [];
-    if (own.length > 0 && !own.includes("ms")) return "iso8601";
-    return own.length === 1 ? "unixepoch-ms" : (this.option ?? this.#usualFormat);
+  formatFor(column: DateColumn): TimestampFormat {
+    const root = this.rootOf(column);
+    const others = this.#byTable.get(root.table) ?? [];
+    return formatIn([root]) ?? this.option ?? formatIn(others) ?? "iso8601";
   }
 
   noteWrite(column: DateColumn): void {
@@ -135,6 +156,17 @@ export class DateColumns {
     return this.#scanOf(column).first;
   }
 
+  /**
+   * Returns the formats of all rows. It scans them now, unless the table is large and has only the
+   * format that the adapter writes.
+   */
+  async currentFormats(column: DateColumn): Promise<readonly string[]> {
+    await this.firstScan(column);
+    const last = this.scanned(column);
+    const isUsual = `${last?.formats}` === FORMAT_NAMES[this.formatFor(column)];
+    return (last?.isLarge && isUsual ? last : await this.#scan(column)).formats;
+  }
+
   /** Runs a query outside any transaction. */
   read(sql: string, args: readonly unknown[] = []): Promise<Value[][]> {
     const statement = this.#db.prepare(sql).raw();
@@ -147,13 +179,8 @@ export class DateColumns {
     const columns = await outsideScopes(() => this.#sample()).catch(() => null);
     if (columns === null) return;
     this.#byTable = new Map();
-    let lead = 0;
-    for (const column of columns) {
-      const { table, formats } = column;
-      this.#byTable.set(table, [...(this.#byTable.get(table) ?? []), column]);
-      lead += Number(formats.includes("ms")) - Number(formats.some((one) => one[0] === "T"));
-    }
-    this.#usualFormat = lead > 0 ? "unixepoch-ms" : "iso8601";
+    for (const column of columns)
+      this.#byTable.set(column.table, [...(this.#byTable.get(column.table) ?? []), column]);
   }
 
   async #sample(): Promise<DateColumn[]> {
@@ -169,6 +196,18 @@ export class DateColumns {
       );
       for (const [at, column] of some.entries())
         columns.push({ ...column, formats: results[at]?.rows.flatMap(Object.values) ?? [] });
+    }
+    // The query fails for a view whose table is gone.
+    const ofView = (view: unknown) =>
+      db
+        .prepare(VIEW_COLUMNS)
+        .raw()
+        .all([`${view}`])
+        .catch(() => []);
+    const views = await Promise.all((await db.prepare(VIEWS).pluck().all()).map(ofView));
+    for (const column of (views.flat() as Found[]).map(toColumn)) {
+      columns.push(column);
+      this.#known.add(keyOf(column));
     }
     for (const names of all) this.#known.add(foldCase(names.join(".")));
     return columns;
@@ -210,7 +249,24 @@ export class DateColumns {
 
 const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
 
-function toColumn([table, name, position, withoutRowid, inIndex, isUnique]: Found): DateColumn {
+/** Returns whether the samples have milliseconds or text, or null if they have both or neither. */
+function formatIn(columns: readonly DateColumn[]): TimestampFormat | null {
+  // A column's default has this format, whatever the application writes.
+  const own = columns.flatMap(({ formats }) => formats).filter((one) => one !== CURRENT_TIMESTAMP);
+  if (own.length === 0) return null;
+  if (!own.includes("ms")) return "iso8601";
+  return own.every((one) => one === "ms") ? "unixepoch-ms" : null;
+}
+
+function toColumn([
+  table,
+  name,
+  position,
+  withoutRowid,
+  inIndex,
+  isUnique,
+  parent,
+]: Found): DateColumn {
   return {
     table: foldCase(table),
     name: foldCase(name),
@@ -218,6 +274,7 @@ function toColumn([table, name, position, withoutRowid, inIndex, isUnique]: Foun
     hasRowid: withoutRowid === 0,
     index: inIndex === null ? "none" : inIndex === 0 ? "first" : "later",
     isKey: isUnique === 1,
+    parent: parent === null ? null : JSON.parse(foldCase(parent)),
     formats: [],
   };
 }
@@ -228,6 +285,16 @@ function formatOf(value: string): string {
     WHEN length(${value}) != 10 AND (${value} NOT GLOB '????-??-??[T ]??:??:??*'
       OR substr(${value}, 20) GLOB '*[+-]*' AND ${value} NOT GLOB '*+00:00') THEN '${IRREGULAR}'
     ELSE substr(${value}, 11, 1) || length(${value}) END`;
+}
+
+/** Returns a value that compares with the values of one regular format as its instant does. */
+export function spelled(date: Date, format: string): BindValue {
+  if (format === "ms") return date.getTime();
+  const text = date.toISOString().replace("T", format[0] === " " ? " " : "T");
+  if (format === "10") return text.replace("T00:00:00.000Z", "");
+  const length = Number(format.slice(1));
+  const digits = [19, 20, 25].includes(length) ? text.replace(".000", "") : text;
+  return digits.replace("Z", [20, 24].includes(length) ? "Z" : length > 24 ? "+00:00" : "");
 }
 
 /** Reads both ends of the table and of the column's index. Numbers sort before any text. */

@@ -5,7 +5,13 @@
 
 import { types } from "node:util";
 import { quoteName, quoteText, type Token } from "../../../model/tokenizer.ts";
-import { type DateColumn, type DateColumns, IRREGULAR, sampleOf } from "./date-columns.ts";
+import {
+  type DateColumn,
+  type DateColumns,
+  FORMAT_NAMES,
+  IRREGULAR,
+  sampleOf,
+} from "./date-columns.ts";
 import {
   BEFORE,
   type ColumnReference,
@@ -16,7 +22,13 @@ import {
 
 /** A replacement for the tokens from the current one up to `end`. */
 type Edit = Fragment & { readonly end: number };
-type Operand = Omit<ColumnReference, "end">;
+type Operand = Pick<ColumnReference, "sql" | "column">;
+/** A name, a value, or `coalesce` of those. `instant` is null unless it can be a date. */
+interface Expression extends Edit {
+  readonly instant: Fragment | null;
+  /** The date column of each name in it, if that is certain. */
+  readonly columns: readonly (DateColumn | undefined)[];
+}
 
 /** Each comparison, and its form with the operands swapped. */
 const SWAPPED = new Map(
@@ -40,7 +52,7 @@ const MARGIN_MS = 15 * 3_600_000;
 const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-02"), Date.parse("9999-12-31")];
 
 export class DateComparisons {
-  /** The columns that an index could sort, depending on their scans. */
+  /** The columns that may be left as they are, depending on their scans. */
   readonly candidates: DateColumn[] = [];
   readonly #statement: DateStatement;
   readonly #dates: DateColumns;
@@ -84,18 +96,22 @@ export class DateComparisons {
 
   #editAt(at: number): Edit | null {
     const statement = this.#statement;
-    const clause = statement.clauses[at];
     if (at === this.#limitAt) return this.#checkedLimit(at);
     if (!BEFORE.has(this.#word(at - 1))) return null;
     // In `SET a = ?, b = ?`, these are assignments.
-    if (clause === "set" && this.#word(at - 1) === ",") return null;
+    if (statement.clauses[at - 1] === "set" && this.#word(at - 1) === ",") return null;
+    return this.#simpleEditAt(at) ?? this.#rows(at);
+  }
+
+  #simpleEditAt(at: number): Edit | null {
+    const statement = this.#statement;
     if (statement.values.has(at)) return this.#dateWithColumn(at);
     if (this.#word(at + 1) === "(") return this.#aggregate(at);
     const found = statement.reference(at);
     if (found === null) return null;
     if (this.#selected.has(at) || (this.#isKey(found) && !this.#sortsByIndex(found)))
       return { sql: instant(found.sql), args: [], end: found.end };
-    return this.#columnWithDates(found) ?? this.#columnWithColumn(found);
+    return this.#columnWithDates(found) ?? this.#columnWithQuery(found);
   }
 
   /** Whether a date is a key of ORDER BY or GROUP BY, where the query allows an expression. */
@@ -111,7 +127,8 @@ export class DateComparisons {
     if (column === undefined || column.index === "none" || end >= this.#limitAt) return false;
     this.candidates.push(column);
     const [format, ...others] = regularFormats(column, this.#dates) ?? [];
-    if (format === undefined || others.length > 0) return false;
+    // Any client's next write adds a date that sorts differently from text with a space.
+    if (format === undefined || others.length > 0 || format[0] === " ") return false;
     this.#sorted.set(column, format);
     return true;
   }
@@ -163,20 +180,114 @@ export class DateComparisons {
     return { sql: test.join(" "), args: (dates as number[]).map(BigInt), end };
   }
 
-  /** `column < other`, or `column < (SELECT other FROM …)` as for a cursor. */
-  #columnWithColumn(left: ColumnReference): Edit | null {
+  /** `column < (SELECT other FROM …)`, as for a cursor. */
+  #columnWithQuery(left: ColumnReference): Edit | null {
     const { column, end } = left;
     if (column === undefined || !SWAPPED.has(this.#word(end))) return null;
-    const isQuery = this.#word(end + 1) === "(" && this.#word(end + 2) === "select";
-    const other = this.#statement.reference(end + (isQuery ? 3 : 1));
-    if (other?.column === undefined) return null;
-    if (isQuery ? this.#word(other.end) !== "from" : !this.#endsOperand(other.end)) return null;
-    if (isQuery && column === other.column && this.#sortsByIndex(left)) return null;
-    const sql = instant(left.sql);
-    if (!isQuery)
-      return { sql: `${sql} ${this.#word(end)} ${instant(other.sql)}`, args: [], end: other.end };
+    if (this.#word(end + 1) !== "(" || this.#word(end + 2) !== "select") return null;
+    const other = this.#statement.reference(end + 3);
+    if (other?.column === undefined || this.#word(other.end) !== "from") return null;
+    if (column === other.column && this.#sortsByIndex(left)) return null;
     this.#selected.add(end + 3);
-    return { sql, args: [], end };
+    return { sql: instant(left.sql), args: [], end };
+  }
+
+  /** `a < b` or `a BETWEEN b AND c`, each an expression or a row of them such as `(at, id)`. */
+  #rows(at: number): Edit | null {
+    const first = this.#row(at);
+    if (first === null) return null;
+    const verb = first.end + Number(this.#word(first.end) === "not");
+    const isBetween = this.#word(verb) === "between";
+    const second = isBetween || SWAPPED.has(this.#word(verb)) ? this.#row(verb + 1) : null;
+    const last = isBetween && second !== null ? this.#row(second.end + 1) : second;
+    if (second === null || last === null || !this.#endsOperand(last.end)) return null;
+    if (isBetween && this.#word(second.end) !== "and") return null;
+    const rows = [first, second, ...(isBetween ? [last] : [])].map(({ items }) => items);
+    if (rows.some((row) => row.length !== first.items.length)) return null;
+    const converts = first.items.map((_, place) =>
+      this.#needsInstants(
+        rows.flatMap((row) => row[place] ?? []),
+        this.#word(verb),
+      ),
+    );
+    if (!converts.includes(true)) return null;
+    const [left, ...right] = rows.map((row) =>
+      listOf(
+        "",
+        row.map((item, place) => (converts[place] && item.instant) || item),
+      ),
+    ) as [Fragment, ...Fragment[]];
+    const operator = this.#statement.words.slice(first.end, verb + 1).join(" ");
+    return {
+      sql: `${left.sql} ${operator} ${right.map(({ sql }) => sql).join(" AND ")}`,
+      args: [left, ...right].flatMap(({ args }) => args),
+      end: last.end,
+    };
+  }
+
+  /** Whether the expressions are dates, and not in large tables that share one format. */
+  #needsInstants(compared: readonly Expression[], operator: string): boolean {
+    if (compared.some(({ instant }) => instant === null)) return false;
+    const hasDate = compared.some(({ args }) => args.some(types.isDate));
+    const columns = compared.flatMap((each) => each.columns);
+    if (!columns.every((column) => column !== undefined)) return hasDate;
+    if (columns.length < 2 && !hasDate) return false;
+    // SQLite builds an index of its own for a join.
+    const isJoin = !hasDate && SWAPPED.get(operator) === "=";
+    if (!isJoin && columns.every(({ index }) => index === "none")) return true;
+    this.candidates.push(...columns);
+    const scans = columns.map((column) => this.#dates.scanned(column));
+    const formats = new Set(scans.flatMap((scan) => scan?.formats ?? IRREGULAR));
+    if (formats.size > 1 || formats.has(IRREGULAR)) return true;
+    const isUsual = (column: DateColumn) =>
+      formats.has(FORMAT_NAMES[this.#dates.formatFor(column)]);
+    return (hasDate && !columns.every(isUsual)) || !scans.some((scan) => scan?.isLarge);
+  }
+
+  #row(at: number): { readonly items: readonly Expression[]; readonly end: number } | null {
+    if (this.#word(at) === "(") return this.#list(at);
+    const item = this.#expression(at);
+    return item && { items: [item], end: item.end };
+  }
+
+  #list(start: number): { readonly items: readonly Expression[]; readonly end: number } | null {
+    const items: Expression[] = [];
+    let at = start;
+    do {
+      const item = this.#expression(at + 1);
+      if (item === null) return null;
+      items.push(item);
+      at = item.end;
+    } while (this.#word(at) === ",");
+    return this.#word(at) === ")" ? { items, end: at + 1 } : null;
+  }
+
+  #expression(at: number): Expression | null {
+    const { values } = this.#statement;
+    if (values.has(at)) {
+      const [value, date] = [values.get(at), this.#date(at)];
+      const args = [date === null ? null : BigInt(date)];
+      const instant = date !== null || value === null ? { sql: "?", args } : null;
+      return { sql: "?", args: [value], end: at + 1, instant, columns: [] };
+    }
+    const token = this.#statement.tokens[at];
+    if (token?.kind === "number" || token?.kind === "string")
+      return { sql: this.#word(at), args: [], end: at + 1, instant: null, columns: [] };
+    if (/^(?:coalesce|ifnull)$/.test(this.#word(at)) && this.#word(at + 1) === "(") {
+      const { items, end } = this.#list(at + 1) ?? { items: null, end: 0 };
+      if (items === null) return null;
+      const instants = items.flatMap((item) => item.instant ?? []);
+      return {
+        ...listOf("coalesce", items),
+        end,
+        instant: instants.length === items.length ? listOf("coalesce", instants) : null,
+        columns: items.flatMap(({ columns }) => columns),
+      };
+    }
+    const found = /^(?:case|exists)$/.test(this.#word(at)) ? null : this.#statement.reference(at);
+    if (found === null) return null;
+    const { sql, end, column } = found;
+    return { sql, args: [], end, instant: { sql: instant(sql), args: [] }, columns: [column] };
   }
 
   /** `min(column)` or `max(column)`, compared with dates, as a key, or as Prisma selects it. */
@@ -206,6 +317,11 @@ export class DateComparisons {
   #endsOperand(at: number): boolean {
     return this.#statement.tokens[at]?.kind !== "operator" || [")", ","].includes(this.#word(at));
   }
+}
+
+function listOf(call: string, items: readonly Fragment[]): Fragment {
+  const sql = `${call}(${items.map((item) => item.sql).join(", ")})`;
+  return { sql, args: items.flatMap(({ args }) => args) };
 }
 
 /** SQL for the milliseconds of a date in any format. */

@@ -16,17 +16,16 @@ export interface ColumnReference {
   readonly end: number;
   /** The date column that it names, if that is certain. */
   readonly column: DateColumn | undefined;
+  /** The date columns that it may name. */
+  readonly candidates: readonly DateColumn[];
+  /** Whether one of the statement's tables has a column of that name. */
+  readonly isStored: boolean;
 }
-
-/** What a parameter is written to or compared with. */
-export type DateTarget = DateColumn | "date function" | undefined;
 
 /** The tokens after which an operand begins that no operator to its left can claim. */
 export const BEFORE = words("( , select where on having by and or not when then else");
 const CLAUSES = words("select from where set group having order limit returning");
 const BEFORE_TABLE = words("from join update into");
-const DATE_FUNCTIONS = words("date time datetime julianday unixepoch strftime timediff");
-const AFTER_LIST = words("values select in not = == <> != < <= > >=");
 
 export function words(text: string): ReadonlySet<string> {
   return new Set(text.split(" "));
@@ -46,8 +45,13 @@ export class DateStatement {
   readonly #dates: DateColumns;
   /** The table of each qualifier, or null if it is ambiguous or not a table. */
   readonly #tables = new Map<string, string | null>();
+  /** The names of all tables, without those that WITH defines. */
+  readonly #stored = new Set<string>();
+  /** Whether WITH names the columns of a table, which may hide those of a stored one. */
+  #hasColumnList = false;
   /** The table that the statement writes to, and the position after its name. */
-  #written: { readonly table: string; readonly end: number } | null = null;
+  #written: { readonly table: string; readonly end: number; readonly isInsert: boolean } | null =
+    null;
 
   constructor({ sql, args }: Fragment, dates: DateColumns) {
     this.sql = sql;
@@ -61,8 +65,10 @@ export class DateStatement {
       else if (word === ")") open.pop();
       else if (CLAUSES.has(word)) open[open.length - 1] = word;
       this.clauses.push(open.at(-1) ?? "");
-      if (BEFORE_TABLE.has(word) || (word === "," && open.at(-1) === "from"))
-        this.#addTable(at + 1);
+      // In `UPDATE OR IGNORE name`, the table follows the third word.
+      if (word === "update" && this.word(at + 1) === "or") this.#addTable(at + 3, word);
+      else if (BEFORE_TABLE.has(word) || (word === "," && open.at(-1) === "from"))
+        this.#addTable(at + 1, word);
       if (this.tokens[at]?.kind !== "parameter") continue;
       isNamed ||= word[0] !== "?";
       const number = Number(word.slice(1)) || count + 1;
@@ -76,94 +82,89 @@ export class DateStatement {
     return this.words[at] ?? "";
   }
 
-  /** @param table the table of a name without a qualifier, where SQL's syntax determines it */
-  reference(start: number, table?: string): ColumnReference | null {
+  reference(start: number): ColumnReference | null {
     const last = this.#lastPart(start);
     const [token, name] = [this.tokens[last], this.#name(last)];
     if (token === undefined || name === null || BEFORE.has(this.word(last))) return null;
     if (this.word(last + 1) === "(") return null;
-    const owner =
-      last > start ? this.#tables.get(this.#name(last - 2) ?? "") : (table ?? this.#onlyTable());
+    const owner = last > start ? this.#tables.get(this.#name(last - 2) ?? "") : null;
     if (owner != null && this.word(last)[0] === "`") this.#dates.expect(owner, name);
-    const column = this.#dates.of(owner ?? "").find((one) => one.name === name);
-    const isAlias = column && last === start && table === undefined && this.#isAlias(name);
-    const sql = this.sql.slice(this.tokens[start]?.start, token.end);
-    return { sql, end: last + 1, column: isAlias ? undefined : column };
+    const tables = owner == null ? [...this.#stored] : [owner];
+    const candidates = tables.flatMap((table) => this.#column(table, name) ?? []);
+    const owners = tables.filter((table) => this.#dates.has(table, name));
+    const isCertain =
+      owner != null ||
+      (candidates.length > 0 &&
+        owners.length === 1 &&
+        !this.#hasColumnList &&
+        !this.#isAlias(name));
+    return {
+      sql: this.sql.slice(this.tokens[start]?.start, token.end),
+      end: last + 1,
+      column: isCertain ? candidates[0] : undefined,
+      candidates,
+      isStored: owners.length > 0,
+    };
   }
 
-  /**
-   * Returns the target of each parameter, by its value. That is the column at the same place in a
-   * preceding list, as in an INSERT, or else the last column before the parameter.
-   */
-  targets(): Map<unknown, DateTarget> {
-    const targets = new Map<unknown, DateTarget>();
-    const written = this.#written?.table;
-    let list: (DateColumn | undefined)[] = [];
-    // An INSERT may omit the list.
-    for (const column of this.#dates.of(written ?? "")) list[column.position] = column;
-    let isList = true;
-    /** For each open parenthesis, its function or null, and the place in its list. */
-    const open: { readonly call: string | null; place: number }[] = [{ call: null, place: 0 }];
-    for (let at = this.#written?.end ?? 0; at < this.words.length; at += 1) {
-      const [word, before] = [this.word(at), this.word(at - 1)];
-      if (word === "(") {
-        const isColumns = at === this.#written?.end;
-        const isCall =
-          !isColumns &&
-          this.#name(at - 1) !== null &&
-          !BEFORE.has(before) &&
-          !AFTER_LIST.has(before);
-        const found = isCall ? null : this.#list(at, isColumns ? written : undefined);
-        if (found === null) open.push({ call: isCall ? before : null, place: 0 });
-        else [list, isList, at] = [found.columns, found.columns.length > 1, found.end - 1];
-      } else if (word === ")") open.pop();
-      else if (word === ",") (open.at(-1) ?? { place: 0 }).place += 1;
-      else if (this.values.has(at)) {
-        const place = isList ? (open.findLast(({ call }) => call === null)?.place ?? 0) : 0;
-        const isParsed = DATE_FUNCTIONS.has(open.at(-1)?.call ?? "");
-        targets.set(this.values.get(at), isParsed ? "date function" : list[place]);
-      } else {
-        const isAssigned = this.clauses[at] === "set" && this.word(at + 1) === "=";
-        const found = this.reference(at, isAssigned ? written : undefined);
-        if (found === null) continue;
-        if (found.column !== undefined || this.word(found.end) === "=")
-          [list, isList] = [[found.column], false];
-        at = found.end - 1;
-      }
-    }
-    return targets;
-  }
-
-  /** Parses `(a, b)` before VALUES, SELECT or a comparison. */
-  #list(start: number, table: string | undefined) {
+  /** Returns the date columns that an INSERT writes, by their places, or null if it is none. */
+  insertedColumns(): (DateColumn | undefined)[] | null {
+    if (!this.#written?.isInsert) return null;
+    const { table, end } = this.#written;
     const columns: (DateColumn | undefined)[] = [];
-    let at = start;
-    do {
-      const found = this.reference(at + 1, table);
-      if (found === null) return null;
-      columns.push(found.column);
-      at = found.end;
-    } while (this.word(at) === ",");
-    return this.word(at) === ")" && AFTER_LIST.has(this.word(at + 1))
-      ? { columns, end: at + 1 }
-      : null;
+    const start = end + (this.word(end) === "as" ? 2 : 0);
+    if (this.word(start) !== "(")
+      for (const column of this.#dates.of(table)) columns[column.position] = column;
+    for (let at = start; this.word(at) === (at === start ? "(" : ","); at += 2)
+      columns.push(this.assignedColumn(at + 1));
+    return columns;
+  }
+
+  /** Whether the token begins `name = …` in a SET clause. */
+  isAssignment(at: number): boolean {
+    const isFirst = /^(?:set|,)$/.test(this.word(at - 1));
+    return this.clauses[at] === "set" && isFirst && this.word(at + 1) === "=";
+  }
+
+  /** Returns the date column of the written table that the token names. */
+  assignedColumn(at: number): DateColumn | undefined {
+    const [table, name] = [this.#written?.table ?? "", this.#name(at) ?? ""];
+    if (this.word(at)[0] === "`") this.#dates.expect(table, name);
+    return this.#column(table, name);
+  }
+
+  /** Whether the token is the alias of a result column, and a condition uses that name. */
+  isAliasInUse(at: number): boolean {
+    const name = this.#name(at);
+    const isUse = (clause: string, other: number) =>
+      /^(?:from|where|having)$/.test(clause) && this.#name(other) === name;
+    return name !== null && this.#isAlias(name) && this.clauses.some(isUse);
+  }
+
+  #column(table: string, name: string): DateColumn | undefined {
+    return this.#dates.of(table).find((one) => one.name === name);
   }
 
   /** Records `[schema.]table [[AS] alias]`. A keyword in the place of the alias does no harm. */
-  #addTable(start: number): void {
+  #addTable(start: number, verb: string): void {
     const last = this.#lastPart(start);
     const name = this.#name(last);
     if (name === null || name === "set") return;
     const isCommonTable = last === start && this.words.includes("with") && this.#isDefined(name);
     const table = isCommonTable ? null : name;
+    if (table !== null) this.#stored.add(table);
+    else
+      this.#hasColumnList ||= this.words.some(
+        (word, at) => word === "(" && this.#name(at - 1) === name,
+      );
     const alias = this.#name(last + (this.word(last + 1) === "as" ? 2 : 1)) ?? name;
     for (const key of [name, alias])
       this.#tables.set(
         key,
         this.#tables.has(key) && this.#tables.get(key) !== table ? null : table,
       );
-    if (/^(?:into|update)$/.test(this.word(start - 1)))
-      this.#written ??= { table: name, end: last + 1 };
+    if (verb === "into" || verb === "update")
+      this.#written ??= { table: name, end: last + 1, isInsert: verb === "into" };
   }
 
   /** Whether WITH may define a table of this name. */
@@ -174,11 +175,6 @@ export class DateStatement {
         this.#name(at + 1) === name &&
         /^(?:as|\()$/.test(this.word(at + 2)),
     );
-  }
-
-  #onlyTable(): string | null {
-    const [first = null, ...others] = this.#tables.values();
-    return others.every((table) => table === first) ? first : null;
   }
 
   /** Whether the statement may give this name to an expression. */

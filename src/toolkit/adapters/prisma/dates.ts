@@ -4,17 +4,24 @@
  */
 
 import { types } from "node:util";
-import { SqlError } from "../../../model/errors.ts";
+import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { routeOf } from "../../../model/statement-route.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { BindValue } from "../../../model/value.ts";
-import { type DateColumn, type DateColumns, FORMAT_NAMES } from "./date-columns.ts";
+import {
+  type DateColumn,
+  type DateColumns,
+  FORMAT_NAMES,
+  IRREGULAR,
+  spelled,
+} from "./date-columns.ts";
 import { comparison, DateComparisons, instant } from "./date-comparisons.ts";
-import { DateStatement, type DateTarget, type Fragment } from "./date-statement.ts";
+import { DateStatement, type Fragment } from "./date-statement.ts";
+import { type DateTarget, targetsOf } from "./date-targets.ts";
 import { toValue } from "./values.ts";
 
 /** What a statement without date parameters must contain to be affected. */
-const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]/i;
+const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]|\bbetween\b/i;
 
 /**
  * @param given each Date in its `args` must be a separate object
@@ -27,8 +34,8 @@ export async function executeWithDates<T>(
   maySortByIndex = true,
 ): Promise<T> {
   while (dates.pending !== null) await dates.pending;
-  const { query, targets, sorted } = plan(given, dates, maySortByIndex);
-  const scans = sorted.flatMap((column) => dates.firstScan(column) ?? []);
+  const { query, targets, candidates } = plan(given, dates, maySortByIndex);
+  const scans = candidates.flatMap((column) => dates.firstScan(column) ?? []);
   if (dates.pending !== null || scans.length > 0) {
     await Promise.all(scans);
     return await executeWithDates(given, dates, execute, maySortByIndex);
@@ -40,33 +47,74 @@ export async function executeWithDates<T>(
     dates.hold(work);
     await work;
   }
+  const work = formatsToMeet(
+    args.flatMap((value) => targets.get(value) ?? []),
+    dates,
+  );
+  if (work !== null && dates.pending === null && routeOf(query.sql) !== "read") dates.hold(work);
+  const formats = work && (await work);
   const values = args.map((value) => {
-    const target = targets.get(value);
-    // SQLite's date functions do not understand milliseconds.
-    if (target === "date function") return toValue(value, dates.option ?? "iso8601");
-    if (!types.isDate(value)) return toValue(value, "iso8601");
-    if (target !== undefined) dates.noteWrite(target);
-    return toValue(value, dates.formatFor(target));
+    const target = types.isDate(value) ? targets.get(value) : undefined;
+    if (target?.kind === "write") {
+      dates.noteWrite(target.column);
+      return toValue(value, dates.formatFor(target.column));
+    }
+    const format = target && !Number.isNaN(Number(value)) && formats?.get(target);
+    return format ? spelled(value as Date, format) : toValue(value, dates.option ?? "iso8601");
   });
   try {
     return await execute(query.sql, values);
   } catch (error) {
     const isMismatch = error instanceof SqlError && error.code === "SQLITE_MISMATCH";
-    if (!isMismatch || !maySortByIndex || sorted.length === 0) throw error;
+    if (!isMismatch || !maySortByIndex || candidates.length === 0) throw error;
     return await executeWithDates(given, dates, execute, false);
   }
 }
 
 function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
-  const none = { query: given, targets: new Map<unknown, DateTarget>(), sorted: [] };
+  const none = { query: given, targets: new Map<unknown, DateTarget>(), candidates: [] };
   if (!given.args.some(types.isDate) && !CANDIDATE.test(given.sql)) return none;
   const statement = new DateStatement(given, dates);
   if (!statement.isUnderstood || /^(?:create|alter)$/.test(statement.word(0))) return none;
   const isRead = routeOf(given.sql) === "read";
   const comparisons = new DateComparisons(statement, dates, maySortByIndex && isRead);
   const query = comparisons.rewrite() ?? given;
-  const targets = query.args.some(types.isDate) ? statement.targets() : none.targets;
-  return { query, targets, sorted: comparisons.candidates };
+  const targets = query.args.some(types.isDate) ? targetsOf(statement) : none.targets;
+  return { query, targets, candidates: comparisons.candidates };
+}
+
+/** Finds the format for each target that dates meet as they are. Returns null if there is none. */
+function formatsToMeet(targets: readonly DateTarget[], dates: DateColumns) {
+  const met = [...new Set(targets)].filter((target) => target.kind === "meet");
+  if (met.length === 0) return null;
+  const columns = [...new Set(met.flatMap((target) => target.columns))];
+  return Promise.all(columns.map((column) => dates.currentFormats(column))).then((found) => {
+    const formatsOf = (column: DateColumn) => found[columns.indexOf(column)] ?? [];
+    return new Map(met.map((target) => [target, sharedFormat(target.columns, formatsOf, dates)]));
+  });
+}
+
+/** @throws BalsaError REFUSED if the columns have several formats */
+function sharedFormat(
+  columns: readonly DateColumn[],
+  formatsOf: (column: DateColumn) => readonly string[],
+  dates: DateColumns,
+): string | undefined {
+  const [format, ...others] = new Set(columns.flatMap(formatsOf));
+  if (others.length === 0 && format !== IRREGULAR)
+    return format ?? (columns[0] && FORMAT_NAMES[dates.formatFor(columns[0])]);
+  const updates = [...new Set(columns)]
+    .filter((column) => formatsOf(column).some((one) => one !== FORMAT_NAMES.iso8601))
+    .map(({ table, name }) => {
+      const column = quoteName(name);
+      const text = `strftime('%Y-%m-%dT%H:%M:%f+00:00', ${instant(column)} / 1000.0, 'unixepoch')`;
+      return `UPDATE ${quoteName(table)} SET ${column} = ${text} WHERE typeof(${instant(column)}) != 'text';`;
+    });
+  throw new BalsaError(
+    "REFUSED",
+    "a Date in this query meets dates that are stored in several formats: compare it directly " +
+      `with a column, or convert the stored dates (for a view, in its table) with ${updates.join(" ")}`,
+  );
 }
 
 /** Returns the positions of the dates for each unique key that may hold another format. */
@@ -78,8 +126,9 @@ function keysToLookUp(
   const keys = new Map<DateColumn, number[]>();
   for (const [at, value] of args.entries()) {
     if (!types.isDate(value) || Number.isNaN(value.getTime())) continue;
-    const column = targets.get(value);
-    if (typeof column !== "object" || !column.isKey) continue;
+    const target = targets.get(value);
+    const column = target?.kind === "write" ? dates.rootOf(target.column) : null;
+    if (!column?.isKey) continue;
     if (`${dates.scanned(column)?.formats}` === FORMAT_NAMES[dates.formatFor(column)]) continue;
     if (!keys.has(column)) keys.set(column, []);
     keys.get(column)?.push(at);

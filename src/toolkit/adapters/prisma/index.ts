@@ -36,7 +36,7 @@ interface Query {
 export interface PrismaBalsaOptions {
   /**
    * How a DateTime is written to a column that has no format yet: as text (`iso8601`), or as
-   * milliseconds (`unixepoch-ms`). The default is the format of most other columns, or text.
+   * milliseconds (`unixepoch-ms`). The default is the format of the table's other dates, or text.
    */
   readonly timestampFormat?: TimestampFormat | undefined;
   /** Ignored, because `prisma migrate` does not run through an adapter. */
