@@ -1,7 +1,7 @@
-/** Tells from their statements whether migrations may run in another order, or a second time. */
+/** Tells from their statements whether migrations may run in another order. */
 
 import { nameAt, tokensOf, wordOf } from "../../model/tokenizer.ts";
-import { type Head, keyOf, statementsOf } from "./statements.ts";
+import { type Head, statementsOf } from "./statements.ts";
 
 /** What a statement does with a name. To `extend` a table is to add a column. */
 type Use = "define" | "write" | "extend" | "read" | "refer";
@@ -59,29 +59,4 @@ function* tablesIn(text: string): Generator<[string, Use]> {
     else if (word === "from" || AFTER_FROM.test(word)) isInFrom.splice(-1, 1, word === "from");
     before = (word === "," || word === "(") && isInFrom.at(-1) ? "from" : word;
   }
-}
-
-/**
- * Whether a migration can run again without harm: it changes no rows, or the migrations since its
- * first run have undone the schema change with which it begins.
- */
-export function isSafeToRepeat(sql: string, between: readonly string[]): boolean {
-  const changes = statementsOf(sql).filter(({ head, write }) => head !== null || write !== null);
-  const keepsRows = (head: Head | null) =>
-    head !== null &&
-    (head.type !== "table" ||
-      head.verb === "create" ||
-      (head.verb === "alter" && head.rest[0] === "add"));
-  if (changes.every(({ head }) => keepsRows(head))) return true;
-  const first = changes[0]?.head ?? null;
-  const since = between.flatMap(statementsOf);
-  return first !== null && since.some(({ head }) => head !== null && undoes(head, first));
-}
-
-function undoes(later: Head, first: Head): boolean {
-  if (first.newName !== null) return later.newName === first.name;
-  if (keyOf(later) !== keyOf(first)) return false;
-  if (first.verb === "create") return later.verb === "drop" || later.newName !== null;
-  // SQLite itself refuses to repeat an ALTER TABLE that has not been undone.
-  return first.verb === "alter" || later.verb === "create";
 }

@@ -51,15 +51,25 @@ export function counterStatements(
       ...saves.map(({ at }) => `DROP TABLE ${saved(at)}`),
     ];
     return [
-      // Rows that the file adds after the copy get new ids. Without a copy, they get SQLite's.
+      // Rows that the file adds after copying ids get new ones. Otherwise they get SQLite's.
       ...(successor?.copies ?? [])
         .filter(({ at }) => at > firstAt)
-        .map(({ at, name: table }) => ({ at: at + 1, sql: raise(table, at) })),
+        .map(({ at, name: table, columns }) => ({
+          at: at + 1,
+          sql: `${raise(table, at)} AND ${hasKey(table, columns)}`,
+        })),
       ...saves.map(({ at }) => ({ at, sql: `CREATE TEMP TABLE ${saved(at)} AS ${present}` })),
       ...closing.map((sql) => ({ at: "end" as const, sql })),
       ...(successor === null ? [] : [forget]),
     ];
   });
+}
+
+/** An SQL condition: an INSERT into these columns supplies the ids. */
+function hasKey(table: string, columns: readonly string[] | null): string {
+  if (columns === null || columns.some((name) => /^(?:rowid|_rowid_|oid)$/.test(name))) return "1";
+  return `EXISTS (SELECT 1 FROM pragma_table_info(${quoteText(table)}) AS c
+    WHERE c.pk AND lower(c.name) IN (${columns.map(quoteText)}))`;
 }
 
 function hasCounter({ head, text }: MigrationStatement): boolean {

@@ -14,7 +14,7 @@ import { dryRun } from "./dry-run.ts";
 import { CREATE, readHistory, recordStatement, TABLE, toolStatements } from "./history.ts";
 import { type Migration, type MigrationFolder, readMigrations } from "./migration-files.ts";
 import { Plan } from "./plan.ts";
-import { isStatementError, joined, MigrationScript } from "./script.ts";
+import { isStatementError, joined, MigrationScript, mayRestore } from "./script.ts";
 
 /** Options for `migrate`. */
 export interface MigrateOptions {
@@ -209,8 +209,25 @@ async function applyPending(
       const records = [...updates, recordStatement(next), ...toolStatements(next, history)];
       const rowCount = at === 0 ? history.applied.length : plan.rowCount + at;
       onStarted?.(next.name);
-      if (!(await write(writer, rowCount, records, new MigrationScript(next, folder.migrations))))
-        break;
+      const scriptOf = (each: Migration, trustsNext: boolean) =>
+        new MigrationScript(each, folder.migrations, pending, trustsNext);
+      const alone = scriptOf(next, false);
+      const isWritten = await write(writer, rowCount, records, alone).catch(async (error) => {
+        // A rebuild may leave an object to a later file only if the run will get past that file.
+        const last = alone.hasLosses
+          ? pending.findLastIndex((each) => mayRestore(each, error))
+          : -1;
+        if (last <= at) throw error;
+        const scripts = pending.slice(at, last + 1).map((each) => scriptOf(each, true));
+        try {
+          await dryRun(db, scripts, deadlineMs, totalMsOf(scripts.length, deadlineMs));
+        } catch (failure) {
+          if ((await readHistory(db)).applied.length === rowCount) throw failure;
+          return false;
+        }
+        return write(writer, rowCount, records, scriptOf(next, true));
+      });
+      if (!isWritten) break;
       done.push(next.name);
       onApplied?.(next.name);
       await awaitReadable(writer, deadlineMs);
@@ -223,6 +240,10 @@ async function applyPending(
   // instances applied.
   await db.ready({ deadlineMs });
   return done;
+}
+
+function totalMsOf(migrations: number, deadlineMs: number): number {
+  return Math.min(deadlineMs * migrations, DEADLINE_MS);
 }
 
 /** Waits until SQLite has committed a large migration, which can take longer than a read may. */
@@ -282,9 +303,9 @@ async function tryPending(
 ): Promise<string[]> {
   const files = await readMigrations(folder);
   const { pending } = new Plan(files, await readHistory(db)).toRun(choices);
-  const scripts = pending.map((each) => new MigrationScript(each, files.migrations));
+  const scripts = pending.map((each) => new MigrationScript(each, files.migrations, pending, true));
   if (pending.length > 0)
-    await dryRun(db, scripts, deadlineMs, Math.min(deadlineMs * pending.length, DEADLINE_MS));
+    await dryRun(db, scripts, deadlineMs, totalMsOf(pending.length, deadlineMs));
   return pending.map(({ name }) => name);
 }
 

@@ -4,7 +4,7 @@
 
 import { BalsaError } from "../../model/errors.ts";
 import { statementTexts } from "../../model/tokenizer.ts";
-import { conflictOf, isSafeToRepeat } from "./conflicts.ts";
+import { conflictOf } from "./conflicts.ts";
 import { haveSameNumber, isLater, isMisordered, labelOf } from "./file-names.ts";
 import {
   type History,
@@ -17,6 +17,7 @@ import {
   toolStatements,
 } from "./history.ts";
 import { checksumsOfParts, type Migration, type MigrationFolder } from "./migration-files.ts";
+import { isSafeToRepeat } from "./repeats.ts";
 import { Schema } from "./statements.ts";
 
 /** The baseline of a database that has none of the migrations. */

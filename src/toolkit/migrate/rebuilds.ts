@@ -3,7 +3,7 @@
  * alter a column (docs/decisions/clients.md#migrations).
  */
 
-import type { MigrationStatement } from "./statements.ts";
+import type { MigrationStatement, Write } from "./statements.ts";
 
 /** A table or view, followed through the renames of one migration. */
 export interface FollowedTable {
@@ -13,7 +13,11 @@ export interface FollowedTable {
   /** Whether the migration has certainly created it. */
   readonly isNew: boolean;
   /** The INSERT … SELECT statements that fill it, each with the name that it has by then. */
-  readonly copies: { readonly at: number; readonly name: string }[];
+  readonly copies: {
+    readonly at: number;
+    readonly name: string;
+    readonly columns: Write["columns"];
+  }[];
 }
 
 /** The statement at index `at` drops or renames `table`. */
@@ -41,7 +45,8 @@ export function nameHistories(statements: readonly MigrationStatement[]): Map<st
     return tables.get(name) as FollowedTable;
   };
   for (const { at, head, write } of statements) {
-    if (write?.isCopy) tableOf(write.table).copies.push({ at, name: write.table });
+    if (write?.isCopy)
+      tableOf(write.table).copies.push({ at, name: write.table, columns: write.columns });
     if (head?.type !== "table" && head?.type !== "view") continue;
     const { name, verb, newName } = head;
     if (verb === "create") historyOf(name).successor = tableOf(name, !head.isConditional);

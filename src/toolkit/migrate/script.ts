@@ -15,8 +15,14 @@ type StatementError = SqlError | BalsaError;
 const KEYS_OFF = "PRAGMA foreign_keys = OFF";
 /** A rebuild by Prisma, Drizzle or Atlas, which lists all indexes that their schema still has. */
 const GENERATED_REBUILD = /-- RedefineTables?\b|CREATE TABLE `(?:__)?new_/;
-/** An index as those tools write it. A partial index or an expression is usually added by hand. */
-const IS_GENERATED_INDEX = `old.sql GLOB 'CREATE UNIQUE INDEX ["\`]* ON ["\`]*(["\`]*)' AND old.sql NOT GLOB '*)*)'`;
+const INDEX_COLUMNS =
+  "replace(replace(substr(old.sql, instr(old.sql, '(')), ' ASC', ''), ' DESC', '')";
+/**
+ * An index as those tools write it, with nothing but quoted names in its list. A condition, an
+ * expression or a collation is usually added by hand.
+ */
+const IS_GENERATED_INDEX = `old.sql GLOB 'CREATE UNIQUE INDEX ["\`]* ON ["\`]*(["\`]*)'
+  AND ${["*)*)", '*[^(, ]["`][^,)]*', '*[^"`][,)]*'].map((other) => `${INDEX_COLUMNS} NOT GLOB '${other}'`).join(" AND ")}`;
 
 /** Every migration needs the schema changes of all others, in every database. */
 const schemaChanges = new WeakMap<Migration, MigrationStatement[]>();
@@ -26,6 +32,14 @@ function schemaChangesOf(migration: Migration): MigrationStatement[] {
     schemaChanges.get(migration) ?? statementsOf(migration.sql).filter(({ head }) => head !== null);
   schemaChanges.set(migration, changes);
   return changes;
+}
+
+/** Whether a migration creates or drops an object whose loss the error reports. */
+export function mayRestore(migration: Migration, error: Error): boolean {
+  return schemaChangesOf(migration).some(
+    ({ head }) =>
+      head !== null && error.message.toLowerCase().includes(`the ${head.type} ${head.name}`),
+  );
 }
 
 /** Whether the error was caused by a statement rather than by the cluster. */
@@ -44,19 +58,30 @@ export class MigrationScript {
   readonly migration: Migration;
   /** How the file depends on foreign keys; see `keysOf`. */
   readonly keys: ReturnType<typeof keysOf>;
+  /** Whether it has failed because a rebuild would lose something. */
+  hasLosses = false;
   readonly #own: readonly MigrationStatement[];
   readonly #earlier: readonly Migration[];
-  readonly #later: readonly Migration[];
+  /** The files that come after this one, but are applied. */
+  readonly #applied: readonly Migration[];
+  readonly #next: readonly Migration[];
   /** The built statements, with the position in the file of those that it contains. */
   #steps: readonly { readonly text: string; readonly at?: number; readonly start?: number }[] = [];
 
-  constructor(migration: Migration, folder: readonly Migration[]) {
+  /** @param trustsNext whether a later pending migration may restore what a rebuild loses */
+  constructor(
+    migration: Migration,
+    folder: readonly Migration[],
+    pending: readonly Migration[],
+    trustsNext: boolean,
+  ) {
     const at = folder.indexOf(migration);
     this.migration = migration;
     this.#own = withKeysOfTool(migration);
     this.keys = keysOf(joined(this.#own.map(({ text }) => text)), migration.keys !== "on");
     this.#earlier = folder.slice(0, at);
-    this.#later = folder.slice(at + 1);
+    this.#applied = folder.slice(at + 1).filter((each) => !pending.includes(each));
+    this.#next = trustsNext ? pending.slice(pending.indexOf(migration) + 1) : [];
   }
 
   /** Returns the file's statements, and those that check its rebuilds and keep their counters. */
@@ -85,11 +110,18 @@ export class MigrationScript {
     const checks = lossChecks(histories, {
       own,
       earlier: this.#earlier.flatMap(schemaChangesOf),
-      later: this.#later.flatMap(schemaChangesOf),
-      isRemovedByTool: await this.#isRemovedByTool(),
+      later: this.#next.flatMap(schemaChangesOf),
+      // The tool cannot have known the index of a later file, which is applied if this one is late.
+      isRemovedByTool: `${await this.#isRemovedByTool()} AND lower(old.name) NOT IN (${this.#indexesOfApplied().map(quoteText)})`,
       hasTool: this.migration.tool !== null,
     });
     return [...checks, ...counterStatements(own, histories, await readCounters(db))];
+  }
+
+  #indexesOfApplied(): string[] {
+    return this.#applied
+      .flatMap(schemaChangesOf)
+      .flatMap(({ head }) => (head?.isUnique ? head.name : []));
   }
 
   async #isRemovedByTool(): Promise<string> {
@@ -109,6 +141,7 @@ export class MigrationScript {
     const { path, sql } = this.migration;
     const { at: statementIndex = 0, start } = this.#steps[error.statementIndex - first] ?? {};
     const losses = describeLosses(error.message);
+    this.hasLosses = losses !== null;
     if (losses !== null) return new BalsaError("REFUSED", `${path}: ${losses}`);
     const line = start === undefined ? "" : `:${sql.slice(0, start).split("\n").length}`;
     const message = `${path}${line}: ${error.message}${keysAdvice(this.migration, error.code)}`;

@@ -41,8 +41,16 @@ export interface MigrationStatement {
   readonly at: number;
   readonly start: number;
   readonly head: Head | null;
-  /** The table whose rows it writes. A copy is an INSERT with a SELECT. */
-  readonly write: { readonly table: string; readonly isCopy: boolean } | null;
+  readonly write: Write | null;
+}
+
+/** A statement that writes rows. */
+export interface Write {
+  readonly table: string;
+  /** Whether it is an INSERT that selects its rows FROM somewhere. */
+  readonly isCopy: boolean;
+  /** The columns that an INSERT lists or an UPDATE sets, or null if it does not name them. */
+  readonly columns: readonly string[] | null;
 }
 
 const HEAD =
@@ -87,23 +95,27 @@ function withoutSchema(words: readonly string[]): readonly string[] {
   return words[1] === "." ? words.slice(2) : words;
 }
 
-function writeOf(text: string): MigrationStatement["write"] {
+function writeOf(text: string): Write | null {
   if (!WRITES.includes(foldCase(/^\w*/.exec(text)?.[0] ?? ""))) return null;
+  /** The tokens from the verb on, until the rows begin. */
   const words: string[] = [];
-  let depth = 0;
+  let [depth, hasFrom] = [0, false];
   for (const token of tokensOf(text)) {
+    const word = depth === 0 ? (wordOf(text, token) ?? "") : "";
     depth += Number(isOperator(text, token, "(")) - Number(isOperator(text, token, ")"));
-    const isVerb = depth === 0 && WRITES.indexOf(wordOf(text, token) ?? "") > 0;
-    if (words.length > 0 || isVerb) words.push(nameAt(text, token) ?? text.charAt(token.start));
-    // The longest form is INSERT OR IGNORE INTO main.name.
-    if (words.length === 7) break;
+    if (words.length === 0 && WRITES.indexOf(word) <= 0) continue;
+    hasFrom = word === "from" && words[0] !== "delete" && words.at(-1) !== "distinct";
+    if (hasFrom || word === "values" || word === "where") break;
+    words.push(nameAt(text, token) ?? text.charAt(token.start));
   }
   const [verb] = words;
   const at = (words[1] === "or" ? 3 : 1) + (verb === "update" ? 0 : 1);
-  const [table] = withoutSchema(words.slice(at));
-  const isInsert = verb === "insert" || verb === "replace";
-  const isCopy = isInsert && /select/i.test(text) && namesIn(text).has("select");
-  return table === undefined ? null : { table, isCopy };
+  const [table, ...rest] = withoutSchema(words.slice(at));
+  if (table === undefined) return null;
+  const isAssigned = (_: string, at: number) =>
+    rest[at + 1] === "=" && /^(?:set|,)$/.test(rest[at - 1] ?? "");
+  if (verb === "update") return { table, isCopy: false, columns: rest.filter(isAssigned) };
+  return { table, isCopy: hasFrom, columns: rest[0] === "(" ? columnsOf(rest) : null };
 }
 
 /** Returns all keywords and identifiers in some SQL, in lower case. */

@@ -617,3 +617,62 @@ test.for([
   for (const run of [tryMigrations, migrate]) await run(db, folder, RUN_ALL);
   expect(await count("pet")).toBe(pets);
 });
+
+test("PRAGMA foreign_keys = ON does not carry over into the next dbmate file", async () => {
+  await addFiles([
+    `-- migrate:up transaction:false
+     PRAGMA foreign_keys = ON; CREATE TABLE owner (id INTEGER PRIMARY KEY); INSERT INTO owner VALUES (1);
+     CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO pet VALUES (1)`,
+    "-- migrate:up\nREPLACE INTO owner VALUES (1)",
+  ]);
+  await migrate(db, folder);
+  expect(await count("pet")).toBe(1);
+});
+
+test("a late rebuild fails if it would lose the objects of a later, applied file", async () => {
+  write("1.sql", `CREATE TABLE account ${COLUMNS}; CREATE TABLE audit (name)`);
+  write("3.sql", `${TRIGGER}; CREATE UNIQUE INDEX "by_name" ON "account"("name")`);
+  await migrate(db, folder);
+  write("2.sql", `-- RedefineTables\n${COPY_FIRST}`);
+  for (const run of [tryMigrations, migrate]) {
+    const { message } = await run(db, folder, { assumeNew: "2" }).catch((error) => error);
+    expect(message).toContain("would lack the trigger added");
+    expect(message).toContain("would lack the index by_name");
+  }
+});
+
+test("a rebuild does not run if the file that restores its objects fails", async () => {
+  await addFiles([ACCOUNTS, COPY_FIRST, `DELETE FROM nowhere; ${TRIGGER}; ${UNIQUE}`]);
+  await expect(migrate(db, folder)).rejects.toThrow("3.sql:1: no such table: nowhere");
+  expect(await objectNames()).toEqual(["added", "by_name", "by_note"]);
+  write("3.sql", `${TRIGGER}; ${UNIQUE}`);
+  const runs = Array.from({ length: 3 }, () => migrate(db, folder));
+  expect((await Promise.all(runs)).flat().sort()).toEqual(["2", "3"]);
+});
+
+test.for([
+  ['"a" COLLATE NOCASE', true],
+  ['"a" COLLATE "nocase", "b"', true],
+  ['"a"||"b"', true],
+  ['"a" DESC, "b"', false],
+] as const)("a generated rebuild misses a unique index on (%s): %s", async ([key, isMissed]) => {
+  await addFiles([
+    `CREATE TABLE t (a, b); CREATE UNIQUE INDEX "i" ON "t"(${key})`,
+    "-- RedefineTables\nCREATE TABLE n (a, b); DROP TABLE t; ALTER TABLE n RENAME TO t",
+  ]);
+  const outcome = await migrate(db, folder).catch((error) => error.message);
+  expect(outcome.includes("would lack the index i")).toBe(isMissed);
+});
+
+test.for([
+  "(name) SELECT 'x' WHERE NOT EXISTS (SELECT 1 FROM account)",
+  "(name) SELECT * FROM (SELECT 'x')",
+  "SELECT 1, 'x'",
+  "VALUES (1, (SELECT count(*) FROM audit))",
+])("seeds get SQLite's ids after INSERT INTO account %s", async (rows) => {
+  const sql = `${WITHOUT_BOTH} DROP TABLE account; CREATE TABLE account ${COLUMNS};
+    INSERT INTO account ${rows}; INSERT INTO account (name) VALUES ('y')`;
+  await addFiles([ACCOUNTS, sql]);
+  await migrate(db, folder);
+  await expectAsSqlite(ACCOUNTS + sql);
+});

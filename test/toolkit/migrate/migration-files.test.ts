@@ -270,7 +270,28 @@ describe("history", () => {
     expect(await pending()).toEqual(["1_a", "2_b"]);
   });
 
+  const rebuild = (columns: string, values = "a") =>
+    `CREATE TABLE n (${columns}); INSERT INTO n (a) SELECT ${values} FROM t; DROP TABLE t; ALTER TABLE n RENAME TO t`;
+
   test.for([
+    [rebuild("a", "a * 100"), rebuild("a NOT NULL")],
+    [rebuild("a"), rebuild("a, b")],
+    [
+      "DROP VIEW v; UPDATE t SET a = a * 100; CREATE VIEW v AS SELECT 1",
+      "DROP VIEW v; CREATE VIEW v AS SELECT 2",
+    ],
+    ["DROP TABLE t; CREATE TABLE t (a)", "DROP TABLE t; CREATE TABLE t (a, b)"],
+    ["ALTER TABLE t DROP a; ALTER TABLE t ADD a", "ALTER TABLE t ADD b"],
+    ["ALTER TABLE t ADD b; UPDATE t SET a = a * 100", "ALTER TABLE t DROP b"],
+  ] as const)("%s is still a copy after %s", async ([sql, between]) => {
+    write({ "1_a.sql": sql, "2_b.sql": between, "3_c.sql": sql });
+    await expect(pending()).rejects.toThrow("3_c.sql seems to be a copy of 1_a");
+  });
+
+  test.for([
+    [rebuild("a DEFAULT 1", "coalesce(a, 1) AS a"), rebuild("a DEFAULT 2")],
+    [`-- You are about to drop the column \`b\`\n${rebuild("a")}`, "ALTER TABLE t ADD b"],
+    ["CREATE TABLE t (a); INSERT INTO t VALUES (1)", "DROP TABLE t"],
     ["CREATE INDEX i ON t (a)", "DROP INDEX i"],
     ["ALTER TABLE t ADD b; UPDATE t SET b = a", "ALTER TABLE t DROP b"],
     [DOWN, UP],
