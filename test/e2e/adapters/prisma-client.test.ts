@@ -208,7 +208,9 @@ describe("Prisma's dates", () => {
   );
 
   test.each([iso, ms, spaced])("repeat the stored value of their parent (%#)", async (format) => {
+    const other = (format === ms ? iso : ms)(1);
     await db.exec(`${VISIT}; INSERT INTO Visit (id, at) VALUES (1, ${format(1)});
+      CREATE TABLE Old (a DATE, b DATE); INSERT INTO Old VALUES (${other}, ${other});
       ${COUPON.replace("expires DATETIME", "$& REFERENCES Visit (at)")}`);
     const prisma = await prismaClient(cluster.url);
     await prisma.visit.create({ data: { id: 2, at: at(2) } });
