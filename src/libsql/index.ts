@@ -1,9 +1,11 @@
 /** The "balsa/libsql" entry point: a `fetch` that connects libSQL clients to a whole cluster. */
 
+import { exposeAwaits, resumeAsCallback } from "../client/adapter/callback-context.ts";
 import { type ConnectTarget, toConnectOptions } from "../client/options/url.ts";
 import { BalsaError } from "../model/errors.ts";
 import { NAMESPACE_HEADERS, NAMESPACE_REFUSAL, tenantOf } from "../model/host-tenant.ts";
 import { ANONYMOUS } from "../model/users.ts";
+import { withResolvers } from "../std/with-resolvers.ts";
 import { LibsqlService } from "./libsql-service.ts";
 import { encodeError } from "./protocol.ts";
 
@@ -33,6 +35,9 @@ export interface ClusterFetch {
  */
 export function clusterFetch(cluster: ConnectTarget): ClusterFetch {
   const service = new LibsqlService(toConnectOptions(cluster));
+  const closed = withResolvers<void>();
+  // A transaction's first statement is awaited before its request arrives here.
+  exposeAwaits(closed.promise);
   // Authorization is left to the nodes, which check the credentials in `cluster`.
   const caller = { user: ANONYMOUS, role: "admin", delegation: null } as const;
   const answer = async (input: string | URL | Request, init?: RequestInit): Promise<Response> => {
@@ -42,10 +47,13 @@ export function clusterFetch(cluster: ConnectTarget): ClusterFetch {
     const { host, pathname: path } = new URL(request.url);
     const tenant = tenantOf(host, () => ["balsa", ...service.endpoints]);
     const body = await request.text();
-    const { status, text } = await service.answer({ path, body, caller, tenant });
+    const { status, text, guard } = await service.answer({ path, body, caller, tenant });
+    // The code that awaits a statement belongs to its transaction. If it issues another after
+    // `commit()`, the client rejects that, and the unhandled error prevents the commit.
+    if (guard !== undefined) await resumeAsCallback(Promise.resolve(), () => guard);
     return jsonResponse(status, text);
   };
-  return Object.assign(answer, { close: () => service.close() });
+  return Object.assign(answer, { close: () => service.close().finally(closed.resolve) });
 }
 
 function jsonResponse(status: number, text: string): Response {

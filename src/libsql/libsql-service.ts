@@ -79,6 +79,8 @@ export interface TextAnswer {
   readonly text: string;
   /** See `HttpAnswer`. */
   readonly node?: number | undefined;
+  /** Inside an application, the guard of the transaction that the request leaves open. */
+  readonly guard?: SqlStream["guard"];
 }
 
 interface CachedClient {
@@ -145,7 +147,7 @@ export class LibsqlService {
             return this.#pipeline(stream, request, caller, keep);
           return this.#single(stream, { ...request, type }, keep);
         });
-        return { status: 200, text };
+        return { status: 200, text, guard: this.#node === 0 ? stream.guard : undefined };
       } catch (error) {
         await stream.close();
         throw error;

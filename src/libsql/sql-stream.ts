@@ -117,6 +117,11 @@ export class SqlStream {
     return this.#connection.isInTransaction;
   }
 
+  /** The guard of the open transaction, if there is one. */
+  get guard(): SqlConnection["outerReadGuard"] {
+    return this.#connection.outerReadGuard;
+  }
+
   /** Call this before the first statement of each HTTP request. */
   beginRequest(): void {
     this.#issued = this.#connection.lostCommits;

@@ -1,13 +1,62 @@
-/** Attributes unhandled errors to a transaction whose callback an ORM runs outside its scope. */
+/** Finds the code that belongs to an ORM's transaction, which runs outside Balsa's own scope. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { promiseHooks } from "node:v8";
+import { nextTurn } from "../../std/timers.ts";
 import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
+import { untilCallsArrive } from "../transaction/open-calls.ts";
 
 const callbacks = new AsyncLocalStorage<OuterReadGuard>();
+const watched = new WeakSet<OuterReadGuard>();
+
+function watch(guard: OuterReadGuard): void {
+  if (!watched.has(guard)) guard.addContext(() => callbacks.getStore() === guard);
+  watched.add(guard);
+}
 
 /** Calls `run`. The guard's transaction does not commit if work that it starts fails unhandled. */
 export function runAsCallback<T>(guard: OuterReadGuard | undefined, run: () => T): T {
   if (guard === undefined || callbacks.getStore() === guard) return run();
-  guard.addContext(() => callbacks.getStore() === guard);
+  watch(guard);
   return callbacks.run(guard, run);
+}
+
+/** Like `runAsCallback`, for the code that awaits the start of a transaction without a callback. */
+export async function resumeAsCallback<T>(
+  begun: Promise<T>,
+  guardOf: (transaction: T) => Promise<OuterReadGuard | undefined> | OuterReadGuard | undefined,
+): Promise<T> {
+  exposeAwaits();
+  const transaction = await begun;
+  const guard = await guardOf(transaction);
+  if (guard === undefined || callbacks.getStore() === guard) return transaction;
+  watch(guard);
+  await resumeWith(callbacks, guard);
+  return transaction;
+}
+
+/**
+ * Sets a store for all code that resumes because the returned promise resolves. An `enterWith` in
+ * the call that begins a transaction would also reach the other branches that its caller starts.
+ */
+export async function resumeWith<T>(storage: AsyncLocalStorage<T>, store: T): Promise<void> {
+  await nextTurn();
+  enterMicrotasks(storage, store);
+}
+
+/** Sets a store for the microtasks of this turn. They must all be consequences of the caller. */
+export function enterMicrotasks<T>(storage: AsyncLocalStorage<T>, store: T): void {
+  // Before Node 24, this installs the storage's own hook, which must run first.
+  storage.run(store, () => {});
+  const stop = promiseHooks.onBefore(() => storage.enterWith(store));
+  void untilCallsArrive().then(() => stop());
+}
+
+/**
+ * Lets `resumeWith` reach an `await`, which V8 reports only if a hook is set when it starts.
+ * @param until by default, it covers the caller's own
+ */
+export function exposeAwaits(until: Promise<void> = Promise.resolve()): void {
+  const stop = promiseHooks.onBefore(() => {});
+  void until.then(() => stop());
 }

@@ -3,13 +3,13 @@
  * commits while queries are pending, and ignores `readOnly` on SQLite.
  */
 
-import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../model/errors.ts";
+import { nextTurn } from "../../std/timers.ts";
 import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
 import { callsPending, neverRan, untilCallsArrive } from "../transaction/open-calls.ts";
-import { runAsCallback } from "./callback-context.ts";
+import { exposeAwaits, runAsCallback } from "./callback-context.ts";
 import { type BuilderSource, trackBuilders } from "./knex-builders.ts";
-import { UndoneWrites } from "./undone-writes.ts";
+import { Nesting } from "./nesting.ts";
 
 type End = (connection: object, value: unknown) => Promise<unknown>;
 
@@ -21,6 +21,7 @@ export interface KnexTransaction {
   readonly trxClient: BuilderSource & {
     /** Receives Knex's own statements as strings, and rejects all queries after the end. */
     query(connection: object, query: string | object): Promise<unknown>;
+    transaction(...args: unknown[]): object;
     _query(connection: object, query: { readonly sql: string }): Promise<unknown>;
   };
   /** Sends one of Knex's own statements. Its error reaches only the transaction's promise. */
@@ -36,17 +37,12 @@ export interface KnexTransaction {
 interface Calls {
   started: number;
   pending: number;
-  /** Shared by all levels. */
-  readonly undone: UndoneWrites;
-  /** Whether the application commits it, so that no callback shows which code belongs to it. */
-  isManual: boolean;
+  readonly nesting: Nesting;
 }
 
 /** For each transaction, its own calls and those of the transactions around it. */
 const callsOf = new WeakMap<object, readonly Calls[]>();
 const guarded = new WeakSet<object>();
-/** The nested transaction whose callback has started the running code, and those around it. */
-const running = new AsyncLocalStorage<readonly Calls[]>();
 
 /** Whether a guarded transaction has used the connection. */
 export const isGuarded = (connection: object): boolean => guarded.has(connection);
@@ -65,13 +61,9 @@ export function guardKnexTransactions(
   const { query, _onAcquire } = target;
   target._onAcquire &&= function (callback, connection) {
     const watched = (trx: unknown) => {
-      const levels = callsOf.get(this) ?? [];
-      const [own, outer] = levels;
+      const [own, outer] = callsOf.get(this) ?? [];
       const run = () => runAsCallback(guardOf(connection), () => callback(trx));
-      if (own === undefined || outer === undefined) return run();
-      const result = running.run(levels, run);
-      own.isManual = typeof Object(result).then !== "function";
-      return result;
+      return own === undefined || outer === undefined ? run() : own.nesting.run(run);
     };
     return _onAcquire?.call(this, watched, connection);
   };
@@ -85,22 +77,29 @@ export function guardKnexTransactions(
 
 function guard(trx: KnexTransaction, connection: object, isNested: boolean): void {
   const outer = callsOf.get(trx.outerTx ?? trx) ?? [];
-  const undone = outer[0]?.undone ?? new UndoneWrites();
-  const calls: Calls = { started: 0, pending: 0, undone, isManual: !trx._onAcquire };
+  const nesting = new Nesting(outer[0]?.nesting.current);
+  const calls: Calls = { started: 0, pending: 0, nesting };
   const levels = [calls, ...outer];
   callsOf.set(trx, levels);
   guarded.add(connection);
   const { trxClient: client } = trx;
   const findUnrun = trackBuilders(client);
   const [query, original] = [client.query.bind(client), client._query.bind(client)];
-  const isInside = () => calls.isManual || running.getStore()?.includes(calls) === true;
   const send: typeof original = (on, given) => {
     const result = original(on, given);
-    const inside = [...levels, ...(running.getStore() ?? [])];
-    // A query on a nested transaction's own handle belongs to it, from whichever code it comes.
-    if (isNested) running.run(inside, () => undone.note(given.sql, result, isInside));
-    else undone.note(given.sql, result, () => true);
-    return result;
+    const { isStarting } = nesting;
+    nesting.note(given.sql, result);
+    if (!isStarting) return result;
+    return result.then(async (answer) => {
+      // An old Knex has no place to observe the callback, which this answer starts.
+      await (trx._onAcquire ? nextTurn() : nesting.resume());
+      return answer;
+    });
+  };
+  const nest = client.transaction.bind(client);
+  client.transaction = (...args) => {
+    exposeAwaits();
+    return nest(...args);
   };
   let isEnding = false;
   let failure: { readonly error: unknown } | null = null;
@@ -124,7 +123,7 @@ function guard(trx: KnexTransaction, connection: object, isNested: boolean): voi
       if (pending > 0 || calls.started > started) throw callsPending();
       const unrun = findUnrun();
       if (unrun !== null) throw neverRan(unrun);
-      if (!isNested) undone.check();
+      if (!isNested && nesting.refusal !== null) throw nesting.refusal;
       return await send(connection, end);
     } catch (error) {
       failure = { error };

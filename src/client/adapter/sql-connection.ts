@@ -265,9 +265,8 @@ export class SqlConnection {
           raw ? { ...edit, rows: edit.rows.map(Object.values) } : edit,
         );
       }
-      const exact = withExactArithmetic(sql, args);
-      const statement = on.prepare(this.#tracker.trackLegacyAlter(exact.sql));
-      return (raw ? statement.raw() : statement).query(exact.args) as Promise<object>;
+      const statement = on.prepare(this.#tracker.trackLegacyAlter(withExactArithmetic(sql, args)));
+      return (raw ? statement.raw() : statement).query(args) as Promise<object>;
     };
     const open = this.#transaction();
     if (open !== null) return (await open.run(run)) as StatementResult<R>;
@@ -482,10 +481,12 @@ export async function setForeignKeys(
 
 /**
  * Adapts a statement for a batch that emulates a transaction, where `PRAGMA foreign_keys` has no
- * effect, as in SQLite.
+ * effect, as in SQLite, and where sums stay exact.
  */
 export function inTransaction(statement: StatementInput): StatementInput {
-  return controlOf(statement.sql).kind === "keys" ? NO_EFFECT : statement;
+  if (controlOf(statement.sql).kind === "keys") return NO_EFFECT;
+  const sql = withExactArithmetic(statement.sql, statement.args);
+  return sql === statement.sql ? statement : { ...statement, sql };
 }
 
 /** Creates the error that SQLite itself would report. */

@@ -6,6 +6,7 @@
 import { BalsaError } from "../../model/errors.ts";
 import { redirectFile } from "../adapters/sqlite3/connection.ts";
 import sqlite3 from "../adapters/sqlite3/index.ts";
+import { patchOrms } from "../adapters/sqlite3/orm-transactions.ts";
 import type { FileRoutes } from "./files.ts";
 import { log } from "./messages.ts";
 import { checked } from "./statements.ts";
@@ -13,6 +14,7 @@ import { checked } from "./statements.ts";
 type Driver = typeof sqlite3;
 
 export function redirectingSqlite3(routes: FileRoutes, loadOriginal: () => Driver): object {
+  patchOrms();
   let original: Driver | undefined;
   const route = ([filename, ...rest]: unknown[]): [Driver, unknown[]] => {
     const redirection = routes.redirect(filename);

@@ -40,6 +40,8 @@ const ALL = Object.entries({ ...TOOLS, ...ORMS, ...MANUAL });
 const DRIVERS = ["Prisma", "sqlite3", "libSQL"];
 /** In these, the outer handle is another connection. */
 const OTHER_CONNECTION = [...DRIVERS, "Sequelize", "Knex on sqlite3", ...Object.keys(MANUAL)];
+/** These cannot tell whose unhandled error it is. */
+const UNATTRIBUTED = ["Knex without a callback", "TypeORM without a callback"];
 const TABLE = "CREATE TABLE item (id INTEGER PRIMARY KEY)";
 const LARGE = 2n ** 53n + 1n;
 
@@ -123,7 +125,7 @@ describe.each(ALL)("with %s", (name, open) => {
     });
   }
 
-  if (!DRIVERS.includes(name) && !(name in MANUAL)) {
+  if (name === "libSQL" || !(DRIVERS.includes(name) || UNATTRIBUTED.includes(name))) {
     test("nothing commits if work that the callback has started throws unseen", async () => {
       survive("unhandledRejection");
       const tool = await open(cluster.url);
@@ -283,15 +285,19 @@ describe.each([
     expect(await ids()).toEqual([3]);
   });
 
-  test.each<[string, (trx: knex.Knex) => unknown]>([
+  test.each<[string, (trx: knex.Knex.Transaction, k: knex.Knex) => unknown]>([
     ["an insert", (trx) => trx("item").insert({ id: 2 })],
     ["an increment", (trx) => trx("item").increment("id")],
     ["a cloned delete", (trx) => trx("item").clone().del()],
     ["a raw write", (trx) => trx.raw(insert(2))],
+    ["a raw write after WITH", (trx) => trx.raw(`WITH x AS (SELECT 1) ${insert(2)}`)],
+    ["a table", (trx) => trx.schema.createTable("other", (table) => table.integer("id"))],
+    ["a write for transacting()", (trx, k) => k("item").insert({ id: 2 }).transacting(trx)],
   ])("nothing commits if %s is built and never run", async (_, build) => {
-    const transaction = open().transaction(async (trx) => {
+    const k = open();
+    const transaction = k.transaction(async (trx) => {
       await trx("item").insert({ id: 1 });
-      build(trx);
+      build(trx, k);
     });
     await expect(transaction).rejects.toThrow("never ran it");
     expect(await ids()).toEqual([]);
@@ -301,6 +307,8 @@ describe.each([
     const k = open();
     await k.transaction(async (trx) => {
       void [trx("item").where({ id: 1 }), trx.raw("id + 1"), trx.raw(insert(7)).toString()];
+      void [trx.schema.hasTable("item"), trx.raw("WITH x AS (SELECT 1) SELECT * FROM x")];
+      expect(() => trx("item").del().where(JSON.parse("{"))).toThrow();
       trx("item").del().toString();
       await trx("item").insert({ id: 1 }).clone();
       await trx.raw("? on conflict do nothing", [trx("item").insert({ id: 2 })]);
@@ -317,6 +325,17 @@ describe.each([
     await expect(nested).rejects.toThrow("cannot be read-only");
     expect(await ids()).toEqual([]);
   });
+});
+
+test("with clusterFetch, nothing commits if libSQL's commit() cuts off a forEach(async …)", async () => {
+  survive("unhandledRejection");
+  const tool = await TOOLS["libSQL"]?.(cluster.url);
+  const transaction = tool?.transaction(async (send) => {
+    await send(insert(1));
+    for (const id of [2, 3]) void send(insert(id)).then(() => send(insert(id + 10)));
+  });
+  await expect(transaction).rejects.toThrow("not handled");
+  expect(await ids()).toEqual([]);
 });
 
 test("Kysely's read-only transactions can read, and cannot write", async () => {

@@ -1,11 +1,13 @@
 /** Tests that the ORMs neither round an integer nor turn a column into a string. */
 
+import { createClient } from "@libsql/client";
 import { relations, sql } from "drizzle-orm";
 import { integer, numeric, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import knex from "knex";
 import { EntitySchema } from "typeorm";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
+import { clusterFetch } from "../../../src/libsql/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
@@ -105,7 +107,46 @@ describe("an integer beyond 2^53", () => {
     ]);
   });
 
-  test("can be assigned in a row value, which stays as it is written", async () => {
+  test.each<[string, number[]]>([
+    [
+      `INSERT INTO node (id, parent) VALUES (${LARGE}, ?) ON CONFLICT DO UPDATE SET parent = parent + excluded.parent`,
+      [2],
+    ],
+    ["-- credit\nUPDATE node SET parent = parent + ? RETURNING ? + 1", [2, 1]],
+    ["UPDATE node SET parent = parent + ? - ?", [1e16 + 2, 1e16]],
+    ["UPDATE node SET parent = parent + CASE WHEN id > ? THEN ? END", [1, 2]],
+    ["UPDATE node SET parent = CASE WHEN id > ? THEN parent + ? ELSE 0 END", [1, 2]],
+    ["UPDATE node SET parent = (SELECT max(parent) FROM node) + ?", [2]],
+    ["UPDATE node SET (note, parent) = ('a', parent + ?)", [2]],
+    ["WITH v (d) AS (VALUES (?)) UPDATE node SET parent = parent + v.d FROM v", [2]],
+    ["REPLACE INTO node (id, parent) SELECT id, parent + ? FROM node", [2]],
+  ])("stays exact in %s", async (text, values) => {
+    const k = knex({ client: knexClient(cluster.url) });
+    onTestFinished(() => k.destroy());
+    await k.raw(text, values);
+    expect(await parent()).toBe(LARGE + 2n);
+  });
+
+  test("stays exact in libSQL's batches, and with named and numbered parameters", async () => {
+    const fetch = clusterFetch(cluster.url);
+    onTestFinished(() => fetch.close());
+    const client = createClient({ url: "http://balsa", fetch });
+    const add = (amount: string) => `UPDATE node SET parent = parent + ${amount}`;
+    await client.execute({ sql: add(":n"), args: { n: 2 } });
+    await client.execute({ sql: add("?1"), args: [2] });
+    await client.batch([{ sql: add("?"), args: [2] }], "write");
+    expect(await parent()).toBe(LARGE + 6n);
+  });
+
+  test("is an exact id in Sequelize's bulkCreate", async () => {
+    const sequelize = await sequelizeOn(cluster.url);
+    const options = { tableName: "node", timestamps: false };
+    const nodes = sequelize.define("node", { note: sequelize.Sequelize.TEXT }, options);
+    const created: { id: unknown }[] = await nodes.bulkCreate([{ note: "a" }, { note: "b" }]);
+    expect(created.map(({ id }) => id)).toEqual([LARGE + 1n, LARGE + 2n]);
+  });
+
+  test("can be assigned in a row value", async () => {
     const row = sql`UPDATE node SET (note, parent) = (max('a', 'b'), ${2} + 1)`;
     await drizzle(db).run(row);
     expect(await parent()).toBe(3);
@@ -158,6 +199,13 @@ test.each([
   ...["n + ?", "? - n * 2", "(n + ?)", "-n * ?", "n / ?", "(n + ?) / 2", "n / 2 + ?", "t + ?"],
   ...["n + ? || 'x'", "n + ? > 8", "?", "(?)", "n + ? IS NULL", "NULL + ?", "r * ?", "n % 4 + ?"],
   ...["CASE WHEN n THEN n + ? END", "(SELECT n + ?) / 2", "n + ? -- note\n", "NOT n - ?"],
+  ...[
+    "(SELECT DISTINCT -n + ?)",
+    "n + CASE t WHEN ? THEN 1 ELSE 2 END",
+    "n * 1.0 + ?",
+    "n + ? >= 9",
+  ],
+  ...["(SELECT count(*) OVER () + ?)", "r * 1e18 + ?", "coalesce(n + ?, 0) * 2", "n + ? << 1"],
 ])("an assignment of %s to small values stores what better-sqlite3 does", async (expression) => {
   const stored = async (config: knex.Knex.Config) => {
     const k = knex({ ...config, useNullAsDefault: true });

@@ -247,6 +247,21 @@ export const MANUAL: typeof TOOLS = {
       send: (sql) => kyselySql.raw(sql).execute(k),
     };
   },
+  async "Sequelize without a callback"(url) {
+    const sequelize = await sequelizeOn(url);
+    return {
+      async transaction(run) {
+        const transaction = await sequelize.transaction();
+        await transact(
+          () => run((sql) => sequelize.query(sql, { transaction })),
+          // Sequelize refuses a rollback after a failed commit.
+          (isCommit) =>
+            isCommit ? transaction.commit() : transaction.finished || transaction.rollback(),
+        );
+      },
+      send: (sql) => sequelize.query(sql),
+    };
+  },
   async "TypeORM without a callback"(url) {
     const source = await new BalsaDataSource(url).initialize();
     onTestFinished(() => source.destroy());

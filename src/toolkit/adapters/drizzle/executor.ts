@@ -50,7 +50,7 @@ export function executorOf(on: Database | Transaction, tracker: ConnectionTracke
       } else tracker.defersNext = !control.isOff;
       return { changes: 0, lastInsertRowid: tracker.rowid, index: 0 };
     }
-    const { sql: text, args } = withExactArithmetic(sql, params);
+    const [text, args] = [withExactArithmetic(sql, params), params];
     const statement = on.prepare(tracker.trackLegacyAlter(text));
     if (method === "run") {
       const result = await statement.run(args);

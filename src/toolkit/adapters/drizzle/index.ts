@@ -9,7 +9,6 @@ import type * as orm from "drizzle-orm";
 import type { BatchItem, BatchResponse } from "drizzle-orm/batch";
 import type * as core from "drizzle-orm/sqlite-core";
 import { throwAsSqliteError, toParameter } from "../../../client/adapter/better-sqlite3.ts";
-import { withExactArithmetic } from "../../../client/adapter/exact-arithmetic.ts";
 import {
   notWatchable,
   type OrmWatchOptions,
@@ -273,9 +272,7 @@ class Session extends version.Session {
     const [client, parts] = [this.#on as Database, this.#parts];
     const statements = queries.map((query) => query.getQuery());
     for (const { sql, params } of statements) parts.logger.logQuery(sql, params);
-    const args = statements.map(({ sql, params }) =>
-      withExactArithmetic(sql, params.map(toParameter)),
-    );
+    const args = statements.map(({ sql, params }) => ({ sql, args: params.map(toParameter) }));
     try {
       const results = await client
         .batch<Value[]>(args.map(inTransaction), { raw: true, integers: "auto" })

@@ -1,9 +1,17 @@
 /**
  * Keeps `startTransaction()` from committing while its queries are pending. Kysely queues the
- * commit behind them, where the driver cannot tell that they were not awaited.
+ * commit behind them, where the driver cannot tell that they were not awaited. It also attributes
+ * unhandled errors to the transaction whose code has caused them.
  */
 
-import { Command, ControlledTransaction, type DatabaseConnection } from "kysely";
+import {
+  Command,
+  ControlledTransaction,
+  ControlledTransactionBuilder,
+  type DatabaseConnection,
+} from "kysely";
+import { resumeAsCallback } from "../../../client/adapter/callback-context.ts";
+import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
 
 let isInstalled = false;
@@ -15,9 +23,19 @@ let isInstalled = false;
 export function guardControlledCommits(
   isOwn: (adapter: object) => boolean,
   onPending: (connection: DatabaseConnection) => void,
+  guardOf: (connection: DatabaseConnection) => OuterReadGuard | undefined,
 ): void {
   if (isInstalled) return;
   isInstalled = true;
+  const builder: ControlledTransactionBuilder<unknown> = ControlledTransactionBuilder.prototype;
+  const { execute } = builder;
+  builder.execute = function () {
+    return resumeAsCallback(execute.call(this), (transaction) => {
+      const executor = transaction.getExecutor();
+      if (!isOwn(executor.adapter)) return undefined;
+      return executor.provideConnection(async (connection) => guardOf(connection));
+    });
+  };
   const prototype: ControlledTransaction<unknown> = ControlledTransaction.prototype;
   const { commit } = prototype;
   prototype.commit = function (this: typeof prototype) {

@@ -177,6 +177,11 @@ class BalsaDriver implements Driver {
   constructor(database: Database) {
     this.#database = database;
     enableScopes();
+    guardControlledCommits(
+      isBalsaAdapter,
+      refuseCommit,
+      (connection) => (connection as Connection).guard,
+    );
   }
 
   async init(): Promise<void> {}
@@ -200,7 +205,6 @@ class BalsaDriver implements Driver {
     { accessMode }: TransactionSettings,
   ): Promise<void> {
     enableLazyInsertId();
-    guardControlledCommits(isBalsaAdapter, refuseCommit);
     const begun = send(accessMode === "read only" ? "begin readonly" : "begin")(connection);
     const join = reserveScope();
     await begun;
@@ -251,6 +255,10 @@ class Connection implements DatabaseConnection {
 
   #toValues(parameters: readonly unknown[]): BindValue[] {
     return toParameters(parameters, this.#connection.outerReadGuard);
+  }
+
+  get guard(): SqlConnection["outerReadGuard"] {
+    return this.#connection.outerReadGuard;
   }
 
   refuseCommit(): void {

@@ -22,7 +22,7 @@ import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
 import { driverError } from "./errors.ts";
-import { patchLoadedOrms, refuseUnguardedKnex } from "./orm-transactions.ts";
+import { patchOrms, refuseUnguardedKnex } from "./orm-transactions.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode, type Scheduler } from "./scheduler.ts";
 import { type LockHolder, WriteLock } from "./write-lock.ts";
@@ -62,7 +62,7 @@ const ROW_WRITE = /^(?:insert|replace|update|delete|with)\b/i;
 export function useCluster(filename: string, cluster: ConnectTarget): void {
   const options = toConnectOptions(cluster);
   resolveConnectOptions(options);
-  patchLoadedOrms();
+  patchOrms();
   clusters.set(resolve(filename), { connect: connector(options), ...unused() });
 }
 

@@ -80,6 +80,7 @@ export class Database extends EventEmitter {
       expectIdle: () => {
         if (!this.#scheduler.isIdle) this.#preventCommit(callsPending());
       },
+      preventCommit: (error) => this.#preventCommit(error),
       guard: () =>
         this.#connection instanceof Error ? undefined : this.#connection.sql.outerReadGuard,
     });

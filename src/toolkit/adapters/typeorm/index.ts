@@ -29,9 +29,10 @@ import {
   throwAsSqliteError,
   toParameters,
 } from "../../../client/adapter/better-sqlite3.ts";
+import { exposeAwaits } from "../../../client/adapter/callback-context.ts";
+import { Nesting } from "../../../client/adapter/nesting.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
-import { UndoneWrites } from "../../../client/adapter/undone-writes.ts";
 import { connector } from "../../../client/database/database.ts";
 import type { ConnectOptions, Database } from "../../../client/index.ts";
 import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options/options.ts";
@@ -44,9 +45,9 @@ import { checkNames } from "../../../model/option-names.ts";
 import { routeOf } from "../../../model/statement-route.ts";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { Args } from "../../../model/value.ts";
+import { nextTurn } from "../../../std/timers.ts";
 import { ConnectionPool } from "./connection-pool.ts";
 import { ConnectionQueue, type Connections, type Ticket } from "./connection-queue.ts";
-import { Nesting } from "./nesting.ts";
 
 checkPeer("typeorm");
 // With an older version, importing this name would fail before the check.
@@ -167,7 +168,8 @@ interface Attempt {
   /** When its COMMIT or ROLLBACK was sent. */
   endedMs: number;
   readonly nesting: Nesting;
-  readonly undone: UndoneWrites;
+  /** The latest start or end of a nested transaction, which changes TypeORM's count of them. */
+  step: Promise<unknown>;
 }
 
 /** The transaction whose callback has started the running code. */
@@ -184,7 +186,7 @@ const HISTORY_COLUMNS = '("timestamp", "name")';
 function trackCallback(argument: unknown): unknown {
   if (typeof argument !== "function") return argument;
   return (manager: EntityManager) =>
-    callbacks.run((manager.queryRunner as Runner).attempt, () => argument(manager));
+    (manager.queryRunner as Runner).runCallback(() => argument(manager));
 }
 
 class BalsaDriver extends BetterSqlite3Driver {
@@ -277,9 +279,35 @@ class Runner extends BetterSqlite3QueryRunner {
     return this;
   }
 
+  /** Runs a callback, and makes its level the innermost, which TypeORM ends next. */
+  async runCallback(run: () => unknown): Promise<unknown> {
+    const { attempt, transactionDepth } = this;
+    const level = attempt?.nesting.current;
+    try {
+      return await callbacks.run(attempt, run);
+    } finally {
+      if (level?.abandonManual()) {
+        await level.untilIdle();
+        await Promise.allSettled([attempt?.step, nextTurn()]);
+        this.transactionDepth = transactionDepth;
+      }
+    }
+  }
+
+  #step(step: Promise<void>): Promise<void> {
+    if (this.attempt !== null) this.attempt.step = step;
+    return step;
+  }
+
   override async startTransaction(isolationLevel?: IsolationLevel): Promise<void> {
     const { connections } = this.driver;
-    if (connections.isInTransaction(this)) return super.startTransaction(isolationLevel);
+    if (connections.isInTransaction(this)) {
+      const start = () => this.#step(super.startTransaction(isolationLevel));
+      const level = this.attempt?.nesting.current;
+      if (level === undefined || level.isStarting) return start();
+      exposeAwaits();
+      return level.open(start);
+    }
     this.#refuseStraggler("BEGIN");
     this.#ticket = connections.enter(this);
     this.#lostCommit = null;
@@ -290,7 +318,7 @@ class Runner extends BetterSqlite3QueryRunner {
       state: "open",
       endedMs: Infinity,
       nesting: new Nesting(),
-      undone: new UndoneWrites(),
+      step: Promise.resolve(),
     };
     try {
       await super.startTransaction(isolationLevel);
@@ -303,9 +331,13 @@ class Runner extends BetterSqlite3QueryRunner {
   override async commitTransaction(): Promise<void> {
     try {
       await untilCallsArrive();
-      if (this.attempt?.nesting.current.isIdle === false) throw callsPending();
-      if (this.transactionDepth === 1) this.attempt?.undone.check();
-      await super.commitTransaction();
+      const nesting = this.attempt?.nesting;
+      const level = nesting?.current.innermost;
+      if (level?.isManual) await level.untilIdle();
+      if (level?.isIdle === false || nesting?.isCallerAbandoned) throw callsPending();
+      if (this.transactionDepth === 1 && nesting?.refusal) throw nesting.refusal;
+      await this.#step(super.commitTransaction());
+      if (level?.isManual) level.end();
     } catch (error) {
       const isLost = this.isTransactionActive && !this.driver.connections.isInTransaction(this);
       if (isLost && error instanceof QueryFailedError) this.#lostCommit = error;
@@ -322,12 +354,15 @@ class Runner extends BetterSqlite3QueryRunner {
       await this.broadcaster.broadcast("BeforeTransactionRollback");
       return this.broadcaster.broadcast("AfterTransactionRollback");
     }
-    const nesting = this.attempt?.nesting.current;
-    if (nesting?.isIdle === false) await nesting.untilIdle();
+    const level = this.attempt?.nesting.current.innermost;
+    if (this.attempt?.nesting.isCallerAbandoned) return;
+    if (level?.isIdle === false) await level.untilIdle();
+    if (this.attempt?.nesting.isCallerAbandoned) return;
     const depth = this.transactionDepth;
     try {
-      await super.rollbackTransaction();
+      await this.#step(super.rollbackTransaction());
     } finally {
+      if (level?.isManual) level.end();
       // A lost transaction has no savepoints, and only the outermost level can end it.
       if (depth > 1 && this.attempt?.loss != null) this.transactionDepth = depth - 1;
       this.#forgetEndedTransaction();
@@ -476,7 +511,7 @@ class Runner extends BetterSqlite3QueryRunner {
           await result;
           connection.outerReadGuard?.addContext(() => callbacks.getStore() === begun);
         }
-        attempt?.undone.note(sql, result, attempt.nesting.current.isCurrent);
+        attempt?.nesting.current.note(sql, result);
         return attempt === null ? result : noteEnd(attempt, sql, result);
       })
       .catch(throwAsSqliteError);

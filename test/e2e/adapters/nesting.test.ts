@@ -1,0 +1,194 @@
+/** Runs the same nested transactions through Knex, TypeORM and Sequelize, and checks the rows. */
+
+import { execFile } from "node:child_process";
+import { promisify } from "node:util";
+import knex, { type Knex } from "knex";
+import type { EntityManager } from "typeorm";
+import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import type { Database } from "../../../src/client/index.ts";
+import { TestCluster } from "../../../src/testing/cluster.ts";
+import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
+import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
+import { gate } from "../../support/runner/gate.ts";
+import { installOrms, sequelizeOn } from "./tools.ts";
+
+/** A transaction at any depth. */
+interface Level {
+  add(id: number): Promise<unknown>;
+  nest: Begin;
+  /** Like `nest`, but with the tool's own calls to begin, commit and roll back. */
+  manual: Begin;
+}
+type Begin = (run: (level: Level) => Promise<unknown>) => Promise<unknown>;
+
+const insert = (id: number) => `INSERT INTO item VALUES (${id})`;
+const ids = () => db.prepare("SELECT id FROM item ORDER BY id").pluck().all();
+const undo = () => Promise.reject(new Error("undo"));
+const end = (done: Promise<unknown>, commit: () => unknown, rollback: () => unknown) =>
+  done.then(commit, async (error: unknown) => {
+    await rollback();
+    throw error;
+  });
+
+const TOOLS: Record<string, () => Promise<Begin>> = {
+  async Knex() {
+    const k = knex({ client: knexClient(cluster.url) });
+    onTestFinished(() => k.destroy());
+    const levelOf = (on: Knex): Level => ({
+      add: async (id) => on.raw(insert(id)),
+      nest: (run) => on.transaction((inner) => run(levelOf(inner))),
+      async manual(run) {
+        const inner = await on.transaction();
+        await end(
+          run(levelOf(inner)),
+          () => inner.commit(),
+          () => inner.rollback(),
+        );
+      },
+    });
+    return levelOf(k).nest;
+  },
+  async TypeORM() {
+    const source = await new BalsaDataSource(cluster.url).initialize();
+    onTestFinished(() => source.destroy());
+    const levelOf = (on: EntityManager): Level => ({
+      add: (id) => on.query(insert(id)),
+      nest: (run) => on.transaction((inner) => run(levelOf(inner))),
+      async manual(run) {
+        const runner = source.createQueryRunner();
+        await runner.startTransaction();
+        await end(
+          run(levelOf(runner.manager)),
+          () => runner.commitTransaction(),
+          () => runner.rollbackTransaction(),
+        ).finally(() => runner.release());
+      },
+    });
+    return levelOf(source.manager).nest;
+  },
+  async Sequelize() {
+    const sequelize = await sequelizeOn(cluster.url);
+    const levelOf = (transaction?: object): Level => ({
+      add: (id) => sequelize.query(insert(id), { transaction }),
+      nest: (run) => sequelize.transaction({ transaction }, (inner: object) => run(levelOf(inner))),
+      async manual(run) {
+        const inner = await sequelize.transaction({ transaction });
+        await end(
+          run(levelOf(inner)),
+          () => inner.commit(),
+          () => inner.rollback(),
+        );
+      },
+    });
+    return levelOf().nest;
+  },
+};
+
+let cluster: TestCluster;
+let db: Database;
+
+beforeAll(async () => {
+  [cluster] = await Promise.all([TestCluster.start({ nodes: 1 }), installOrms()]);
+  db = cluster.connect();
+  await db.exec("CREATE TABLE item (id INTEGER PRIMARY KEY)");
+}, 600_000);
+afterAll(() => cluster.stop());
+beforeEach(() => db.exec("DELETE FROM item").then(() => {}));
+
+describe.each(Object.entries(TOOLS))("with %s", (name, open) => {
+  describe.each(["nest", "manual"] as const)("and %s", (how) => {
+    test("a rollback undoes its own writes, through any handle and at any depth", async () => {
+      await (await open())(async (outer) => {
+        await outer.add(1);
+        const nested = outer[how](async (inner) => {
+          await inner.add(2);
+          await inner[how]((innermost) => innermost.add(3));
+          await outer.add(4);
+          await undo();
+        });
+        await expect(nested).rejects.toThrow("undo");
+        await outer.add(5);
+      });
+      expect(await ids()).toEqual([1, 5]);
+    });
+
+    test("concurrent nested transactions commit if none fails", async () => {
+      await (await open())((outer) =>
+        Promise.all([1, 2, 3].map((id) => outer[how]((inner) => inner.add(id)))),
+      );
+      expect(await ids()).toEqual([1, 2, 3]);
+    });
+
+    test("one of several concurrent nested transactions does not undo the others", async () => {
+      const transaction = (await open())((outer) =>
+        Promise.allSettled(
+          [1, 2, 3].map((id) => outer[how]((inner) => inner.add(id).then(id === 2 ? undo : null))),
+        ),
+      );
+      const takesTurns = name !== "Sequelize" || how === "nest";
+      await (takesTurns ? transaction : expect(transaction).rejects.toThrow("alongside"));
+      expect(await ids()).toEqual(takesTurns ? [1, 3] : []);
+    });
+
+    test("nothing commits if a rollback undoes a concurrent write of the parent", async () => {
+      const [begun, written] = [gate(), gate()];
+      const transaction = (await open())(async (outer) => {
+        await outer.add(1);
+        await Promise.allSettled([
+          outer[how]((inner) =>
+            inner
+              .add(2)
+              .then(begun.open)
+              .then(() => written.opened)
+              .then(undo),
+          ),
+          begun.opened.then(() => outer.add(3)).then(written.open),
+        ]);
+      });
+      await expect(transaction).rejects.toThrow("alongside");
+      expect(await ids()).toEqual([]);
+    });
+  });
+});
+
+test("TypeORM stays usable if a callback ends before its runners", async () => {
+  const transaction = await (TOOLS["TypeORM"] as () => Promise<Begin>)();
+  let runners: Promise<unknown>[] = [];
+  const failed = transaction((outer) => {
+    runners = [1, 1, 2, 3].map((id) => outer.manual((inner) => inner.add(id)));
+    return Promise.all(runners);
+  });
+  await expect(failed).rejects.toThrow("UNIQUE");
+  await Promise.allSettled(runners);
+  const [begun, ended] = [gate(), gate()];
+  const left = transaction(async (outer) => {
+    runners = [
+      outer.manual((inner) =>
+        inner
+          .add(4)
+          .then(begun.open)
+          .then(() => ended.opened),
+      ),
+    ];
+    await begun.opened;
+  });
+  await expect(left).rejects.toThrow("still pending");
+  ended.open();
+  await expect(runners[0]).rejects.toThrow();
+  await transaction((outer) => outer.add(9));
+  expect(await ids()).toEqual([9]);
+});
+
+test("Sequelize's first call is patched although it is loaded after useCluster", async () => {
+  const program = `
+    const sqlite3 = require("balsa/sqlite3");
+    sqlite3.useCluster("app.db", process.argv[1]);
+    const { Sequelize } = require(process.argv[2]);
+    const sequelize = new Sequelize({ dialect: "sqlite", dialectModule: sqlite3, storage: "app.db", logging: false });
+    const items = sequelize.define("item", {}, { tableName: "item" });
+    items.max("id").then((id) => console.log(String(id))).finally(() => sequelize.close());`;
+  await db.exec("INSERT INTO item VALUES (9007199254740993)");
+  const args = ["-e", program, cluster.url, (await installOrms()).resolve("sequelize")];
+  const { stdout } = await promisify(execFile)(process.execPath, args);
+  expect(stdout).toBe("9007199254740993\n");
+});
