@@ -142,16 +142,14 @@ describe("the API documentation", () => {
   });
 
   test("the documented defaults and ranges of the node options match the code", () => {
-    const page = read("docs/reference/embedded.md").replace(/\n +\* /g, " ");
+    const page = read("docs/reference/options.md");
     const base = { id: 1, dir: "data", advertise: "n1:1", peers: new Map([[1, "n1:1"]]) };
     const check = (name: string, value: number) => {
       return checkOptions({ ...base, [name]: value } as NodeOptions, "test");
     };
-    const rows = [
-      ...page.matchAll(/Default (.+), range (.+?) to ([^.]+)\.[^/]*\/\s+readonly (\w+)/g),
-    ];
-    expect(rows.length).toBe(21);
-    for (const [, byDefault = "", from = "", to = "", name = ""] of rows) {
+    const rows = [...page.matchAll(/`(\w+)` \| ([^|]+) to ([^|]+) \| (\d.*?) \|/g)];
+    expect(rows.length).toBeGreaterThan(20);
+    for (const [, name = "", from = "", to = "", byDefault = ""] of rows) {
       expect(check(name, amountOf(byDefault)), name).toEqual(checkOptions(base, "test"));
       const least = amountOf(from);
       for (const value of [least, amountOf(to)]) expect(() => check(name, value)).not.toThrow();

@@ -56,6 +56,8 @@ const REFERENCE_PROPERTIES: { readonly [type: string]: string } = {
   TSTypeReference: "typeName",
 };
 
+const INTERNAL = /@internal\b/;
+
 export class PublicApi {
   readonly dir: string;
   readonly entryPoints: readonly EntryPoint[];
@@ -99,8 +101,8 @@ export class PublicApi {
   }
 
   /**
-   * The declarations that this one refers to. Constructors are skipped, because most take internal
-   * classes.
+   * The declarations that this one refers to. Internal ones are skipped, and so are constructors,
+   * because most take internal classes.
    */
   dependenciesOf(declaration: Declaration): Declaration[] {
     const hidden = this.membersOf(declaration).filter(isHidden);
@@ -113,7 +115,7 @@ export class PublicApi {
       for (const child of childrenOf(node)) visit(child);
     };
     visit(declaration.node);
-    return found;
+    return found.filter(({ docstring }) => !INTERNAL.test(docstring));
   }
 
   #exported(file: string, name: string): Declaration[] {
@@ -145,7 +147,7 @@ export class PublicApi {
 /** Whether applications cannot or must not use this member of a class. */
 export function isHidden({ node, docstring }: Declaration): boolean {
   const isPrivate = (node["key"] as SyntaxNode | undefined)?.type === "PrivateIdentifier";
-  return isPrivate || node["accessibility"] === "private" || /@internal\b/.test(docstring);
+  return isPrivate || node["accessibility"] === "private" || INTERNAL.test(docstring);
 }
 
 function readModule(file: string): Module {

@@ -5,6 +5,7 @@
 
 import { readdirSync, readFileSync } from "node:fs";
 import { dirname, join, relative } from "node:path";
+import { printOptions } from "./options-page.ts";
 import { type Declaration, isHidden, type PublicApi, ROOT } from "./public-api.ts";
 
 export const REFERENCE_DIR = join(ROOT, "docs/reference");
@@ -66,7 +67,7 @@ export function printReference(api: PublicApi): Record<string, string> {
     const paragraphs = [...(title === null ? [] : [`# ${title}`, note]), ...index, ...sections];
     return [page, `${paragraphs.filter((text) => text !== "").join("\n\n")}\n`];
   });
-  return Object.fromEntries(pages);
+  return { ...Object.fromEntries(pages), "options.md": printOptions() };
 }
 
 /** Returns the pages that are in the repository, by path. */

@@ -13,15 +13,15 @@ import { resolveConnectOptions } from "../client/options/options.ts";
 import { toConnectOptions } from "../client/options/url.ts";
 import { isMain } from "../model/databases.ts";
 import { formatExtension } from "../model/extension.ts";
+import { shellWord } from "../std/shell-command.ts";
 import {
   DAY_MS,
   databaseOption,
+  nodeFlag,
   parseEndpoints,
   parseInteger,
-  shellWord,
   type TlsFlags,
   tlsOf,
-  tlsOptions,
 } from "./options.ts";
 import { CliError, EXIT } from "./result.ts";
 import { contextOption } from "./saved-cluster.ts";
@@ -56,7 +56,7 @@ export function connectionOptions(command: Command, limits: string, deadlineMs: 
       .argParser(parseEndpoints)
       .default(DEFAULT_ENDPOINTS, DEFAULT_ENDPOINTS.join(",")),
   );
-  for (const option of tlsOptions()) command.addOption(option);
+  for (const name of ["tlsCa", "tlsCert", "tlsKey"] as const) command.addOption(nodeFlag(name));
   return command
     .hook("preAction", applyUrl)
     .addOption(

@@ -20,7 +20,7 @@ import {
   restoreFiles,
 } from "./commands/restore.ts";
 import { type ConnectionOptions, withAdmin } from "./connection-options.ts";
-import { archiveKeyOption, extensionOption } from "./options.ts";
+import { nodeFlag } from "./options.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 
 export interface PastOptions extends ConnectionOptions, ClusterOption, AcceptedRisks {
@@ -37,8 +37,8 @@ export function pastOptions(command: Command): Command {
   return command
     .addOption(new Option("--archive <url>", text).env("BALSA_ARCHIVE"))
     .addOption(clusterOption())
-    .addOption(archiveKeyOption())
-    .addOption(extensionOption())
+    .addOption(nodeFlag("archiveKey"))
+    .addOption(nodeFlag("extensions"))
     .addOption(otherEngineOption())
     .addOption(acceptForkOption());
 }

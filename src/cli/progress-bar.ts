@@ -4,20 +4,10 @@
 
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
+import type { ProgressUpdate } from "../model/operator.ts";
 import { terminalText } from "../std/terminal-text.ts";
 
 const require = createRequire(import.meta.url);
-
-export interface ProgressUpdate {
-  /** What the command is doing, such as `copying`. */
-  readonly step: string;
-  /** Omitted if the step has no measurable progress. */
-  readonly done?: number;
-  /** Omitted or null if the total is unknown. */
-  readonly total?: number | null;
-  /** Unit of `done` and `total`, in the plural. Defaults to `bytes`. */
-  readonly unit?: string;
-}
 
 const WITH_TOTAL = "[{bar}] {percentage}% {duration_formatted} {text}";
 const WITHOUT_TOTAL = "{duration_formatted} {text}";

@@ -2,11 +2,11 @@
 
 import type { Command } from "commander";
 import { BalsaError, SqlError } from "../model/errors.ts";
+import { type OnEvent, OperatorError, type ProgressUpdate } from "../model/operator.ts";
 import { messageOf } from "../std/error-message.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import { joinLines, type Lines } from "../std/terminal-text.ts";
 import type { Color } from "./colors.ts";
-import type { ProgressUpdate } from "./progress-bar.ts";
 
 /** The output streams. Data goes to `out`, and everything else to `err`. */
 export interface Streams {
@@ -32,6 +32,14 @@ export interface Output {
    * Shows a progress bar until the next output, if stderr is a terminal. Pass null to remove it.
    */
   progress(progress: ProgressUpdate | null): void;
+}
+
+/** Shows the events of an operation in recovery/ or deploy/. */
+export function showEvents(output: Output): OnEvent {
+  return (event) => {
+    if (event.kind === "progress") output.progress(event.progress);
+    else output.err([event.kind === "warning" ? "warning: " : "", event.text, "\n"]);
+  };
 }
 
 export const EXIT = {
@@ -82,27 +90,33 @@ const NO_CLUSTER: ReadonlySet<string> = new Set(["UNAVAILABLE", "NO_LEADER", "PR
  * for example) is not reported as an unreachable cluster.
  */
 export function failLocally(error: unknown): never {
-  if (!(error instanceof BalsaError)) throw error;
+  if (!(error instanceof BalsaError) || hasOwnText(error)) throw error;
   const status = error.code === "INVALID_ARGUMENT" ? EXIT.usage : EXIT.failed;
   throw new CliError(status, error.message, error);
 }
 
 /**
- * Formats any error for the user. Only a CliError can have several lines, so the result is safe for
- * `linesOf`.
+ * Formats any error for the user. Only an error with its own text can have several lines, so the
+ * result is safe for `linesOf`.
  */
 export function errorText(error: unknown): string {
   const text = hideSecrets(messageOf(error));
-  if (error instanceof CliError) return text;
+  if (hasOwnText(error)) return text;
   const message = text.replaceAll("\n", "\\n");
   if (!(error instanceof BalsaError || error instanceof SqlError)) return message;
   const at = error.statementIndex;
   return `${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${message}`;
 }
 
-/** Unwraps a CliError to its underlying cause. Other errors are returned unchanged. */
+/** Whether the error is reported by its message alone. */
+function hasOwnText(error: unknown): boolean {
+  return error instanceof CliError || error instanceof OperatorError;
+}
+
+/** Unwraps an error with its own text to its cause. Other errors are returned unchanged. */
 export function causeOf(error: unknown): unknown {
-  return error instanceof CliError && error.cause !== undefined ? causeOf(error.cause) : error;
+  const cause = hasOwnText(error) ? (error as Error).cause : undefined;
+  return cause === undefined ? error : causeOf(cause);
 }
 
 /**
@@ -112,7 +126,7 @@ export function causeOf(error: unknown): unknown {
 export function errorJson(error: unknown, hint: string): object {
   const cause = causeOf(error);
   const message = errorText(error) + hint;
-  if (cause instanceof BalsaError || cause instanceof SqlError) {
+  if ((cause instanceof BalsaError || cause instanceof SqlError) && !hasOwnText(cause)) {
     const { code } = cause;
     const outcome = cause instanceof BalsaError ? cause.outcome : "not-applied";
     return { code, message: message.replace(`${code}: `, ""), outcome };
@@ -135,6 +149,7 @@ export function deadlineHint(error: unknown): string | undefined {
 
 /** Returns whether the error means that no node was reachable before the deadline. */
 export function isUnreachable(error: unknown): boolean {
+  if (hasOwnText(error)) return false;
   return error instanceof BalsaError && (error.facts["last"] ?? error.code) === "UNAVAILABLE";
 }
 

@@ -8,8 +8,8 @@ import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { RestoreTarget } from "../archive/coverage.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
+import { shellWord } from "../std/shell-command.ts";
 import { certificateOf } from "../tls/certificate-files.ts";
-import { shellWord } from "./options.ts";
 import { CliError, EXIT } from "./result.ts";
 
 export const SAVED_FILES = {

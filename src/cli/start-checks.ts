@@ -2,10 +2,9 @@
 
 import { accessSync, constants, statSync } from "node:fs";
 import { createServer } from "node:net";
-import { join, resolve } from "node:path";
-import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
-import { checkDirectoryVersion, loadIdentity } from "../log/identity-store.ts";
-import type { Identity } from "../ports/log.ts";
+import { resolve } from "node:path";
+import { makeDirectoryDurably } from "../log/fs-disk.ts";
+import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { type Address, formatAddress } from "../rpc/addresses.ts";
 import { CliError, EXIT } from "./result.ts";
 
@@ -21,15 +20,6 @@ export function prepareDirectory(dir: string): void {
     accessSync(dir, constants.R_OK | constants.W_OK | constants.X_OK);
   } catch (error) {
     throw new CliError(EXIT.failed, directoryMessage(dir, error), error);
-  }
-}
-
-/** Returns the identity in a data directory, or null if it has no intact one. */
-export function storedIdentity(dir: string): Identity | null {
-  try {
-    return loadIdentity(new FsDisk(), join(dir, "log"))?.identity ?? null;
-  } catch {
-    return null;
   }
 }
 

@@ -1,21 +1,17 @@
 /** Detects misspelled `BALSA_…` environment variables, which would otherwise have no effect. */
 
+import { OPTION_LIST } from "./node-options.ts";
 import { isNear } from "./option-names.ts";
 
-/** The variables that any command or the preload reads, since they can share an environment. */
-export const VARIABLES = `
-  ADVERTISE ALLOWED_HOSTS ARCHIVE ARCHIVE_HOLD_BYTES ARCHIVE_INTERVAL_MS ARCHIVE_KEEP_DAYS
-  ARCHIVE_KEY AUTO_VACUUM CONSISTENCY CONSOLE_PORT CONTENT_CHECK_HOURS DEADLINE_MS DIR ELECTION_MS
-  ENDPOINTS EXTENSIONS FILES HEARTBEAT_MS ID INSECURE JOIN_IF_EMPTY LISTEN LISTEN_HOST LOCAL_FILES
-  LOG_FORMAT LOG_HOLD_BYTES LOG_KEEP_HOURS LOG_LEVEL LOG_TAIL_BYTES LOG_TAIL_ENTRIES MAX_MEMORY_BYTES
-  MAX_PARAMETERS MAX_PENDING_BYTES MAX_PENDING_READS MAX_PENDING_WRITES MAX_REQUEST_BYTES
-  MAX_RESULT_BYTES MAX_STALENESS_MS MAX_STATEMENTS MAX_STATEMENT_BYTES MAX_TRANSACTION_BYTES
-  MAX_VALUE_BYTES MIGRATIONS MIN_FREE_BYTES NODES PEERS PORT PROCEDURES PROCEDURE_DEADLINE_MS
-  READERS_MAX READERS_MIN READ_DEADLINE_MS READ_LEASE SCRUB_INTERVAL_MS SNAPSHOT_BYTES_MAX
-  SNAPSHOT_MS_MAX STATEMENT_STATISTICS TLS_CA TLS_CERT TLS_KEY TOKEN TRANSACTION_IDLE_MS
-  TRANSACTION_TOTAL_MS URL WRITE_DEADLINE_MS`
-  .trim()
-  .split(/\s+/);
+/** The variables of the clients, the preload and the commands other than `serve`. */
+const OTHERS = `CONSISTENCY CONSOLE_PORT DEADLINE_MS ENDPOINTS FILES LISTEN_HOST LOCAL_FILES
+  MAX_STALENESS_MS MIGRATIONS NODES PORT TOKEN URL`;
+
+/** All variables without their prefix, because any two programs can share an environment. */
+export const VARIABLES = [
+  ...OTHERS.split(/\s+/),
+  ...OPTION_LIST.flatMap(({ variable }) => variable?.replace("BALSA_", "") ?? []),
+].sort();
 
 /**
  * Whether Kubernetes has set the variable for a service named `balsa` or `balsa-…`. It can even

@@ -50,28 +50,7 @@ import { ProcedureFile } from "./procedure-file.ts";
 const MEMORY_BYTES_MIN = 128 * 1024 * 1024;
 
 export interface ArchivingNodeOptions extends NodeOptions {
-  /**
-   * Provides the credentials for an S3 archive. Defaults to the AWS SDK's provider chain, which
-   * supports IAM roles.
-   */
   readonly archiveCredentials?: ArchiveCredentials;
-  /**
-   * The path of the key file that encrypts the archive (docs/operating/reference.md#encryption).
-   * There is none by default.
-   */
-  readonly archiveKey?: string;
-  /**
-   * The path of the module whose exported functions clients can call (docs/guides/procedures.md).
-   * There is none by default.
-   */
-  readonly procedures?: string;
-  /** Whether to reload the procedures when their files change, for development. Default false. */
-  readonly watchProcedures?: boolean;
-}
-
-/** Validates options without opening a node. @throws BalsaError INVALID_ARGUMENT */
-export function checkNodeOptions(options: NodeOptions): void {
-  checkOptions(options, "");
 }
 
 export interface RunningNode

@@ -1,9 +1,11 @@
-/** Formats commands for pasting into a POSIX shell. */
+/** Formats commands for pasting into a shell. */
+
+/** Quotes a string as a single shell word. In fish, a backslash could escape the closing quote. */
+export function shellWord(text: string): string {
+  return /^[\w@%+=:,./-]+$/.test(text) ? text : `'${text.replace(/['\\]/g, "'\\$&'")}'`;
+}
 
 /** Joins the words, and quotes those that the shell would interpret. */
 export function shellCommand(words: readonly string[]): string {
-  const quoted = words.map((word) => {
-    return /^[\w./:=,@-]+$/.test(word) ? word : `'${word.replaceAll("'", "'\\''")}'`;
-  });
-  return quoted.join(" ");
+  return words.map(shellWord).join(" ");
 }

@@ -2,15 +2,9 @@
 
 import { InvalidArgumentError } from "commander";
 import { describe, expect, test } from "vitest";
-import {
-  parseEndpoints,
-  parseExtensions,
-  parseHostPort,
-  parseInteger,
-  parsePeers,
-  parseTime,
-} from "../../src/cli/options.ts";
+import { parseEndpoints, parseHostPort, parseInteger, parseTime } from "../../src/cli/options.ts";
 import { formatExtension } from "../../src/model/extension.ts";
+import { parseExtensions, parsePeers } from "../../src/server/option-text.ts";
 
 describe("addresses", () => {
   test("host names, IPv4 addresses and IPv6 addresses are accepted", () => {
@@ -81,7 +75,7 @@ test("colon-separated extensions are parsed with their attributes", () => {
     "a:",
     "a#x",
   ]) {
-    expect(() => parseExtensions(wrong, undefined), wrong).toThrow(InvalidArgumentError);
+    expect(() => parseExtensions(wrong, undefined), wrong).toThrow(/^Expected/);
   }
 });
 

@@ -3,8 +3,8 @@
 import assert from "node:assert/strict";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { shellWord } from "../../src/cli/options.ts";
 import type { ClusterStatus } from "../../src/client/index.ts";
+import { shellWord } from "../../src/std/shell-command.ts";
 import { until } from "../cli/command.ts";
 import { IMAGE } from "./docker.ts";
 import type { Sandbox } from "./sandbox.ts";

@@ -4,7 +4,7 @@ import { type ChildProcess, spawn } from "node:child_process";
 import { once } from "node:events";
 import { openSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
-import { shellWord } from "../../src/cli/options.ts";
+import { shellWord } from "../../src/std/shell-command.ts";
 
 const COMMAND_MS_MAX = 900_000;
 

@@ -2,8 +2,8 @@
 
 import assert from "node:assert/strict";
 import { join } from "node:path";
-import { shellWord } from "../../src/cli/options.ts";
 import type { ClusterStatus } from "../../src/client/index.ts";
+import { shellWord } from "../../src/std/shell-command.ts";
 import { until } from "../cli/command.ts";
 import { compileExtension } from "../support/data/extension.ts";
 import {

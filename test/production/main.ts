@@ -3,7 +3,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import { shellWord } from "../../src/cli/options.ts";
+import { shellWord } from "../../src/std/shell-command.ts";
 import { followGuide } from "./guide.ts";
 import { HOSTS, type Machines, PROJECT, SHARED_ARCHIVE } from "./machines.ts";
 import { S3_ENDPOINT, withSite } from "./site.ts";

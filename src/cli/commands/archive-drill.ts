@@ -18,7 +18,7 @@ import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
 import { type ConnectionOptions, databaseOptions, withAdmin } from "../connection-options.ts";
-import { archiveKeyOption, extensionOption, parseInteger } from "../options.ts";
+import { nodeFlag, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
@@ -49,8 +49,8 @@ export function defineDrill(command: Command, output: Output, finish: Finish): v
       parseInteger(0, 86_400_000),
       WAIT_MS,
     )
-    .addOption(archiveKeyOption())
-    .addOption(extensionOption())
+    .addOption(nodeFlag("archiveKey"))
+    .addOption(nodeFlag("extensions"))
     .addOption(otherEngineOption())
     .action(async (url: string | undefined, options) => {
       const kept = "the drill is incomplete, and its copies were removed";

@@ -3,6 +3,7 @@
 import { type Command, InvalidArgumentError } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
 import { DROPPED_SQL, searchPage } from "../../archive/search.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import type {
   ArchivedWrite,
   SearchArchiveRequest,
@@ -21,7 +22,7 @@ import {
   databaseOptions,
   withAdmin,
 } from "../connection-options.ts";
-import { archiveKeyOption, DAY_MS, parseInteger, parseTime, shellWord } from "../options.ts";
+import { DAY_MS, nodeFlag, parseInteger, parseTime } from "../options.ts";
 import { failLocally, type Output, PROGRAM } from "../result.ts";
 import { formatTable, right } from "../table.ts";
 
@@ -65,7 +66,7 @@ export function defineSearch(command: Command, output: Output): void {
     .option("--json", "print one JSON object for each write")
     .option("--archive <url>", "read this archive, instead of asking the cluster")
     .addOption(clusterOption())
-    .addOption(archiveKeyOption())
+    .addOption(nodeFlag("archiveKey"))
     .addHelpText("after", HELP_END);
   databaseOptions(command, "for each request", 60_000, "only this database (default: all)").action(
     async (text: string | undefined, options: SearchOptions) => {

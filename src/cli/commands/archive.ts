@@ -31,7 +31,7 @@ import {
   readArchives,
   URL_TEXT,
 } from "../chosen-archive.ts";
-import { archiveKeyOption, extensionOption } from "../options.ts";
+import { nodeFlag } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { contextOption } from "../saved-cluster.ts";
@@ -61,7 +61,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
       .argument("[url]", URL_TEXT)
       .addOption(contextOption())
       .addOption(clusterOption())
-      .addOption(archiveKeyOption())
+      .addOption(nodeFlag("archiveKey"))
       .action(async (url: Url, options) => finish(await run(url, options, output)));
   };
   const json = "print the result as JSON";
@@ -74,7 +74,7 @@ export function define(archive: Command, output: Output, finish: Finish): void {
   defineDrill(archive.command("drill"), output, finish);
   add("verify", "read all objects and apply the log, to find exactly what can be restored", verify)
     .option("--scratch <dir>", "directory with space for one copy of the database", tmpdir())
-    .addOption(extensionOption());
+    .addOption(nodeFlag("extensions"));
 }
 
 /** Prints the restorable ranges, and returns `failed` if the listing reveals a problem. */

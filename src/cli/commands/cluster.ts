@@ -10,30 +10,17 @@ import { formatUrl } from "../../client/options/url.ts";
 import type { DevelopmentConsole } from "../../console/development-console.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { formatExtension } from "../../model/extension.ts";
+import { NODE_OPTIONS } from "../../model/node-options.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { type Address, formatAddress, parseAddress } from "../../rpc/addresses.ts";
-import {
-  formatLogRecord,
-  LOG_LEVELS,
-  parseLogRecord,
-  toNodeEvent,
-} from "../../server/logging/log-line.ts";
+import { formatLogRecord, parseLogRecord, toNodeEvent } from "../../server/logging/log-line.ts";
 import { type NodeProcess, serveCommand } from "../../server/node-process.ts";
 import { shellCommand } from "../../std/shell-command.ts";
 import { LinkedNode } from "../../testing/linked-node.ts";
 import { Network } from "../../testing/network.ts";
 import { certificateOf, tlsFlags, writeCertificates } from "../../tls/certificate-files.ts";
 import { NodeFaults } from "../node-faults.ts";
-import {
-  acceptOption,
-  archiveKeyOption,
-  archiveOption,
-  autoVacuumOption,
-  extensionOption,
-  logLevelOption,
-  parseInteger,
-  proceduresOption,
-} from "../options.ts";
+import { nodeFlag, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";
 import { checkFree, isInUse, prepareDirectory } from "../start-checks.ts";
@@ -116,13 +103,13 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "connect the nodes directly, without the console's proxies; for measurements",
     )
     .option("--tls", "encrypt connections, with new certificates in DIR/certs")
-    .addOption(archiveOption())
-    .addOption(archiveKeyOption())
-    .addOption(extensionOption())
-    .addOption(proceduresOption())
-    .addOption(autoVacuumOption())
-    .addOption(acceptOption())
-    .addOption(logLevelOption().default(...DEFAULT_LOG_LEVEL))
+    .addOption(nodeFlag("archive"))
+    .addOption(nodeFlag("archiveKey"))
+    .addOption(nodeFlag("extensions"))
+    .addOption(nodeFlag("procedures"))
+    .addOption(nodeFlag("autoVacuum"))
+    .addOption(nodeFlag("acceptChangedFile"))
+    .addOption(nodeFlag("logLevel").default(...DEFAULT_LOG_LEVEL))
     .action(async (options: ClusterOptions) => {
       // Use an absolute path, so that the printed commands work from any directory.
       finish(await runCluster({ ...options, dir: resolve(options.dir) }, output));
@@ -415,7 +402,7 @@ class Cluster {
 }
 
 function isShown(level: string, lowest: string): boolean {
-  const levels: readonly string[] = LOG_LEVELS;
+  const levels: readonly string[] = NODE_OPTIONS.logLevel.type.choices;
   return levels.indexOf(level) >= levels.indexOf(lowest);
 }
 

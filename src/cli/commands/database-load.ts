@@ -20,7 +20,7 @@ import type { ExtensionOptions } from "../../model/extension.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withDatabases } from "../connection-options.ts";
 import { requireLocalSpace } from "../files.ts";
-import { extensionOption } from "../options.ts";
+import { nodeFlag } from "../options.ts";
 import type { Output } from "../result.ts";
 import { checkImport } from "../seed-directories.ts";
 import { withInterrupt } from "../shutdown.ts";
@@ -59,7 +59,7 @@ export function defineImport(command: Command, output: Output): void {
     .argument("<file>", "SQLite file; must not be open in another program")
     .option("--replace", "replace the content of an existing database, after asking")
     .option("--yes", "do not ask")
-    .addOption(extensionOption())
+    .addOption(nodeFlag("extensions"))
     .action((name, file, options) => importFile(name, file, options, output));
 }
 

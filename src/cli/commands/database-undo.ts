@@ -18,13 +18,13 @@ import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { foldCase } from "../../model/tokenizer.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
 import { confirm } from "../confirm.ts";
 import { withDatabases } from "../connection-options.ts";
 import { requireLocalSpace } from "../files.ts";
-import { shellWord } from "../options.ts";
 import {
   openPastArchive,
   type PastArchive,

@@ -33,7 +33,7 @@ import {
   withDatabase,
 } from "../connection-options.ts";
 import { checkTarget, createDatabaseFile, requireLocalSpace, warnAboutNamed } from "../files.ts";
-import { extensionOption, parseId } from "../options.ts";
+import { nodeFlag, parseId } from "../options.ts";
 import {
   CliError,
   EXIT,
@@ -88,7 +88,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
     .option("--accept-changed-file", "with --dir: copy a file that another program has changed")
-    .addOption(extensionOption())
+    .addOption(nodeFlag("extensions"))
     .option("--json", "print the result as JSON")
     .action(async (file: string, options) => {
       if (options.all === true) finish(await exportAll(file, options, output));

@@ -7,7 +7,7 @@ import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { MAIN_ID } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
-import { extensionOption, parseDirectories } from "../options.ts";
+import { nodeFlag, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import { checkImport, requireEmpty, type Seed, seedDirectories } from "../seed-directories.ts";
 
@@ -33,7 +33,7 @@ export function define(command: Command, output: Output): void {
       "id and data directory of a node; repeat the option for each node, or run the command on each machine with the same file",
       parseDirectories,
     )
-    .addOption(extensionOption())
+    .addOption(nodeFlag("extensions"))
     .action((file: string, options) => importFile(file, options, output));
 }
 

@@ -9,6 +9,7 @@ import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { createPrivateFile, fileSize, PRIVATE_DIRECTORY } from "../../std/files.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import {
   ADMIN_CERTIFICATE,
   excludeFromImages,
@@ -27,7 +28,6 @@ import {
 } from "../deploy/folder-changes.ts";
 import { renameDurably, requireLocalSpace } from "../files.ts";
 import { addressIn } from "../kubernetes/addresses.ts";
-import { shellWord } from "../options.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { type ClusterRecord, NO_HISTORY, SAVED_FILES, SAVED_FORMAT } from "../saved-cluster.ts";
 import { checkImport } from "../seed-directories.ts";

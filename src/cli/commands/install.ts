@@ -9,7 +9,9 @@ import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import type { ClusterStatus } from "../../client/index.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
+import { storedIdentity } from "../../server/node-settings.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import { sleep } from "../../std/timers.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import {
@@ -65,7 +67,6 @@ import {
   runningAmong,
 } from "../deploy/preflight.ts";
 import { healthText } from "../health-text.ts";
-import { shellWord } from "../options.ts";
 import {
   CliError,
   EXIT,
@@ -77,7 +78,7 @@ import {
 } from "../result.ts";
 import { machinesText, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
 import { namesIn } from "../seed-directories.ts";
-import { checkFree, storedIdentity } from "../start-checks.ts";
+import { checkFree } from "../start-checks.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 
 interface InstallOptions extends AcceptedRisks {

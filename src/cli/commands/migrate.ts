@@ -5,6 +5,7 @@ import { join } from "node:path";
 import { type Command, Option } from "commander";
 import type { Database } from "../../client/index.ts";
 import { isMain } from "../../model/databases.ts";
+import type { ProgressUpdate } from "../../model/operator.ts";
 import {
   type MigrateAllProgress,
   type MigrationStatus,
@@ -22,7 +23,6 @@ import {
 } from "../connection-options.ts";
 import { DAY_MS } from "../options.ts";
 import { indentedJson } from "../output.ts";
-import type { ProgressUpdate } from "../progress-bar.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 import { formatTable } from "../table.ts";

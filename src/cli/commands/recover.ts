@@ -5,7 +5,7 @@
 
 import type { Command } from "commander";
 import { recoverNode } from "../../server/recover-node.ts";
-import { acceptOption } from "../options.ts";
+import { nodeFlag } from "../options.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 
 interface RecoverOptions {
@@ -26,7 +26,7 @@ export function define(command: Command, output: Output): void {
     )
     .requiredOption("--dir <dir>", "data directory of the node")
     .option("--yes", "confirm that writes may be lost")
-    .addOption(acceptOption())
+    .addOption(nodeFlag("acceptChangedFile"))
     .action((options) => recover(options, output));
 }
 

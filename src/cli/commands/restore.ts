@@ -45,14 +45,7 @@ import { invariant } from "../../std/invariant.ts";
 import { sleep } from "../../std/timers.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "../files.ts";
-import {
-  archiveKeyOption,
-  databaseOption,
-  extensionOption,
-  parseDirectories,
-  parseInteger,
-  parseTime,
-} from "../options.ts";
+import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { RESTORE_SCRATCH, RESTORED_FILE, withRestoreScratch } from "../restore-scratch.ts";
 import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { contextOption } from "../saved-cluster.ts";
@@ -125,8 +118,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
     .option("--plan", "only show what would be read")
     .addOption(contextOption())
     .addOption(clusterOption())
-    .addOption(archiveKeyOption())
-    .addOption(extensionOption())
+    .addOption(nodeFlag("archiveKey"))
+    .addOption(nodeFlag("extensions"))
     .addOption(otherEngineOption())
     .addOption(acceptForkOption())
     .option(

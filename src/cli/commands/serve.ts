@@ -5,43 +5,18 @@
 
 import { join, resolve } from "node:path";
 import { setFlagsFromString } from "node:v8";
-import { Command, Option } from "commander";
+import type { Command } from "commander";
 import { noteNodeInProcess } from "../../client/call/lease-witness.ts";
-import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { LogMissingError } from "../../log/errors.ts";
-import { variableWarnings } from "../../model/environment-names.ts";
-import type { ExtensionOptions } from "../../model/extension.ts";
-import { DEFAULT_LIMITS, LIMITS_MAX, type Limits } from "../../model/limits.ts";
-import type { NodeOptions } from "../../node/config.ts";
+import { NODE_OPTIONS, type NodeOption, OPTION_LIST } from "../../model/node-options.ts";
 import { LogWriter } from "../../server/logging/log-writer.ts";
-import {
-  LOG_FORMATS,
-  type LogFormat,
-  type LogLevel,
-  openLogger,
-} from "../../server/logging/logger.ts";
-import { checkNodeOptions } from "../../server/open-node.ts";
+import { openLogger } from "../../server/logging/logger.ts";
+import { type ServeOptions, toNodeOptions } from "../../server/node-settings.ts";
+import { parseOptionText } from "../../server/option-text.ts";
 import { checkNetwork, serveNode } from "../../server/serve-node.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
-import {
-  acceptOption,
-  archiveKeyOption,
-  archiveOption,
-  autoVacuumOption,
-  DAY_MS,
-  extensionOption,
-  logLevelOption,
-  MIB,
-  parseHostPort,
-  parseId,
-  parseInteger,
-  parsePeers,
-  proceduresOption,
-  type TlsFlags,
-  tlsOf,
-  tlsOptions,
-} from "../options.ts";
+import { nodeFlag, tlsOf } from "../options.ts";
 import {
   CliError,
   EXIT,
@@ -52,219 +27,18 @@ import {
   PROGRAM,
 } from "../result.ts";
 import { onInputEnd, onStopSignals } from "../shutdown.ts";
-import { prepareDirectory, storedIdentity } from "../start-checks.ts";
+import { prepareDirectory } from "../start-checks.ts";
 
-type IntegerOption = readonly [what: string, byDefault: number, min: number, max: number];
-type Tuning = { readonly [name in keyof NodeOptions]?: IntegerOption };
-
-/**
- * Numeric options, named as in `NodeOptions`, each with its description, default, minimum and
- * maximum.
- */
-const TIMES = {
-  heartbeatMs: ["interval between the leader's heartbeats", 200, 10, 10_000],
-  electionMs: ["time without a leader before an election", 500, 30, 600_000],
-  readDeadlineMs: ["execution time limit for a read", 10_000, 1, DAY_MS],
-  writeDeadlineMs: ["execution time limit for a write", 30_000, 1, DAY_MS],
-  procedureDeadlineMs: ["execution time limit for a procedure call", 2_000, 1, DAY_MS],
-  transactionIdleMs: ["maximum idle time between requests in a transaction", 30_000, 1, DAY_MS],
-  transactionTotalMs: ["time limit for a transaction, per MiB sent", 120_000, 1, DAY_MS],
-  snapshotMsMax: [
-    "maximum time a streamed read may pin the WAL or delay other reads",
-    60_000,
-    100,
-    DAY_MS,
-  ],
-  scrubIntervalMs: [
-    "interval between checks of the stored log; 0 disables them",
-    3_600_000,
-    0,
-    DAY_MS,
-  ],
-  archiveIntervalMs: ["maximum delay before a write is archived", 10_000, 100, DAY_MS],
-} satisfies Tuning;
-
-const RESOURCES = {
-  readersMin: ["minimum number of reader processes", 1, 1, 64],
-  readersMax: ["maximum number of reader processes", 4, 1, 64],
-  snapshotBytesMax: ["WAL size at which long reads are cancelled", 256 * MIB, MIB, 2 ** 40],
-  logTailEntries: ["log entries kept for nodes that were offline", 100_000, 1, 10_000_000],
-  logTailBytes: [
-    "maximum total size of the log entries kept for offline nodes",
-    64 * MIB,
-    4096,
-    2 ** 40,
-  ],
-  logHoldBytes: ["maximum log bytes kept for slow followers", 1024 * MIB, 4096, 2 ** 40],
-  minFreeBytes: ["free disk space below which writes are rejected", 64 * MIB, 0, 2 ** 40],
-  archiveKeepDays: ["days of history to keep in the archive; 0 keeps everything", 0, 0, 36_500],
-  archiveHoldBytes: ["maximum log bytes kept until they are archived", 4096 * MIB, 4096, 2 ** 40],
-} satisfies Tuning;
-
-const LIMITS: { readonly [name in keyof Limits]: string } = {
-  requestBytes: "total size of a request's statements and parameters, in bytes",
-  transactionBytes: "total size of a transaction's writes, in bytes; less on a small machine",
-  valueBytes: "size of a text or blob value, in bytes",
-  statementBytes: "size of the SQL text of a statement, or of a script in one request, in bytes",
-  statements: "statements in one request",
-  parameters: "parameters in one statement",
-  resultBytes: "size of the rows returned by a write, in bytes",
-  pendingWrites: "pending writes on this node",
-  pendingReads: "pending reads on this node",
-  pendingBytes: "size of the pending writes on this node, in bytes; also applies to reads",
-  memoryBytes: "memory used by each process that executes requests",
-};
-
-/**
- * The options as parsed by commander. Numeric options have the same names as in `NodeOptions` and
- * `Limits`.
- */
-interface ServeOptions
-  extends Partial<Record<keyof typeof TIMES | keyof typeof RESOURCES, number>>,
-    TlsFlags,
-    Pick<
-      NodeOptions,
-      "id" | "dir" | "archive" | "autoVacuum" | "acceptChangedFile" | "engineVersion"
-    > {
-  readonly listen: string;
-  /** Not required with `join`. */
-  readonly peers?: ReadonlyMap<number, string>;
-  readonly join?: boolean;
-  readonly joinIfEmpty?: boolean;
-  readonly advertise?: string;
-  readonly insecure?: boolean;
-  readonly allowedHosts?: readonly string[];
-  readonly untilEof?: boolean;
-  readonly logLevel: LogLevel;
-  readonly logFormat: LogFormat;
-  readonly extension?: readonly ExtensionOptions[];
-  readonly archiveKey?: string;
-  readonly procedures?: string;
-  readonly watchProcedures?: boolean;
-  readonly readLease?: "on" | "off";
-  readonly statementStatistics?: "on" | "off";
-}
+const FLAGS = OPTION_LIST.filter(({ long }) => long !== null);
 
 export function define(command: Command, output: Output, finish: Finish): void {
-  addOptions(command).addHelpText("after", HELP_END);
+  for (const { name, type, default: value } of FLAGS)
+    command.addOption(type.kind === "choice" ? nodeFlag(name).default(value) : nodeFlag(name));
+  command.addHelpText("after", HELP_END);
   command.action(async () => finish(await serve(completeOptions(command, output), output)));
 }
 
-/** Checks that a node would start with these environment variables. @throws CliError, BalsaError */
-export function checkSettings(variables: { readonly [name: string]: string }): void {
-  const { options } = addOptions(new Command());
-  const given = Object.entries(variables).flatMap(([name, text]) => {
-    if (!/^balsa/i.test(name)) return [];
-    const option = options.find(({ envVar }) => envVar === name);
-    if (option === undefined) {
-      const unknown = `${name} is not among the variables in balsa serve --help`;
-      throw new CliError(EXIT.usage, variableWarnings({ [name]: text })[0] ?? unknown);
-    }
-    try {
-      return [[option.attributeName(), option.parseArg?.(text, undefined) ?? text]];
-    } catch (error) {
-      throw new CliError(EXIT.usage, `${name} is invalid. ${(error as Error).message}`);
-    }
-  });
-  const node = nodeOptions({ ...DEVELOPMENT, join: true, ...Object.fromEntries(given) });
-  checkNodeOptions({ ...node, advertise: DEVELOPMENT.listen });
-}
-
-const SWITCHES = [
-  [
-    "--read-lease",
-    "let the leader answer linearizable reads alone, relying on clocks",
-    "BALSA_READ_LEASE",
-  ],
-  [
-    "--statement-statistics",
-    "measure each statement, for balsa statements",
-    "BALSA_STATEMENT_STATISTICS",
-  ],
-] as const;
-
-function addOptions(command: Command): Command {
-  const add = (
-    flags: string,
-    what: string,
-    variable: string,
-    parse?: (text: string) => unknown,
-  ) => {
-    const option = new Option(flags, what).env(variable);
-    if (parse !== undefined) option.argParser(parse);
-    command.addOption(option);
-    return option;
-  };
-  add("--id <id>", "id of this node, 1 or greater", "BALSA_ID", parseId);
-  add("--dir <dir>", "data directory; created if missing", "BALSA_DIR");
-  add("--listen <host:port>", "address to listen on", "BALSA_LISTEN", parseHostPort);
-  const peers = "all initial members of a new cluster: 1=HOST:PORT,2=HOST:PORT,…";
-  add("--peers <list>", peers, "BALSA_PEERS", parsePeers);
-  command.option("--join", "instead of --peers: wait for balsa member add");
-  command.option(
-    "--join-if-empty",
-    "join the --peers, unless import or restore has filled the directory for a new cluster (env: BALSA_JOIN_IF_EMPTY=1)",
-  );
-  const advertise =
-    "address for clients and other nodes (default: --listen, or this node's entry in --peers)";
-  add("--advertise <host:port>", advertise, "BALSA_ADVERTISE", parseHostPort);
-  const hosts = "additional host names that HTTP clients may use without TLS: NAME,.DOMAIN,…";
-  add("--allowed-hosts <list>", hosts, "BALSA_ALLOWED_HOSTS", (text) =>
-    text.trim().split(/\s*,\s*/),
-  );
-  for (const [flag, what, variable] of SWITCHES)
-    add(`${flag} <state>`, `${what} (default: on)`, variable).choices(["on", "off"]);
-  command.addOption(archiveOption()).addOption(archiveKeyOption());
-  for (const option of tlsOptions()) command.addOption(option);
-  command
-    .option(
-      "--insecure",
-      "accept connections without TLS, even from other machines (env: BALSA_INSECURE=1)",
-    )
-    .option("--until-eof", "stop when standard input closes, for example when the parent exits")
-    .addOption(extensionOption())
-    .addOption(proceduresOption())
-    .option("--watch-procedures", "reload the procedures when their files change, for development")
-    .addOption(autoVacuumOption())
-    .addOption(acceptOption())
-    .addOption(logLevelOption())
-    .addOption(new Option("--engine-version <text>", "for testing upgrades").hideHelp());
-  command.addOption(
-    new Option("--log-format <format>", "auto: text on a terminal, otherwise json")
-      .env("BALSA_LOG_FORMAT")
-      .choices(LOG_FORMATS)
-      .default("auto"),
-  );
-  const addInteger = (group: string, name: string, [what, shown, min, max]: IntegerOption) => {
-    const flag = name.replaceAll(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`);
-    const unit = /(ms|bytes)(-max)?$/.exec(flag)?.[1] ?? "n";
-    const variable = `BALSA_${flag.replaceAll("-", "_").toUpperCase()}`;
-    const text = `${what} (default: ${shown})`;
-    add(`--${flag} <${unit}>`, text, variable, parseInteger(min, max)).helpGroup(group);
-  };
-  const check = "hours between content checks across all nodes; 0 disables them (default: 24)";
-  add("--content-check-hours <n>", check, "BALSA_CONTENT_CHECK_HOURS", Number).helpGroup("Times:");
-  const keep = "hours within which a write leaves the log's files; 0 sets no limit (default: 0)";
-  add("--log-keep-hours <n>", keep, "BALSA_LOG_KEEP_HOURS", Number).helpGroup("Times:");
-  for (const [name, time] of Object.entries(TIMES)) addInteger("Times:", name, time);
-  for (const [name, size] of Object.entries(RESOURCES)) addInteger("Resources:", name, size);
-  for (const [key, what] of Object.entries(LIMITS)) {
-    const name = key as keyof Limits;
-    const max = LIMITS_MAX[name] ?? 2 ** 40;
-    addInteger("Request limits:", limitOption(name), [what, DEFAULT_LIMITS[name], 1, max]);
-  }
-  return command;
-}
-
 const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0.1:4001" };
-/** Options that do not affect the node's identity. */
-const NEUTRAL: ReadonlySet<string> = new Set([
-  "logLevel",
-  "logFormat",
-  "untilEof",
-  "procedures",
-  "watchProcedures",
-]);
 
 const HELP_END = `
 Without any configuration, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
@@ -277,13 +51,12 @@ If any option other than those for logging and procedures is set, it requires --
  * @throws CliError that lists all missing options
  */
 export function completeOptions(command: Command, output: Pick<Output, "err">): ServeOptions {
-  const options = command.opts<ServeOptions>();
-  const given = command.options.flatMap((option) => {
-    const name = option.attributeName();
-    const source = NEUTRAL.has(name) ? undefined : command.getOptionValueSource(name);
-    return source === undefined ? [] : [source === "env" ? option.envVar : option.long];
-  });
-  if (isEnvTrue("BALSA_INSECURE")) given.push("BALSA_INSECURE");
+  const values = FLAGS.map((option) => ({ option, ...readOption(command, option) }));
+  const set = values.filter(({ value }) => value !== undefined);
+  const options = Object.fromEntries(
+    set.map(({ option, value }) => [option.name, value]),
+  ) as ServeOptions;
+  const given = set.flatMap(({ option, source }) => (option.isNeutral ? [] : (source ?? [])));
   if (given.length === 0) {
     const { id, dir, listen } = DEVELOPMENT;
     output.err([
@@ -304,9 +77,19 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
   throw new CliError(EXIT.usage, linesOf(message));
 }
 
-/** Returns the option name for a limit: `requestBytes` becomes `maxRequestBytes`. */
-function limitOption(name: string): string {
-  return `max${name.charAt(0).toUpperCase()}${name.slice(1)}`;
+/** Returns an option's value, and the flag or variable that has set it, if any. */
+function readOption(
+  command: Command,
+  option: NodeOption,
+): { value: unknown; source: string | null } {
+  const { type, long, variable } = option;
+  const key = command.options.find((flag) => flag.long === long)?.attributeName() ?? "";
+  const [value, from] = [command.getOptionValue(key), command.getOptionValueSource(key)];
+  if (from === undefined && type.kind === "boolean" && variable !== null) {
+    const isSet = parseOptionText(option, process.env[variable] ?? "") === true;
+    return { value: isSet || undefined, source: variable };
+  }
+  return { value, source: from === "default" ? null : from === "env" ? variable : long };
 }
 
 /** How long to wait for the last log lines to be written. */
@@ -317,8 +100,7 @@ const FLUSH_MS_MAX = 1_000;
  * @throws BalsaError or CliError if it cannot start
  */
 async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
-  const insecure = options.insecure ?? isEnvTrue("BALSA_INSECURE");
-  const { listen, advertise, allowedHosts } = options;
+  const { listen, advertise, allowedHosts, insecure = false } = options;
   const listed = options.peers?.get(options.id);
   if (options.peers !== undefined && listed === undefined && options.join !== true) {
     const message = `node ${options.id} is not in --peers: add ${options.id}=HOST:PORT to the list`;
@@ -332,10 +114,13 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
     allowedHosts,
     ...tlsOf(options),
   });
-  const node = nodeOptions(options);
+  const node = toNodeOptions(options);
   prepareDirectory(options.dir);
   const writer = new LogWriter(2);
-  const { logLevel: level, logFormat: format } = options;
+  const {
+    logLevel: level = NODE_OPTIONS.logLevel.default,
+    logFormat: format = NODE_OPTIONS.logFormat.default,
+  } = options;
   const logger = openLogger({ level, format, base: { node: options.id } }, writer);
   // Resolves with the first reason to shut down: a fatal error in the node, or the name of a
   // signal.
@@ -375,45 +160,6 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
  */
 function keepHeapSmall(): void {
   setFlagsFromString("--heap-growing-percent=100");
-}
-
-function isEnvTrue(variable: string): boolean {
-  return ["1", "true", "yes"].includes((process.env[variable] ?? "").toLowerCase());
-}
-
-function nodeOptions(options: ServeOptions): Omit<NodeOptions, "advertise"> {
-  const given = options as unknown as { readonly [name: string]: unknown };
-  /** Copies only the options that are set, so that the node applies its own defaults. */
-  const pick = (names: readonly string[], optionOf = (name: string) => name) =>
-    Object.fromEntries(
-      names.flatMap((name) => {
-        const value = given[optionOf(name)];
-        return value === undefined ? [] : [[name, value]];
-      }),
-    );
-  const others = [
-    "archive",
-    "archiveKey",
-    "autoVacuum",
-    "acceptChangedFile",
-    "contentCheckHours",
-    "logKeepHours",
-    "engineVersion",
-    "procedures",
-    "watchProcedures",
-  ];
-  const joinsIfEmpty = options.joinIfEmpty ?? isEnvTrue("BALSA_JOIN_IF_EMPTY");
-  return {
-    id: options.id,
-    dir: options.dir,
-    peers: options.peers ?? new Map(),
-    join: options.join === true || (joinsIfEmpty && !storedIdentity(options.dir)?.seed),
-    readLease: options.readLease !== "off",
-    statementStatistics: options.statementStatistics !== "off",
-    extensions: readExtensions(options.extension ?? []),
-    limits: pick(Object.keys(LIMITS), limitOption),
-    ...pick([...Object.keys(TIMES), ...Object.keys(RESOURCES), ...others]),
-  };
 }
 
 /** Exit status after a second signal, which by shell convention means Ctrl-C. */

@@ -19,13 +19,14 @@ import type { ClusterAdmin, MemberStatus } from "../../client/index.ts";
 import { toAddress } from "../../client/options/options.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_FILE, syncPath } from "../../std/files.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
 import { hostsOf } from "../../tls/identity.ts";
 import { type ConnectionOptions, withAdmin } from "../connection-options.ts";
 import { renameDurably } from "../files.ts";
 import { serviceAddress } from "../kubernetes/addresses.ts";
 import { CHART_FILE, chartFileText, helmText } from "../kubernetes/chart-file.ts";
-import { DAY_MS, parseInteger, shellWord } from "../options.ts";
+import { DAY_MS, parseInteger } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
 import {
   type ClusterRecord,

@@ -10,7 +10,8 @@ import { readFileSync } from "node:fs";
 import { basename, join } from "node:path";
 import { readKeys } from "../../archive/encryption/archive-keys.ts";
 import { formatExtension } from "../../model/extension.ts";
-import { parseExtensions } from "../options.ts";
+import { OPTION_LIST } from "../../model/node-options.ts";
+import { parseExtensions } from "../../server/option-text.ts";
 import {
   OPTIONAL_FILES,
   SAVED_FILES,
@@ -22,24 +23,15 @@ import {
 export type Variables = { readonly [name: string]: string };
 
 /** The variables that differ between machines. */
-export const MACHINE_VARIABLES = [
-  "BALSA_ID",
-  "BALSA_DIR",
-  "BALSA_LISTEN",
-  "BALSA_ADVERTISE",
-  "BALSA_PEERS",
-  "BALSA_JOIN_IF_EMPTY",
-  "BALSA_TLS_CERT",
-  "BALSA_TLS_KEY",
-];
+export const MACHINE_VARIABLES = OPTION_LIST.flatMap(({ scope, variable }) =>
+  scope === "machine" ? (variable ?? []) : [],
+);
 
 /** The variables that are not settings, with the way to change each in the folder. */
 export const FOLDER_VARIABLES: Variables = {
-  BALSA_ARCHIVE: "use balsa renew --archive URL",
-  BALSA_ARCHIVE_KEY: `add its keys to the folder's ${SAVED_FILES.archiveKey}`,
-  BALSA_EXTENSIONS: "use balsa renew --extension FILE",
-  BALSA_PROCEDURES: "use balsa renew --procedures FILE",
-  BALSA_TLS_CA: "copy the CA into the folder's certs/ca.pem, with its ca.key if it is a new one",
+  ...Object.fromEntries(
+    OPTION_LIST.flatMap(({ variable, change }) => (change ? [[variable, change]] : [])),
+  ),
   AWS_CA_BUNDLE: "use balsa renew --archive-ca FILE",
   NODE_EXTRA_CA_CERTS: "use balsa renew --archive-ca FILE",
   AWS_SHARED_CREDENTIALS_FILE: "use balsa renew --archive-credentials FILE",

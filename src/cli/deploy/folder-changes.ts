@@ -10,10 +10,11 @@ import { openStore } from "../../archive/open-store.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { checkProcedures } from "../../engine/supervisor/children/procedure-check.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { checkSettings } from "../../server/node-settings.ts";
+import { parseExtensions } from "../../server/option-text.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
 import { linesOf } from "../../std/terminal-text.ts";
-import { checkSettings } from "../commands/serve.ts";
-import { parseExtensions } from "../options.ts";
+import { asArgument } from "../options.ts";
 import { CliError, EXIT } from "../result.ts";
 import {
   type ClusterRecord,
@@ -47,7 +48,7 @@ export function collect(text: string, before: readonly string[] = []): string[] 
 /** Adds the options of `FolderChanges`, except `--remove`. None has an environment variable. */
 export function changeOptions(command: Command): Command {
   const what = "SQLite extension to load: FILE[#deterministic,entry=NAME]; can be repeated";
-  const extension = new Option("--extension <file>", what).argParser(parseExtensions);
+  const extension = new Option("--extension <file>", what).argParser(asArgument(parseExtensions));
   extension.attributeName = () => "addedExtensions";
   return bucketOptions(command)
     .option(

@@ -3,9 +3,9 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
+import { shellWord } from "../../std/shell-command.ts";
 import type { Lines } from "../../std/terminal-text.ts";
 import { hostsOf } from "../../tls/identity.ts";
-import { shellWord } from "../options.ts";
 import { CliError, EXIT } from "../result.ts";
 import { type ClusterRecord, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
 import {

@@ -3,8 +3,8 @@
 import { X509Certificate } from "node:crypto";
 import { readFileSync } from "node:fs";
 import { join, relative } from "node:path";
+import { shellWord } from "../../std/shell-command.ts";
 import { sharedVariables } from "../deploy/configuration.ts";
-import { shellWord } from "../options.ts";
 import { formerSourceOf, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
 import { podMachines } from "./addresses.ts";
 

@@ -2,7 +2,7 @@
 
 import type { Transaction } from "../../client/index.ts";
 import { foldCase, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
-import { shellWord } from "../options.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import { CliError, EXIT } from "../result.ts";
 import type { ColumnId, DatabaseState } from "./database-state.ts";
 import { tablesDeletedBy, tablesInsertedBy, tablesWrittenBy } from "./later-writes.ts";

@@ -1,7 +1,5 @@
 /** Parses a node's JSON log records, and formats them as text. */
 
-export const LOG_LEVELS = ["debug", "info", "warn", "error", "silent"] as const;
-
 interface LogRecord {
   readonly time: number;
   readonly level: string;

@@ -1,19 +1,16 @@
 /** Creates a node's pino logger, which writes text or JSON to standard error without blocking. */
 
 import { pino } from "pino";
+import type { OptionValues } from "../../model/node-options.ts";
 import type { Logger } from "../../ports/environment.ts";
-import { formatLogRecord, type LOG_LEVELS } from "./log-line.ts";
+import { formatLogRecord } from "./log-line.ts";
 import type { LogWriter } from "./log-writer.ts";
 
-export const LOG_FORMATS = ["auto", "text", "json"] as const;
-
-export type LogLevel = (typeof LOG_LEVELS)[number];
-/** `auto` selects text on a terminal and JSON otherwise. */
-export type LogFormat = (typeof LOG_FORMATS)[number];
+export type LogLevel = OptionValues["logLevel"];
 
 export interface LogOptions {
   readonly level: LogLevel;
-  readonly format: LogFormat;
+  readonly format: OptionValues["logFormat"];
   /** Fields to include in every record. */
   readonly base: object;
 }

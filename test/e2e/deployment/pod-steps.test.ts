@@ -10,7 +10,7 @@ import { checkRelease } from "../../../src/cli/kubernetes/release-check.ts";
 import { prepareVolume } from "../../../src/cli/kubernetes/volume.ts";
 import type { Output } from "../../../src/cli/result.ts";
 import { type ClusterRecord, readSavedCluster } from "../../../src/cli/saved-cluster.ts";
-import { storedIdentity } from "../../../src/cli/start-checks.ts";
+import { storedIdentity } from "../../../src/server/node-settings.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, MAIN, RunningCommand } from "../../cli/command.ts";
 
