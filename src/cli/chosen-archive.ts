@@ -6,8 +6,8 @@
 import { Option } from "commander";
 import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
+import type { ContextOptions } from "../deploy/folder/saved-cluster.ts";
 import { CliError, EXIT, failLocally } from "./result.ts";
-import type { ContextOptions } from "./saved-cluster.ts";
 
 /** The `--cluster` and `--archive-key` options as parsed by commander. */
 export interface ClusterOption extends Pick<ContextOptions, "savedArchive"> {

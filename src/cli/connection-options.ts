@@ -11,6 +11,7 @@ import {
 } from "../client/index.ts";
 import { resolveConnectOptions } from "../client/options/options.ts";
 import { toConnectOptions } from "../client/options/url.ts";
+import { contextOption } from "../deploy/folder/saved-cluster.ts";
 import { isMain } from "../model/databases.ts";
 import { formatExtension } from "../model/extension.ts";
 import { shellWord } from "../std/shell-command.ts";
@@ -24,7 +25,6 @@ import {
   tlsOf,
 } from "./options.ts";
 import { CliError, EXIT } from "./result.ts";
-import { contextOption } from "./saved-cluster.ts";
 
 export interface ConnectionOptions extends TlsFlags {
   readonly endpoints: readonly string[];

@@ -3,13 +3,12 @@
  */
 
 import { existsSync, realpathSync, statSync } from "node:fs";
-import { rename, rm, statfs } from "node:fs/promises";
+import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
-import { syncPath } from "../std/files.ts";
+import { renameDurably } from "../std/files.ts";
 import { CliError, EXIT, type Output } from "./result.ts";
 import { withInterrupt } from "./shutdown.ts";
-import { formatBytes } from "./table.ts";
 
 /**
  * Checks that a file can be created at the path.
@@ -33,22 +32,6 @@ export function checkTarget(path: string, mayOverwrite: boolean): void {
       `${found} already exists; choose another name, or replace it with --force`,
     );
   }
-}
-
-/** @throws CliError unless the directory has this many bytes free */
-export async function requireLocalSpace(dir: string, bytes: number, advice: string): Promise<void> {
-  const { bavail, bsize, blocks } = await statfs(dir);
-  // Some network file systems report no size.
-  if (blocks === 0 || bavail * bsize >= bytes) return;
-  const sizes = `${formatBytes(bavail * bsize)} free, and ${formatBytes(bytes)} are needed`;
-  throw new CliError(EXIT.failed, `no space for the copy: ${dir} has ${sizes}; ${advice}`);
-}
-
-/** Renames a file and syncs both its contents and its new name to disk. */
-export async function renameDurably(from: string, to: string): Promise<void> {
-  await syncPath(from);
-  await rename(from, to);
-  await syncPath(dirname(to));
 }
 
 /**

@@ -4,6 +4,7 @@
  */
 
 import { Command, CommanderError } from "commander";
+import { machinesText, renewalOf, useSavedCluster } from "../deploy/folder/saved-cluster.ts";
 import { bindingFailure, checkBindingVersion } from "../engine/shared/sqlite/native-binding.ts";
 import { isServiceVariable, variableWarnings } from "../model/environment-names.ts";
 import { packageVersion } from "../std/package-files.ts";
@@ -24,7 +25,6 @@ import {
   type Streams,
   startHint,
 } from "./result.ts";
-import { machinesText, renewalOf, useSavedCluster } from "./saved-cluster.ts";
 
 interface CommandFile {
   /** Adds the command's options and its action. */
@@ -212,7 +212,7 @@ async function enterContext(command: Command, output: Output): Promise<boolean> 
   const isOutside = record.namespace !== undefined && !record.certificate.startsWith("node-");
   // Only the commands that call the nodes have a deadline.
   if (isOutside && command.opts()["deadlineMs"] !== undefined)
-    await (await import("./kubernetes/port-forward.ts")).forwardPorts(record);
+    await (await import("../deploy/kubernetes/port-forward.ts")).forwardPorts(record);
   return true;
 }
 

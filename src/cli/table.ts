@@ -74,8 +74,3 @@ function displayWidth(text: string): number {
 }
 
 const measure: typeof stringWidth = (text) => require("string-width").default(text);
-
-export function formatBytes(bytes: number): string {
-  const mib = bytes / (1024 * 1024);
-  return mib < 1 ? `${(bytes / 1024).toFixed(0)} KiB` : `${mib.toFixed(1)} MiB`;
-}

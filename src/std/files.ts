@@ -1,7 +1,8 @@
 /** File system helpers for creating private files, writing, syncing and removing. */
 
 import { closeSync, existsSync, fsyncSync, openSync, rmSync, statSync } from "node:fs";
-import { type FileHandle, open } from "node:fs/promises";
+import { type FileHandle, open, rename } from "node:fs/promises";
+import { dirname } from "node:path";
 
 /** Permissions for files and directories that hold data. Only the owner has access. */
 export const PRIVATE_FILE = 0o600;
@@ -81,4 +82,11 @@ export function removeDirectory(path: string): void {
       if (attempt === REMOVALS_MAX) throw error;
     }
   }
+}
+
+/** Renames a file and syncs both its contents and its new name to disk. */
+export async function renameDurably(from: string, to: string): Promise<void> {
+  await syncPath(from);
+  await rename(from, to);
+  await syncPath(dirname(to));
 }

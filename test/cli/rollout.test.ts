@@ -1,8 +1,8 @@
 /** Runs the chart's rollout against a model of Kubernetes and of the nodes, with a fake clock. */
 
 import { expect, test } from "vitest";
-import type { KubernetesApi } from "../../src/cli/kubernetes/api.ts";
-import { Rollout } from "../../src/cli/kubernetes/rollout.ts";
+import type { KubernetesApi } from "../../src/deploy/kubernetes/api.ts";
+import { Rollout } from "../../src/deploy/kubernetes/rollout.ts";
 
 const PATIENCE_MS = 60_000;
 /** A new pod is ready after this many seconds, and has its vote a little later. */

@@ -1,12 +1,12 @@
 /** Directory and port checks before a node starts. */
 
-import { mkdtempSync, rmSync, writeFileSync } from "node:fs";
+import { mkdtempSync, rmSync, statSync, writeFileSync } from "node:fs";
 import { type AddressInfo, createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
-import { CliError } from "../../src/cli/result.ts";
-import { checkFree, prepareDirectory } from "../../src/cli/start-checks.ts";
+import { OperatorError } from "../../src/model/operator.ts";
+import { checkFree, prepareDirectory } from "../../src/server/start-checks.ts";
 
 describe("a data directory", () => {
   let dir = "";
@@ -16,14 +16,16 @@ describe("a data directory", () => {
   afterEach(() => rmSync(dir, { recursive: true, force: true }));
 
   test("a missing data directory is created with its parents", () => {
-    prepareDirectory(join(dir, "a", "b"));
-    prepareDirectory(join(dir, "a", "b"));
+    const path = join(dir, "a", "b");
+    prepareDirectory(path);
+    expect(statSync(path).isDirectory()).toBe(true);
+    expect(() => prepareDirectory(path)).not.toThrow();
   });
 
   test("a data directory is rejected if it or one of its parents is a file", () => {
     writeFileSync(join(dir, "file"), "");
     for (const path of [join(dir, "file"), join(dir, "file", "below")]) {
-      expect(() => prepareDirectory(path)).toThrow(CliError);
+      expect(() => prepareDirectory(path)).toThrow(OperatorError);
       expect(() => prepareDirectory(path)).toThrow(/is a file, or is inside one; .* --dir/);
     }
   });

@@ -20,6 +20,7 @@ import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import { findingIn } from "../../archive/fetch-copy.ts";
 import type { EntryRange } from "../../archive/planner.ts";
 import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
+import { contextOption } from "../../deploy/folder/saved-cluster.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
@@ -34,7 +35,6 @@ import {
 import { nodeFlag } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
-import { contextOption } from "../saved-cluster.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatTable, right } from "../table.ts";
 import { defineDrill } from "./archive-drill.ts";

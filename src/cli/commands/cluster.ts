@@ -15,6 +15,7 @@ import { FIRST_ADMIN } from "../../model/users.ts";
 import { type Address, formatAddress, parseAddress } from "../../rpc/addresses.ts";
 import { formatLogRecord, parseLogRecord, toNodeEvent } from "../../server/logging/log-line.ts";
 import { type NodeProcess, serveCommand } from "../../server/node-process.ts";
+import { checkFree, isInUse, prepareDirectory } from "../../server/start-checks.ts";
 import { shellCommand } from "../../std/shell-command.ts";
 import { LinkedNode } from "../../testing/linked-node.ts";
 import { Network } from "../../testing/network.ts";
@@ -23,7 +24,6 @@ import { NodeFaults } from "../node-faults.ts";
 import { nodeFlag, parseInteger } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { onStopSignals } from "../shutdown.ts";
-import { checkFree, isInUse, prepareDirectory } from "../start-checks.ts";
 import { formatTable } from "../table.ts";
 
 interface ClusterOptions {

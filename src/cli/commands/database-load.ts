@@ -17,12 +17,12 @@ import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { requireLocalSpace } from "../../recovery/local-space.ts";
+import { checkImport } from "../../recovery/seed-directories.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withDatabases } from "../connection-options.ts";
-import { requireLocalSpace } from "../files.ts";
 import { nodeFlag } from "../options.ts";
 import type { Output } from "../result.ts";
-import { checkImport } from "../seed-directories.ts";
 import { withInterrupt } from "../shutdown.ts";
 
 export interface LoadOptions extends ConnectionOptions {

@@ -15,11 +15,11 @@ import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { Catalog, catalogPath } from "../../engine/shared/tables/catalog.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
+import { requireLocalSpace } from "../../recovery/local-space.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
 import { confirm } from "../confirm.ts";
 import { connectionFlags } from "../connection-options.ts";
-import { requireLocalSpace } from "../files.ts";
 import {
   openPastArchive,
   PAST_FLAGS,

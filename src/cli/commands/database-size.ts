@@ -3,9 +3,10 @@
 import type { Command } from "commander";
 import { measureTables, type SpaceUsage } from "../../client/database/table-sizes.ts";
 import { checkDatabaseName, MAIN } from "../../model/databases.ts";
+import { formatBytes } from "../../std/format-bytes.ts";
 import { type ConnectionOptions, withDatabase } from "../connection-options.ts";
 import type { Output } from "../result.ts";
-import { formatBytes, formatTable, right } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 interface SizeOptions extends ConnectionOptions {
   readonly json?: boolean;

@@ -18,13 +18,31 @@ import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { foldCase } from "../../model/tokenizer.ts";
+import { requireLocalSpace } from "../../recovery/local-space.ts";
+import { LaterWrites, tablesWrittenBy, type WriteRange } from "../../recovery/undo/later-writes.ts";
+import { readLostRows } from "../../recovery/undo/lost-rows.ts";
+import { Mistake, type TableChange } from "../../recovery/undo/mistake.ts";
+import {
+  type Conflict,
+  makePlan,
+  type PlanInputs,
+  type UndoPlan,
+} from "../../recovery/undo/plan.ts";
+import { type RepairOptions, repair, stateIn, triggersOf } from "../../recovery/undo/repair.ts";
+import type { SideEffect } from "../../recovery/undo/side-effects.ts";
+import {
+  checkTriggers,
+  indexWarnings,
+  readTriggers,
+  requireTriggers,
+  type Trigger,
+} from "../../recovery/undo/triggers.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
 import { confirm } from "../confirm.ts";
 import { withDatabases } from "../connection-options.ts";
-import { requireLocalSpace } from "../files.ts";
 import {
   openPastArchive,
   type PastArchive,
@@ -34,11 +52,6 @@ import {
 } from "../past-database.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
-import { LaterWrites, tablesWrittenBy, type WriteRange } from "../undo/later-writes.ts";
-import { readLostRows } from "../undo/lost-rows.ts";
-import { Mistake, type TableChange } from "../undo/mistake.ts";
-import { type Conflict, makePlan, type PlanInputs, type UndoPlan } from "../undo/plan.ts";
-import { type RepairOptions, repair, stateIn, triggersOf } from "../undo/repair.ts";
 import {
   changeText,
   conflictText,
@@ -46,15 +59,7 @@ import {
   effectText,
   planLines,
   triggerLines,
-} from "../undo/report.ts";
-import type { SideEffect } from "../undo/side-effects.ts";
-import {
-  checkTriggers,
-  indexWarnings,
-  readTriggers,
-  requireTriggers,
-  type Trigger,
-} from "../undo/triggers.ts";
+} from "../undo-report.ts";
 import { createScratchDirectory, ELSEWHERE } from "./database-load.ts";
 import { waitForTarget } from "./restore.ts";
 

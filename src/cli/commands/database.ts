@@ -4,6 +4,7 @@ import type { Command } from "commander";
 import { Databases } from "../../client/database/databases.ts";
 import { checkDatabaseName, isStagingName, MAIN } from "../../model/databases.ts";
 import { DIRECTORY, SHARD_MARK } from "../../model/moves.ts";
+import { formatBytes } from "../../std/format-bytes.ts";
 import { confirm } from "../confirm.ts";
 import {
   type ConnectionOptions,
@@ -13,7 +14,7 @@ import {
 } from "../connection-options.ts";
 import { DAY_MS } from "../options.ts";
 import type { Output } from "../result.ts";
-import { formatBytes, formatTable, right } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 import { defineLimit } from "./database-limit.ts";
 import { defineImport, fork } from "./database-load.ts";
 import { defineRewind } from "./database-rewind.ts";

@@ -23,6 +23,7 @@ import {
 import { hasPreviousVersion } from "../../log/identity-store.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { requireLocalSpace } from "../../recovery/local-space.ts";
 import { prepareStopped } from "../../server/convert-directory.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../../std/files.ts";
 import {
@@ -32,7 +33,7 @@ import {
   withAdmin,
   withDatabase,
 } from "../connection-options.ts";
-import { checkTarget, createDatabaseFile, requireLocalSpace, warnAboutNamed } from "../files.ts";
+import { checkTarget, createDatabaseFile, warnAboutNamed } from "../files.ts";
 import { nodeFlag, parseId } from "../options.ts";
 import {
   CliError,

@@ -7,9 +7,14 @@ import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { MAIN_ID } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
+import {
+  checkImport,
+  requireEmpty,
+  type Seed,
+  seedDirectories,
+} from "../../recovery/seed-directories.ts";
 import { nodeFlag, parseDirectories } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { checkImport, requireEmpty, type Seed, seedDirectories } from "../seed-directories.ts";
 
 interface ImportOptions {
   /** Data directories by node id. */

@@ -4,12 +4,6 @@ import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, mkdtempSync, rmSync } from "node:fs";
 import { basename, dirname, join, relative, resolve } from "node:path";
 import { type Command, InvalidArgumentError } from "commander";
-import { copySeed } from "../../engine/shared/copies/import-database.ts";
-import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
-import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
-import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
-import { createPrivateFile, fileSize, PRIVATE_DIRECTORY } from "../../std/files.ts";
-import { shellWord } from "../../std/shell-command.ts";
 import {
   ADMIN_CERTIFICATE,
   excludeFromImages,
@@ -18,19 +12,30 @@ import {
   parseMachines,
   saveCluster,
   writePrivateFile,
-} from "../deploy/cluster-folder.ts";
+} from "../../deploy/folder/cluster-folder.ts";
 import {
   applyChanges,
   changeOptions,
   type FolderChanges,
   parseArchive,
   writeArchiveKey,
-} from "../deploy/folder-changes.ts";
-import { renameDurably, requireLocalSpace } from "../files.ts";
-import { addressIn } from "../kubernetes/addresses.ts";
+} from "../../deploy/folder/folder-changes.ts";
+import {
+  type ClusterRecord,
+  NO_HISTORY,
+  SAVED_FILES,
+  SAVED_FORMAT,
+} from "../../deploy/folder/saved-cluster.ts";
+import { addressIn } from "../../deploy/kubernetes/addresses.ts";
+import { copySeed } from "../../engine/shared/copies/import-database.ts";
+import { withDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
+import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
+import { requireLocalSpace } from "../../recovery/local-space.ts";
+import { checkImport } from "../../recovery/seed-directories.ts";
+import { createPrivateFile, fileSize, PRIVATE_DIRECTORY, renameDurably } from "../../std/files.ts";
+import { shellWord } from "../../std/shell-command.ts";
 import { CliError, EXIT, failLocally, type Output } from "../result.ts";
-import { type ClusterRecord, NO_HISTORY, SAVED_FILES, SAVED_FORMAT } from "../saved-cluster.ts";
-import { checkImport } from "../seed-directories.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface InitOptions extends FolderChanges {

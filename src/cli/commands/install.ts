@@ -8,19 +8,6 @@ import { dirname, join } from "node:path";
 import { type Command, Option } from "commander";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import type { ClusterStatus } from "../../client/index.ts";
-import { parseAddress } from "../../rpc/addresses.ts";
-import { storedIdentity } from "../../server/node-settings.ts";
-import { PRIVATE_DIRECTORY } from "../../std/files.ts";
-import { shellWord } from "../../std/shell-command.ts";
-import { sleep } from "../../std/timers.ts";
-import { TlsCredentials } from "../../tls/credentials.ts";
-import {
-  ARCHIVE_VARIABLE,
-  checkPackage,
-  type NodeTask,
-  prepareAsNode,
-  runAsNode,
-} from "../deploy/as-node.ts";
 import {
   type Baseline,
   baselineOf,
@@ -33,9 +20,27 @@ import {
   statusAs,
   statusOf,
   surveyAs,
-} from "../deploy/cluster-check.ts";
-import { digestsOf, keyIdsIn, sharedVariables } from "../deploy/configuration.ts";
-import { type InstallPlan, planInstall } from "../deploy/install-plan.ts";
+} from "../../deploy/folder/cluster-check.ts";
+import { digestsOf, keyIdsIn, sharedVariables } from "../../deploy/folder/configuration.ts";
+import {
+  checkMachineFile,
+  type MachineFile,
+  withMachineFile,
+} from "../../deploy/folder/machine-file.ts";
+import {
+  machinesText,
+  SAVED_FILES,
+  type SavedCluster,
+  savedTls,
+} from "../../deploy/folder/saved-cluster.ts";
+import {
+  ARCHIVE_VARIABLE,
+  checkPackage,
+  type NodeTask,
+  prepareAsNode,
+  runAsNode,
+} from "../../deploy/machine/as-node.ts";
+import { type InstallPlan, planInstall } from "../../deploy/machine/install-plan.ts";
 import {
   type Account,
   archiveDirectory,
@@ -50,9 +55,13 @@ import {
   startTimeOf,
   USER,
   writeConfigFile,
-} from "../deploy/installation.ts";
-import { editsRefusal, findEdits, requireKeys, requireRevision } from "../deploy/machine-edits.ts";
-import { checkMachineFile, type MachineFile, withMachineFile } from "../deploy/machine-file.ts";
+} from "../../deploy/machine/installation.ts";
+import {
+  editsRefusal,
+  findEdits,
+  requireKeys,
+  requireRevision,
+} from "../../deploy/machine/machine-edits.ts";
 import {
   authorityOf,
   checkClock,
@@ -65,7 +74,15 @@ import {
   peersOf,
   probeNode,
   runningAmong,
-} from "../deploy/preflight.ts";
+} from "../../deploy/machine/preflight.ts";
+import { namesIn } from "../../recovery/seed-directories.ts";
+import { parseAddress } from "../../rpc/addresses.ts";
+import { storedIdentity } from "../../server/node-settings.ts";
+import { checkFree } from "../../server/start-checks.ts";
+import { PRIVATE_DIRECTORY } from "../../std/files.ts";
+import { shellWord } from "../../std/shell-command.ts";
+import { sleep } from "../../std/timers.ts";
+import { TlsCredentials } from "../../tls/credentials.ts";
 import { healthText } from "../health-text.ts";
 import {
   CliError,
@@ -76,9 +93,6 @@ import {
   type Output,
   PROGRAM,
 } from "../result.ts";
-import { machinesText, SAVED_FILES, type SavedCluster, savedTls } from "../saved-cluster.ts";
-import { namesIn } from "../seed-directories.ts";
-import { checkFree } from "../start-checks.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 
 interface InstallOptions extends AcceptedRisks {

@@ -15,16 +15,16 @@ import {
   warnOfStrangers,
   withFolderAdmin,
   withMembers,
-} from "../deploy/cluster-folder.ts";
-import { addressIn, deleteNodesCommand } from "../kubernetes/addresses.ts";
-import { CliError, EXIT, type Output } from "../result.ts";
+} from "../../deploy/folder/cluster-folder.ts";
 import {
   type ClusterRecord,
   type Machine,
   machinesText,
   readSavedCluster,
   type SavedCluster,
-} from "../saved-cluster.ts";
+} from "../../deploy/folder/saved-cluster.ts";
+import { addressIn, deleteNodesCommand } from "../../deploy/kubernetes/addresses.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 
 /** The addresses of the machines to add and to remove. */
 interface MachineChange {

@@ -4,25 +4,25 @@ import { readFileSync } from "node:fs";
 import { hostname } from "node:os";
 import { join } from "node:path";
 import type { Command } from "commander";
-import { sleep } from "../../std/timers.ts";
-import { ARCHIVE_VARIABLE } from "../deploy/as-node.ts";
-import { statusAs, withAdminAs } from "../deploy/cluster-check.ts";
-import { probeNode } from "../deploy/preflight.ts";
-import { podMachines } from "../kubernetes/addresses.ts";
-import { openApi } from "../kubernetes/api.ts";
-import { FINGERPRINTS_FILE } from "../kubernetes/chart-file.ts";
-import { checkRelease, holdNodes } from "../kubernetes/release-check.ts";
-import { Rollout } from "../kubernetes/rollout.ts";
-import { prepareVolume } from "../kubernetes/volume.ts";
-import { parseInteger } from "../options.ts";
-import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import { statusAs, withAdminAs } from "../../deploy/folder/cluster-check.ts";
 import {
   type ContextOptions,
   contextOption,
   readSavedCluster,
   type SavedCluster,
   savedTls,
-} from "../saved-cluster.ts";
+} from "../../deploy/folder/saved-cluster.ts";
+import { podMachines } from "../../deploy/kubernetes/addresses.ts";
+import { openApi } from "../../deploy/kubernetes/api.ts";
+import { FINGERPRINTS_FILE } from "../../deploy/kubernetes/chart-file.ts";
+import { checkRelease, holdNodes } from "../../deploy/kubernetes/release-check.ts";
+import { Rollout } from "../../deploy/kubernetes/rollout.ts";
+import { prepareVolume } from "../../deploy/kubernetes/volume.ts";
+import { ARCHIVE_VARIABLE } from "../../deploy/machine/as-node.ts";
+import { probeNode } from "../../deploy/machine/preflight.ts";
+import { sleep } from "../../std/timers.ts";
+import { parseInteger } from "../options.ts";
+import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 
 const POLL_MS = 500;

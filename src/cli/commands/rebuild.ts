@@ -1,7 +1,6 @@
 /** `balsa rebuild`: writes the files for machines that start a lost cluster from its archive. */
 
 import type { Command } from "commander";
-import { confirm } from "../confirm.ts";
 import {
   compareWithArchive,
   type FolderOptions,
@@ -14,12 +13,17 @@ import {
   stopCommand,
   UPDATE_COPY,
   withFolderAdmin,
-} from "../deploy/cluster-folder.ts";
-import { parseArchive } from "../deploy/folder-changes.ts";
-import { addressIn, deleteNodesCommand } from "../kubernetes/addresses.ts";
+} from "../../deploy/folder/cluster-folder.ts";
+import { parseArchive } from "../../deploy/folder/folder-changes.ts";
+import {
+  type Founding,
+  machinesText,
+  possibleAddresses,
+} from "../../deploy/folder/saved-cluster.ts";
+import { addressIn, deleteNodesCommand } from "../../deploy/kubernetes/addresses.ts";
+import { confirm } from "../confirm.ts";
 import { parseTime } from "../options.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import { type Founding, machinesText, possibleAddresses } from "../saved-cluster.ts";
 
 interface RebuildOptions extends FolderOptions {
   readonly at?: number;

@@ -14,14 +14,14 @@ import {
   UPDATE_COPY,
   warnOfStrangers,
   withRunningMembers,
-} from "../deploy/cluster-folder.ts";
+} from "../../deploy/folder/cluster-folder.ts";
 import {
   applyChanges,
   changeOptions,
   collect,
   type FolderChanges,
   parseArchive,
-} from "../deploy/folder-changes.ts";
+} from "../../deploy/folder/folder-changes.ts";
 import { failLocally, type Output } from "../result.ts";
 
 interface RenewOptions extends FolderOptions, FolderChanges {

@@ -23,6 +23,7 @@ import {
   restoreDatabase,
 } from "../../archive/restore.ts";
 import type { UserStatus } from "../../client/index.ts";
+import { contextOption } from "../../deploy/folder/saved-cluster.ts";
 import { toPlainFile } from "../../engine/offline/plain-file.ts";
 import { prepareSeed } from "../../engine/offline/restored-seed.ts";
 import {
@@ -41,21 +42,24 @@ import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
 import { DEFAULT_SETTINGS } from "../../model/settings.ts";
 import { groupTokens, listUsers } from "../../model/users.ts";
-import { invariant } from "../../std/invariant.ts";
-import { sleep } from "../../std/timers.ts";
-import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
-import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "../files.ts";
-import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
-import { RESTORE_SCRATCH, RESTORED_FILE, withRestoreScratch } from "../restore-scratch.ts";
-import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
-import { contextOption } from "../saved-cluster.ts";
+import {
+  RESTORE_SCRATCH,
+  RESTORED_FILE,
+  withRestoreScratch,
+} from "../../recovery/restore-scratch.ts";
 import {
   type DataDirectories,
   requireEmpty,
   type SeedOptions,
   type SeedSource,
   seedDirectories,
-} from "../seed-directories.ts";
+} from "../../recovery/seed-directories.ts";
+import { invariant } from "../../std/invariant.ts";
+import { sleep } from "../../std/timers.ts";
+import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
+import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "../files.ts";
+import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
+import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 import { formatUsers } from "./user.ts";
 

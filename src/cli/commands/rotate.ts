@@ -5,9 +5,6 @@ import { join } from "node:path";
 import type { Command } from "commander";
 import { REFUSALS } from "../../client/admin/health.ts";
 import { type ClusterAdmin, connect } from "../../client/index.ts";
-import type { OwnTlsOptions } from "../../tls/credentials.ts";
-import { confirm } from "../confirm.ts";
-import { clientOptions, withAdmin } from "../connection-options.ts";
 import {
   compareWithArchive,
   type FolderOptions,
@@ -21,22 +18,25 @@ import {
   UPDATE_COPY,
   withFolderAdmin,
   withRunningMembers,
-} from "../deploy/cluster-folder.ts";
+} from "../../deploy/folder/cluster-folder.ts";
 import {
   applyChanges,
   bucketOptions,
   type FolderChanges,
   parseArchive,
   replaceArchiveKey,
-} from "../deploy/folder-changes.ts";
-import { Rotation, type RotationStep } from "../deploy/rotation.ts";
-import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+} from "../../deploy/folder/folder-changes.ts";
+import { Rotation, type RotationStep } from "../../deploy/folder/rotation.ts";
 import {
   type ClusterRecord,
   machinesText,
   SAVED_FILES,
   type SavedCluster,
-} from "../saved-cluster.ts";
+} from "../../deploy/folder/saved-cluster.ts";
+import type { OwnTlsOptions } from "../../tls/credentials.ts";
+import { confirm } from "../confirm.ts";
+import { clientOptions, withAdmin } from "../connection-options.ts";
+import { CliError, EXIT, failLocally, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 import { tokenIdOf } from "./user.ts";
 

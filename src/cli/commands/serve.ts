@@ -14,6 +14,7 @@ import { openLogger } from "../../server/logging/logger.ts";
 import { type ServeOptions, toNodeOptions } from "../../server/node-settings.ts";
 import { parseOptionText } from "../../server/option-text.ts";
 import { checkNetwork, serveNode } from "../../server/serve-node.ts";
+import { prepareDirectory } from "../../server/start-checks.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import { nodeFlag, tlsOf } from "../options.ts";
@@ -27,7 +28,6 @@ import {
   PROGRAM,
 } from "../result.ts";
 import { onInputEnd, onStopSignals } from "../shutdown.ts";
-import { prepareDirectory } from "../start-checks.ts";
 
 const FLAGS = OPTION_LIST.filter(({ long }) => long !== null);
 

@@ -3,12 +3,13 @@
 import type { Command } from "commander";
 import { summarize } from "../../client/admin/status.ts";
 import type { ClusterStatus, EndpointStatus, NodeStatus } from "../../client/index.ts";
+import { formatBytes } from "../../std/format-bytes.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
 import { healthExitCode, healthText } from "../health-text.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Finish, type Output, startHint } from "../result.ts";
-import { formatBytes, formatTable, right } from "../table.ts";
+import { formatTable, right } from "../table.ts";
 
 interface StatusOptions extends ConnectionOptions {
   readonly json?: boolean;

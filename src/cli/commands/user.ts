@@ -3,17 +3,17 @@
 import { type Command, Option } from "commander";
 import type { Role, UserStatus } from "../../client/index.ts";
 import { formatAppUrl } from "../../client/options/url.ts";
+import { Rotation } from "../../deploy/folder/rotation.ts";
+import type { ContextOptions } from "../../deploy/folder/saved-cluster.ts";
+import { serviceAddress } from "../../deploy/kubernetes/addresses.ts";
 import { FIRST_ADMIN, ROLES } from "../../model/users.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import { hashToken } from "../../tls/token.ts";
 import type { UserToken } from "../../wire/generated/messages.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { Rotation } from "../deploy/rotation.ts";
-import { serviceAddress } from "../kubernetes/addresses.ts";
 import { DAY_MS, parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";
-import type { ContextOptions } from "../saved-cluster.ts";
 import { formatTable } from "../table.ts";
 
 interface TokenOptions extends ConnectionOptions, ContextOptions {

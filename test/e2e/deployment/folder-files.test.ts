@@ -10,7 +10,7 @@ import {
   type MachineSettings,
   withMachineFile,
   writeMachineFile,
-} from "../../../src/cli/deploy/machine-file.ts";
+} from "../../../src/deploy/folder/machine-file.ts";
 import { InstalledCluster, refused } from "../../support/clusters/installed-cluster.ts";
 import { compileExtension } from "../../support/data/extension.ts";
 
