@@ -7,21 +7,17 @@ import { type AcceptedRisks, type Restored, requireIntact } from "../archive/res
 import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { ExtensionOptions } from "../model/extension.ts";
+import { type RestoreTask, restoreFiles } from "../recovery/restore.ts";
 import {
   type ClusterOption,
   chooseArchive,
   clusterOption,
   EARLIER_CLUSTERS,
 } from "./chosen-archive.ts";
-import {
-  acceptForkOption,
-  otherEngineOption,
-  type RestoreTask,
-  restoreFiles,
-} from "./commands/restore.ts";
+import { acceptForkOption, otherEngineOption } from "./commands/restore.ts";
 import { type ConnectionOptions, withAdmin } from "./connection-options.ts";
 import { nodeFlag } from "./options.ts";
-import { CliError, EXIT, type Output } from "./result.ts";
+import { CliError, EXIT, type Output, showEvents } from "./result.ts";
 
 export interface PastOptions extends ConnectionOptions, ClusterOption, AcceptedRisks {
   readonly archive?: string;
@@ -106,7 +102,7 @@ export async function restorePast(
   const { extensions } = task;
   const options = { dir: dirname(path), extensions, signal, isScratch: true };
   const restored = await withFileWorker(options, (worker) =>
-    restoreFiles({ ...task, worker }, path, output, signal),
+    restoreFiles({ ...task, worker }, path, { signal, onEvent: showEvents(output) }),
   ).catch((error) => {
     if (!/the archive begins later/.test(error.message)) throw error;
     throw new CliError(EXIT.usage, `${error.message}. ${EARLIER_CLUSTERS}`);

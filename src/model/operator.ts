@@ -1,6 +1,7 @@
 /** How the libraries behind the commands report to an operator: errors, notices and progress. */
 
 import { joinLines, type Lines } from "../std/terminal-text.ts";
+import { nextTurn } from "../std/timers.ts";
 import { BalsaError } from "./errors.ts";
 
 /**
@@ -19,6 +20,16 @@ export class OperatorError extends BalsaError {
   ) {
     super(code, joinLines(message), { cause });
   }
+}
+
+/**
+ * Rethrows an error from a local operation, so that a local UNAVAILABLE error (a locked directory,
+ * for example) is not reported as an unreachable cluster.
+ */
+export function failLocally(error: unknown): never {
+  if (!(error instanceof BalsaError) || error instanceof OperatorError) throw error;
+  const code = error.code === "INVALID_ARGUMENT" ? error.code : "REFUSED";
+  throw new OperatorError(code, error.message, error);
 }
 
 export interface ProgressUpdate {
@@ -40,3 +51,19 @@ export type OperationEvent =
 
 /** Receives the events of a long operation. */
 export type OnEvent = (event: OperationEvent) => void;
+
+/** How the caller of a long operation follows and stops it. */
+export interface Operation {
+  /** SQLite calls cannot be interrupted, so the operation stops after the current one. */
+  readonly signal: AbortSignal;
+  readonly onEvent: OnEvent;
+}
+
+/**
+ * Throws the signal's reason if it is aborted. It first yields, so that an abort that was requested
+ * while SQLite was blocking the thread takes effect.
+ */
+export async function checkAborted(signal: AbortSignal): Promise<void> {
+  await nextTurn();
+  signal.throwIfAborted();
+}

@@ -14,10 +14,9 @@ import { basename, join } from "node:path";
 import type { Leftovers } from "../archive/fetch-copy.ts";
 import { pieceCacheOf } from "../archive/image.ts";
 import { isAboutContent } from "../archive/restore.ts";
-import { CliError, causeOf, type Output } from "../cli/result.ts";
 import { DirectoryLock, LOCK_FILE } from "../engine/shared/data-dir/directory-lock.ts";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
-import { OperatorError } from "../model/operator.ts";
+import { type OnEvent, type Operation, OperatorError } from "../model/operator.ts";
 import { fileSize, PRIVATE_DIRECTORY, removeDirectory } from "../std/files.ts";
 import { formatBytes } from "../std/format-bytes.ts";
 
@@ -36,14 +35,13 @@ const PIECES = "pieces";
  */
 export async function withRestoreScratch<T>(
   dir: string,
-  output: Output,
-  signal: AbortSignal,
+  { signal, onEvent }: Operation,
   restore: (attempt: string, leftovers: Leftovers | undefined) => Promise<T>,
 ): Promise<T> {
   const lock = claim(dir);
   let isKept = false;
   try {
-    const leftovers = collectLeftovers(dir) ? openLeftovers(dir, output) : undefined;
+    const leftovers = collectLeftovers(dir) ? openLeftovers(dir, onEvent) : undefined;
     const attempt = mkdtempSync(join(dir, ATTEMPT_PREFIX));
     mkdirSync(join(dir, PIECES), { recursive: true, mode: PRIVATE_DIRECTORY });
     renameSync(join(dir, PIECES), pieceCacheOf(join(attempt, RESTORED_FILE)));
@@ -51,9 +49,10 @@ export async function withRestoreScratch<T>(
   } catch (error) {
     isKept = (signal.aborted || mayRetry(error)) && collectLeftovers(dir);
     if (isKept)
-      output.err(
-        `the downloaded data is kept in ${dir}: run the same command to resume, or delete that directory\n`,
-      );
+      onEvent({
+        kind: "notice",
+        text: `the downloaded data is kept in ${dir}: run the same command to resume, or delete that directory`,
+      });
     throw error;
   } finally {
     if (isKept) lock.release();
@@ -90,9 +89,9 @@ function claim(dir: string): DirectoryLock {
 
 /** Whether the same command may succeed later. A disk that the restore has filled is freed. */
 function mayRetry(error: unknown): boolean {
-  const cause = causeOf(error);
-  const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test((cause as NodeJS.ErrnoException).code ?? "");
-  return !isFull && !isAboutContent(cause) && !(cause instanceof CliError);
+  if (error instanceof OperatorError) return error.cause !== undefined && mayRetry(error.cause);
+  const isFull = /^(ENOSPC|EDQUOT|SQLITE_FULL)$/.test((error as NodeJS.ErrnoException).code ?? "");
+  return !isFull && !isAboutContent(error);
 }
 
 /**
@@ -120,7 +119,7 @@ function collectLeftovers(dir: string): boolean {
   return existsSync(kept);
 }
 
-function openLeftovers(dir: string, output: Output): Leftovers {
+function openLeftovers(dir: string, onEvent: OnEvent): Leftovers {
   const kept = join(dir, LEFTOVERS);
   // A restore to a file gives its database this name before the final check.
   const extracted = join(kept, RESTORED_FILE);
@@ -131,7 +130,10 @@ function openLeftovers(dir: string, output: Output): Leftovers {
       await rm(kept, { recursive: true, force: true });
       if (reusedBytes === 0) return;
       const share = `${formatBytes(reusedBytes)} of ${formatBytes(total)}`;
-      output.err(`resumed an interrupted restore: ${share} were already downloaded\n`);
+      onEvent({
+        kind: "notice",
+        text: `resumed an interrupted restore: ${share} were already downloaded`,
+      });
     },
   };
 }

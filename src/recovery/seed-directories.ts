@@ -7,8 +7,6 @@ import { existsSync, readdirSync } from "node:fs";
 import { copyFile, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import type { Leftovers } from "../archive/fetch-copy.ts";
-import type { Output } from "../cli/result.ts";
-import { checkInterrupt, withInterrupt } from "../cli/shutdown.ts";
 import type { DatabaseSeed } from "../engine/offline/restored-seed.ts";
 import {
   checkSeed,
@@ -23,7 +21,7 @@ import { catalogPath, databasePath, databasesDirectory } from "../engine/shared/
 import { seedLog } from "../log/seed-log.ts";
 import { MAIN_ID } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";
-import { OperatorError } from "../model/operator.ts";
+import { checkAborted, type OnEvent, type Operation, OperatorError } from "../model/operator.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import { quoteName } from "../model/tokenizer.ts";
 import type { EntryId } from "../raft/entry.ts";
@@ -57,11 +55,7 @@ export interface Seed {
  * Produces the seed. It may create files in `scratch`, a temporary directory inside the first data
  * directory.
  */
-export type SeedSource = (
-  scratch: string,
-  signal: AbortSignal,
-  leftovers?: Leftovers,
-) => Promise<Seed>;
+export type SeedSource = (scratch: string, leftovers?: Leftovers) => Promise<Seed>;
 
 export interface SeedOptions {
   /** Whether the source is a restore that continues an interrupted one. Defaults to false. */
@@ -76,63 +70,66 @@ const LOST_AND_FOUND = "lost+found";
 /** A file system combines concurrent syncs into one commit of its journal. */
 const SYNCS_AT_ONCE = 32;
 
+/**
+ * The log position assigned to the imported data. A node that was not seeded has to fetch a
+ * snapshot.
+ */
+const BEGIN = { at: { index: 1, term: 1 }, settings: null };
+
 /** Seeds the directories without writing anywhere else, and returns the file's SHA-256 in hex. */
 export async function seedDirectories(
   given: DataDirectories,
   source: SeedSource,
-  output: Output,
+  operation: Operation,
   { resumes = false }: SeedOptions = {},
 ): Promise<string> {
   const places = new Map([...given].map(([id, dir]) => [id, resolve(dir)]));
   const [first = ""] = places.values();
-  const seed = async (signal: AbortSignal) => {
+  const seed = async () => {
     const fillFrom = async (scratch: string, leftovers?: Leftovers) =>
-      fill(places, await source(scratch, signal, leftovers), scratch, output, signal);
+      fill(places, await source(scratch, leftovers), scratch, operation);
     if (!resumes) return fillFrom(await mkdtemp(join(first, "seed-")));
     // An earlier attempt may have listed the nodes in another order.
     for (const dir of places.values())
       if (dir !== first) removeDirectory(join(dir, RESTORE_SCRATCH));
-    return withRestoreScratch(join(first, RESTORE_SCRATCH), output, signal, fillFrom);
+    return withRestoreScratch(join(first, RESTORE_SCRATCH), operation, fillFrom);
   };
-  const kept = `the data directories are ${resumes ? "not ready" : "empty"}`;
-  return withInterrupt(kept, async (signal) => {
-    const [locks, begun]: [DirectoryLock[], string[]] = [[], []];
-    try {
-      for (const [id, dir] of places) {
-        prepareDirectory(dir);
-        locks.push(DirectoryLock.take(dir));
-        // A restore that was running at the caller's check may have finished since.
-        if (resumes) requireEmpty(new Map([[id, dir]]), { resumes });
-        begun.push(dir);
-      }
-      return await seed(signal);
-    } catch (error) {
-      for (const dir of begun) await empty(dir);
-      throw error;
-    } finally {
-      for (const lock of locks) lock.release();
+  const [locks, begun]: [DirectoryLock[], string[]] = [[], []];
+  try {
+    for (const [id, dir] of places) {
+      prepareDirectory(dir);
+      locks.push(DirectoryLock.take(dir));
+      // A restore that was running at the caller's check may have finished since.
+      if (resumes) requireEmpty(new Map([[id, dir]]), { resumes });
+      begun.push(dir);
     }
-  });
+    return await seed();
+  } catch (error) {
+    for (const dir of begun) await empty(dir);
+    throw error;
+  } finally {
+    for (const lock of locks) lock.release();
+  }
 }
 
 async function fill(
   places: DataDirectories,
   { databases, catalog, at, settings, check, ...seed }: Seed,
   scratch: string,
-  output: Output,
-  signal: AbortSignal,
+  { signal, onEvent }: Operation,
 ): Promise<string> {
-  const show = (done: number, total: number) => output.progress({ step: "copying", done, total });
+  const show = (done: number, total: number) =>
+    onEvent({ kind: "progress", progress: { step: "copying", done, total } });
   const mains = [...places.values()].map((dir) => join(dir, "main.db"));
   for (const main of mains) await mkdir(databasesDirectory(main), PRIVATE_DIRECTORY);
   const unsynced: string[] = [];
   /** Finishes the file of the first node, and copies it to the others. */
   const distribute = async (paths: readonly string[], finish: (path: string) => void) => {
     const [own = "", ...others] = paths;
-    await checkInterrupt(signal);
+    await checkAborted(signal);
     finish(own);
     for (const path of others) {
-      await checkInterrupt(signal);
+      await checkAborted(signal);
       await copyFile(own, path);
     }
     unsynced.push(...paths);
@@ -154,12 +151,12 @@ async function fill(
   for (const main of mains) linkMain(main, catalogOf(main)[0]?.id ?? MAIN_ID);
   await rm(scratch, { recursive: true });
   while (unsynced.length > 0) {
-    await checkInterrupt(signal);
+    await checkAborted(signal);
     await Promise.all(unsynced.splice(-SYNCS_AT_ONCE).map(syncPath));
   }
   const digest = seed.digest ?? sha256;
   for (const [id, dir] of places) {
-    await checkInterrupt(signal);
+    await checkAborted(signal);
     for (const path of [databasesDirectory(join(dir, "main.db")), dir]) await syncPath(path);
     // Write the log last, because a node does not use the databases without it.
     await seedLog(dir, id, digest, at);
@@ -167,21 +164,32 @@ async function fill(
   return digest;
 }
 
+/** Returns the seed of a cluster whose only database is this file. */
+export function fileSeed(
+  file: string,
+  extensions: readonly KnownExtension[],
+  onEvent: OnEvent,
+): Seed {
+  const check = (copy: string) => checkImport(file, copy, extensions, onEvent);
+  return { databases: [{ id: MAIN_ID, file, settings: null }], ...BEGIN, check };
+}
+
 /** The check of both import commands. @throws BalsaError REFUSED if the file cannot be imported */
 export function checkImport(
   source: string,
   copy: string,
   extensions: readonly KnownExtension[],
-  output: Output,
+  onEvent: OnEvent,
 ): void {
-  output.progress({ step: "checking the copy" });
+  onEvent({ kind: "progress", progress: { step: "checking the copy" } });
   const requoted = checkSeed(source, copy, extensions);
   if (requoted.length === 0) return;
-  output.err([
-    "warning: these are not columns, so the copy has them as strings in single quotes, as sqlite3 reads them:\n",
+  const text = [
+    "these are not columns, so the copy has them as strings in single quotes, as sqlite3 reads them:\n",
     requoted.map(({ object, text }) => `  ${quoteName(text)} in the ${object}\n`),
-    "If one is a column's former name, drop that object, and create it again.\n",
-  ]);
+    "If one is a column's former name, drop that object, and create it again.",
+  ];
+  onEvent({ kind: "warning", text });
 }
 
 /** Checks that all directories are empty or missing. @throws BalsaError otherwise */

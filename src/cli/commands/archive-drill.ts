@@ -16,13 +16,23 @@ import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { restoreCluster } from "../../recovery/restore.ts";
 import { chooseArchive, URL_TEXT } from "../chosen-archive.ts";
 import { type ConnectionOptions, databaseOptions, withAdmin } from "../connection-options.ts";
 import { nodeFlag, parseInteger } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import { reportLost } from "../restore-report.ts";
+import {
+  CliError,
+  EXIT,
+  type ExitCode,
+  type Finish,
+  failLocally,
+  type Output,
+  showEvents,
+} from "../result.ts";
 import { checkInterrupt, untilInterrupt, withInterrupt } from "../shutdown.ts";
 import { exportFile } from "./export.ts";
-import { otherEngineOption, reportLost, restoreCluster } from "./restore.ts";
+import { otherEngineOption } from "./restore.ts";
 
 interface DrillOptions extends ConnectionOptions {
   /** Directory for the copies. */
@@ -78,7 +88,10 @@ async function drill(
     const { allowOtherEngine = false } = options;
     const target = { kind: "index", index } as const;
     const task = { archive, target, extensions, allowOtherEngine, copyCheck: "values" } as const;
-    const result = await restoreCluster(task, new Map([[1, node]]), output);
+    const result = await restoreCluster(task, new Map([[1, node]]), {
+      signal,
+      onEvent: showEvents(output),
+    });
     const status = reportLost(result, [], output);
     const restored = join(node, "main.db");
     const { database = MAIN } = options;

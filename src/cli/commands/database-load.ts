@@ -22,7 +22,7 @@ import { checkImport } from "../../recovery/seed-directories.ts";
 import { confirm } from "../confirm.ts";
 import { type ConnectionOptions, withDatabases } from "../connection-options.ts";
 import { nodeFlag } from "../options.ts";
-import type { Output } from "../result.ts";
+import { type Output, showEvents } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 
 export interface LoadOptions extends ConnectionOptions {
@@ -86,7 +86,7 @@ async function importFile(
       (done, total) => output.progress({ step: "copying", done, total }),
       signal,
     );
-    checkImport(source, path, extensions, output);
+    checkImport(source, path, extensions, showEvents(output));
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
       if (name === MAIN || !requestAutoVacuum(database)) return false;
       output.progress({ step: "compacting the copy" });

@@ -27,15 +27,10 @@ import {
   pastOptions,
   restorePast,
 } from "../past-database.ts";
+import { reportRestore } from "../restore-report.ts";
 import { type Output, PROGRAM } from "../result.ts";
 import { ELSEWHERE, type LoadOptions, load } from "./database-load.ts";
-import {
-  reportRestore,
-  type TargetOptions,
-  targetOf,
-  targetOptions,
-  waitForTarget,
-} from "./restore.ts";
+import { type TargetOptions, targetOf, targetOptions, waitForTarget } from "./restore.ts";
 
 interface RewindOptions extends LoadOptions, TargetOptions, PastOptions {
   readonly as?: string;

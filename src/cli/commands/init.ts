@@ -35,7 +35,7 @@ import { requireLocalSpace } from "../../recovery/local-space.ts";
 import { checkImport } from "../../recovery/seed-directories.ts";
 import { createPrivateFile, fileSize, PRIVATE_DIRECTORY, renameDurably } from "../../std/files.ts";
 import { shellWord } from "../../std/shell-command.ts";
-import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import { CliError, EXIT, failLocally, type Output, showEvents } from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface InitOptions extends FolderChanges {
@@ -168,5 +168,5 @@ async function saveSeed(
   await copySeed(from, [seed], show, signal);
   // The extensions are built for the machines, which check the file again.
   if (extension.length > 0 && process.platform !== "linux") return;
-  checkImport(from, seed, readExtensions(extension).map(learnNames), output);
+  checkImport(from, seed, readExtensions(extension).map(learnNames), showEvents(output));
 }

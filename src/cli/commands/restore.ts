@@ -3,7 +3,6 @@
  * directories of a new cluster.
  */
 
-import { createHash } from "node:crypto";
 import { dirname, join, resolve } from "node:path";
 import { type Command, Option } from "commander";
 import type { Archive } from "../../archive/archive.ts";
@@ -15,17 +14,10 @@ import {
   type RestoreTarget,
   timeOfCopy,
 } from "../../archive/coverage.ts";
-import type { CopyTarget, Leftovers } from "../../archive/fetch-copy.ts";
-import {
-  type AcceptedRisks,
-  adviseRecheck,
-  type Restored,
-  restoreDatabase,
-} from "../../archive/restore.ts";
-import type { UserStatus } from "../../client/index.ts";
+import type { Leftovers } from "../../archive/fetch-copy.ts";
+import { type AcceptedRisks, adviseRecheck, type Restored } from "../../archive/restore.ts";
 import { contextOption } from "../../deploy/folder/saved-cluster.ts";
 import { toPlainFile } from "../../engine/offline/plain-file.ts";
-import { prepareSeed } from "../../engine/offline/restored-seed.ts";
 import {
   countNamed,
   extractDatabase,
@@ -33,35 +25,31 @@ import {
 } from "../../engine/shared/copies/export-database.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
-import { catalogPath } from "../../engine/shared/tables/catalog.ts";
-import {
-  type FileWorker,
-  withFileWorker,
-} from "../../engine/supervisor/children/file-worker-client.ts";
+import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
 import { MAIN } from "../../model/databases.ts";
-import type { ExtensionOptions, KnownExtension } from "../../model/extension.ts";
-import { DEFAULT_SETTINGS } from "../../model/settings.ts";
-import { groupTokens, listUsers } from "../../model/users.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
+import { type RestoreTask, restoreCluster, restoreFiles } from "../../recovery/restore.ts";
 import {
   RESTORE_SCRATCH,
   RESTORED_FILE,
   withRestoreScratch,
 } from "../../recovery/restore-scratch.ts";
-import {
-  type DataDirectories,
-  requireEmpty,
-  type SeedOptions,
-  type SeedSource,
-  seedDirectories,
-} from "../../recovery/seed-directories.ts";
-import { invariant } from "../../std/invariant.ts";
+import { type DataDirectories, requireEmpty } from "../../recovery/seed-directories.ts";
 import { sleep } from "../../std/timers.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
 import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "../files.ts";
 import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
-import { CliError, EXIT, type ExitCode, type Finish, failLocally, type Output } from "../result.ts";
+import { reportLost, reportRestore } from "../restore-report.ts";
+import {
+  CliError,
+  EXIT,
+  type ExitCode,
+  type Finish,
+  failLocally,
+  type Output,
+  showEvents,
+} from "../result.ts";
 import { checkInterrupt, withInterrupt } from "../shutdown.ts";
-import { formatUsers } from "./user.ts";
 
 export interface TargetOptions {
   readonly before?: number;
@@ -83,22 +71,11 @@ interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly extension?: readonly ExtensionOptions[];
 }
 
-/**
- * A restored cluster's log starts this many entries after the end of the archive. Clients of the
- * old cluster remember the indexes of their last writes, and would otherwise mistake older data for
- * newer.
- */
-const INDEXES_SKIPPED = 1_000_000_000;
 /** The nodes upload every ten seconds by default. */
 const UPLOAD_WAIT_MS = 15_000;
 const POLL_MS = 500;
 /** An older target is beyond the archive because the cluster has stopped, or is idle. */
 const RECENT_MS = 3_600_000;
-
-const REVIVED = [
-  "warning: users, roles and tokens are restored too, so those that were revoked after this point work again.\n",
-  "Revoke them again with balsa user remove, balsa user token --remove and balsa database token --remove.\n",
-];
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -264,7 +241,9 @@ async function restore(
       const message = "--keep-damaged writes only a file: repair it, and then use balsa import";
       throw new CliError(EXIT.usage, message);
     }
-    const restored = await restoreCluster(task, places, output, { resumes: true });
+    const restored = await withInterrupt("the data directories are not ready", (signal) =>
+      restoreCluster(task, places, { signal, onEvent: showEvents(output) }, { resumes: true }),
+    );
     const nodes = `${places.size === 1 ? "node" : "nodes"} ${[...places.keys()].join(", ")}`;
     reportRestore(
       `${nodes} will start as a new cluster with the database`,
@@ -293,11 +272,12 @@ function restoreToFile(
   output: Output,
 ): Promise<Restored> {
   const { extensions, database = MAIN } = task;
+  const onEvent = showEvents(output);
   const path = followLink(given, mayOverwrite);
   const write = (part: string, leftovers: Leftovers | undefined, signal: AbortSignal) =>
     withFileWorker({ dir: dirname(part), extensions, signal, isScratch: true }, async (worker) => {
       const one = { ...task, database, worker, leftovers };
-      const result = await restoreFiles(one, part, output, signal);
+      const result = await restoreFiles(one, part, { signal, onEvent });
       if (task.database === undefined) warnAboutNamed(countNamed(part), output);
       extractDatabase(part, database);
       const isDamaged = result.damaged.length > 0;
@@ -311,122 +291,17 @@ function restoreToFile(
       return { ...result, warnings: [...result.warnings, warning] };
     });
   return withInterrupt("no file was written", (signal) =>
-    withRestoreScratch(`${path}.${RESTORE_SCRATCH}`, output, signal, async (dir, leftovers) => {
-      const part = join(dir, RESTORED_FILE);
-      const restored = await write(part, leftovers, signal);
-      await publishDatabase(part, path, mayOverwrite);
-      return restored;
-    }),
+    withRestoreScratch(
+      `${path}.${RESTORE_SCRATCH}`,
+      { signal, onEvent },
+      async (dir, leftovers) => {
+        const part = join(dir, RESTORED_FILE);
+        const restored = await write(part, leftovers, signal);
+        await publishDatabase(part, path, mayOverwrite);
+        return restored;
+      },
+    ),
   );
-}
-
-/**
- * Names the databases that a new cluster lacks.
- * @returns `failed` if one is damaged or unintentionally missing
- */
-export function reportLost(
-  { lost, damaged }: Restored,
-  without: readonly string[],
-  output: Output,
-): ExitCode {
-  for (const { name, reason } of lost)
-    output.err(
-      `database "${name}" was NOT restored, and is out of service until it is replaced or dropped: ${reason}\n`,
-    );
-  return damaged.length > 0 || lost.some(({ name }) => !without.includes(name))
-    ? EXIT.failed
-    : EXIT.ok;
-}
-
-export interface RestoreTask
-  extends AcceptedRisks,
-    Pick<CopyTarget, "beforeFetch" | "copyCheck" | "leftovers"> {
-  readonly archive: Archive;
-  readonly target: RestoreTarget;
-  readonly database?: string | undefined;
-  readonly without?: readonly string[] | undefined;
-  readonly rollForwardLimit?: boolean | undefined;
-  readonly extensions: readonly KnownExtension[];
-  /** An entry before the target at which to read the files, unless the base copy is newer. */
-  readonly pause?: { readonly index: number; read(): Promise<void> } | undefined;
-}
-
-interface RestoredCluster extends Restored {
-  /** The users that the new cluster accepts. Other restores discard the users. */
-  readonly users: readonly UserStatus[];
-}
-
-/**
- * Creates the data directories of a new cluster. The import checks are skipped, because a cluster
- * has already accepted this database.
- */
-export async function restoreCluster(
-  task: RestoreTask,
-  places: DataDirectories,
-  output: Output,
-  options: SeedOptions = {},
-): Promise<RestoredCluster> {
-  let restored: Restored | undefined;
-  const { archive, extensions } = task;
-  const source: SeedSource = (scratch, signal, leftovers) =>
-    withFileWorker({ dir: scratch, extensions, signal, isScratch: true }, async (worker) => {
-      const file = join(scratch, RESTORED_FILE);
-      const result = await restoreFiles({ ...task, worker, leftovers }, file, output, signal);
-      const { databases, lost } = await prepareSeed(worker, file, result.lost);
-      restored = { ...result, lost };
-      const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
-      // The pages may differ between machines that restore the same point, and the values can be
-      // too costly to read.
-      const ids = databases.map(({ id }) => id);
-      const facts = JSON.stringify([archive.cluster, result.index, result.sources, ids]);
-      const digest = createHash("sha256").update(facts).digest("hex");
-      // The first leader records its own engine version.
-      const settings = { ...DEFAULT_SETTINGS, users: result.settings.users };
-      return { databases, catalog: catalogPath(file), at, digest, settings };
-    });
-  await seedDirectories(places, source, output, options);
-  invariant(restored !== undefined, "the seed was restored");
-  return { ...restored, users: groupTokens(listUsers(restored.settings.users)) };
-}
-
-/**
- * Restores the catalog and the databases beside `path`. The files still have Balsa's tables. By
- * default, their pages are checked, because they are about to enter a cluster.
- */
-export async function restoreFiles(
-  { archive, pause, copyCheck = "pages", ...task }: RestoreTask & { readonly worker: FileWorker },
-  path: string,
-  output: Output,
-  signal: AbortSignal,
-): Promise<Restored> {
-  let plan: RestorePlan | undefined;
-  const events = {
-    planned: (chosen: RestorePlan) => {
-      plan = chosen;
-    },
-    fetched: async (done: number, total: number) => {
-      output.progress({ step: "fetching a copy of the database", done, total });
-      await checkInterrupt(signal);
-    },
-    applied: async (index: number) => {
-      const first = plan?.base.index ?? 0;
-      const total = (plan?.lastIndex ?? index) - first;
-      output.progress({ step: "applying the log", done: index - first, total, unit: "entries" });
-      if (index === pause?.index) await pause.read();
-      await checkInterrupt(signal);
-    },
-  };
-  output.progress({ step: "reading the archive" });
-  const restored = await restoreDatabase(archive, {
-    ...task,
-    copyCheck,
-    path,
-    events,
-    pauseAt: pause?.index,
-  }).catch(failLocally);
-  for (const warning of restored.warnings) output.err(`warning: ${warning}\n`);
-  output.progress({ step: "checking the file" });
-  return restored;
 }
 
 function showPlan(
@@ -451,48 +326,4 @@ function showPlan(
     `log: at most ${logObjects} objects with ${logBytes} bytes, up to entry ${lastIndex}\n`,
   );
   return EXIT.ok;
-}
-
-export function reportRestore(
-  what: string,
-  restored: Restored | RestoredCluster,
-  { json = false, path }: { readonly json?: boolean; readonly path?: string },
-  output: Output,
-): void {
-  const { index, timeMs, plan, next, verifiedIndex, warnings } = restored;
-  const damaged = restored.damaged.length > 0;
-  const time = formatTime(timeMs);
-  const users = "users" in restored ? restored.users : undefined;
-  if (json) {
-    if (users !== undefined) output.err(REVIVED);
-    const applied = index - plan.base.index;
-    const lost = restored.lost.map(({ name }) => name);
-    const result = { path, index, time, applied, verifiedIndex, damaged, lost, warnings, users };
-    return output.out(`${JSON.stringify(result)}\n`);
-  }
-  const except = restored.lost.map(({ name }) => name).join(", ");
-  output.out(
-    `${what} as of entry ${index}, committed at ${time}${except && `, WITHOUT ${except}`}\n`,
-  );
-  if (next !== null) {
-    output.out(`first write not included: entry ${next.index} (${formatTime(next.timeMs)})\n`);
-  }
-  output.out(`${comparisonText(restored)}\n`);
-  const first = (verifiedIndex ?? plan.base.index) + 1;
-  if (first <= index) {
-    output.out(
-      `entries ${first} to ${index} applied: their results and row counts match, their stored values were not compared\n`,
-    );
-  }
-  if (users === undefined) return;
-  output.out(["restored users and tokens:\n", ...formatUsers(users)]);
-  output.err(REVIVED);
-}
-
-function comparisonText({ verifiedIndex, matchesManifest, plan: { base } }: Restored): string {
-  if (verifiedIndex !== null) {
-    return `stored values verified as of entry ${verifiedIndex}: they match a digest that a majority of nodes confirmed`;
-  }
-  if (!matchesManifest) return "no stored values were compared";
-  return `stored values as of entry ${base.index} match those that node ${base.node} had; no other node has confirmed them`;
 }

@@ -8,14 +8,15 @@ import { Archive, isClusterId } from "../../archive/archive.ts";
 import { formatTime, readRanges } from "../../archive/coverage.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import { fileSeed } from "../../cli/commands/import.ts";
-import { reportLost, reportRestore, restoreCluster } from "../../cli/commands/restore.ts";
-import { EXIT, type ExitCode, type Output } from "../../cli/result.ts";
+import { reportLost, reportRestore } from "../../cli/restore-report.ts";
+import { EXIT, type ExitCode, type Output, showEvents } from "../../cli/result.ts";
+import { withInterrupt } from "../../cli/shutdown.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { requireLocalSpace } from "../../recovery/local-space.ts";
-import { seedDirectories } from "../../recovery/seed-directories.ts";
+import { restoreCluster } from "../../recovery/restore.ts";
+import { fileSeed, seedDirectories } from "../../recovery/seed-directories.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import {
   type FolderMark,
@@ -87,6 +88,7 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
   };
   const current = await open(record.archive, SAVED_FILES.archiveKey);
   const places = new Map([[machine.id, resolve(dataDir)]]);
+  const [onEvent, kept] = [showEvents(output), "the data directories are empty"];
   const loadExtensions = () => readExtensions(savedExtensions(staged)).map(learnNames);
 
   if (founding.kind === "file") {
@@ -101,9 +103,12 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
     const source = async (scratch: string) => {
       const path = join(scratch, "seed.db");
       await file.extractSeed(path);
-      return fileSeed(path, loadExtensions(), output);
+      return fileSeed(path, loadExtensions(), onEvent);
     };
-    const seed = () => seedDirectories(places, source, output).then(() => EXIT.ok);
+    const seed = () =>
+      withInterrupt(kept, (signal) => seedDirectories(places, source, { signal, onEvent })).then(
+        () => EXIT.ok,
+      );
     return { text: "start a new cluster", seed };
   }
 
@@ -125,7 +130,9 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
   const target = untilMs >= toMs ? ({ kind: "latest" } as const) : founding.target;
   const seed = async () => {
     const task = { ...risks, archive, target, extensions: loadExtensions() };
-    const restored = await restoreCluster(task, places, output);
+    const restored = await withInterrupt(kept, (signal) =>
+      restoreCluster(task, places, { signal, onEvent }),
+    );
     reportRestore("rebuilt the data", restored, {}, output);
     return reportLost(restored, [], output);
   };

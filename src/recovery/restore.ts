@@ -1,0 +1,131 @@
+/** Restores any point in time from an archive, for example into the directories of a new cluster. */
+
+import { createHash } from "node:crypto";
+import { join } from "node:path";
+import type { Archive } from "../archive/archive.ts";
+import type { RestorePlan, RestoreTarget } from "../archive/coverage.ts";
+import type { CopyTarget } from "../archive/fetch-copy.ts";
+import { type AcceptedRisks, type Restored, restoreDatabase } from "../archive/restore.ts";
+import type { UserStatus } from "../client/index.ts";
+import { prepareSeed } from "../engine/offline/restored-seed.ts";
+import { catalogPath } from "../engine/shared/tables/catalog.ts";
+import {
+  type FileWorker,
+  withFileWorker,
+} from "../engine/supervisor/children/file-worker-client.ts";
+import type { KnownExtension } from "../model/extension.ts";
+import { checkAborted, failLocally, type Operation } from "../model/operator.ts";
+import { DEFAULT_SETTINGS } from "../model/settings.ts";
+import { groupTokens, listUsers } from "../model/users.ts";
+import { invariant } from "../std/invariant.ts";
+import { RESTORED_FILE } from "./restore-scratch.ts";
+import {
+  type DataDirectories,
+  type SeedOptions,
+  type SeedSource,
+  seedDirectories,
+} from "./seed-directories.ts";
+
+/**
+ * A restored cluster's log starts this many entries after the end of the archive. Clients of the
+ * old cluster remember the indexes of their last writes, and would otherwise mistake older data for
+ * newer.
+ */
+const INDEXES_SKIPPED = 1_000_000_000;
+
+export interface RestoreTask
+  extends AcceptedRisks,
+    Pick<CopyTarget, "beforeFetch" | "copyCheck" | "leftovers"> {
+  readonly archive: Archive;
+  readonly target: RestoreTarget;
+  readonly database?: string | undefined;
+  readonly without?: readonly string[] | undefined;
+  readonly rollForwardLimit?: boolean | undefined;
+  readonly extensions: readonly KnownExtension[];
+  /** An entry before the target at which to read the files, unless the base copy is newer. */
+  readonly pause?: { readonly index: number; read(): Promise<void> } | undefined;
+}
+
+export interface RestoredCluster extends Restored {
+  /** The users that the new cluster accepts. Other restores discard the users. */
+  readonly users: readonly UserStatus[];
+}
+
+/**
+ * Creates the data directories of a new cluster. The import checks are skipped, because a cluster
+ * has already accepted this database.
+ */
+export async function restoreCluster(
+  task: RestoreTask,
+  places: DataDirectories,
+  operation: Operation,
+  options: SeedOptions = {},
+): Promise<RestoredCluster> {
+  let restored: Restored | undefined;
+  const { archive, extensions } = task;
+  const { signal } = operation;
+  const source: SeedSource = (scratch, leftovers) =>
+    withFileWorker({ dir: scratch, extensions, signal, isScratch: true }, async (worker) => {
+      const file = join(scratch, RESTORED_FILE);
+      const result = await restoreFiles({ ...task, worker, leftovers }, file, operation);
+      const { databases, lost } = await prepareSeed(worker, file, result.lost);
+      restored = { ...result, lost };
+      const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
+      // The pages may differ between machines that restore the same point, and the values can be
+      // too costly to read.
+      const ids = databases.map(({ id }) => id);
+      const facts = JSON.stringify([archive.cluster, result.index, result.sources, ids]);
+      const digest = createHash("sha256").update(facts).digest("hex");
+      // The first leader records its own engine version.
+      const settings = { ...DEFAULT_SETTINGS, users: result.settings.users };
+      return { databases, catalog: catalogPath(file), at, digest, settings };
+    });
+  await seedDirectories(places, source, operation, options);
+  invariant(restored !== undefined, "the seed was restored");
+  return { ...restored, users: groupTokens(listUsers(restored.settings.users)) };
+}
+
+/**
+ * Restores the catalog and the databases beside `path`. The files still have Balsa's tables. By
+ * default, their pages are checked, because they are about to enter a cluster.
+ */
+export async function restoreFiles(
+  { archive, pause, copyCheck = "pages", ...task }: RestoreTask & { readonly worker: FileWorker },
+  path: string,
+  { signal, onEvent }: Operation,
+): Promise<Restored> {
+  let plan: RestorePlan | undefined;
+  const events = {
+    planned: (chosen: RestorePlan) => {
+      plan = chosen;
+    },
+    fetched: async (done: number, total: number) => {
+      onEvent({
+        kind: "progress",
+        progress: { step: "fetching a copy of the database", done, total },
+      });
+      await checkAborted(signal);
+    },
+    applied: async (index: number) => {
+      const first = plan?.base.index ?? 0;
+      const total = (plan?.lastIndex ?? index) - first;
+      onEvent({
+        kind: "progress",
+        progress: { step: "applying the log", done: index - first, total, unit: "entries" },
+      });
+      if (index === pause?.index) await pause.read();
+      await checkAborted(signal);
+    },
+  };
+  onEvent({ kind: "progress", progress: { step: "reading the archive" } });
+  const restored = await restoreDatabase(archive, {
+    ...task,
+    copyCheck,
+    path,
+    events,
+    pauseAt: pause?.index,
+  }).catch(failLocally);
+  for (const warning of restored.warnings) onEvent({ kind: "warning", text: warning });
+  onEvent({ kind: "progress", progress: { step: "checking the file" } });
+  return restored;
+}
