@@ -32,6 +32,7 @@ import { isStagingName } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { KnownExtension } from "../model/extension.ts";
 import { survivesRestore } from "../model/moves.ts";
+import { OperatorError } from "../model/operator.ts";
 import type { ClusterSettings } from "../model/settings.ts";
 import type { DigestMismatch, Verdict } from "../ports/engine.ts";
 import type { DamagedDatabase } from "../ports/snapshot.ts";
@@ -181,7 +182,7 @@ export async function restoreDatabase(
 }
 
 function withDatabaseName(error: unknown, database: string): unknown {
-  if (!(error instanceof BalsaError)) return error;
+  if (!(error instanceof BalsaError) || error instanceof OperatorError) return error;
   const message = `cannot restore database "${database}": ${error.message}`;
   if (error instanceof ArchiveKeyError) return new ArchiveKeyError(message, { database });
   return new BalsaError(error.code, message, { cause: error, facts: { ...error.facts, database } });
@@ -203,11 +204,11 @@ export function adviseRecheck(error: unknown): never {
 
 /**
  * Whether an error concerns what the archive holds, rather than access to it. Only then may a
- * restore work around it.
+ * restore work around it. An OperatorError comes from one of the caller's callbacks.
  */
 export function isAboutContent(error: unknown): error is BalsaError {
-  const isKey = error instanceof ArchiveKeyError;
-  return !isKey && error instanceof BalsaError && error.code !== "UNAVAILABLE";
+  if (error instanceof ArchiveKeyError || error instanceof OperatorError) return false;
+  return error instanceof BalsaError && error.code !== "UNAVAILABLE";
 }
 
 /** Whether SQLite has rejected a file, rather than run out of space or memory. */

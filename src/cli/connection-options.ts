@@ -14,6 +14,7 @@ import { toConnectOptions } from "../client/options/url.ts";
 import { contextOption } from "../deploy/folder/saved-cluster.ts";
 import { isMain } from "../model/databases.ts";
 import { formatExtension } from "../model/extension.ts";
+import type { ClusterConnection } from "../recovery/connections.ts";
 import { shellWord } from "../std/shell-command.ts";
 import {
   DAY_MS,
@@ -144,7 +145,7 @@ export function connectionFlags(
 }
 
 /** Converts flags to client options. Only `--deadline-ms` limits an administrator's write. */
-export function clientOptions(options: ConnectionOptions): ConnectOptions {
+export function clientOptions(options: ConnectionOptions): ClusterConnection {
   const { endpoints, database, deadlineMs, fromUrl } = options;
   return { ...fromUrl, endpoints, database, deadlineMs, longRunning: true, ...securityOf(options) };
 }

@@ -2,8 +2,12 @@
 
 import type { Command } from "commander";
 import { BalsaError, SqlError } from "../model/errors.ts";
-import { type OnEvent, OperatorError, type ProgressUpdate } from "../model/operator.ts";
-import { messageOf } from "../std/error-message.ts";
+import {
+  describeError,
+  type OnEvent,
+  OperatorError,
+  type ProgressUpdate,
+} from "../model/operator.ts";
 import { hideSecrets } from "../std/secrets.ts";
 import { joinLines, type Lines } from "../std/terminal-text.ts";
 import type { Color } from "./colors.ts";
@@ -100,12 +104,7 @@ export function failLocally(error: unknown): never {
  * result is safe for `linesOf`.
  */
 export function errorText(error: unknown): string {
-  const text = hideSecrets(messageOf(error));
-  if (hasOwnText(error)) return text;
-  const message = text.replaceAll("\n", "\\n");
-  if (!(error instanceof BalsaError || error instanceof SqlError)) return message;
-  const at = error.statementIndex;
-  return `${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${message}`;
+  return error instanceof CliError ? hideSecrets(error.message) : describeError(error);
 }
 
 /** Whether the error is reported by its message alone. */

@@ -1,8 +1,10 @@
 /** How the libraries behind the commands report to an operator: errors, notices and progress. */
 
+import { messageOf } from "../std/error-message.ts";
+import { hideSecrets } from "../std/secrets.ts";
 import { joinLines, type Lines } from "../std/terminal-text.ts";
 import { nextTurn } from "../std/timers.ts";
-import { BalsaError } from "./errors.ts";
+import { BalsaError, SqlError } from "./errors.ts";
 
 /**
  * An error whose message is complete advice, which is shown without its code and may have several
@@ -30,6 +32,16 @@ export function failLocally(error: unknown): never {
   if (!(error instanceof BalsaError) || error instanceof OperatorError) throw error;
   const code = error.code === "INVALID_ARGUMENT" ? error.code : "REFUSED";
   throw new OperatorError(code, error.message, error);
+}
+
+/** Formats any error for an operator. Only an OperatorError can have several lines. */
+export function describeError(error: unknown): string {
+  const text = hideSecrets(messageOf(error));
+  if (error instanceof OperatorError) return text;
+  const message = text.replaceAll("\n", "\\n");
+  if (!(error instanceof BalsaError || error instanceof SqlError)) return message;
+  const at = error.statementIndex;
+  return `${error.code}: ${at > 0 ? `statement ${at + 1}: ` : ""}${message}`;
 }
 
 export interface ProgressUpdate {

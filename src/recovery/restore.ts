@@ -1,24 +1,37 @@
-/** Restores any point in time from an archive, for example into the directories of a new cluster. */
+/** Restores any point in time from an archive, into a plain SQLite file or a new cluster. */
 
 import { createHash } from "node:crypto";
 import { join } from "node:path";
 import type { Archive } from "../archive/archive.ts";
 import type { RestorePlan, RestoreTarget } from "../archive/coverage.ts";
 import type { CopyTarget } from "../archive/fetch-copy.ts";
-import { type AcceptedRisks, type Restored, restoreDatabase } from "../archive/restore.ts";
+import {
+  type AcceptedRisks,
+  adviseRecheck,
+  type Restored,
+  restoreDatabase,
+} from "../archive/restore.ts";
 import type { UserStatus } from "../client/index.ts";
+import { toPlainFile } from "../engine/offline/plain-file.ts";
 import { prepareSeed } from "../engine/offline/restored-seed.ts";
+import {
+  countNamed,
+  extractDatabase,
+  makePlainInPlace,
+} from "../engine/shared/copies/export-database.ts";
 import { catalogPath } from "../engine/shared/tables/catalog.ts";
 import {
   type FileWorker,
   withFileWorker,
 } from "../engine/supervisor/children/file-worker-client.ts";
+import { MAIN } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";
 import { checkAborted, failLocally, type Operation } from "../model/operator.ts";
 import { DEFAULT_SETTINGS } from "../model/settings.ts";
 import { groupTokens, listUsers } from "../model/users.ts";
 import { invariant } from "../std/invariant.ts";
-import { RESTORED_FILE } from "./restore-scratch.ts";
+import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "./output-file.ts";
+import { RESTORE_SCRATCH, RESTORED_FILE, withRestoreScratch } from "./restore-scratch.ts";
 import {
   type DataDirectories,
   type SeedOptions,
@@ -49,6 +62,39 @@ export interface RestoreTask
 export interface RestoredCluster extends Restored {
   /** The users that the new cluster accepts. Other restores discard the users. */
   readonly users: readonly UserStatus[];
+}
+
+/** Restores one database to a plain file, which gets its name only once it is complete. */
+export async function restoreToFile(
+  task: RestoreTask,
+  given: string,
+  mayOverwrite: boolean,
+  operation: Operation,
+): Promise<Restored> {
+  const { extensions, database = MAIN } = task;
+  const { signal, onEvent } = operation;
+  checkTarget(given, mayOverwrite);
+  const path = followLink(given, mayOverwrite);
+  return withRestoreScratch(`${path}.${RESTORE_SCRATCH}`, operation, async (dir, leftovers) => {
+    const part = join(dir, RESTORED_FILE);
+    const write = async (worker: FileWorker) => {
+      const result = await restoreFiles({ ...task, database, worker, leftovers }, part, operation);
+      if (task.database === undefined) warnAboutNamed(countNamed(part), onEvent);
+      extractDatabase(part, database);
+      const isDamaged = result.damaged.length > 0;
+      if (isDamaged) makePlainInPlace(part);
+      const warning = isDamaged
+        ? null
+        : await toPlainFile(worker, part, database).catch(adviseRecheck);
+      await checkAborted(signal);
+      if (warning === null) return result;
+      onEvent({ kind: "warning", text: warning });
+      return { ...result, warnings: [...result.warnings, warning] };
+    };
+    const restored = await withFileWorker({ dir, extensions, signal, isScratch: true }, write);
+    await publishDatabase(part, path, mayOverwrite);
+    return restored;
+  });
 }
 
 /**

@@ -3,6 +3,7 @@
 import { type Command, InvalidArgumentError } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
 import { DROPPED_SQL, searchPage } from "../../archive/search.ts";
+import { EARLIER_CLUSTERS } from "../../recovery/select-archive.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import type {
   ArchivedWrite,
@@ -10,12 +11,7 @@ import type {
   SearchArchiveResponse,
 } from "../../wire/generated/messages.ts";
 import { cellText } from "../cell.ts";
-import {
-  type ClusterOption,
-  chooseArchive,
-  clusterOption,
-  EARLIER_CLUSTERS,
-} from "../chosen-archive.ts";
+import { type ClusterOption, chooseArchive, clusterOption } from "../chosen-archive.ts";
 import {
   type ConnectionOptions,
   connectionFlags,

@@ -1,8 +1,6 @@
 /** `balsa archive`: shows what can be restored from an archive, and verifies its objects. */
 
-import { mkdtemp, rm } from "node:fs/promises";
 import { tmpdir } from "node:os";
-import { join } from "node:path";
 import type { Command } from "commander";
 import type { Archive } from "../../archive/archive.ts";
 import { storedBytes } from "../../archive/base-copy.ts";
@@ -18,13 +16,12 @@ import {
 } from "../../archive/coverage.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import { findingIn } from "../../archive/fetch-copy.ts";
-import type { EntryRange } from "../../archive/planner.ts";
-import { hasProblems, type Verification, verifyArchive } from "../../archive/verify.ts";
+import { hasProblems, type Verification } from "../../archive/verify.ts";
 import { contextOption } from "../../deploy/folder/saved-cluster.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
-import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
+import { verifyInScratch } from "../../recovery/archive-checks.ts";
 import {
   type ClusterOption,
   chooseArchive,
@@ -34,8 +31,8 @@ import {
 } from "../chosen-archive.ts";
 import { nodeFlag } from "../options.ts";
 import { indentedJson } from "../output.ts";
-import { EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
-import { checkInterrupt, withInterrupt } from "../shutdown.ts";
+import { EXIT, type ExitCode, type Finish, type Output, showEvents } from "../result.ts";
+import { withInterrupt } from "../shutdown.ts";
 import { formatTable, right } from "../table.ts";
 import { defineDrill } from "./archive-drill.ts";
 import { defineSearch } from "./archive-search.ts";
@@ -177,28 +174,17 @@ async function list(url: Url, options: ArchiveOptions, output: Output): Promise<
 async function verify(url: Url, options: ArchiveOptions, output: Output): Promise<ExitCode> {
   const archives = await archivesOf(url, options);
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
-  const dir = await mkdtemp(join(options.scratch ?? tmpdir(), "balsa-verify-"));
-  let status: ExitCode = EXIT.ok;
-  try {
-    await withInterrupt("the check is incomplete, and nothing was changed", async (signal) => {
-      const progress = (index: number, { first, last }: EntryRange): Promise<void> => {
-        const [done, total] = [index - first, last - first];
-        output.progress({ step: "reading the archive", done, total, unit: "entries" });
-        return checkInterrupt(signal);
-      };
-      const path = join(dir, "copy.db");
-      for (const archive of archives) {
-        const found = await withFileWorker({ dir, extensions, signal, isScratch: true }, (worker) =>
-          verifyArchive(archive, { path, extensions, worker, progress }),
-        );
-        output.out([statusText(archive, found), indented(checkedLines(found, extensions))]);
-        if (hasProblems(found)) status = EXIT.failed;
-      }
-    });
-  } finally {
-    await rm(dir, { recursive: true, force: true });
-  }
-  return status;
+  const { scratch = tmpdir() } = options;
+  const onEvent = showEvents(output);
+  return withInterrupt("the check is incomplete, and nothing was changed", async (signal) => {
+    let status: ExitCode = EXIT.ok;
+    for (const archive of archives) {
+      const found = await verifyInScratch({ archive, scratch, extensions }, { signal, onEvent });
+      output.out([statusText(archive, found), indented(checkedLines(found, extensions))]);
+      if (hasProblems(found)) status = EXIT.failed;
+    }
+    return status;
+  });
 }
 
 /** Describes what `verify` did and did not check. */

@@ -3,9 +3,8 @@
  * directories of a new cluster.
  */
 
-import { dirname, join, resolve } from "node:path";
+import { resolve } from "node:path";
 import { type Command, Option } from "commander";
-import type { Archive } from "../../archive/archive.ts";
 import {
   forkText,
   formatTime,
@@ -14,30 +13,15 @@ import {
   type RestoreTarget,
   timeOfCopy,
 } from "../../archive/coverage.ts";
-import type { Leftovers } from "../../archive/fetch-copy.ts";
-import { type AcceptedRisks, adviseRecheck, type Restored } from "../../archive/restore.ts";
+import type { AcceptedRisks } from "../../archive/restore.ts";
 import { contextOption } from "../../deploy/folder/saved-cluster.ts";
-import { toPlainFile } from "../../engine/offline/plain-file.ts";
-import {
-  countNamed,
-  extractDatabase,
-  makePlainInPlace,
-} from "../../engine/shared/copies/export-database.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
-import { withFileWorker } from "../../engine/supervisor/children/file-worker-client.ts";
-import { MAIN } from "../../model/databases.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
-import { type RestoreTask, restoreCluster, restoreFiles } from "../../recovery/restore.ts";
-import {
-  RESTORE_SCRATCH,
-  RESTORED_FILE,
-  withRestoreScratch,
-} from "../../recovery/restore-scratch.ts";
+import { waitForTarget } from "../../recovery/archive-waits.ts";
+import { restoreCluster, restoreToFile } from "../../recovery/restore.ts";
 import { type DataDirectories, requireEmpty } from "../../recovery/seed-directories.ts";
-import { sleep } from "../../std/timers.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
-import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "../files.ts";
 import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { reportLost, reportRestore } from "../restore-report.ts";
 import {
@@ -49,7 +33,7 @@ import {
   type Output,
   showEvents,
 } from "../result.ts";
-import { checkInterrupt, withInterrupt } from "../shutdown.ts";
+import { withInterrupt } from "../shutdown.ts";
 
 export interface TargetOptions {
   readonly before?: number;
@@ -70,12 +54,6 @@ interface RestoreOptions extends TargetOptions, ClusterOption, AcceptedRisks {
   readonly json?: boolean;
   readonly extension?: readonly ExtensionOptions[];
 }
-
-/** The nodes upload every ten seconds by default. */
-const UPLOAD_WAIT_MS = 15_000;
-const POLL_MS = 500;
-/** An older target is beyond the archive because the cluster has stopped, or is idle. */
-const RECENT_MS = 3_600_000;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command
@@ -177,37 +155,6 @@ export function targetOf({ before, at, index, latest }: TargetOptions): RestoreT
   return index === undefined ? { kind: "latest" } : { kind: "index", index };
 }
 
-/**
- * Waits briefly if the target is beyond the archive, because the nodes upload only every few
- * seconds. Any error is left for the restore to report.
- *
- * @param completeAtMs a time up to which the archive is known to have all writes
- */
-export async function waitForTarget(
-  archive: Archive,
-  target: RestoreTarget,
-  output: Output,
-  completeAtMs: number | null = null,
-): Promise<RestoreTarget> {
-  if (target.kind === "latest") return target;
-  const ageMs = target.kind === "time" ? Date.now() - target.timeMs : 0;
-  const mayArrive = completeAtMs === null && ageMs >= 0 && ageMs < RECENT_MS;
-  for (const endMs = performance.now() + UPLOAD_WAIT_MS; ; await sleep(POLL_MS)) {
-    const end: string | undefined = await planRestore(archive, target).then(
-      () => undefined,
-      (error) => error.facts?.archiveEnd,
-    );
-    if (end === undefined) return target;
-    // The cluster was idle between its last entry and the target.
-    if (target.kind === "time" && target.timeMs <= (completeAtMs ?? 0))
-      return { kind: "index", index: Number(end) };
-    if (target.kind === "index" && completeAtMs !== null)
-      throw new CliError(EXIT.usage, `the cluster's last write is ${end}: check the number`);
-    if (!mayArrive || performance.now() > endMs) return target;
-    output.progress({ step: "waiting for the archive" });
-  }
-}
-
 async function restore(
   url: string | undefined,
   file: string | undefined,
@@ -219,7 +166,8 @@ async function restore(
   if (places !== undefined) requireEmpty(places, { resumes: true });
   const archive = await chooseArchive(url, options);
   const extensions = readExtensions(extension).map(learnNames);
-  const target = await waitForTarget(archive, wanted, output);
+  const onEvent = showEvents(output);
+  const target = await waitForTarget(archive, wanted, onEvent);
   if (options.plan === true) {
     return showPlan(await planRestore(archive, target).catch(failLocally), options, output);
   }
@@ -242,7 +190,7 @@ async function restore(
       throw new CliError(EXIT.usage, message);
     }
     const restored = await withInterrupt("the data directories are not ready", (signal) =>
-      restoreCluster(task, places, { signal, onEvent: showEvents(output) }, { resumes: true }),
+      restoreCluster(task, places, { signal, onEvent }, { resumes: true }),
     );
     const nodes = `${places.size === 1 ? "node" : "nodes"} ${[...places.keys()].join(", ")}`;
     reportRestore(
@@ -254,54 +202,15 @@ async function restore(
     return reportLost(restored, options.without ?? [], output);
   }
   const path = resolve(file ?? "");
-  checkTarget(path, options.force === true);
-  const restored = await restoreToFile(task, path, options.force === true, output);
+  const restored = await withInterrupt("no file was written", (signal) =>
+    restoreToFile(task, path, options.force === true, { signal, onEvent }),
+  );
   const isDamaged = restored.damaged.length > 0;
   const what = isDamaged ? "the DAMAGED database" : "the database";
   reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
   if (!isDamaged) return EXIT.ok;
   output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
   return EXIT.failed;
-}
-
-/** Restores one database to a plain file, which gets its name only once it is complete. */
-function restoreToFile(
-  task: RestoreTask,
-  given: string,
-  mayOverwrite: boolean,
-  output: Output,
-): Promise<Restored> {
-  const { extensions, database = MAIN } = task;
-  const onEvent = showEvents(output);
-  const path = followLink(given, mayOverwrite);
-  const write = (part: string, leftovers: Leftovers | undefined, signal: AbortSignal) =>
-    withFileWorker({ dir: dirname(part), extensions, signal, isScratch: true }, async (worker) => {
-      const one = { ...task, database, worker, leftovers };
-      const result = await restoreFiles(one, part, { signal, onEvent });
-      if (task.database === undefined) warnAboutNamed(countNamed(part), output);
-      extractDatabase(part, database);
-      const isDamaged = result.damaged.length > 0;
-      if (isDamaged) makePlainInPlace(part);
-      const warning = isDamaged
-        ? null
-        : await toPlainFile(worker, part, database).catch(adviseRecheck);
-      await checkInterrupt(signal);
-      if (warning === null) return result;
-      output.err(`warning: ${warning}\n`);
-      return { ...result, warnings: [...result.warnings, warning] };
-    });
-  return withInterrupt("no file was written", (signal) =>
-    withRestoreScratch(
-      `${path}.${RESTORE_SCRATCH}`,
-      { signal, onEvent },
-      async (dir, leftovers) => {
-        const part = join(dir, RESTORED_FILE);
-        const restored = await write(part, leftovers, signal);
-        await publishDatabase(part, path, mayOverwrite);
-        return restored;
-      },
-    ),
-  );
 }
 
 function showPlan(

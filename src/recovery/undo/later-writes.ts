@@ -6,7 +6,6 @@
 import { hash } from "node:crypto";
 import type { Archive } from "../../archive/archive.ts";
 import { DROPPED_SQL, findWrites, REPLACED_SQL } from "../../archive/search.ts";
-import { PROGRAM } from "../../cli/result.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { foldCase, isOperator, nameAt, tokenize, wordOf } from "../../model/tokenizer.ts";
 import type { LogIndex } from "../../raft/entry.ts";
@@ -71,6 +70,7 @@ export function tablesWrittenBy(sql: string): string[] {
 export class LaterWrites {
   readonly #database: string;
   readonly #mistake: WriteRange;
+  readonly #program: string;
   /** The newest write that has been read. */
   #readIndex: LogIndex;
   /** Up to this write anything may have happened, because of a gap or a replaced database. */
@@ -88,7 +88,9 @@ export class LaterWrites {
   /** The newest write that has restored each row or value. */
   readonly #restored = new Map<string, LogIndex>();
 
-  constructor(database: string, mistake: WriteRange) {
+  /** @param program how a message names the command line */
+  constructor(database: string, mistake: WriteRange, program: string) {
+    this.#program = program;
     this.#database = database;
     this.#mistake = mistake;
     this.#readIndex = mistake.first - 1;
@@ -112,7 +114,7 @@ export class LaterWrites {
 
   #add({ sql, args }: BoundStatement, index: LogIndex): void {
     if (sql === DROPPED_SQL) {
-      const advice = `To get it back: ${PROGRAM} database rewind ${this.#database} --before ${index}`;
+      const advice = `To get it back: ${this.#program} database rewind ${this.#database} --before ${index}`;
       const message = `write ${index} has dropped the database ${this.#database}. ${advice}`;
       throw new OperatorError("REFUSED", message);
     }

@@ -1,34 +1,33 @@
 /**
- * Helpers for writing large output files, which are renamed into place only once they are complete.
+ * Writes large output files, which are renamed into place only once they are complete.
  */
 
 import { existsSync, realpathSync, statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
+import { type OnEvent, OperatorError } from "../model/operator.ts";
 import { renameDurably } from "../std/files.ts";
-import { CliError, EXIT, type Output } from "./result.ts";
-import { withInterrupt } from "./shutdown.ts";
 
 /**
  * Checks that a file can be created at the path.
- * @throws CliError if it cannot, or if it exists and `--force` is not set
+ * @throws BalsaError if it cannot, or if it exists and `--force` is not set
  */
 export function checkTarget(path: string, mayOverwrite: boolean): void {
   if (!existsSync(dirname(path))) {
-    throw new CliError(EXIT.failed, `the directory ${dirname(path)} does not exist; create it`);
+    throw new OperatorError("REFUSED", `the directory ${dirname(path)} does not exist; create it`);
   }
   if (mayOverwrite) {
     if (existsSync(path) && !statSync(path).isFile()) {
-      throw new CliError(EXIT.failed, `${path} is not a file; choose another name`);
+      throw new OperatorError("REFUSED", `${path} is not a file; choose another name`);
     }
     return;
   }
   // SQLite would apply a leftover journal to the new database.
   for (const found of [path, `${path}-wal`, `${path}-journal`]) {
     if (!existsSync(found)) continue;
-    throw new CliError(
-      EXIT.failed,
+    throw new OperatorError(
+      "REFUSED",
       `${found} already exists; choose another name, or replace it with --force`,
     );
   }
@@ -45,11 +44,12 @@ async function removeDatabase(path: string): Promise<void> {
 }
 
 /** Keeps a copy of main from being mistaken for a copy of the whole cluster. */
-export function warnAboutNamed(count: number, output: Output): void {
+export function warnAboutNamed(count: number, onEvent: OnEvent): void {
   if (count === 0) return;
-  output.err(
-    `warning: this covers only main; for one of the ${count} named databases, use --database\n`,
-  );
+  onEvent({
+    kind: "warning",
+    text: `this covers only main; for one of the ${count} named databases, use --database`,
+  });
 }
 
 /**
@@ -64,20 +64,20 @@ async function removeLeftovers(path: string): Promise<void> {
  * Calls `write` to create a database under a temporary name, and renames the file to `path` once it
  * is complete.
  */
-export function createDatabaseFile<T>(
+export async function createDatabaseFile<T>(
   given: string,
   mayOverwrite: boolean,
-  write: (part: string, signal: AbortSignal) => Promise<T>,
+  write: (part: string) => Promise<T>,
 ): Promise<T> {
   const path = followLink(given, mayOverwrite);
   const part = `${path}.${process.pid}.part`;
-  const create = async (signal: AbortSignal) => {
-    const result = await write(part, signal);
+  try {
+    const result = await write(part);
     await publishDatabase(part, path, mayOverwrite);
-    await removeDatabase(part);
     return result;
-  };
-  return withInterrupt("no file was written", create, () => removeDatabase(part));
+  } finally {
+    await removeDatabase(part);
+  }
 }
 
 /** Returns the file to write. Replacing a link would move the database away from its target. */
