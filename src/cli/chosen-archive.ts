@@ -6,8 +6,8 @@
 import { Option } from "commander";
 import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
-import type { ContextOptions } from "../deploy/folder/saved-cluster.ts";
 import { selectArchive } from "../recovery/select-archive.ts";
+import type { ContextOptions } from "./context.ts";
 import { CliError, EXIT, failLocally } from "./result.ts";
 
 /** The `--cluster` and `--archive-key` options as parsed by commander. */

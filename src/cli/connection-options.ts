@@ -11,11 +11,11 @@ import {
 } from "../client/index.ts";
 import { resolveConnectOptions } from "../client/options/options.ts";
 import { toConnectOptions } from "../client/options/url.ts";
-import { contextOption } from "../deploy/folder/saved-cluster.ts";
 import { isMain } from "../model/databases.ts";
 import { formatExtension } from "../model/extension.ts";
 import type { ClusterConnection } from "../recovery/connections.ts";
 import { shellWord } from "../std/shell-command.ts";
+import { contextOption } from "./context.ts";
 import {
   DAY_MS,
   databaseOption,

@@ -4,7 +4,7 @@
  */
 
 import { Command, CommanderError } from "commander";
-import { machinesText, renewalOf, useSavedCluster } from "../deploy/folder/saved-cluster.ts";
+import { machinesText, renewalOf } from "../deploy/folder/saved-cluster.ts";
 import { bindingFailure, checkBindingVersion } from "../engine/shared/sqlite/native-binding.ts";
 import { isServiceVariable, variableWarnings } from "../model/environment-names.ts";
 import { packageVersion } from "../std/package-files.ts";
@@ -12,6 +12,7 @@ import { hideSecrets } from "../std/secrets.ts";
 import { linesOf, terminalText } from "../std/terminal-text.ts";
 import { setRenewal } from "../tls/explain.ts";
 import type { ConnectionOptions } from "./connection-options.ts";
+import { useSavedCluster } from "./context.ts";
 import { openOutput } from "./output.ts";
 import {
   CliError,

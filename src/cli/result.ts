@@ -1,6 +1,7 @@
 /** The results of a command: its output, its exit status, and errors that carry an exit status. */
 
 import type { Command } from "commander";
+import type { Health } from "../client/admin/health.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
 import {
   describeError,
@@ -156,6 +157,12 @@ export function isUnreachable(error: unknown): boolean {
 export function startHint(command: Command | undefined): string | undefined {
   const isDefault = command?.getOptionValueSource("endpoints") === "default";
   return isDefault ? `\nTo start a cluster on this machine, run: ${PROGRAM} cluster` : undefined;
+}
+
+export function healthExitCode({ problems }: Health): ExitCode {
+  if (problems.some(({ code }) => code === "NO_LEADER")) return EXIT.noCluster;
+  if (problems.some(({ severity }) => severity === "critical")) return EXIT.failed;
+  return problems.length > 0 ? EXIT.warnings : EXIT.ok;
 }
 
 /** Maps any error to an exit status. */

@@ -4,8 +4,9 @@
  */
 
 import { expect, test } from "vitest";
-import { healthExitCode, healthText } from "../../src/cli/health-text.ts";
+import { healthExitCode } from "../../src/cli/result.ts";
 import { healthOf } from "../../src/client/admin/health.ts";
+import { healthText } from "../../src/client/admin/health-text.ts";
 import { summarize } from "../../src/client/admin/status.ts";
 import {
   type BalsaCode,

@@ -17,7 +17,6 @@ import {
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import { findingIn } from "../../archive/fetch-copy.ts";
 import { hasProblems, type Verification } from "../../archive/verify.ts";
-import { contextOption } from "../../deploy/folder/saved-cluster.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
@@ -29,6 +28,7 @@ import {
   readArchives,
   URL_TEXT,
 } from "../chosen-archive.ts";
+import { contextOption } from "../context.ts";
 import { nodeFlag } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { EXIT, type ExitCode, type Finish, type Output, showEvents } from "../result.ts";

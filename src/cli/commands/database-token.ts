@@ -4,9 +4,9 @@
 
 import { type Command, Option } from "commander";
 import type { ClusterAdmin } from "../../client/index.ts";
-import type { ContextOptions } from "../../deploy/folder/saved-cluster.ts";
 import { DATABASE_ROLES, type DatabaseRole } from "../../model/database-tokens.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
+import type { ContextOptions } from "../context.ts";
 import { parseInteger } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";

@@ -2,6 +2,7 @@
 
 import { type Command, Option } from "commander";
 import { healthOf } from "../../client/admin/health.ts";
+import { healthText, problemText } from "../../client/admin/health-text.ts";
 import { ProgressDeadline, statusOfNode } from "../../client/admin/progress-deadline.ts";
 import { Databases } from "../../client/database/databases.ts";
 import type { ClusterAdmin, MemberStatus, NodeStatus } from "../../client/index.ts";
@@ -13,7 +14,6 @@ import {
   withAdmin,
   withDatabase,
 } from "../connection-options.ts";
-import { healthText, problemText } from "../health-text.ts";
 import { parseHostPort, parseId } from "../options.ts";
 import { indentedJson } from "../output.ts";
 import { CliError, EXIT, type Output } from "../result.ts";

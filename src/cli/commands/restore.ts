@@ -14,7 +14,6 @@ import {
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import { contextOption } from "../../deploy/folder/saved-cluster.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
@@ -22,6 +21,7 @@ import { waitForTarget } from "../../recovery/archive-waits.ts";
 import { restoreCluster, restoreToFile } from "../../recovery/restore.ts";
 import { type DataDirectories, requireEmpty } from "../../recovery/seed-directories.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
+import { contextOption } from "../context.ts";
 import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { reportLost, reportRestore } from "../restore-report.ts";
 import {

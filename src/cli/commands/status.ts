@@ -1,14 +1,14 @@
 /** `balsa status`: shows a cluster's nodes and problems, as a table or JSON. */
 
 import type { Command } from "commander";
+import { healthText } from "../../client/admin/health-text.ts";
 import { summarize } from "../../client/admin/status.ts";
 import type { ClusterStatus, EndpointStatus, NodeStatus } from "../../client/index.ts";
 import { formatBytes } from "../../std/format-bytes.ts";
 import { LAG_NEVER } from "../../wire/sql-codec.ts";
 import { type ConnectionOptions, connectionOptions, withDatabase } from "../connection-options.ts";
-import { healthExitCode, healthText } from "../health-text.ts";
 import { indentedJson } from "../output.ts";
-import { CliError, EXIT, type Finish, type Output, startHint } from "../result.ts";
+import { CliError, EXIT, type Finish, healthExitCode, type Output, startHint } from "../result.ts";
 import { formatTable, right } from "../table.ts";
 
 interface StatusOptions extends ConnectionOptions {

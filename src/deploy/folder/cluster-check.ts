@@ -1,14 +1,14 @@
 /** Checks that the cluster can take an installation, and that it is no worse off afterwards. */
 
 import { connect } from "node:net";
-import { withAdmin } from "../../cli/connection-options.ts";
 import { isDisabled } from "../../client/admin/health.ts";
-import type { ClusterAdmin, ClusterStatus } from "../../client/index.ts";
+import { ClusterAdmin, type ClusterStatus, type ConnectOptions } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { nodeName } from "../../model/problems.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { sleep } from "../../std/timers.ts";
+import type { OwnTlsOptions } from "../../tls/credentials.ts";
 import { type Machine, type SavedCluster, savedExtensions, savedTls } from "./saved-cluster.ts";
 
 const STATUS_MS = 10_000;
@@ -32,16 +32,28 @@ export function withAdminAs<T>(
   endpoints: string[],
   run: (admin: ClusterAdmin) => Promise<T>,
 ): Promise<T> {
-  const { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved);
-  const options = {
-    endpoints,
-    deadlineMs: STATUS_MS,
-    tlsCa,
-    tlsCert,
-    tlsKey,
-    usesCertificate: true,
-  };
-  return withAdmin(options, run);
+  return withConnection(adminConnection(endpoints, savedTls(saved), STATUS_MS), run);
+}
+
+/** Has no token, which would take the place of the certificate. */
+export function adminConnection(
+  endpoints: readonly string[],
+  tls: OwnTlsOptions,
+  deadlineMs: number,
+): ConnectOptions {
+  return { endpoints, tls, deadlineMs, longRunning: true };
+}
+
+export async function withConnection<T>(
+  options: ConnectOptions,
+  run: (admin: ClusterAdmin) => Promise<T>,
+): Promise<T> {
+  const admin = new ClusterAdmin(options);
+  try {
+    return await run(admin);
+  } finally {
+    admin.close();
+  }
 }
 
 export interface ClusterSurvey extends ClusterStatus {

@@ -12,23 +12,20 @@ import {
 } from "node:fs";
 import { dirname, join, relative } from "node:path";
 import { setTimeout } from "node:timers/promises";
-import { type Command, InvalidArgumentError } from "commander";
 import { parseKeys, readKeys } from "../../archive/encryption/archive-keys.ts";
-import { type ConnectionOptions, withAdmin } from "../../cli/connection-options.ts";
-import { DAY_MS, parseInteger } from "../../cli/options.ts";
-import type { Output } from "../../cli/result.ts";
 import { ofOneCluster } from "../../client/admin/status.ts";
-import type { ClusterAdmin, MemberStatus } from "../../client/index.ts";
-import { toAddress } from "../../client/options/options.ts";
-import { OperatorError } from "../../model/operator.ts";
+import type { ClusterAdmin, ConnectOptions, MemberStatus } from "../../client/index.ts";
+import { type OnEvent, OperatorError } from "../../model/operator.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_FILE, renameDurably, syncPath } from "../../std/files.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import { certificateOf, writeCertificates } from "../../tls/certificate-files.ts";
+import type { OwnTlsOptions } from "../../tls/credentials.ts";
 import { hostsOf } from "../../tls/identity.ts";
 import { serviceAddress } from "../kubernetes/addresses.ts";
 import { CHART_FILE, chartFileText, helmText } from "../kubernetes/chart-file.ts";
 import { readFolderMark } from "./archive-marks.ts";
+import { adminConnection, withConnection } from "./cluster-check.ts";
 import { allDigests, digest, keyIdsIn, sharedVariables } from "./configuration.ts";
 import {
   fileNamesOf,
@@ -38,8 +35,6 @@ import {
 } from "./machine-file.ts";
 import {
   type ClusterRecord,
-  type ContextOptions,
-  contextOption,
   formerSourceOf,
   type Machine,
   machinesText,
@@ -55,19 +50,17 @@ const CERTIFICATE_DAYS = 365;
 const ARCHIVE_MS_MAX = 3_000;
 const PROJECT_FILE = /^(package\.json|\.git)$|(Docker|Container)file|\.dockerignore$/;
 
-export interface FolderOptions extends ContextOptions {
+/** What the operations on a folder need. */
+export interface FolderTask {
+  /** From `openFolder`. */
+  readonly saved: SavedCluster;
+  /** The time limit for each request to the cluster. */
   readonly deadlineMs: number;
+  readonly onEvent: OnEvent;
 }
 
-/** Adds the options of a command that changes the folder. */
-export function folderOptions(command: Command): Command {
-  return command
-    .addOption(contextOption())
-    .option("--deadline-ms <ms>", "time limit for the cluster", parseInteger(1, DAY_MS), 10_000);
-}
-
-/** @throws BalsaError unless the command has a folder with a CA */
-export function folderOf({ saved }: FolderOptions): SavedCluster {
+/** @throws BalsaError unless there is a folder, with a CA and all its files */
+export function openFolder(saved: SavedCluster | null): SavedCluster {
   if (saved?.record.certificate !== ADMIN_CERTIFICATE) {
     const message =
       "run this command in the folder that balsa init made, or name that folder with --context";
@@ -110,54 +103,38 @@ function withRevision(saved: SavedCluster): ClusterRecord {
  *
  * @returns the lowest id that no machine has had, as far as the folder and the archive know
  */
-export async function compareWithArchive(
-  { record }: SavedCluster,
-  output: Output,
-): Promise<number> {
+export async function compareWithArchive({
+  saved: { record },
+  onEvent,
+}: FolderTask): Promise<number> {
   const mayRead =
     record.archive.startsWith("file:") ||
     record.optionalFiles.includes(SAVED_FILES.archiveCredentials);
   const read = mayRead ? readFolderMark(record).catch(() => null) : null;
   const mark = await Promise.race([read, setTimeout(ARCHIVE_MS_MAX, null, { ref: false })]);
   if (mark !== null && !record.revisions.includes(mark.revision)) {
-    output.err(
-      `warning: this is an old copy of the folder, without the installed revision ${mark.revision}. ` +
-        "install will refuse its files. Use the current folder, and do not overwrite that with this one\n",
-    );
+    onEvent({
+      kind: "warning",
+      text:
+        `this is an old copy of the folder, without the installed revision ${mark.revision}. ` +
+        "install will refuse its files. Use the current folder, and do not overwrite that with this one",
+    });
   }
   return Math.max(record.nextId, mark?.nextId ?? 0);
 }
 
 export function folderConnection(
-  saved: SavedCluster,
-  { deadlineMs }: FolderOptions,
-  { ca: tlsCa, cert: tlsCert, key: tlsKey } = savedTls(saved),
-): ConnectionOptions {
-  const endpoints = possibleAddresses(saved.record);
-  // The certificate is the administrator's, and a token would take its place.
-  return { endpoints, deadlineMs, tlsCa, tlsCert, tlsKey, usesCertificate: true };
+  { saved, deadlineMs }: FolderTask,
+  tls: OwnTlsOptions = savedTls(saved),
+): ConnectOptions {
+  return adminConnection(possibleAddresses(saved.record), tls, deadlineMs);
 }
 
 export function withFolderAdmin<T>(
-  saved: SavedCluster,
-  options: FolderOptions,
+  task: FolderTask,
   run: (admin: ClusterAdmin) => Promise<T>,
 ): Promise<T> {
-  return withAdmin(folderConnection(saved, options), run);
-}
-
-/** Parses `HOST` or `HOST:PORT` into `HOST:PORT`. */
-export function parseMachine(text: string): string {
-  const address = toAddress(text.toLowerCase());
-  if (address !== null && !/^[.-]|\.(db|balsa|tgz|sqlite3?):/.test(address)) return address;
-  throw new InvalidArgumentError("Expected a machine's name, such as db-1 or db-1:4001.");
-}
-
-/** Parses a repeated argument with `parseMachine`. */
-export function parseMachines(text: string, before: readonly string[] = []): string[] {
-  const address = parseMachine(text);
-  if (before.includes(address)) throw new InvalidArgumentError(`${text} is listed twice.`);
-  return [...before, address];
+  return withConnection(folderConnection(task), run);
 }
 
 export async function writePrivateFile(path: string, content: string | Buffer): Promise<void> {
@@ -188,14 +165,16 @@ export function strangersIn(current: ClusterRecord, { machines }: ClusterRecord)
 export function warnOfStrangers(
   current: ClusterRecord,
   before: ClusterRecord,
-  output: Output,
+  onEvent: OnEvent,
 ): void {
   const strangers = strangersIn(current, before);
   if (strangers.length === 0) return;
-  output.err(
-    `warning: the cluster has the machine ${machinesText(strangers)}, which this folder has not added. ` +
-      "If it is not yours, do not install there, but remove it and run balsa rotate\n",
-  );
+  onEvent({
+    kind: "warning",
+    text:
+      `the cluster has the machine ${machinesText(strangers)}, which this folder has not added. ` +
+      "If it is not yours, do not install there, but remove it and run balsa rotate",
+  });
 }
 
 /** Issues the administrator's certificate, and creates the CA if the folder has none. */
@@ -310,20 +289,22 @@ async function requireEarlierKeys(dir: string, record: ClusterRecord): Promise<v
 }
 
 /** Returns the record with the members of the running cluster, or warns that there is none. */
-export async function withRunningMembers(
-  saved: SavedCluster,
-  options: FolderOptions,
-  output: Output,
-): Promise<ClusterRecord> {
-  const { record } = saved;
+export async function withRunningMembers(task: FolderTask): Promise<ClusterRecord> {
+  const {
+    saved: { record },
+    onEvent,
+  } = task;
   // The cluster may not be installed yet, or its certificates may have expired.
-  const { nodes, leader } = await withFolderAdmin(saved, options, (admin) => admin.patientStatus());
+  const { nodes, leader } = await withFolderAdmin(task, (admin) => admin.patientStatus());
   const own = ofOneCluster(nodes, possibleAddresses(record));
   const { members, highestId = 0 } =
     own.find(({ status }) => status?.id === leader?.id)?.status ?? {};
   const nextId = Math.max(record.nextId, highestId + 1);
   if (members !== undefined) return withMembers({ ...record, nextId }, members);
-  output.err("warning: the cluster does not respond, so the folder's list of machines is used\n");
+  onEvent({
+    kind: "warning",
+    text: "the cluster does not respond, so the folder's list of machines is used",
+  });
   return record;
 }
 
@@ -331,7 +312,7 @@ export async function withRunningMembers(
  * Lists the folder in the project's `.dockerignore` files, so that `COPY . .` omits its keys.
  * Unlike git, Docker reads that file only at the top of a build.
  */
-export function excludeFromImages(dir: string, output: Output): void {
+export function excludeFromImages(dir: string, onEvent: OnEvent): void {
   const above = [dirname(dir)];
   while (dirname(`${above.at(-1)}`) !== above.at(-1)) above.push(dirname(`${above.at(-1)}`));
   const top = above.findIndex((one) => existsSync(join(one, ".git")));
@@ -346,7 +327,8 @@ export function excludeFromImages(dir: string, output: Output): void {
       ];
       if (text.split(/\r?\n/).includes(line)) continue;
       appendFileSync(path, `${/[^\n]$/.test(text) ? "\n" : ""}${line}\n`);
-      output.err(`added ${line} to ${relative(".", path)}, to keep its keys out of your images\n`);
+      const added = `added ${line} to ${relative(".", path)}, to keep its keys out of your images`;
+      onEvent({ kind: "notice", text: added });
     }
   }
 }
@@ -357,8 +339,6 @@ function fileNameOf({ address }: Machine): string {
     .replace(/[[\]]/g, "")
     .replaceAll(":", "-")}.balsa`;
 }
-
-export const UPDATE_COPY = "Update your safe copy of the folder.\n";
 
 /** Completes the advice "run …" to stop all nodes. */
 export function stopCommand({ namespace }: ClusterRecord): string {

@@ -19,8 +19,7 @@ import {
   savedExtensions,
   savedTls,
 } from "./saved-cluster.ts";
-
-export type Variables = { readonly [name: string]: string };
+import type { Variables } from "./settings-files.ts";
 
 /** The variables that differ between machines. */
 export const MACHINE_VARIABLES = OPTION_LIST.flatMap(({ scope, variable }) =>
@@ -43,7 +42,7 @@ export const FOLDER_VARIABLES: Variables = {
 const FILE_VARIABLES = ["BALSA_TLS_CA", "BALSA_ARCHIVE_KEY", ...Object.values(OPTIONAL_FILES)];
 const DIGEST_DIGITS = 16;
 
-/** Whether systemd and a shell would read the text alike in a node's environment file. */
+/** Whether the text needs no escapes in a node's environment file. */
 export function isPlainValue(text: string): boolean {
   return !/['\\\p{Cc}]/u.test(text);
 }

@@ -1,29 +1,35 @@
-/** The options with which `balsa init` and `balsa renew` put settings and files into the folder. */
+/** Puts settings and files into the folder, for `balsa init`, `renew` and `rotate`. */
 
 import { randomBytes, X509Certificate } from "node:crypto";
 import { existsSync, mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { basename, dirname, extname, join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { type Command, Option } from "commander";
 import { openStore } from "../../archive/open-store.ts";
-import { asArgument } from "../../cli/options.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { checkProcedures } from "../../engine/supervisor/children/procedure-check.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
-import { OperatorError } from "../../model/operator.ts";
+import { OPTION_LIST } from "../../model/node-options.ts";
+import { type OnEvent, OperatorError } from "../../model/operator.ts";
 import { checkSettings } from "../../server/node-settings.ts";
-import { parseExtensions } from "../../server/option-text.ts";
 import { PRIVATE_DIRECTORY } from "../../std/files.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { writePrivateFile } from "./cluster-folder.ts";
-import { isExtensionPath, isPlainValue, settingFault } from "./configuration.ts";
+import {
+  allDigests,
+  digestsOf,
+  isExtensionPath,
+  isPlainValue,
+  settingFault,
+  sharedVariables,
+} from "./configuration.ts";
 import {
   type ClusterRecord,
-  isPlainCredentials,
   type OptionalFile,
   SAVED_FILES,
+  type SavedCluster,
 } from "./saved-cluster.ts";
+import { isPlainCredentials, settingsText } from "./settings-files.ts";
 
 export interface FolderChanges {
   readonly set?: readonly string[];
@@ -41,43 +47,19 @@ const REMOVABLE: { readonly [name: string]: OptionalFile } = {
   "archive-ca": SAVED_FILES.archiveCa,
 };
 
-export function collect(text: string, before: readonly string[] = []): string[] {
-  return [...before, text];
-}
-
-/** Adds the options of `FolderChanges`, except `--remove`. None has an environment variable. */
-export function changeOptions(command: Command): Command {
-  const what = "SQLite extension to load: FILE[#deterministic,entry=NAME]; can be repeated";
-  const extension = new Option("--extension <file>", what).argParser(asArgument(parseExtensions));
-  extension.attributeName = () => "addedExtensions";
-  return bucketOptions(command)
-    .option(
-      "--set <name=value>",
-      "a variable for all nodes, from balsa serve --help or such as HTTPS_PROXY; without =VALUE, it has this shell's value",
-      collect,
-    )
-    .option("--procedures <file>", "ES module with the procedures, bundled into one file")
-    .addOption(extension);
-}
-
-export function bucketOptions(command: Command): Command {
-  return command
-    .option(
-      "--archive-credentials <file>",
-      "give the machines this file of AWS credentials, with one [default] profile (default: their IAM role)",
-    )
-    .option("--archive-ca <file>", "certificate of the private CA of the bucket or its proxy");
-}
-
 /** Validates an archive's URL, and adds a region that the machines would not know otherwise. */
 export function parseArchive(text: string): string {
   try {
     openStore(text);
   } catch (error) {
-    // Commander would quote the argument, which may contain credentials.
+    // The message must not quote the URL, which may contain credentials.
     throw new OperatorError("INVALID_ARGUMENT", (error as Error).message);
   }
   if (!isPlainValue(text)) throw usage("the archive's URL cannot contain ' or \\");
+  return withRegion(text);
+}
+
+function withRegion(text: string): string {
   const region = process.env["AWS_REGION"];
   if (!text.startsWith("s3:") || !region || /[?&]region=/.test(text)) return text;
   return `${text}${text.includes("?") ? "&" : "?"}region=${region}`;
@@ -115,6 +97,30 @@ export async function applyChanges(
   }
   const optionalFiles = [...new Set([...kept.optionalFiles, ...files.keys()])];
   return { ...kept, settings, optionalFiles, extensions: [...extensions.values()] };
+}
+
+/** Warns of each option in this process's environment that the folder could have, but lacks. */
+export function warnOfUnusedVariables(saved: SavedCluster, onEvent: OnEvent): void {
+  const stored = allDigests(sharedVariables(saved));
+  for (const { scope, variable, type, change } of OPTION_LIST) {
+    if (variable === null || (scope !== "setting" && scope !== "folder")) continue;
+    const value = process.env[variable];
+    if (!value || isAmong(stored, variable, type.kind === "url" ? withRegion(value) : value))
+      continue;
+    const advice = change ?? `use balsa renew --set ${variable}`;
+    const text = `the folder does not have this shell's value of ${variable}. If the nodes need it, ${advice}`;
+    onEvent({ kind: "warning", text });
+  }
+}
+
+function isAmong(digests: readonly string[], name: string, value: string): boolean {
+  try {
+    const own = digestsOf(name, value);
+    return own.length > 0 && own.every((one) => digests.includes(one));
+  } catch {
+    // The value is malformed, so it cannot be in the folder.
+    return false;
+  }
 }
 
 function extensionName({ path }: ExtensionOptions): string {
@@ -155,8 +161,8 @@ function readGiven(path: string): Buffer {
 }
 
 function readCredentials(path: string): Buffer {
-  const content = readGiven(path);
-  if (isPlainCredentials(content.toString())) return content;
+  const text = settingsText(readGiven(path), path);
+  if (isPlainCredentials(text)) return Buffer.from(text);
   const message =
     "--archive-credentials needs a file with these lines, and no other profile:\n" +
     "[default]\naws_access_key_id = …\naws_secret_access_key = …";

@@ -27,12 +27,12 @@ import { PRIVATE_FILE, renameDurably } from "../../std/files.ts";
 import { isExtensionPath, isPlainValue, settingFault } from "./configuration.ts";
 import {
   type ClusterRecord,
-  isPlainCredentials,
   type Machine,
   OPTIONAL_FILES,
   SAVED_FILES,
   SAVED_FORMAT,
 } from "./saved-cluster.ts";
+import { isPlainCredentials, settingsText } from "./settings-files.ts";
 
 export interface MachineOfCluster {
   readonly machine: Machine;
@@ -171,7 +171,10 @@ export function checkMachineFile({ machine, record, files }: MachineSettings): v
     ),
     Object.entries(record.settings).every(([name, value]) => settingFault(name, value) === null),
     JSON.stringify(Object.keys(files).sort()) === JSON.stringify(fileNamesOf(record).sort()),
-    credentials === undefined || isPlainCredentials(Buffer.from(credentials, "base64").toString()),
+    credentials === undefined ||
+      isPlainCredentials(
+        settingsText(Buffer.from(credentials, "base64"), SAVED_FILES.archiveCredentials),
+      ),
   ];
   if (checks.includes(false)) {
     const message = "the file has names or settings that balsa does not write: do not trust it";

@@ -4,8 +4,7 @@
  */
 
 import { join } from "node:path";
-import type { Output } from "../../cli/result.ts";
-import { OperatorError } from "../../model/operator.ts";
+import { type OnEvent, OperatorError } from "../../model/operator.ts";
 import { readFolderMark } from "../folder/archive-marks.ts";
 import { requireTrust, statusOf, surveyAs } from "../folder/cluster-check.ts";
 import { stopCommand } from "../folder/cluster-folder.ts";
@@ -39,11 +38,11 @@ function refuse(why: string): never {
 export async function checkRelease(
   coming: SavedCluster,
   installed: SavedCluster | null,
-  output: Output,
+  onEvent: OnEvent,
 ): Promise<void> {
   if (installed !== null) requireSuccessor(coming, installed);
   await checkCluster(coming, installed);
-  if (coming.record.archive !== "") await checkBackup(coming, installed, output);
+  if (coming.record.archive !== "") await checkBackup(coming, installed, onEvent);
 }
 
 export async function holdNodes({ record }: SavedCluster, api: KubernetesApi): Promise<void> {
@@ -117,7 +116,7 @@ async function checkCluster(coming: SavedCluster, installed: SavedCluster | null
     );
 }
 
-async function checkBackup(coming: SavedCluster, installed: SavedCluster | null, output: Output) {
+async function checkBackup(coming: SavedCluster, installed: SavedCluster | null, onEvent: OnEvent) {
   const { record } = coming;
   const isChange = installed?.record.revisions.at(-1) !== record.revisions.at(-1);
   try {
@@ -130,7 +129,7 @@ async function checkBackup(coming: SavedCluster, installed: SavedCluster | null,
   } catch (error) {
     // An outage of the archive must not keep the nodes from getting new certificates.
     if (isChange) throw error;
-    return output.err(`warning: ${(error as Error).message}\n`);
+    return onEvent({ kind: "warning", text: (error as Error).message });
   }
   const mark = await readFolderMark(record);
   requireRevision(record, mark?.revision);

@@ -3,9 +3,8 @@
  * each only while all other nodes are working, and the leader's last.
  */
 
-import { healthText } from "../../cli/health-text.ts";
-import type { Output } from "../../cli/result.ts";
 import { isMissingImage } from "../../client/admin/health.ts";
+import { healthText } from "../../client/admin/health-text.ts";
 import type { ClusterStatus } from "../../client/index.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { type Lines, linesOf } from "../../std/terminal-text.ts";
@@ -16,13 +15,14 @@ import {
   regression,
   statusOf,
 } from "../folder/cluster-check.ts";
+import type { OnSetupEvent } from "../setup-events.ts";
 import { type PodMachine, podOf } from "./addresses.ts";
 import { type KubernetesApi, type Pod, revertTemplate, setHeld } from "./api.ts";
 
 export interface RolloutParts {
   readonly machines: readonly PodMachine[];
   readonly api: KubernetesApi;
-  readonly output: Pick<Output, "out">;
+  readonly onEvent: OnSetupEvent;
   /** How long to wait for a node that is not making progress. */
   readonly patienceMs: number;
   status(): Promise<ClusterStatus>;
@@ -63,20 +63,23 @@ export class Rollout {
 
   /** @throws BalsaError if a node does not work. Nodes that were not replaced keep their template. */
   async run(): Promise<void> {
-    const { machines, api, output } = this.#parts;
+    const { machines, api, onEvent } = this.#parts;
     try {
       await this.#replaceAll();
     } catch (error) {
       for (const { name } of machines.filter(({ id }) => !this.#released.has(id)))
         await revertTemplate(api, name).catch(({ message }: Error) =>
-          output.out(`do not scale ${name} to zero, because it would get the change: ${message}\n`),
+          onEvent({
+            kind: "step",
+            text: `do not scale ${name} to zero, because it would get the change: ${message}\n`,
+          }),
         );
       throw error;
     }
   }
 
   async #replaceAll(): Promise<void> {
-    const { machines, api, output } = this.#parts;
+    const { machines, api, onEvent } = this.#parts;
     for (const machine of machines) {
       await api.patch("statefulsets", machine.name, { spec: { replicas: 1 } });
       // A change to a pod makes the kubelet refresh its Secrets now, and not within a minute.
@@ -90,11 +93,11 @@ export class Rollout {
       const next = outdated.find(({ id }) => id !== now.cluster.leader?.id) ?? outdated[0];
       if (next === undefined) break;
       if (outdated.length === 1) await this.#switchEngine(next, now.cluster);
-      output.out(`restarting ${next.name}\n`);
+      onEvent({ kind: "step", text: `restarting ${next.name}\n` });
       await this.#release(next);
       now = await this.#untilWorking(baseline);
     }
-    output.out(["all nodes are up to date\n", healthText(now.cluster)]);
+    onEvent({ kind: "step", text: ["all nodes are up to date\n", healthText(now.cluster)] });
   }
 
   async #release(machine: PodMachine): Promise<void> {
@@ -123,7 +126,10 @@ export class Rollout {
     const status = statusOf(cluster, others[0]?.id);
     if (others.length < 2 || status === null || status.ownEngineVersion === status.engineVersion)
       return;
-    this.#parts.output.out(`switching to the engine version ${status.ownEngineVersion}\n`);
+    this.#parts.onEvent({
+      kind: "step",
+      text: `switching to the engine version ${status.ownEngineVersion}\n`,
+    });
     await this.#parts.upgrade(status.ownEngineVersion);
   }
 
@@ -149,7 +155,7 @@ export class Rollout {
 
   /** Waits until all nodes work, and those that have been released have their new pods. */
   async #untilWorking(baseline: Baseline | null): Promise<Snapshot> {
-    const { pause, patienceMs, output } = this.#parts;
+    const { pause, patienceMs, onEvent } = this.#parts;
     let [shown, progressAtMs] = ["", await pause()];
     for (;;) {
       const now = await this.#observe();
@@ -161,7 +167,7 @@ export class Rollout {
       }
       const fault = faults.length > 0 ? faults.join("; ") : clusterFault(now.cluster, baseline);
       if (fault === null) return now;
-      if (fault !== shown) output.out(`waiting: ${fault}\n`);
+      if (fault !== shown) onEvent({ kind: "step", text: `waiting: ${fault}\n` });
       shown = fault;
       const nowMs = await pause();
       if (now.pods.some((state) => isCopying(state, now.cluster))) progressAtMs = nowMs;

@@ -4,7 +4,6 @@ import { existsSync, mkdirSync, readFileSync } from "node:fs";
 import { copyFile, rm } from "node:fs/promises";
 import { join } from "node:path";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import type { Output } from "../../cli/result.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { RESTORE_SCRATCH } from "../../recovery/restore-scratch.ts";
 import { namesIn } from "../../recovery/seed-directories.ts";
@@ -20,6 +19,7 @@ import {
 } from "../folder/saved-cluster.ts";
 import { planFirstStart } from "../machine/first-start.ts";
 import { requireRevision } from "../machine/machine-edits.ts";
+import type { SetupCaller } from "../setup-events.ts";
 import { type PodMachine, podMachines, podOf } from "./addresses.ts";
 
 /** The entries of a volume. */
@@ -43,7 +43,7 @@ export interface VolumeTask extends AcceptedRisks {
 export async function prepareVolume(
   saved: SavedCluster,
   task: VolumeTask,
-  output: Output,
+  caller: SetupCaller,
 ): Promise<void> {
   const { record } = saved;
   const machine = podMachines(record).find((one) => podOf(one) === task.pod);
@@ -64,11 +64,11 @@ export async function prepareVolume(
   if (hasData) {
     // The node must not stay down for this, which its next start tries again.
     const warn = (error: unknown) =>
-      output.err(`warning: the archive was not marked: ${messageOf(error)}\n`);
+      caller.onEvent({ kind: "warning", text: `the archive was not marked: ${messageOf(error)}` });
     return markArchive(machine, record, before?.archive ?? "").then(remember, warn);
   }
   const seeding = join(task.volume, SEEDING);
-  await fill(seeding, machine, saved, task, output);
+  await fill(seeding, machine, saved, task, caller);
   await markArchive(machine, record, "");
   await remember();
   // A pod can be killed at any time, so the node gets its directory only when that is complete.
@@ -100,7 +100,7 @@ async function fill(
   machine: PodMachine,
   staged: SavedCluster,
   risks: AcceptedRisks,
-  output: Output,
+  caller: SetupCaller,
 ) {
   const { dir, record } = staged;
   mkdirSync(dataDir, { recursive: true });
@@ -111,8 +111,11 @@ async function fill(
   const mark = record.archive === "" ? null : await readFolderMark(record);
   requireRevision(record, mark?.revision);
   // All pods have the same Secrets, so the others have nothing that the folder lacks.
-  const start = await planFirstStart({ file, staged, dataDir, risks, mark, discard: true, output });
-  output.out(`node ${machine.id} has an empty volume, and will ${start.text}\n`);
+  const start = await planFirstStart({ file, staged, dataDir, risks, mark, discard: true }, caller);
+  caller.onEvent({
+    kind: "step",
+    text: `node ${machine.id} has an empty volume, and will ${start.text}\n`,
+  });
   await start.seed();
 }
 

@@ -1,6 +1,6 @@
 /**
- * The part of `balsa install` that uses the file's credentials and code. It runs in a child process
- * with the node's user and environment, so a malicious file gets only that user's access.
+ * The child process in which `balsa install` uses the file's credentials and code, and its checks.
+ * It has the node's user and environment, so a malicious file gets only that user's access.
  */
 
 import { spawn, spawnSync } from "node:child_process";
@@ -11,34 +11,21 @@ import { listCopies } from "../../archive/coverage.ts";
 import { ArchiveKeyError } from "../../archive/encryption/archive-keys.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import { EXIT, type ExitCode, type Output } from "../../cli/result.ts";
-import { onStopSignals } from "../../cli/shutdown.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { OperatorError } from "../../model/operator.ts";
-import { messageOf } from "../../std/error-message.ts";
-import {
-  type FolderMark,
-  MOVED,
-  markFolder,
-  markMove,
-  readFolderMark,
-  readMove,
-} from "../folder/archive-marks.ts";
+import { type FolderMark, MOVED, readMove } from "../folder/archive-marks.ts";
 import { sharedVariables } from "../folder/configuration.ts";
 import { proceduresFault } from "../folder/folder-changes.ts";
 import { type MachineFile, readMachineFile } from "../folder/machine-file.ts";
 import {
   type ClusterRecord,
-  formerSourceOf,
   SAVED_FILES,
   type SavedCluster,
   savedExtensions,
 } from "../folder/saved-cluster.ts";
-import { planFirstStart } from "./first-start.ts";
 import { type Account, programPaths, USER } from "./installation.ts";
-import { requireRevision } from "./machine-edits.ts";
-import { checkArchive, checkShared, peersOf } from "./preflight.ts";
+import { peersOf } from "./preflight.ts";
 
 export interface NodeTask {
   /** A folder with the file's keys, certificates and code. */
@@ -54,6 +41,13 @@ export interface NodeTask {
   readonly dryRun: boolean;
   readonly discard: boolean;
   readonly risks: AcceptedRisks;
+}
+
+export interface ChildOutcome {
+  /** Whether the installation may continue. If not, the child has printed the reason. */
+  readonly isPrepared: boolean;
+  /** The status with which the child has exited, or null if it was stopped. */
+  readonly status: number | null;
 }
 
 /** The variables that decide how a node reaches its archive. */
@@ -72,16 +66,16 @@ export function checkPackage(account: Account): void {
 }
 
 /**
- * Runs `prepareAsNode` in a child process, which prints its own messages.
+ * Runs `prepareAsNode` (install-steps.ts) in a child process, which prints its own messages.
  *
  * @param account the child's user, or null for the current one
- * @returns the exit status, and whether the installation may continue
  */
 export async function runAsNode(
   file: MachineFile,
   task: NodeTask,
   account: Account | null,
-): Promise<{ status: ExitCode; isPrepared: boolean }> {
+  signal: AbortSignal,
+): Promise<ChildOutcome> {
   const shared = Object.entries(sharedVariables({ dir: task.stagedDir, record: file.record }));
   // A service sees neither this shell's variables nor any home directory.
   const inherited =
@@ -101,63 +95,21 @@ export async function runAsNode(
     isPrepared = true;
   });
   const stop = () => void child.kill();
-  const unsubscribe = onStopSignals(stop, stop);
-  const [code, signal] = await once(child, "close").finally(unsubscribe);
+  signal.addEventListener("abort", stop);
+  const [code, ending] = await once(child, "close");
+  signal.removeEventListener("abort", stop);
   if (code === null && !child.killed) {
-    const message = `the checks have ended with ${signal}: is each extension built for this machine?`;
+    const message = `the checks have ended with ${ending}: is each extension built for this machine?`;
     throw new OperatorError("REFUSED", message);
   }
-  return { status: code ?? EXIT.failed, isPrepared: isPrepared && !child.killed };
+  return { status: code, isPrepared: isPrepared && !child.killed };
 }
 
-/** Checks the file's code and the archive, marks the archive, and seeds an empty data directory. */
-export async function prepareAsNode(task: NodeTask, output: Output): Promise<ExitCode> {
+/** The child's side of `runAsNode`, which tells the parent to continue if `prepare` succeeds. */
+export async function answerParent(prepare: (file: MachineFile) => Promise<void>): Promise<void> {
   process.on("disconnect", () => process.kill(process.pid));
-  const file = readMachineFile(FILE_DESCRIPTOR, "the file");
-  const { dataDir, hasData, formerArchive, dryRun, discard, risks } = task;
-  const staged = { dir: task.stagedDir, record: file.record };
-  if (!dryRun) await checkCode(staged);
-  if (!hasData || task.changesArchive) {
-    // Nothing is written to a location that may be another cluster's.
-    await checkArchive(file, false);
-    await requireOwnArchive(staged);
-  }
-  const isReachable = await checkArchive(file, !dryRun).then(
-    () => true,
-    (error: Error) => {
-      // An outage of the archive must not keep a running node from getting a new certificate.
-      if (!hasData || task.changesArchive) throw error;
-      output.err(`warning: ${error.message}\n`);
-      return false;
-    },
-  );
-  const mark = isReachable ? await readFolderMark(file.record) : null;
-  requireRevision(file.record, mark?.revision);
-  if (task.hasUnknownKey) requireKnownKey(file.record, mark);
-  if (!hasData) await checkShared(file, peersOf(file));
-  else if (formerArchive !== null) await checkShared(file, await movedPeers(formerArchive, file));
-  const start = hasData
-    ? null
-    : await planFirstStart({ file, staged, dataDir, risks, mark, discard, output });
-  output.out(
-    "checked Node, the port, the disk, the names, the clock, the cluster and the archive\n",
-  );
-
-  const would = dryRun ? "would " : "";
-  if (start !== null) output.out(`${would}prepare ${dataDir} to ${start.text}\n`);
-  const status = dryRun || start === null ? EXIT.ok : await start.seed();
-  const left = hasData ? formerArchive : formerSourceOf(file.record);
-  if (left !== null) {
-    output.out(`${would}mark ${openStore(left).name} as a former archive\n`);
-    const risk =
-      "A rebuild from an old copy of the folder would restore that backup, so update all copies";
-    const warn = (error: unknown) =>
-      output.err(`warning: that has failed: ${messageOf(error)}. ${risk}\n`);
-    if (!dryRun) await markMove(left, file).catch(warn);
-  }
-  if (isReachable && !dryRun) await markFolder(file, mark, hasData && left !== null);
+  await prepare(readMachineFile(FILE_DESCRIPTOR, "the file"));
   await new Promise((resolve) => process.send?.("prepared", undefined, {}, resolve));
-  return status;
 }
 
 /** Refuses a key that a machine has never had, unless another machine already encrypts with it. */
@@ -169,7 +121,7 @@ export function requireKnownKey({ revisions }: ClusterRecord, mark: FolderMark |
   throw new OperatorError("REFUSED", message);
 }
 
-async function checkCode(staged: SavedCluster): Promise<void> {
+export async function checkCode(staged: SavedCluster): Promise<void> {
   readExtensions(savedExtensions(staged)).map(learnNames);
   const path = sharedVariables(staged)["BALSA_PROCEDURES"];
   const fault = path === undefined ? null : await proceduresFault(path);
@@ -178,7 +130,7 @@ async function checkCode(staged: SavedCluster): Promise<void> {
 }
 
 /** Returns the peer that has last moved from this archive to the one in the file, if any. */
-async function movedPeers(from: string, file: MachineFile) {
+export async function movedPeers(from: string, file: MachineFile) {
   // The former archive may be gone.
   const move = await readMove(from).catch(() => null);
   const hasMoved = move?.to === file.record.archive;

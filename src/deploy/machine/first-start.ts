@@ -8,9 +8,6 @@ import { Archive, isClusterId } from "../../archive/archive.ts";
 import { formatTime, readRanges } from "../../archive/coverage.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
-import { reportLost, reportRestore } from "../../cli/restore-report.ts";
-import { EXIT, type ExitCode, type Output, showEvents } from "../../cli/result.ts";
-import { withInterrupt } from "../../cli/shutdown.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { OperatorError } from "../../model/operator.ts";
@@ -37,13 +34,14 @@ import {
   type SavedCluster,
   savedExtensions,
 } from "../folder/saved-cluster.ts";
+import type { SetupCaller } from "../setup-events.ts";
 import { nearestExisting, peersOf } from "./preflight.ts";
 
 export interface FirstStart {
   /** Completes the sentence "the node will …". */
   readonly text: string;
   /** Fills the data directory, if the node does not get its data from the others. */
-  seed(): Promise<ExitCode>;
+  seed(): Promise<void>;
 }
 
 interface FirstStartParts {
@@ -54,18 +52,20 @@ interface FirstStartParts {
   readonly risks: AcceptedRisks;
   readonly mark: FolderMark | null;
   readonly discard: boolean;
-  readonly output: Output;
 }
 
 const REBUILD = "If all machines are lost, run balsa rebuild in the folder of balsa init";
 
 /** Changes nothing. @throws BalsaError if the node can neither join nor found a cluster */
-export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart> {
-  const { file, staged, dataDir, risks, mark, output } = parts;
+export async function planFirstStart(
+  parts: FirstStartParts,
+  { onEvent, withSignal }: SetupCaller,
+): Promise<FirstStart> {
+  const { file, staged, dataDir, risks, mark } = parts;
   const { machine, record } = file;
   if (await isMemberOfRunningCluster(file, staged)) {
     if (mark !== null || parts.discard)
-      return { text: "copy the data from the running cluster", seed: async () => EXIT.ok };
+      return { text: "copy the data from the running cluster", seed: async () => {} };
     const message =
       "no running machine has installed this folder since the upgrade or the archive's move, so they may have keys " +
       "and settings that it lacks. Install on one of them first, or accept that with --discard";
@@ -88,7 +88,7 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
   };
   const current = await open(record.archive, SAVED_FILES.archiveKey);
   const places = new Map([[machine.id, resolve(dataDir)]]);
-  const [onEvent, kept] = [showEvents(output), "the data directories are empty"];
+  const kept = "the data directories are empty";
   const loadExtensions = () => readExtensions(savedExtensions(staged)).map(learnNames);
 
   if (founding.kind === "file") {
@@ -105,10 +105,9 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
       await file.extractSeed(path);
       return fileSeed(path, loadExtensions(), onEvent);
     };
-    const seed = () =>
-      withInterrupt(kept, (signal) => seedDirectories(places, source, { signal, onEvent })).then(
-        () => EXIT.ok,
-      );
+    const seed = async () => {
+      await withSignal(kept, (signal) => seedDirectories(places, source, { signal, onEvent }));
+    };
     return { text: "start a new cluster", seed };
   }
 
@@ -130,11 +129,10 @@ export async function planFirstStart(parts: FirstStartParts): Promise<FirstStart
   const target = untilMs >= toMs ? ({ kind: "latest" } as const) : founding.target;
   const seed = async () => {
     const task = { ...risks, archive, target, extensions: loadExtensions() };
-    const restored = await withInterrupt(kept, (signal) =>
+    const restored = await withSignal(kept, (signal) =>
       restoreCluster(task, places, { signal, onEvent }),
     );
-    reportRestore("rebuilt the data", restored, {}, output);
-    return reportLost(restored, [], output);
+    onEvent({ kind: "restored", restored });
   };
   return { text: `start a new cluster from the backup of cluster ${archive.cluster}`, seed };
 }

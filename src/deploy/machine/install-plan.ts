@@ -4,9 +4,9 @@ import { existsSync, readFileSync, statSync } from "node:fs";
 import { chmod, rm, utimes, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { renameDurably } from "../../std/files.ts";
-import type { Variables } from "../folder/configuration.ts";
 import { fileNamesOf, type MachineSettings } from "../folder/machine-file.ts";
 import { SAVED_FILES } from "../folder/saved-cluster.ts";
+import type { Variables } from "../folder/settings-files.ts";
 import {
   type Account,
   ENVIRONMENT_FILE,
@@ -67,7 +67,11 @@ export function planInstall(
 
   const environment = environmentText(target.variables, place.environment);
   const environmentPath = join(configDir, ENVIRONMENT_FILE);
-  if (environment !== place.environment) {
+  // This compares the bytes, because a shell would misread a BOM or CRLF.
+  if (
+    place.environment === null ||
+    !readFileSync(environmentPath).equals(Buffer.from(environment))
+  ) {
     const details = differences(place.variables, target.variables);
     // A node learns its peers from the cluster.
     const matters = details.some((line) => !line.startsWith("BALSA_PEERS="));

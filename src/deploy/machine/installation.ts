@@ -9,8 +9,7 @@ import { OperatorError } from "../../model/operator.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, renameDurably } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
-import { shellWord } from "../../std/shell-command.ts";
-import { sharedVariables, type Variables } from "../folder/configuration.ts";
+import { sharedVariables } from "../folder/configuration.ts";
 import type { MachineSettings } from "../folder/machine-file.ts";
 import {
   type Machine,
@@ -18,6 +17,12 @@ import {
   type SavedCluster,
   savedTls,
 } from "../folder/saved-cluster.ts";
+import {
+  environmentLine,
+  parseEnvironment,
+  readSettingsFile,
+  type Variables,
+} from "../folder/settings-files.ts";
 
 export const USER = "balsa";
 export const ENVIRONMENT_FILE = "node.env";
@@ -42,8 +47,8 @@ export function findInstallation(dir: string | undefined): Installation {
       ? ["/etc/balsa", "/var/lib/balsa"]
       : [resolve(dir, "config"), resolve(dir, "data")];
   const path = join(configDir, ENVIRONMENT_FILE);
-  const environment = existsSync(path) ? readFileSync(path, "utf8") : null;
-  const variables = parseEnvironment(environment ?? "");
+  const environment = existsSync(path) ? readSettingsFile(path) : null;
+  const variables = parseEnvironment(environment ?? "", path);
   return {
     isService: dir === undefined,
     configDir,
@@ -52,12 +57,6 @@ export function findInstallation(dir: string | undefined): Installation {
     environment,
     variables,
   };
-}
-
-/** Reads the lines as systemd does. Node's `parseEnv` would end `a.so#deterministic` at the `#`. */
-function parseEnvironment(text: string): Variables {
-  const lines = text.matchAll(/^[ \t]*(?:export +)?(\w+)[ \t]*=[ \t]*(["']?)(.*?)\2[ \t]*$/gm);
-  return Object.fromEntries([...lines].map(([, name, , value]) => [name, value]));
 }
 
 /**
@@ -95,7 +94,7 @@ const HEADER = "# Written by balsa install. Make changes in the folder, with bal
 /** Formats the variables, after the comments of the existing file. */
 export function environmentText(variables: Variables, existing: string | null): string {
   const comments = new Set([HEADER, ...(existing?.match(/^#.*/gm) ?? [])]);
-  const lines = Object.entries(variables).map(([name, value]) => `${name}=${shellWord(value)}`);
+  const lines = Object.entries(variables).map(([name, value]) => environmentLine(name, value));
   return `${[...comments, ...lines].join("\n")}\n`;
 }
 

@@ -9,8 +9,7 @@ import { networkInterfaces } from "node:os";
 import { dirname, join } from "node:path";
 import type { TLSSocket } from "node:tls";
 import { openStore } from "../../archive/open-store.ts";
-import type { Output } from "../../cli/result.ts";
-import { OperatorError } from "../../model/operator.ts";
+import { type OnEvent, OperatorError } from "../../model/operator.ts";
 import { namesIn } from "../../recovery/seed-directories.ts";
 import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
 import { demandLocalDisk } from "../../server/local-disk.ts";
@@ -139,7 +138,7 @@ export function checkFileSystem(
 export async function checkNames(
   { machine, record }: MachineSettings,
   hasData: boolean,
-  output: Output,
+  onEvent: OnEvent,
 ): Promise<string> {
   const interfaces = Object.values(networkInterfaces()).flatMap((all) => all ?? []);
   const isOwn = (ip: string) => isLoopback(ip) || interfaces.some(({ address }) => address === ip);
@@ -159,9 +158,12 @@ export async function checkNames(
   if (unknown.length > 0) {
     const message = `this machine cannot resolve ${machinesText(unknown)}: add it to DNS or to /etc/hosts`;
     if (!hasData) refuse(message);
-    output.err(`warning: ${message}\n`);
+    onEvent({ kind: "warning", text: message });
   } else if (own?.isHere !== true) {
-    output.err(`warning: ${name} is ${own?.ips[0]}, which must be forwarded to this machine\n`);
+    onEvent({
+      kind: "warning",
+      text: `${name} is ${own?.ips[0]}, which must be forwarded to this machine`,
+    });
   }
   const usesIpv6 = found.some(({ ips }) => ips.length > 0 && ips.every((ip) => ip.includes(":")));
   return usesIpv6 ? "[::]" : "0.0.0.0";
@@ -205,7 +207,7 @@ export function peersOf({ machine, record }: MachineOfCluster): Machine[] {
 }
 
 /** Compares this machine's clock with the file's date and with the nodes that are running. */
-export async function checkClock(settings: MachineSettings, output: Output): Promise<void> {
+export async function checkClock(settings: MachineSettings, onEvent: OnEvent): Promise<void> {
   const fix = "correct the wrong clock, for example with: sudo timedatectl set-ntp true";
   const seconds = (ms: number) => `${Math.round(Math.abs(ms) / 1_000)} s`;
   const aheadMs = settings.record.writtenAtMs - Date.now();
@@ -222,7 +224,10 @@ export async function checkClock(settings: MachineSettings, output: Output): Pro
   await Promise.all(peersOf(settings).map(compare));
   const query = ["show", "--property=NTPSynchronized", "--value"];
   if (spawnSync("timedatectl", query, { encoding: "utf8", timeout: PROBE_MS }).stdout === "no\n")
-    output.err("warning: the clock is not synchronized; run: sudo timedatectl set-ntp true\n");
+    onEvent({
+      kind: "warning",
+      text: "the clock is not synchronized; run: sudo timedatectl set-ntp true",
+    });
 }
 
 /** Checks that a directory has a marker from those of these peers that run, so it is not local. */

@@ -5,11 +5,11 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
 import { afterAll, beforeAll, beforeEach, expect, test, vi } from "vitest";
-import type { Output } from "../../../src/cli/result.ts";
 import { markFolder } from "../../../src/deploy/folder/archive-marks.ts";
 import { type ClusterRecord, readSavedCluster } from "../../../src/deploy/folder/saved-cluster.ts";
 import { checkRelease } from "../../../src/deploy/kubernetes/release-check.ts";
 import { prepareVolume } from "../../../src/deploy/kubernetes/volume.ts";
+import type { SetupCaller } from "../../../src/deploy/setup-events.ts";
 import { storedIdentity } from "../../../src/server/node-settings.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, MAIN, RunningCommand } from "../../cli/command.ts";
@@ -24,7 +24,10 @@ const home = mkdtempSync(join(tmpdir(), "balsa-pods-"));
 const [dir = "", volume = "", archive = ""] = ["production", "volume", "archive"].map((name) =>
   join(home, name),
 );
-const output = { out() {}, err() {}, progress() {} } as unknown as Output;
+const caller: SetupCaller = {
+  onEvent() {},
+  withSignal: (_kept, run) => run(new AbortController().signal),
+};
 const INIT = ["init", "db-1", "db-2", "db-3", "--kubernetes", "shop"];
 let record: ClusterRecord;
 
@@ -33,7 +36,7 @@ const folder = (changes: Partial<ClusterRecord> = {}) => ({
   record: { ...record, ...changes },
 });
 const prepare = (changes: Partial<ClusterRecord> = {}, pod = "db-2-2") =>
-  prepareVolume(folder(changes), { pod, volume }, output);
+  prepareVolume(folder(changes), { pod, volume }, caller);
 
 beforeAll(async () => {
   await balsa(...INIT, "--dir", dir, "--archive", "s3://b/c");
@@ -123,25 +126,29 @@ test("a volume is not used by a second replica, another cluster, a rebuild or an
 });
 
 test("a release is refused if its folder is another, an older, or lacks an archive key", async () => {
-  await checkRelease(folder(), folder(), output);
+  await checkRelease(folder(), folder(), caller.onEvent);
   const check = (installed: Partial<ClusterRecord>) =>
-    checkRelease(folder(), folder(installed), output);
+    checkRelease(folder(), folder(installed), caller.onEvent);
   await expect(check({ id: "b".repeat(32) })).rejects.toThrow(/cluster of another folder/);
   await expect(check({ writtenAtMs: record.writtenAtMs + 1 })).rejects.toThrow(/newer state/);
   await expect(check({ revisions: ["2-other"] })).rejects.toThrow(/lacks revision 2-other/);
   const installed = { dir: join(home, "installed"), record };
   cpSync(dir, installed.dir, { recursive: true });
   writeFileSync(join(installed.dir, "archive.key"), "c".repeat(64));
-  await expect(checkRelease(folder(), installed, output)).rejects.toThrow(/lacks the archive key/);
+  await expect(checkRelease(folder(), installed, caller.onEvent)).rejects.toThrow(
+    /lacks the archive key/,
+  );
 });
 
 test("after an uninstall, the archive still shows that a folder is an old copy", async () => {
   const mark = (changes: Partial<ClusterRecord>) =>
     markFolder({ machine: record.machines[0]!, ...folder(changes) }, null, false);
   await mark({});
-  await checkRelease(folder(), null, output);
+  await checkRelease(folder(), null, caller.onEvent);
   await mark({ nextId: 104 });
-  await expect(checkRelease(folder(), null, output)).rejects.toThrow(/has had node 103/);
+  await expect(checkRelease(folder(), null, caller.onEvent)).rejects.toThrow(/has had node 103/);
   await mark({ revisions: ["2-other"] });
-  await expect(checkRelease(folder(), null, output)).rejects.toThrow(/lacks revision 2-other/);
+  await expect(checkRelease(folder(), null, caller.onEvent)).rejects.toThrow(
+    /lacks revision 2-other/,
+  );
 });

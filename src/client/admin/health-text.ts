@@ -1,8 +1,7 @@
-/** Converts a cluster's health to text and to an exit status. */
+/** Describes a cluster's health, for the reports and errors that an operator reads. */
 
-import type { Health } from "../client/admin/health.ts";
-import type { Problem } from "../client/index.ts";
-import { EXIT, type ExitCode } from "./result.ts";
+import type { Problem } from "../../model/problems.ts";
+import type { Health } from "./health.ts";
 
 /** Formats each problem with its fix, followed by a summary line. */
 export function healthText({ problems, canLose }: Health): string[] {
@@ -26,12 +25,6 @@ export function problemText({ severity, code, message, fix, runbook }: Problem):
     `  fix: ${fix}\n`,
     `  see: ${runbook}\n`,
   ];
-}
-
-export function healthExitCode({ problems }: Health): ExitCode {
-  if (problems.some(({ code }) => code === "NO_LEADER")) return EXIT.noCluster;
-  if (problems.some(({ severity }) => severity === "critical")) return EXIT.failed;
-  return problems.length > 0 ? EXIT.warnings : EXIT.ok;
 }
 
 function count(number: number, noun: string): string {

@@ -135,7 +135,7 @@ class Site {
     return new Rollout({
       machines: this.nodes,
       api: api as unknown as KubernetesApi,
-      output: { out() {} },
+      onEvent() {},
       patienceMs: PATIENCE_MS,
       status: async () => this.#status() as never,
       upgrade: async (version) => this.events.push(`engine ${version}`),
