@@ -26,6 +26,7 @@ import {
   noMachinePaths,
   opensWithComment,
   type Rule,
+  silentLibraries,
   synchronousCore,
   typeNameClashes,
 } from "./support/documents/house-rules.ts";
@@ -68,6 +69,7 @@ const RULES: { readonly [name: string]: Case } = {
         'import Database from "better-sqlite3";',
         /node does not import better-sqlite3/,
       ],
+      ["src/recovery/a.ts", 'import type { O } from "../cli/result.ts";', /the types of cli/],
       ["src/drawer/a.ts", "", /not in the import matrix/],
       ["src/engine/drawer/a.ts", "", /not in the import matrix/],
       [
@@ -95,6 +97,23 @@ const RULES: { readonly [name: string]: Case } = {
       ["src/engine/reader/drawer/a.ts", "", /has no place/],
       ["src/client/call/a.ts", 'import type { C } from "../core/client.ts";', /the order is/],
       ["src/client/drawer/a.ts", "", /has no place/],
+    ],
+  },
+  "recovery and deploy leave commander, output and exit codes to src/cli": {
+    rule: silentLibraries,
+    folders: SRC,
+    broken: [
+      [
+        "src/deploy/a.ts",
+        'import type { Command } from "commander";',
+        /only src\/cli uses commander/,
+      ],
+      ["src/recovery/a.ts", 'process.stdout.write("done");', /process.stdout; .*OnEvent/],
+      ["src/recovery/undo/a.ts", 'process["stderr"].write("done");', /process.stderr/],
+      ["src/recovery/a.ts", 'import { stderr } from "node:process";', /node:process/],
+      ["src/deploy/a.ts", 'console.error("failed");', /console.error/],
+      ["src/deploy/machine/a.ts", "process.exit(1);", /process.exit;/],
+      ["src/recovery/a.ts", "process.exitCode = 1;", /process.exitCode/],
     ],
   },
   "the Raft core is synchronous": {

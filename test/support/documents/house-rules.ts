@@ -5,7 +5,7 @@
  */
 
 import { posix } from "node:path";
-import { importsOf, type SourceFile } from "./source-file.ts";
+import { importsOf, isNode, lineAt, type SourceFile, walk } from "./source-file.ts";
 
 export interface Finding {
   readonly path: string;
@@ -246,6 +246,21 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     types: [],
     packages: ["valibot"],
   },
+  recovery: {
+    values: [
+      "std",
+      "model",
+      "log/identity-store.ts",
+      "log/seed-log.ts",
+      ...OFFLINE_ENGINE,
+      "archive",
+      "client",
+      "server/convert-directory.ts",
+      "server/start-checks.ts",
+    ],
+    types: ["raft/entry.ts", MESSAGES, "wire/statement-codec.ts"],
+    packages: [],
+  },
   deploy: {
     values: [
       "std",
@@ -290,6 +305,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "toolkit/jobs",
       "server",
       "console",
+      "recovery",
       "testing/linked-node.ts",
       "testing/network.ts",
       "deploy",
@@ -391,6 +407,27 @@ function arrowMessage(own: string, target: string, arrows: Arrows, typeOnly: boo
     "Declare a port in the importing module, or move the thing down"
   );
 }
+
+/** The members of `process` that print or set the exit status. */
+const PROCESS_OUTPUT = /^process\.(stdout|stderr|exit|exitCode)$/;
+
+/** The libraries behind the commands leave parsing, printing and the exit status to src/cli. */
+export const silentLibraries: Rule = (file) => {
+  if (!/^src\/(recovery|deploy)\//.test(file.path)) return [];
+  // A named import would hide a member of `process` or `console` from the search below.
+  const uses = importsOf(file)
+    .filter(({ specifier }) => /^(commander|(node:)?(process|console))$/.test(specifier))
+    .map(({ specifier, line }) => ({ name: specifier, line }));
+  walk(file.program, (node) => {
+    if (node.type !== "MemberExpression" || !isNode(node["object"]) || !isNode(node["property"]))
+      return;
+    const name = `${node["object"]["name"]}.${node["property"]["name"] ?? node["property"]["value"]}`;
+    if (PROCESS_OUTPUT.test(name) || name.startsWith("console."))
+      uses.push({ name, line: lineAt(file, node.start) });
+  });
+  const advice = "take options, return a result, throw a BalsaError, or report through OnEvent";
+  return uses.map(({ name, line }) => finding(file, line, `only src/cli uses ${name}; ${advice}`));
+};
 
 /**
  * src/raft is a pure function of its inputs. Biome keeps clocks, random numbers and I/O out of it.
