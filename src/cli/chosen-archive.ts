@@ -6,9 +6,10 @@
 import { Option } from "commander";
 import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
+import { failLocally } from "../model/operator.ts";
 import { selectArchive } from "../recovery/select-archive.ts";
 import type { ContextOptions } from "./context.ts";
-import { CliError, EXIT, failLocally } from "./result.ts";
+import { CliError, EXIT } from "./result.ts";
 
 /** The `--cluster` and `--archive-key` options as parsed by commander. */
 export interface ClusterOption extends Pick<ContextOptions, "savedArchive"> {

@@ -91,16 +91,6 @@ export const PROGRAM = process.argv[1]?.includes("/node_modules/") ? "npx balsa"
 const NO_CLUSTER: ReadonlySet<string> = new Set(["UNAVAILABLE", "NO_LEADER", "PROTOCOL"]);
 
 /**
- * Rethrows an error from a local operation, so that a local UNAVAILABLE error (a locked directory,
- * for example) is not reported as an unreachable cluster.
- */
-export function failLocally(error: unknown): never {
-  if (!(error instanceof BalsaError) || hasOwnText(error)) throw error;
-  const status = error.code === "INVALID_ARGUMENT" ? EXIT.usage : EXIT.failed;
-  throw new CliError(status, error.message, error);
-}
-
-/**
  * Formats any error for the user. Only an error with its own text can have several lines, so the
  * result is safe for `linesOf`.
  */

@@ -70,15 +70,6 @@ export async function withInterrupt<T>(
 }
 
 /**
- * Processes signals that arrived while SQLite was blocking the thread.
- * @throws Interrupted if a signal arrived
- */
-export async function checkInterrupt(signal: AbortSignal): Promise<void> {
-  await new Promise((resolve) => setImmediate(resolve));
-  if (signal.aborted) throw new Interrupted();
-}
-
-/**
  * Waits for a task that cannot be cancelled, but stops waiting on an interrupt.
  * @throws Interrupted
  */

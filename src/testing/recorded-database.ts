@@ -18,7 +18,7 @@ import { performance } from "../std/timers.ts";
  * A successful operation. Failed operations are not recorded because they may or may not have taken
  * effect.
  */
-export interface Operation {
+export interface RecordedOperation {
   readonly kind: "read" | "write";
   /** A description for reports. */
   readonly text: string;
@@ -35,11 +35,11 @@ export interface Operation {
 const OPERATIONS_MAX = 500_000;
 
 export class Recording {
-  readonly operations: Operation[] = [];
+  readonly operations: RecordedOperation[] = [];
   /** Whether operations were dropped because the limit was reached. */
   isFull = false;
 
-  add(operation: Omit<Operation, "returnedAt">): void {
+  add(operation: Omit<RecordedOperation, "returnedAt">): void {
     if (this.operations.length < OPERATIONS_MAX) {
       this.operations.push({ ...operation, returnedAt: tick() });
     } else {

@@ -2,7 +2,7 @@
 
 import type { Database } from "../client/index.ts";
 import { performance } from "../std/timers.ts";
-import { type Operation, recordingOf } from "./recorded-database.ts";
+import { type RecordedOperation, recordingOf } from "./recorded-database.ts";
 
 /** Maximum number of violations described in the error message. */
 const SHOWN_MAX = 5;
@@ -12,8 +12,8 @@ const SHOWN_MAX = 5;
  * began.
  */
 interface Violation {
-  readonly late: Operation;
-  readonly missed: Operation;
+  readonly late: RecordedOperation;
+  readonly missed: RecordedOperation;
 }
 
 /**
@@ -54,7 +54,7 @@ export function assertNoStaleReads(...databases: readonly [Database, ...Database
   if (violations.length > 0) throw new Error(describe(violations, operations.length));
 }
 
-export function findViolations(operations: readonly Operation[]): Violation[] {
+export function findViolations(operations: readonly RecordedOperation[]): Violation[] {
   const returned = operations.toSorted((a, b) => a.returnedAt - b.returnedAt);
   const violations: Violation[] = [];
   let next = 0;
@@ -62,8 +62,8 @@ export function findViolations(operations: readonly Operation[]): Violation[] {
    * The completed write with the highest log index, and the completed operation of any kind with
    * the highest index.
    */
-  let write: Operation | null = null;
-  let any: Operation | null = null;
+  let write: RecordedOperation | null = null;
+  let any: RecordedOperation | null = null;
   for (const late of operations.toSorted((a, b) => a.invokedAt - b.invokedAt)) {
     for (
       let each = returned[next];

@@ -3,6 +3,7 @@
 import { type Command, InvalidArgumentError } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
 import { DROPPED_SQL, searchPage } from "../../archive/search.ts";
+import { failLocally } from "../../model/operator.ts";
 import { EARLIER_CLUSTERS } from "../../recovery/select-archive.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import type {
@@ -19,7 +20,7 @@ import {
   withAdmin,
 } from "../connection-options.ts";
 import { DAY_MS, nodeFlag, parseInteger, parseTime } from "../options.ts";
-import { failLocally, type Output, PROGRAM } from "../result.ts";
+import { type Output, PROGRAM } from "../result.ts";
 import { formatTable, right } from "../table.ts";
 
 interface SearchOptions extends ConnectionOptions, ClusterOption {

@@ -4,13 +4,14 @@ import { existsSync, readdirSync } from "node:fs";
 import { isIP } from "node:net";
 import { basename, join } from "node:path";
 import { type Command, InvalidArgumentError, Option } from "commander";
+import { failLocally } from "../../model/operator.ts";
 import {
   type CertificateOrder,
   readCertificates,
   writeCertificates,
 } from "../../tls/certificate-files.ts";
 import { parseId, parseInteger } from "../options.ts";
-import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 
 interface NodeList {

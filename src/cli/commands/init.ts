@@ -6,9 +6,10 @@ import { installText } from "../../deploy/folder/cluster-folder.ts";
 import { parseArchive } from "../../deploy/folder/folder-changes.ts";
 import { createFolder, type NewCluster } from "../../deploy/folder/init.ts";
 import { SAVED_FILES } from "../../deploy/folder/saved-cluster.ts";
+import { failLocally } from "../../model/operator.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import { changeOptions, parseMachines } from "../folder-options.ts";
-import { failLocally, type Output, showEvents } from "../result.ts";
+import { type Output, showEvents } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 
 export function define(command: Command, output: Output): void {

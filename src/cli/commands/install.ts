@@ -4,7 +4,8 @@ import { type Command, Option } from "commander";
 import { answerParent, type NodeTask } from "../../deploy/machine/as-node.ts";
 import type { InstallOptions } from "../../deploy/machine/install-run.ts";
 import { install, prepareAsNode } from "../../deploy/machine/install-steps.ts";
-import { EXIT, type ExitCode, type Finish, failLocally, type Output, PROGRAM } from "../result.ts";
+import { failLocally } from "../../model/operator.ts";
+import { EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { setupCaller } from "../setup-report.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 

@@ -4,9 +4,10 @@ import { hostname } from "node:os";
 import type { Command } from "commander";
 import { checkAndHold, enterPod, rollOut } from "../../deploy/kubernetes/pod.ts";
 import { prepareVolume } from "../../deploy/kubernetes/volume.ts";
+import { failLocally } from "../../model/operator.ts";
 import { contextOption } from "../context.ts";
 import { parseInteger } from "../options.ts";
-import { failLocally, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 import { setupCaller } from "../setup-report.ts";
 import { acceptForkOption, otherEngineOption } from "./restore.ts";
 

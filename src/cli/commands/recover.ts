@@ -4,9 +4,10 @@
  */
 
 import type { Command } from "commander";
+import { failLocally } from "../../model/operator.ts";
 import { recoverNode } from "../../server/recover-node.ts";
 import { nodeFlag } from "../options.ts";
-import { CliError, EXIT, failLocally, type Output } from "../result.ts";
+import { CliError, EXIT, type Output } from "../result.ts";
 
 interface RecoverOptions {
   readonly dir: string;

@@ -4,6 +4,7 @@ import type { Command } from "commander";
 import { installText } from "../../deploy/folder/cluster-folder.ts";
 import { parseArchive } from "../../deploy/folder/folder-changes.ts";
 import { type Renewal, renewFolder } from "../../deploy/folder/renew.ts";
+import { failLocally } from "../../model/operator.ts";
 import {
   changeOptions,
   collect,
@@ -12,7 +13,7 @@ import {
   folderTask,
   UPDATE_COPY,
 } from "../folder-options.ts";
-import { failLocally, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 
 const STOP_FIRST =
   "Unless the nodes already have these extensions, stop the apps and then all nodes before you install: " +

@@ -17,6 +17,7 @@ import type { AcceptedRisks } from "../../archive/restore.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
+import { failLocally } from "../../model/operator.ts";
 import { waitForTarget } from "../../recovery/archive-waits.ts";
 import { restoreCluster, restoreToFile } from "../../recovery/restore.ts";
 import { type DataDirectories, requireEmpty } from "../../recovery/seed-directories.ts";
@@ -24,15 +25,7 @@ import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../c
 import { contextOption } from "../context.ts";
 import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { reportLost, reportRestore } from "../restore-report.ts";
-import {
-  CliError,
-  EXIT,
-  type ExitCode,
-  type Finish,
-  failLocally,
-  type Output,
-  showEvents,
-} from "../result.ts";
+import { CliError, EXIT, type ExitCode, type Finish, type Output, showEvents } from "../result.ts";
 import { withInterrupt } from "../shutdown.ts";
 
 export interface TargetOptions {

@@ -6,6 +6,7 @@ import { type FolderChanges, parseArchive } from "../../deploy/folder/folder-cha
 import type { RotationStep } from "../../deploy/folder/rotation.ts";
 import { Rotator } from "../../deploy/folder/rotator.ts";
 import { machinesText, SAVED_FILES } from "../../deploy/folder/saved-cluster.ts";
+import { failLocally } from "../../model/operator.ts";
 import { confirm } from "../confirm.ts";
 import {
   bucketOptions,
@@ -14,7 +15,7 @@ import {
   folderTask,
   UPDATE_COPY,
 } from "../folder-options.ts";
-import { failLocally, type Output } from "../result.ts";
+import type { Output } from "../result.ts";
 import { formatTable } from "../table.ts";
 import { tokenIdOf } from "./user.ts";
 

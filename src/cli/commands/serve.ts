@@ -9,6 +9,7 @@ import type { Command } from "commander";
 import { noteNodeInProcess } from "../../client/call/lease-witness.ts";
 import { LogMissingError } from "../../log/errors.ts";
 import { NODE_OPTIONS, type NodeOption, OPTION_LIST } from "../../model/node-options.ts";
+import { failLocally } from "../../model/operator.ts";
 import { LogWriter } from "../../server/logging/log-writer.ts";
 import { openLogger } from "../../server/logging/logger.ts";
 import { type ServeOptions, toNodeOptions } from "../../server/node-settings.ts";
@@ -18,15 +19,7 @@ import { prepareDirectory } from "../../server/start-checks.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import { nodeFlag, tlsOf } from "../options.ts";
-import {
-  CliError,
-  EXIT,
-  type ExitCode,
-  type Finish,
-  failLocally,
-  type Output,
-  PROGRAM,
-} from "../result.ts";
+import { CliError, EXIT, type ExitCode, type Finish, type Output, PROGRAM } from "../result.ts";
 import { onInputEnd, onStopSignals } from "../shutdown.ts";
 
 const FLAGS = OPTION_LIST.filter(({ long }) => long !== null);
