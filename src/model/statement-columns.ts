@@ -1,5 +1,6 @@
 /** The columns of the statement statistics, which the command line and the console share. */
 
+import { formatBytes } from "../std/format-bytes.ts";
 import type { StatementSample } from "./statement-sample.ts";
 
 /** The name of a column, by which the statements can be sorted. */
@@ -32,19 +33,13 @@ function time(ms: number): string {
   return `${ms.toFixed(ms < 1 ? 2 : ms < 10 ? 1 : 0)} ms`;
 }
 
-function size(bytes: number): string {
-  const power = Math.min(3, Math.floor(Math.log2(bytes) / 10));
-  const figure = bytes / 1024 ** power;
-  return `${figure.toFixed(power > 0 && figure < 10 ? 1 : 0)} ${["B", "KiB", "MiB", "GiB"][power]}`;
-}
-
 const COLUMNS: { readonly [Name in StatementOrder]: StatementColumn } = {
   total: [time, (row) => row.totalMs, "the time of all executions, without waiting"],
   calls: [count, (row) => row.calls, "how often the statement was sent"],
   mean: [time, (row) => row.totalMs / Math.max(1, row.calls), "the mean time of an execution"],
   max: [time, (row) => row.maxMs, "the longest execution"],
   rows: [count, (row) => row.rows, "the rows that it returned or changed"],
-  bytes: [size, (row) => row.bytes, "the size of all its results"],
+  bytes: [formatBytes, (row) => row.bytes, "the size of all its results"],
   errors: [count, (row) => row.errors, "the calls that failed"],
   waited: [time, (row) => row.waitMs, "its total wait for locks, queues and other nodes"],
   blocking: [

@@ -16,6 +16,7 @@ import type { DiskFacts } from "../ports/transport.ts";
 import { NO_NODE, type NodeId } from "../raft/entry.ts";
 import { memberIds, quorumValue, voterIds } from "../raft/quorum.ts";
 import { alignedDelayMs } from "../std/aligned-interval.ts";
+import { formatBytes } from "../std/format-bytes.ts";
 import { bestSuccessor } from "./consensus/handover.ts";
 import type { RaftLoop } from "./consensus/raft-loop.ts";
 import { notServingProblem } from "./node-status.ts";
@@ -69,8 +70,6 @@ const NEARLY_LOW_FACTOR = 4;
  */
 const ABSENT = -1;
 const FIX = "DELETE rows or DROP tables, remove other files from the disk, or enlarge the disk";
-
-const mib = (bytes: number) => `${Math.max(0, Math.floor(bytes / 2 ** 20))} MiB`;
 
 export class DiskSpace {
   readonly #parts: DiskSpaceParts;
@@ -173,7 +172,7 @@ export class DiskSpace {
 
   /** Only problems name databases, because a tenant's token never sees them. */
   #spaceProblems(): Problem[] {
-    const sizes = this.#parts.largest().map(({ name, bytes }) => `${name} (${mib(bytes)})`);
+    const sizes = this.#parts.largest().map(({ name, bytes }) => `${name} (${formatBytes(bytes)})`);
     const largest = sizes.length === 0 ? "" : `; the largest databases are ${sizes.join(", ")}`;
     if (this.#isFull || this.#parts.log.isFull || this.#writerFailure?.code === "NO_SPACE") {
       return [problem("DISK_FULL", this.#describe() + largest, FIX)];
@@ -291,8 +290,9 @@ export class DiskSpace {
 
   #describeUsage(): string {
     const { dir, minFreeBytes } = this.#parts;
-    const free = `${mib(this.#usage?.freeBytes ?? 0)} are free in ${dir} and ${mib(this.#freePageBytes())} inside the database`;
-    return `${free}, but at least ${mib(minFreeBytes)} must remain free (--min-free-bytes)`;
+    const [outside, inside] = [this.#usage?.freeBytes ?? 0, this.#freePageBytes()].map(formatBytes);
+    const free = `${outside} are free in ${dir} and ${inside} inside the database`;
+    return `${free}, but at least ${formatBytes(minFreeBytes)} must remain free (--min-free-bytes)`;
   }
 
   /** Logs state changes and retries the leadership transfer if necessary. */

@@ -19,7 +19,7 @@ test("a copy is refused if any node lacks twice its size", async () => {
   await requireSpace(client, 2 * GIB, OPTIONS);
   await expect(requireSpace(client, 3 * GIB, OPTIONS)).rejects.toMatchObject({
     code: "NO_SPACE",
-    message: expect.stringContaining("node 3 has 5120 MiB free, and needs 6144 MiB"),
+    message: expect.stringContaining("node 3 has 5.0 GiB free, and needs 6.0 GiB"),
   });
 });
 

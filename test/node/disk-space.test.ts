@@ -108,7 +108,7 @@ describe("a node that is low on disk space", () => {
 
   it("the problem of a full disk names the largest databases, and the error of a write does not", () => {
     low.writerPaused(failure("NO_SPACE", "full"));
-    expect(low.problems()[0]?.message).toContain("the largest databases are acme (5 MiB)");
+    expect(low.problems()[0]?.message).toContain("the largest databases are acme (5.0 MiB)");
     expect(low.refusal()?.message).not.toContain("acme");
   });
 

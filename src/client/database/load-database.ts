@@ -5,6 +5,7 @@
 
 import { randomBytes } from "node:crypto";
 import { BalsaError } from "../../model/errors.ts";
+import { formatBytes } from "../../std/format-bytes.ts";
 import { performance, sleep } from "../../std/timers.ts";
 import { chooseSource, type ExportFacts, exportDatabase } from "../admin/database-export.ts";
 import { routeTo } from "../admin/survey.ts";
@@ -108,10 +109,10 @@ export async function requireSpace(
   for (const { status } of await ask()) {
     const free = status?.usage?.disk?.freeBytes ?? needed;
     if (free >= needed || (clusterId ?? status?.clusterId) !== status?.clusterId) continue;
-    const [size, has, needs] = [bytes, free, needed].map((count) => Math.round(count / MIB));
+    const [size, has, needs] = [bytes, free, needed].map(formatBytes);
     const message =
-      `no space for a copy of ${size} MiB: node ${status?.id} has ${has} MiB free, ` +
-      `and needs ${needs} MiB. Free up space or enlarge its disk`;
+      `no space for a copy of ${size}: node ${status?.id} has ${has} free, ` +
+      `and needs ${needs}. Free up space or enlarge its disk`;
     throw new BalsaError("NO_SPACE", message);
   }
 }

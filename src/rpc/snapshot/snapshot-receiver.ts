@@ -8,6 +8,7 @@ import type { Socket } from "node:net";
 import { crc32 } from "node:zlib";
 import type { IncomingSnapshot, SnapshotManifest } from "../../ports/snapshot.ts";
 import { asBuffer } from "../../std/bytes.ts";
+import { formatBytes } from "../../std/format-bytes.ts";
 import type { ChunkData, GetSnapshot } from "../../wire/generated/messages.ts";
 import type { SnapshotMessage } from "../../wire/snapshot-codec.ts";
 import {
@@ -98,8 +99,8 @@ export class SnapshotReceiver {
     const { chunks } = this.#counts;
     const done = this.#next - this.#work.size;
     if (done === chunks) return `checking the copy from ${source}`;
-    const mib = (count: number) => (count * SNAPSHOT_CHUNK_BYTES) / 2 ** 20;
-    return `fetching a copy from ${source}: ${mib(done)} of ${mib(chunks)} MiB`;
+    const [fetched, all] = [done, chunks].map((count) => formatBytes(count * SNAPSHOT_CHUNK_BYTES));
+    return `fetching a copy from ${source}: ${fetched} of ${all}`;
   }
 
   /** Cancels the transfer without emitting any further events. */

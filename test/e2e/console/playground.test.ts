@@ -232,7 +232,7 @@ describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, 
 
     await runSql(page, "SELECT hex(zeroblob(1048576)) AS huge");
     await press(page, "2 MiB");
-    expect(await page.getByRole("dialog").textContent()).toContain("only the start of 2 MiB");
+    expect(await page.getByRole("dialog").textContent()).toContain("only the start of 2.0 MiB");
   });
 
   test("a statement that never ends can be cancelled", async () => {

@@ -188,7 +188,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
   },
   // The console's page runs in a browser. Its packages are bundled at build time.
   "console/web": {
-    values: ["model/statement-columns.ts"],
+    values: ["model/statement-columns.ts", "std/format-bytes.ts"],
     types: ["console/protocol.ts"],
     packages: [
       "@codemirror/autocomplete",

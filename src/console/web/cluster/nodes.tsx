@@ -3,10 +3,11 @@
  * changes.
  */
 
+import { formatBytes } from "../../../std/format-bytes.ts";
 import type { ConsoleCluster, ConsoleNode, FaultAction } from "../../protocol.ts";
 import { call } from "../api.ts";
 import { Action } from "../ui/action.tsx";
-import { capitalize, formatBytes, formatCount, formatDuration } from "../ui/format.ts";
+import { capitalize, formatCount, formatDuration } from "../ui/format.ts";
 import { Icon, type IconName } from "../ui/icon.tsx";
 import { Badge, type Tone } from "../ui/layout.tsx";
 import { nodeName } from "./history.ts";

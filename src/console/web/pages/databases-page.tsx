@@ -1,10 +1,11 @@
 /** The Databases page: the size, state and recent load of each database. */
 
 import { useState } from "preact/hooks";
+import { formatBytes } from "../../../std/format-bytes.ts";
 import type { ConsoleDatabase } from "../../protocol.ts";
 import { useCall } from "../hooks.ts";
 import { Pager, rangeText, usePages } from "../sql/grid.tsx";
-import { formatBytes, plural } from "../ui/format.ts";
+import { plural } from "../ui/format.ts";
 import { Await, Badge, Card, DataTable, PageTitle } from "../ui/layout.tsx";
 
 const PAGE_ROWS = 100;

@@ -5,9 +5,10 @@
 
 import type { ComponentChildren } from "preact";
 import { useMemo, useState } from "preact/hooks";
+import { formatBytes } from "../../../std/format-bytes.ts";
 import type { ConsoleValue, SqlResult, TableRowsRequest } from "../../protocol.ts";
 import { Copy } from "../ui/action.tsx";
-import { formatBytes, formatCount } from "../ui/format.ts";
+import { formatCount } from "../ui/format.ts";
 import { Dialog, Notice, Scroll } from "../ui/layout.tsx";
 
 const CELL_CHARACTERS_MAX = 60;

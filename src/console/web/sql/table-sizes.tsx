@@ -1,9 +1,10 @@
 /** The size and row count of each table and index, as in `balsa database size`. */
 
 import { useEffect, useState } from "preact/hooks";
+import { formatBytes } from "../../../std/format-bytes.ts";
 import type { ConsoleSizes } from "../../protocol.ts";
 import { useCall } from "../hooks.ts";
-import { formatBytes, formatCount } from "../ui/format.ts";
+import { formatCount } from "../ui/format.ts";
 import { Await, Card, DataTable } from "../ui/layout.tsx";
 
 export function TableSizes() {
