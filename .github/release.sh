@@ -28,7 +28,7 @@ check() {
   for key in version appVersion; do
     grep -qxF "$key: $version" cluster/deploy/kubernetes/Chart.yaml || fail "Chart.yaml does not have the $key $version"
   done
-  [[ -d test/releases/data/$version ]] || fail "the data of $version has not been recorded: run npm run record-release"
+  [[ -d test/releases/data/$version ]] || fail "the data of $version has not been recorded: run make record-release"
   [[ -n $(notes) ]] || fail "docs/CHANGELOG.md has no section with the heading: ## $version (YYYY-MM-DD)"
 }
 

@@ -46,7 +46,7 @@ function copyOfFiles() {
 }
 
 test.for(Object.keys(FILES))("%s matches the recorded results", (path) => {
-  expect(readFileSync(join(ROOT, path), "utf8"), "run `npm run bench-docs`").toBe(FILES[path]);
+  expect(readFileSync(join(ROOT, path), "utf8"), "run `make bench-docs`").toBe(FILES[path]);
 });
 
 test("recording one condition updates its table and the chart, and keeps the other conditions", () => {

@@ -1,6 +1,5 @@
 /** The cluster and table that all metrics use. */
 
-import { existsSync } from "node:fs";
 import { resolve } from "node:path";
 import type { Database } from "../../src/client/index.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
@@ -98,8 +97,7 @@ export class Bed {
   }
 }
 
-/** Imports this module from another checkout. Until 0.4.0, the benchmarks were among the tests. */
+/** Imports this module from another checkout. */
 export function bedModuleOf(checkout: string): Promise<typeof import("./bed.ts")> {
-  const paths = ["cluster", "test"].map((folder) => resolve(checkout, folder, "bench/bed.ts"));
-  return import(`${paths.find(existsSync) ?? paths[0]}`);
+  return import(resolve(checkout, "cluster/bench/bed.ts"));
 }

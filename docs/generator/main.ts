@@ -1,4 +1,4 @@
-/** `npm run api`: writes docs/reference, checks the examples, and lists incomplete docstrings. */
+/** `make api`: writes docs/reference, checks the examples, and lists incomplete docstrings. */
 
 import { mkdirSync, rmSync, writeFileSync } from "node:fs";
 import { dirname, join } from "node:path";

@@ -5,7 +5,7 @@ import type { OptionScope } from "../../src/model/option-entry.ts";
 
 const INTRODUCTION = `# Node options
 
-Generated from \`src/model/node-options.ts\` by \`npm run api\`.
+Generated from \`src/model/node-options.ts\` by \`make api\`.
 
 \`balsa serve\` takes an option as a flag or as an environment variable, and a flag takes precedence.
 [\`openNode\`](embedded.md#opennode) takes it under the name in the third column.

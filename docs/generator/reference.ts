@@ -44,7 +44,7 @@ export function printReference(api: PublicApi): Record<string, string> {
   const paths = new Set([...entryPoints.map((one) => pageOf(one.specifier)), ...homes.values()]);
   const pages = [...paths].map((page) => {
     const toApi = relative(join("reference", dirname(page)), "API.md");
-    const note = `Generated from the docstrings by \`npm run api\`. [API](${toApi}) explains the behaviour.`;
+    const note = `Generated from the docstrings by \`make api\`. [API](${toApi}) explains the behaviour.`;
     const entryPoint = entryPoints.find(({ specifier }) => pageOf(specifier) === page);
     const exports = [...(entryPoint?.exports ?? [])];
     const index = KINDS.flatMap((kind, rank) => {

@@ -1,5 +1,5 @@
 /**
- * `npm run generate`: writes src/wire/generated/ from the .proto files. With `--check` it fails if
+ * `make generate`: writes src/wire/generated/ from the .proto files. With `--check` it fails if
  * that folder is outdated.
  */
 
@@ -10,7 +10,7 @@ import { printCodecs } from "./codecs.ts";
 import { printMessages, printMethods, printTags } from "./declarations.ts";
 import { loadSchema } from "./schema.ts";
 
-const HEADER = "// Code generated from proto/ by `npm run generate`. DO NOT EDIT.\n\n";
+const HEADER = "// Code generated from proto/ by `make generate`. DO NOT EDIT.\n\n";
 const TARGET = fileURLToPath(new URL("../../src/wire/generated", import.meta.url));
 
 const schema = loadSchema(fileURLToPath(new URL("..", import.meta.url)));
@@ -28,7 +28,7 @@ if (process.argv.includes("--check")) {
   });
   if (outdated.length > 0) {
     const names = outdated.join(", ");
-    console.error(`src/wire/generated/ does not match proto/ (${names}): run \`npm run generate\``);
+    console.error(`src/wire/generated/ does not match proto/ (${names}): run \`make generate\``);
     process.exitCode = 1;
   }
 } else {

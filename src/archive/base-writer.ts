@@ -7,14 +7,13 @@ import { invariant } from "../std/invariant.ts";
 import {
   type BaseManifest,
   baseFolder,
-  GZIP_VERSION,
   MARKED_MAX,
   mapPieceName,
   pieceName,
   VERSION,
 } from "./base-copy.ts";
 import type { BaseReader } from "./base-reader.ts";
-import { compress, compressPiece } from "./compression.ts";
+import { compressPiece } from "./compression.ts";
 import type { EngineIdentity } from "./engine-identity.ts";
 import {
   decodeEntry,
@@ -45,35 +44,31 @@ export type BaseFacts = Pick<
   | keyof EngineIdentity
 >;
 
-export type CopyForm =
-  | { readonly kind: "full" }
-  | { readonly kind: "incremental"; readonly parent: BaseReader }
-  /** A full copy that release 0.3.0 can read. */
-  | { readonly kind: "gzip" };
-
-/** Uploads all pieces of a copy. @returns the manifest, which the caller must still publish */
+/**
+ * Uploads all pieces of a copy.
+ * @param parent the copy that an incremental copy builds on, or null for a full copy
+ * @returns the manifest, which the caller must still publish
+ */
 export async function writePieces(
   copy: OutgoingSnapshot,
   { catalog, databases }: Omit<CopyCheck, "engineVersion">,
   facts: BaseFacts,
   put: (folder: string, name: string, content: Uint8Array) => Promise<string>,
-  form: CopyForm = { kind: "full" },
+  parent: BaseReader | null = null,
 ): Promise<BaseManifest> {
   const { index, term, bytes, digest: sha256, timeMs = 0, through } = copy.manifest;
   const [main, ...named] = databases;
   invariant(main !== undefined, "a pack has a database");
-  const parent = form.kind === "incremental" ? form.parent : null;
   const parents = parent === null ? [] : [...parent.manifest.parents, baseFolder(parent.manifest)];
-  const version = form.kind === "gzip" ? GZIP_VERSION : VERSION;
-  const identity = { version, index, sha256, parents };
+  const identity = { version: VERSION, index, sha256, parents };
   const folder = baseFolder({ ...identity, ...facts });
   const store = async (name: string, piece: Buffer) => {
-    const stored = await (form.kind === "gzip" ? compress : compressPiece)(piece);
+    const stored = await compressPiece(piece);
     const written = await put(folder, name, stored);
     return { sha256: hash("sha256", piece), bytes: stored.length, version: written };
   };
   const pages = new PieceCutter(parent ? INCREMENTAL_PIECE_BYTES : PIECE_BYTES, (at, piece) =>
-    store(pieceName(at, version), piece),
+    store(pieceName(at, VERSION), piece),
   );
   const map = new PieceCutter(MAP_PIECE_BYTES, (at, piece) => store(mapPieceName(at), piece));
   const starts: number[] = [];
@@ -92,14 +87,14 @@ export async function writePieces(
           known?.hash === pageHash
             ? known
             : { copy: parents.length, offset: await pages.add(page) };
-        if (form.kind !== "gzip") await map.add(encodeEntry(pageHash, place));
+        await map.add(encodeEntry(pageHash, place));
       }
     }
   }
   const [, catalogStart = 0, catalogEnd = pages.bytes] = starts;
   const stored = await pages.finish();
   if (named.length > 0)
-    stored.push(await store(pieceName(stored.length, version), Buffer.from(JSON.stringify(named))));
+    stored.push(await store(pieceName(stored.length, VERSION), Buffer.from(JSON.stringify(named))));
   stored.push(...(await map.finish()));
   const marked = ["damaged", "unchecked"]
     .flatMap((kind) => databases.filter(({ check }) => check.kind === kind))

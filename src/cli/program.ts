@@ -107,12 +107,6 @@ const OTHER_NAMES: ReadonlyMap<string, string> = new Map([
     "balsa export FILE copies the database now, and balsa serve --archive URL backs it up continuously",
   ],
   ["dump", "echo .dump | balsa shell prints SQL, and balsa export FILE writes a SQLite file"],
-  [
-    "load",
-    "balsa shell < FILE runs an SQL file or a dump. For a dump that is larger than a transaction, " +
-      "run sqlite3 new.db < FILE, and then balsa database import NAME new.db",
-  ],
-  ["slow", "balsa statements shows what each statement has cost"],
   ["start", "balsa serve starts one node, and balsa cluster starts three"],
   ["version", "balsa --version prints the version"],
 ]);

@@ -2,11 +2,9 @@
 
 /** The highest version that this build can apply. */
 export const COMMAND_VERSION_MAX = 9;
+/** The lowest version that a peer must be able to apply, which is that of release 0.4.0. */
+export const COMMAND_VERSION_OF_PEERS = 9;
 /** The version of a setting with `isDated`. */
 export const COMMAND_VERSION_DATED = 8;
-/** The first version of the nodes that know the setting `auto_analyze`. */
-export const COMMAND_VERSION_AUTO_ANALYZE = 8;
-/** The first version of the nodes that read incremental base copies and their Brotli pieces. */
-export const COMMAND_VERSION_INCREMENTAL_COPIES = 8;
 /** The version of a catalog change with an image. */
 export const COMMAND_VERSION_IMAGE = 9;

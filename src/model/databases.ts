@@ -84,14 +84,6 @@ export function databaseExists(name: string): BalsaError {
   return new BalsaError("DATABASE_EXISTS", message, { facts: { database: name } });
 }
 
-/** Builds the error for an image that some member might not know how to use. */
-export function notUpgraded(): BalsaError {
-  const message =
-    "a database of more than 4 MiB can be copied only when every member is known to run this release: " +
-    "finish the upgrade, and start or remove the members that are down";
-  return new BalsaError("REFUSED", message);
-}
-
 /**
  * Builds the error for a change that was meant for an earlier or later database with the same name.
  */

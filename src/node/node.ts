@@ -489,7 +489,7 @@ export class Node implements NodeService {
     this.#stuck.observe(this.#raft.progress(), this.#raft.status().commitIndex, nowMs);
     this.#watches.sweep();
     this.#storage.sweep();
-    this.#writes.sweep(() => this.#admin.allKnowAutoAnalyze());
+    this.#writes.sweep();
     this.#members.membership.sweep();
     this.#members.trust.sweep();
     this.#members.revocations.sweep();
@@ -692,11 +692,6 @@ export class Node implements NodeService {
   /** The state of this node's databases that are, or have been, out of service. */
   get repairs(): Pick<DatabaseRepair, "rebuilt" | "isQuarantined" | "isRepairing"> {
     return this.#integrity.databases;
-  }
-
-  /** Whether every member is known to support this `Command.version`. */
-  allApply(version: number): boolean {
-    return this.#admin.allApply(version);
   }
 
   isMember(id: NodeId): boolean {

@@ -197,8 +197,6 @@ export interface NodeService {
   /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;
-  /** Whether every member is known to support this `Command.version`. */
-  allApply(version: number): boolean;
   /**
    * Waits for the tables of a live query to change. The sink is called at most once, and never
    * synchronously.

@@ -5,15 +5,13 @@
 
 import { constants, type IncomingHttpHeaders, type ServerHttp2Stream } from "node:http2";
 import type { Socket } from "node:net";
-import { Server, ServerCredentials, type ServerDuplexStream, status } from "@grpc/grpc-js";
-import { failure } from "../model/errors.ts";
+import { Server, ServerCredentials, status } from "@grpc/grpc-js";
 import { DEFAULT_LIMITS, type Limits } from "../model/limits.ts";
 import type { Logger } from "../ports/environment.ts";
 import type { Monitor } from "../ports/monitor.ts";
 import type { NodeService } from "../ports/node-service.ts";
 import { identityOf } from "../tls/identity.ts";
 import { CLUSTER_METHODS, SQL_METHODS } from "../wire/generated/methods.ts";
-import { protocolConflict, same, toGrpc } from "../wire/status.ts";
 import { Access } from "./access/access.ts";
 import { remoteOf, type Strangers } from "./access/strangers.ts";
 import type { Address } from "./addresses.ts";
@@ -146,7 +144,6 @@ export async function startServer(options: ServerOptions): Promise<RunningServer
   const uploads = { snapshots, images, tls, logger };
   const cluster = clusterService({ node, monitor, access, archiver, ...uploads });
   grpc.addService(serviceOf(CLUSTER_METHODS), relay.around(CLUSTER_METHODS, cluster));
-  refuseOldVerify(grpc);
   const forgetHealth = addHealth(grpc, node);
   const forgetLeader = node.watch(({ leaderAddress }) => forwarder.leads(leaderAddress));
 
@@ -232,15 +229,6 @@ function screenStreams(grpc: Server, strangers: Strangers, addReflection: AddRef
     else begin();
   };
   Reflect.set(grpc, "_streamHandler", handleOpen);
-}
-
-/** Advises an upgrade to `balsa verify` of release 0.2.0, which begins with a removed method. */
-function refuseOldVerify(grpc: Server): void {
-  const refuse = (call: ServerDuplexStream<Buffer, Buffer>) => {
-    const why = protocolConflict(call.metadata, "client") ?? "this method has been removed";
-    call.emit("error", toGrpc(failure("PROTOCOL", why)));
-  };
-  grpc.register("/balsa.v1.Cluster/Digest", refuse, same, same, "bidi");
 }
 
 /**

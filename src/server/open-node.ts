@@ -17,7 +17,6 @@ import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
 import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
-import { COMMAND_VERSION_INCREMENTAL_COPIES } from "../model/command-versions.ts";
 import { CATALOG } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { formatExtension, type KnownExtension } from "../model/extension.ts";
@@ -181,7 +180,6 @@ function createNode(
       images: (sinceMs) => readImages(node, sinceMs),
       isQuarantined: (id) => node.repairs.isQuarantined(id),
       isRepairing: () => node.repairs.isRepairing,
-      allReadIncremental: () => node.allApply(COMMAND_VERSION_INCREMENTAL_COPIES),
     });
   const logTime = new LogTimeCheck(log);
   const node: Node = new Node(config, {

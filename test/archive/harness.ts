@@ -222,7 +222,6 @@ export class ArchivingNode {
       images: async (sinceMs) => (this.isBehind ? null : cluster.images(sinceMs)),
       isQuarantined: (id) => this.quarantined.includes(id),
       isRepairing: () => this.isRepairing,
-      allReadIncremental: () => cluster.isUpgraded,
       intervalMs: cluster.intervalMs,
       holdBytes: 1_000_000,
       keepMs: cluster.keepMs,
@@ -263,8 +262,6 @@ export class ArchivingCluster {
   nowMs = START_MS;
   /** Offset of the wall clock from the true time. */
   wallOffsetMs = 0;
-  /** Whether all members run this release. */
-  isUpgraded = true;
   /** These three settings take effect when a node next restarts. */
   intervalMs = 1_000;
   keepMs = 0;

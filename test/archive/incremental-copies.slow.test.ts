@@ -15,6 +15,7 @@ import type { CheckedPart, OutgoingSnapshot } from "../../src/ports/snapshot.ts"
 import { change, filesOf, on } from "../engine/support/named-harness.ts";
 import { cases, seed } from "../support/runner/cases.ts";
 import { randomOf } from "../support/runner/random.ts";
+import { useGzipCopies } from "./gzip-copies.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
@@ -164,7 +165,7 @@ test.each(Array.from({ length: cases(20, 2) }, (_, at) => seed + at))(
         { catalog, databases: parts },
         factsOf(first),
         (...piece) => archive.putPiece(...piece),
-        parent ? { kind: "incremental", parent: archive.openBase(parent) } : { kind: "full" },
+        parent ? archive.openBase(parent) : null,
       );
       await archive.putManifest(parent);
       const from = below(pack.length);
@@ -220,9 +221,9 @@ test("if the newest copy builds on a damaged chain that precedes an intact one, 
   cluster.write(rows(1));
   const [copy, { archive }] = [await cluster.copy(), cluster];
   const put = archive.putPiece.bind(archive);
-  const kind = { kind: "incremental", parent: archive.openBase(first) } as const;
+  const parent = archive.openBase(first);
   const facts = factsOf(await newest());
-  await archive.putManifest(await writePieces(copy, await cluster.check(copy), facts, put, kind));
+  await archive.putManifest(await writePieces(copy, await cluster.check(copy), facts, put, parent));
   LOSSES.overwritten(keyOf(first, "00001.br"));
 
   const node = cluster.node(2);
@@ -315,9 +316,9 @@ test("a copy that builds on an earlier chain than the newest is used, and retent
   const copy = await cluster.copy();
   const { archive } = cluster;
   const facts = { ...factsOf(full), madeAtMs: cluster.nowMs };
-  const form = { kind: "incremental", parent: archive.openBase(full) } as const;
+  const parent = archive.openBase(full);
   const put = archive.putPiece.bind(archive);
-  await archive.putManifest(await writePieces(copy, await cluster.check(copy), facts, put, form));
+  await archive.putManifest(await writePieces(copy, await cluster.check(copy), facts, put, parent));
   cluster.write(rows(1));
   cluster.nowMs += HOUR_MS;
   await cluster.pass(3_000);
@@ -338,8 +339,8 @@ test("a repeated listing downloads only the newest manifest of a chain", async (
   ]);
 });
 
-test("until every member is upgraded, copies are full and in the format of 0.3.0", async () => {
-  cluster.isUpgraded = false;
+test("copies in the format of 0.3.0 restore, and the next one is a full copy", async () => {
+  useGzipCopies(true);
   for (let day = 0; day < 2; day += 1) {
     const copy = await nextDay();
     const keys = [...store.objects.keys()].filter((key) => key.startsWith(keyOf(copy, "")));
@@ -349,7 +350,7 @@ test("until every member is upgraded, copies are full and in the format of 0.3.0
     expect(copy.version).toBe(4);
     await expectRestores();
   }
-  cluster.isUpgraded = true;
+  useGzipCopies(false);
   expect([await nextDay(), await nextDay()].map(({ parents }) => parents.length)).toEqual([0, 1]);
 });
 

@@ -16,6 +16,7 @@ import { BalsaError } from "../../src/model/errors.ts";
 import { change, filesOf, on } from "../engine/support/named-harness.ts";
 import { cases } from "../support/runner/cases.ts";
 import { randomOf } from "../support/runner/random.ts";
+import { useGzipCopies } from "./gzip-copies.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 
 const DAY_MS = 86_400_000;
@@ -132,7 +133,7 @@ export async function expectMonths(
   restartAll();
   cluster.write(`${TABLE}; INSERT INTO t VALUES (-1, randomblob(1.2e6))`);
   for (let step = 0; step < STEPS; step += 1) {
-    cluster.isUpgraded = step >= upgradeAt;
+    useGzipCopies(step < upgradeAt);
     if (below(10) === 0) cluster.leader = 1 + below(3);
     if (below(10) === 0) cluster.node(1 + below(3)).restart();
     if (below(3) === 0) cluster.node(1 + below(3)).compact();
@@ -145,7 +146,7 @@ export async function expectMonths(
     endCopy = null;
     for (let count = 1 + below(3); count > 0; count -= 1) write();
     await cluster.pass(2_500);
-    if (cluster.isUpgraded && step > 0 && below(5) === 0) endCopy = await beginCopy();
+    if (step >= upgradeAt && step > 0 && below(5) === 0) endCopy = await beginCopy();
     // Otherwise a base copy may fall between its two entries.
     if (endCopy !== null && below(2) === 0) {
       endCopy();

@@ -20,6 +20,7 @@ import { ProcessFileWorker } from "../../src/engine/supervisor/children/file-wor
 import { balsa } from "../cli/in-process.ts";
 import { freshPath } from "../engine/support/engine-harness.ts";
 import { change, filesOf, on } from "../engine/support/named-harness.ts";
+import { useGzipCopies } from "./gzip-copies.ts";
 import { ArchivingCluster } from "./harness.ts";
 
 const DAY_MS = 86_400_000;
@@ -85,7 +86,7 @@ test.each([
   ["a full copy", "3,4"],
   ["an incremental copy", "3,4,1"],
 ])("a restore from %s downloads only what a failed one lacks", async (kind, missing) => {
-  cluster.isUpgraded = kind !== "a gzip copy";
+  useGzipCopies(kind === "a gzip copy");
   await archiveRows(ROWS);
   if (kind === "an incremental copy") {
     cluster.nowMs += DAY_MS;

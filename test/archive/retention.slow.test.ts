@@ -10,6 +10,7 @@ import { removeExpired } from "../../src/archive/archiver/retention.ts";
 import { baseFolder } from "../../src/archive/base-copy.ts";
 import { listCopies } from "../../src/archive/coverage.ts";
 import { change, on } from "../engine/support/named-harness.ts";
+import { useGzipCopies } from "./gzip-copies.ts";
 import { ArchivingCluster, CLUSTER } from "./harness.ts";
 import { MemoryStore } from "./memory-store.ts";
 
@@ -38,9 +39,9 @@ async function days(count: number): Promise<void> {
 
 /** Like `days`, with full copies only. */
 async function daysBeforeUpgrade(count: number): Promise<void> {
-  cluster.isUpgraded = false;
+  useGzipCopies(true);
   await days(count);
-  cluster.isUpgraded = true;
+  useGzipCopies(false);
 }
 
 const indexes = async () => (await cluster.bases()).map(({ index }) => index);

@@ -42,6 +42,7 @@ import { freshPath, openFaultyCore } from "../engine/support/engine-harness.ts";
 import { addColumn, damageTable, UNREBUILDABLE_COLUMN } from "../engine/support/file-faults.ts";
 import { abandoningWorker, inlineWorker } from "../engine/support/inline-worker.ts";
 import { change, filesOf, load, on } from "../engine/support/named-harness.ts";
+import { useGzipCopies } from "./gzip-copies.ts";
 import { ArchivingCluster, CLUSTER, changeInPack, FaultyStore } from "./harness.ts";
 
 const DAY_MS = 86_400_000;
@@ -740,7 +741,7 @@ function corruptList(base: BaseManifest): void {
 }
 
 test("a copy whose list of damaged databases is corrupt is replaced, and retention does not rely on it", async () => {
-  cluster.isUpgraded = false;
+  useGzipCopies(true);
   for (let day = 0; day < 3; day += 1) await archiveDay();
   const [, previous, base] = (await cluster.bases()) as [BaseManifest, BaseManifest, BaseManifest];
   // The list is read only if the manifest is full.

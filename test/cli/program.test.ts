@@ -96,7 +96,6 @@ describe("usage errors", () => {
     [["stauts"], /unknown command 'stauts'[\s\S]*Did you mean status/],
     [["backup"], /balsa export FILE .* balsa serve --archive/],
     [["export", "-v", "copy.db"], /unknown option '-v'/],
-    [["load", "dump.sql"], /no command load: balsa shell < FILE .* balsa database import/],
     [["status", "--jsn"], /unknown option '--jsn'[\s\S]*Did you mean --json/],
     [
       ["status", "--endpoints", "here"],

@@ -27,12 +27,12 @@ const ROWS = { locking: "rows" } as const;
 const begins = () => cluster.nodes.flatMap((node) => node.of("begin"));
 const lockedRows = () => begins().map(({ locksRows }) => locksRows === true);
 
-test("row locks are chosen by an option, its earlier name or the URL, and never by default", async () => {
+test("row locks are chosen by an option or the URL, and never by default", async () => {
   await using byUrl = connect(`balsa://${cluster.endpoints}?locking=rows`);
   await db.transaction(insert, { retries: 3 });
-  await db.transaction(insert, { locking: "optimistic" });
+  await db.transaction(insert, { locking: "rows" });
   await byUrl.transaction(insert);
-  await byUrl.transaction(insert, { locking: "pessimistic" });
+  await byUrl.transaction(insert, { locking: "database" });
   await byUrl.transaction(insert, { foreignKeys: false });
   expect(lockedRows()).toEqual([false, true, true, false, false]);
 });

@@ -8,7 +8,8 @@ import { WORKLOADS } from "../../cluster/bench/service/comparisons.ts";
 import { runTestProgram } from "../support/runner/test-program.ts";
 
 const QUICK = "--metric service --callers 2 --clusters 1 --rounds 1 --window 0.02 --warmup 0.02";
-const bench = (args: string) => runTestProgram("bench", `${QUICK} ${args}`.split(" "));
+const bench = (args: string) =>
+  runTestProgram("cluster/bench/main.ts", `${QUICK} ${args}`.split(" "));
 
 test("the service benchmark runs and verifies every workload", async () => {
   const output = await bench(`--conditions large --mib 2 --workloads ${WORKLOADS}`);

@@ -133,7 +133,7 @@ describe("the script language", () => {
   });
 });
 
-describe("the command `npm run interaction`", { timeout: 60_000 }, () => {
+describe("the command `make interaction`", { timeout: 60_000 }, () => {
   const COMMAND = fileURLToPath(new URL("./interaction.ts", import.meta.url));
   const run = (args: readonly string[], input = "") => {
     const node = ["--import", "tsx", COMMAND, ...args];

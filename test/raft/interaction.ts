@@ -1,5 +1,5 @@
 /**
- * `npm run interaction -- FILE` runs an interaction script and prints it with the outputs of this
+ * `make interaction ARGS=FILE` runs an interaction script and prints it with the outputs of this
  * implementation.
  */
 
@@ -67,7 +67,7 @@ function run(file: string, { compare: isComparing }: { readonly compare?: boolea
   return isGood ? 0 : STATUS_FAILED;
 }
 
-const program = new Command("npm run interaction --")
+const program = new Command("interaction")
   .description(
     "Runs an interaction script (test/raft/interactions/README.md) and prints its transcript.",
   )

@@ -1,5 +1,5 @@
 /**
- * `npm run record-release`: runs a cluster through every kind of log entry, and stores its data for
+ * `make record-release`: runs a cluster through every kind of log entry, and stores its data for
  * this version.
  */
 
@@ -16,8 +16,10 @@ import { readEntries } from "../../src/log/inspect.ts";
 import { removeDirectory } from "../../src/std/files.ts";
 import { TestCluster } from "../../src/testing/cluster.ts";
 import { decodeNodeAction } from "../../src/wire/log-codec.ts";
+import { balsa } from "../cli/command.ts";
 import { encodeMessage, messageType } from "../wire/schema.ts";
 import {
+  CLUSTER_FOLDER,
   DATA,
   ENTRY_KINDS,
   entriesAfterBase,
@@ -25,7 +27,6 @@ import {
   NAMED_ROWS,
   ROWS,
   rowsOf,
-  storeProgram,
   TARBALL,
   VERSIONS,
 } from "./stored-data.ts";
@@ -56,7 +57,7 @@ async function writeRows(cluster: TestCluster, db: Database): Promise<void> {
   const sql = "INSERT INTO city (name, country) VALUES (?, 'PT')";
   const statements = ["Faro", "Faro", "Porto"].map((name) => ({ sql, args: [name] }));
   await db.batch(statements, { onError: "continue" });
-  for (const locking of ["pessimistic", "optimistic"] as const) {
+  for (const locking of ["database", "rows"] as const) {
     await db.transaction(
       async (tx) => {
         await tx.prepare(sql).run(locking);
@@ -158,6 +159,22 @@ async function checkContent(cluster: TestCluster): Promise<void> {
   await cluster.ready(WAIT_MS);
 }
 
+/** Stores a folder of `balsa init` with a setting and first data. Its keys protect nothing. */
+async function recordFolder(dir: string, target: string): Promise<void> {
+  const seed = join(dir, "seed.db");
+  new Sqlite(seed).exec("CREATE TABLE city (name); INSERT INTO city VALUES ('Faro')").close();
+  const { code, err } = await balsa(
+    ...["init", "127.0.0.1", "--archive", "file:///mnt/backups", "--from", seed],
+    ...["--set", "BALSA_ARCHIVE_KEEP_DAYS=90", "--dir", join(dir, "production")],
+  );
+  assert.equal(code, 0, err);
+  pack(join(target, CLUSTER_FOLDER), dir, "production");
+}
+
+function pack(tarball: string, dir: string, ...names: string[]): void {
+  execFileSync("tar", ["--format=posix", "--numeric-owner", "-czf", tarball, "-C", dir, ...names]);
+}
+
 const dir = mkdtempSync(join(tmpdir(), "balsa-release-"));
 const archive = ["--archive", `file://${dir}/archive`, "--archive-interval-ms", "200"];
 const args = [...archive, "--content-check-hours", "0"];
@@ -186,17 +203,10 @@ try {
   const target = join(DATA, manifest.version);
   mkdirSync(target, { recursive: true });
   // The disk reserve has 32 MiB of random bytes, and a node creates it again.
-  const flags = [
-    "--format=posix",
-    "--exclude=reserve",
-    "--numeric-owner",
-    "-czf",
-    join(target, TARBALL),
-  ];
-  execFileSync("tar", [...flags, "-C", dir, "node", "archive"]);
+  pack(join(target, TARBALL), dir, "--exclude=reserve", "node", "archive");
   writeFileSync(join(target, ROWS), `${JSON.stringify(rows, null, 2)}\n`);
   writeFileSync(join(target, NAMED_ROWS), `${JSON.stringify(namedRows, null, 2)}\n`);
-  storeProgram(manifest.version);
+  await recordFolder(dir, target);
   console.log(`wrote ${target}`);
 } finally {
   await cluster.stop();

@@ -1,12 +1,11 @@
 /**
  * The data that each release left in `data/VERSION/`: a node's directory, its archive, the rows in
- * both, and its program.
+ * both, and a cluster's folder.
  */
 
 import { execFileSync } from "node:child_process";
-import { mkdirSync, mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync } from "node:fs";
 import { join } from "node:path";
-import { brotliCompressSync, brotliDecompressSync } from "node:zlib";
 import { readEntries } from "../../src/log/inspect.ts";
 import { LOG_ENTRY_KIND_VALUES } from "../../src/wire/generated/tags.ts";
 import { decodeCommand } from "../../src/wire/log-codec.ts";
@@ -17,9 +16,10 @@ export const DATA = new URL("data", import.meta.url).pathname;
 export const VERSIONS = readdirSync(DATA).sort((a, b) =>
   a.localeCompare(b, "en", { numeric: true }),
 );
-const ROOT = new URL("../..", import.meta.url).pathname;
-const PROGRAM = "program.tar.br";
 export const TARBALL = "node-and-archive.tar.gz";
+export const CLUSTER_FOLDER = "cluster-folder.tar.gz";
+/** Only of 0.2.0: a node, and the folders `plain` and `drizzle` that its `migrate` has applied. */
+export const MIGRATION_HISTORY = "migration-history.tar.gz";
 export const ROWS = "rows.json";
 /** A named database and the file with its rows. */
 export const NAMED = "acme";
@@ -31,40 +31,16 @@ export const ENTRY_KINDS: readonly string[] = [
   ...messageType("Command").oneofs["action"]!.oneof,
 ].sort();
 
-/**
- * Creates the folders `node` and `archive` in `dir`. tar restores the exact time of main.db, which
- * the node checks.
- */
-export function unpack(version: string, dir: string): void {
-  execFileSync("tar", ["-x", "--no-same-owner", "-f", join(DATA, version, TARBALL), "-C", dir]);
+export function versionsWith(tarball: string): string[] {
+  return VERSIONS.filter((version) => existsSync(join(DATA, version, tarball)));
 }
 
 /**
- * Stores what this build needs to run a cluster. It compiles its own extension, and borrows the
- * project's dependencies.
+ * By default, creates the folders `node` and `archive` in `dir`. tar restores the exact time of
+ * main.db, which the node checks.
  */
-export function storeProgram(version: string): void {
-  const files = ["package.json", "proto", "src/engine/shared/sqlite/hooks.c", "dist"];
-  const excluded = ["*.map", "*.d.ts", "*.so", "dist/console/web"].map(
-    (each) => `--exclude=${each}`,
-  );
-  const tar = execFileSync("tar", ["-c", "--numeric-owner", ...excluded, ...files], {
-    cwd: ROOT,
-    maxBuffer: 2 ** 26,
-  });
-  writeFileSync(join(DATA, version, PROGRAM), brotliCompressSync(tar));
-}
-
-/**
- * Unpacks a release's program inside the project, where it finds node_modules.
- * @returns its new directory
- */
-export function unpackProgram(version: string): string {
-  mkdirSync(join(ROOT, "build"), { recursive: true });
-  const dir = mkdtempSync(join(ROOT, "build", `release-${version}-`));
-  const input = brotliDecompressSync(readFileSync(join(DATA, version, PROGRAM)));
-  execFileSync("tar", ["-x", "--no-same-owner", "-C", dir], { input });
-  return dir;
+export function unpack(version: string, dir: string, tarball = TARBALL): void {
+  execFileSync("tar", ["-x", "--no-same-owner", "-f", join(DATA, version, tarball), "-C", dir]);
 }
 
 /** The folders of the archive's base copies, oldest first. Each name begins with a log index. */

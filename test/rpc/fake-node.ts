@@ -144,7 +144,6 @@ export class FakeNode implements NodeService {
   };
   /** If false, each query waits until the test calls `pump`. */
   pumpsQueries = true;
-  allApply = () => true;
   chunks = 1;
   chunkBytes = 10;
   queryFailure: Failure | null = null;

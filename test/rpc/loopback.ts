@@ -2,6 +2,7 @@
 
 import { connect, type Socket } from "node:net";
 import { vi } from "vitest";
+import { COMMAND_VERSION_MAX } from "../../src/model/command-versions.ts";
 import type { Logger } from "../../src/ports/environment.ts";
 import type {
   FormRequest,
@@ -109,7 +110,7 @@ export function helloOf(id: NodeId): PeerHello & { clusterId: string; seed: stri
     votesFrom: 7,
     engineVersion: "engine 1",
     memoryBytes: 2 ** 29,
-    commandVersion: 8,
+    commandVersion: COMMAND_VERSION_MAX,
     address: `127.0.0.1:${4000 + id}`,
   };
 }

@@ -6,7 +6,7 @@ import { afterEach, expect, test } from "vitest";
 import type { Extension } from "../../src/model/extension.ts";
 import { formatAddress } from "../../src/rpc/addresses.ts";
 import { describeExtensions } from "../../src/rpc/peer/extension-sets.ts";
-import { ownPlatform, platformConflict } from "../../src/rpc/peer/platform.ts";
+import { ownPlatform, platformConflict, versionConflict } from "../../src/rpc/peer/platform.ts";
 import { encodePeerFrame, PEER_VERSION } from "../../src/wire/peer-codec.ts";
 import { bundled } from "../support/clusters/bundle.ts";
 import { bindListener, closeEverything, eventually, helloOf, startPeerNode } from "./loopback.ts";
@@ -72,6 +72,14 @@ test("mismatched SQLite extensions cause a conflict that lists the differences",
 test("a different SQLite version is not a platform conflict", () => {
   const mine = { host: "x64 glibc", engine: "e 1", extensions: [] };
   expect(platformConflict(mine, { ...mine, engine: "e 2" })).toBeNull();
+});
+
+test("a node of a release before 0.4.0 is refused with the reason, and one of 0.4.0 is accepted", () => {
+  for (const older of [{}, { commandVersion: 8 }])
+    expect(versionConflict({ version: PEER_VERSION, ...older })).toMatch(
+      /before 0\.4\.0.*stop all nodes/,
+    );
+  expect(versionConflict({ version: PEER_VERSION, commandVersion: 9 })).toBeNull();
 });
 
 test("a node does not connect to a peer with a different architecture or extensions", async () => {

@@ -130,7 +130,7 @@ function histogram([first, last]: [number, number], count: number): string {
 test("alerts.yml and dashboard.json are up to date", () => {
   for (const [name, text] of Object.entries(monitoringFiles())) {
     const path = new URL(`../../cluster/deploy/monitoring/${name}`, import.meta.url);
-    expect(readFileSync(path, "utf8"), "run npm run monitoring").toBe(text);
+    expect(readFileSync(path, "utf8"), "run make monitoring").toBe(text);
   }
 });
 

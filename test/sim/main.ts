@@ -1,5 +1,5 @@
 /**
- * The simulator's command line (see `npm run sim -- --help`). Its output ends with
+ * The simulator's command line (see `make sim ARGS=--help`). Its output ends with
  * `N passed, N failed`.
  */
 

@@ -28,7 +28,7 @@ beforeAll(() => {
 afterAll(() => removeDirectory(api.dir));
 
 test("docs/reference matches the public types and their docstrings", () => {
-  const advice = "if the change is intended, run `npm run api`";
+  const advice = "if the change is intended, run `make api`";
   expect(printReference(api), advice).toEqual(readReference());
 });
 

@@ -8,5 +8,5 @@ test("the simulator finds no invariant violations with fresh seeds", {
   timeout: 3_600_000,
 }, async () => {
   const count = cases(2_000);
-  await runTestProgram("sim", ["--seeds", `${count}`, "--from", `${seed * count}`]);
+  await runTestProgram("test/sim/main.ts", ["--seeds", `${count}`, "--from", `${seed * count}`]);
 });

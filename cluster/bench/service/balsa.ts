@@ -24,8 +24,7 @@ import {
 
 const PROCEDURES = join(import.meta.dirname, "procedures.js");
 const RETRYING = { retries: 20 };
-/** Earlier builds, with which a run can be compared, know only this name and need the retries. */
-const ROW_LOCKS = { ...RETRYING, locking: "optimistic" } as const;
+const ROW_LOCKS = { ...RETRYING, locking: "rows" } as const;
 /** Long enough to scan the large database. */
 const DEADLINE_MS = 300_000;
 

@@ -168,7 +168,7 @@ export function chartOf({ network, base, leader, follower, tenants }: Recording)
     "Bars are logarithmic; small figures are Balsa's operations per second. All servers and the client share one machine:";
   return [
     `<svg xmlns="http://www.w3.org/2000/svg" width="${WIDTH}" height="${height}" viewBox="0 0 ${WIDTH} ${height}">`,
-    "<!-- Generated from docs/benchmark.json by `npm run bench-docs`. -->",
+    "<!-- Generated from docs/benchmark.json by `make bench-docs`. -->",
     STYLE,
     rect("paper", 0.5, 0.5, WIDTH - 1, height - 1),
     text("title", MARGIN, 34, title),

@@ -1,5 +1,5 @@
 /**
- * `npm run bench-docs` regenerates the chart and the tables from the recorded results, without
+ * `make bench-docs` regenerates the chart and the tables from the recorded results, without
  * measuring.
  */
 

@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. Written by `npm run monitoring`; change alerts.ts.
+# Alert rules for Prometheus. Written by `make monitoring`; change alerts.ts.
 groups:
   - name: balsa
     rules:

@@ -1,5 +1,5 @@
 /**
- * `npm run monitoring` writes alerts.yml and dashboard.json. A test checks that they are up to
+ * `make monitoring` writes alerts.yml and dashboard.json. A test checks that they are up to
  * date.
  */
 
@@ -31,7 +31,7 @@ function alertRules(): string {
           description: ${JSON.stringify(alert.description)}
           runbook_url: ${JSON.stringify(alert.runbook)}`,
   );
-  return `# Alert rules for Prometheus. Written by \`npm run monitoring\`; change alerts.ts.
+  return `# Alert rules for Prometheus. Written by \`make monitoring\`; change alerts.ts.
 groups:
   - name: balsa
     rules:${rules.join("\n")}

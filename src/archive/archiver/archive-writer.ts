@@ -220,7 +220,7 @@ export class ArchiveWriter {
     if (isDamaged || this.monitor.lacksImage || this.monitor.isReplaced(base)) return true;
     const nowMs = this.#parts.environment.wallMs();
     const isOld = Math.abs(nowMs - base.madeAtMs) >= this.#lifetimeMs(base);
-    if (isEarlyCopyDue(chain, logBytes, nowMs) && this.#parts.allReadIncremental()) return true;
+    if (isEarlyCopyDue(chain, logBytes, nowMs)) return true;
     return isOld || appliedIndex - base.index >= BASE_ENTRIES || this.monitor.hasNewEngine;
   }
 

@@ -34,8 +34,6 @@ export interface ArchiverParts {
   isQuarantined(id: number): boolean;
   /** Whether such a database is expected back without an administrator's help. */
   isRepairing(): boolean;
-  /** Whether every member is known to read the current format of base copies. */
-  allReadIncremental(): boolean;
   /** Maximum delay before an entry is uploaded. */
   readonly intervalMs: number;
   /** Maximum payload bytes of unarchived entries that the log retains. */

@@ -8,7 +8,8 @@ import { completed } from "../../std/completed.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { type Archive, ArchiveDamaged } from "../archive.ts";
 import type { BaseManifest } from "../base-copy.ts";
-import { type CopyForm, writePieces } from "../base-writer.ts";
+import type { BaseReader } from "../base-reader.ts";
+import { writePieces } from "../base-writer.ts";
 import { type ArchiverParts, type Lifecycle, STOPPING, timingOf } from "./archiver-parts.ts";
 import { canExtend, debtAfter } from "./copy-policy.ts";
 import { entryChecksum } from "./node-log.ts";
@@ -109,7 +110,7 @@ export class BaseUploader {
     const { files, environment, engine, log, logger } = this.#parts;
     const origin = { cluster: archive.cluster, salt: archive.encryption?.salt };
     await archive.removeIncomplete(node);
-    const form = await this.#chooseForm(archive, earlier);
+    const parent = await this.#chooseParent(archive, earlier);
     if (this.#lifecycle.phase !== "running") throw new Error(STOPPING);
     const originIndex = this.#parts.originIndex();
     const copy = await completed<OutgoingSnapshot>((done) => files.offer(appliedIndex, null, done));
@@ -135,31 +136,30 @@ export class BaseUploader {
         await this.#lifecycle.turn();
         return archive.putPiece(folder, name, content);
       };
-      const manifest = await writePieces(copy, check, facts, put, form);
+      const manifest = await writePieces(copy, check, facts, put, parent);
       return { ...manifest, debtMs: debtAfter(earlier.chain, manifest) };
     } finally {
       copy.release();
     }
   }
 
-  /** Chooses an incremental copy only after reading its parent back, which finds bit rot too. */
-  async #chooseForm(archive: Archive, { chain, isIntact }: Earlier): Promise<CopyForm> {
-    const { environment, keepMs, logger, allReadIncremental } = this.#parts;
-    if (!allReadIncremental()) return { kind: "gzip" };
+  /** Returns the parent for an incremental copy only after reading it, which finds bit rot too. */
+  async #chooseParent(archive: Archive, { chain, isIntact }: Earlier): Promise<BaseReader | null> {
+    const { environment, keepMs, logger } = this.#parts;
     const last = chain.at(-1);
     const now = { nowMs: environment.wallMs(), keepMs, salt: archive.encryption?.salt };
-    if (last === undefined || !isIntact || !canExtend(chain, now)) return { kind: "full" };
+    if (last === undefined || !isIntact || !canExtend(chain, now)) return null;
     const parent = archive.openBase(last);
     try {
       await parent.checkPieces(0, this.#lifecycle.turn);
-      return { kind: "incremental", parent };
+      return parent;
     } catch (error) {
       // A store error is retried once, but an unreadable object must not block all later copies.
       const mayPass = !(error instanceof ArchiveDamaged) && this.failure === null;
       if (mayPass || this.#isStopped()) throw error;
       const facts = { archive: this.#parts.store.name, error: messageOf(error) };
       logger.error(facts, "the last base copy cannot be read; uploading a full copy");
-      return { kind: "full" };
+      return null;
     }
   }
 

@@ -30,7 +30,7 @@ const CONNECTION_FLAGS = /^--(context|url|endpoints|tls-)/;
 const ARRIVING_MS = 60_000;
 
 export function defineRewind(command: Command, output: Output): void {
-  targetOptions(command.alias("restore").argument("<name>", "database to rewind"))
+  targetOptions(command.argument("<name>", "database to rewind"))
     .option("--as <name>", "name of the read-only copy (default: NAME-before-N or NAME-rewound)")
     .addOption(
       new Option("--replace", "replace the database's content instead, after asking").conflicts(

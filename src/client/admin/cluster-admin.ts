@@ -204,12 +204,8 @@ export class ClusterAdmin {
       const found = nodes.find(
         ({ status }) => status?.role === "leader" && status.id === leader?.id,
       );
-      if (found?.status != null) {
-        // A leader of release 0.3.0 reports only the current members, and a follower may know more.
-        const ids = nodes.map(({ status }) => status?.highestId ?? 0);
-        const highestId = Math.max(...ids, ...found.status.members.map(({ id }) => id));
-        return { status: { ...found.status, highestId }, route: routeTo(nodes, found.status) };
-      }
+      if (found?.status != null)
+        return { status: found.status, route: routeTo(nodes, found.status) };
       const [first] = nodes;
       const isHopeless = nodes.every(({ error }) => error !== null && FATAL_CODES.has(error.code));
       if (first?.error != null && isHopeless) {
@@ -511,16 +507,12 @@ export class ClusterAdmin {
     return { missing: (await this.#askStatistics(CLUSTER_METHODS.resetStatements, {})).missing };
   }
 
-  /** Like `#askAll`, but fails if all members do, and explains the error of an older release. */
+  /** Like `#askAll`, but fails if all members do. */
   async #askStatistics<R, T>(method: Method<R, T>, request: R) {
     const asked = await this.#askAll(method, request);
-    const older = new BalsaError("PROTOCOL", "statement statistics need Balsa 0.4.0 or later");
-    const missing = asked.missing.map(({ node, error }) => ({
-      node,
-      error: error.code === "PROTOCOL" ? older : error,
-    }));
-    if (asked.answers.length === 0 && missing[0] !== undefined) throw missing[0].error;
-    return { answers: asked.answers, missing };
+    const [first] = asked.missing;
+    if (asked.answers.length === 0 && first !== undefined) throw first.error;
+    return asked;
   }
 
   /**

@@ -6,12 +6,7 @@
  * database instead.
  */
 
-import {
-  LOGGED_FILE_BYTES_MAX,
-  notUpgraded,
-  STAGING_TABLE,
-  UPLOAD_IDLE_MS_MAX,
-} from "../../model/databases.ts";
+import { LOGGED_FILE_BYTES_MAX, STAGING_TABLE, UPLOAD_IDLE_MS_MAX } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { clearTimeout, performance, setInterval, sleep } from "../../std/timers.ts";
 import {
@@ -212,7 +207,6 @@ export class FileUpload {
       this.hasFailed = true;
       if (!(error instanceof BalsaError)) throw error;
       const { code, message, facts } = error;
-      if (facts["grpc"] === "UNIMPLEMENTED") throw notUpgraded();
       if (RETRY[code] === "never" || code === "NO_SPACE") throw error;
       throw new BalsaError(code, message, { cause: error, facts: { ...facts, ...INTERRUPTED } });
     }

@@ -14,11 +14,9 @@ import { ConnectionTracker, type TrackedCall } from "../tracking/connection-trac
 import type { ObservedCall } from "../tracking/diagnostics.ts";
 
 const LOCKINGS = ["database", "rows"] as const;
-/** The names that earlier releases used. */
-const OLD_LOCKINGS = { pessimistic: "database", optimistic: "rows" } as const;
 
 /** How a transaction is isolated from other writes; see `CallOptions.locking`. */
-export type Locking = "database" | "rows" | "pessimistic" | "optimistic";
+export type Locking = "database" | "rows";
 
 /**
  * Options for a call. When passed to `connect` or `with`, they apply to all calls on the returned
@@ -61,7 +59,6 @@ export interface CallOptions {
    * Both modes are serializable, but with `rows`, ids can commit out of order, so polling for those
    * above the last one misses rows; a Sequelize read that omits its transaction is not protected;
    * and a deadlock can fail with TRANSACTION_ABORTED. See docs/guides/transactions.md#row-locks.
-   * `pessimistic` and `optimistic` are earlier names for `database` and `rows`.
    *
    * @example
    * await db.transaction(transfer, { locking: "rows", retries: 3 });
@@ -230,11 +227,6 @@ export interface ResolvedCallOptions {
   readonly tracker?: ConnectionTracker | undefined;
   /** The enclosing call, if it is being reported to diagnostics subscribers. */
   readonly observed?: ObservedCall | undefined;
-}
-
-function lockingOf(given: Locking): (typeof LOCKINGS)[number] {
-  const isOld = given === "pessimistic" || given === "optimistic";
-  return isOld ? OLD_LOCKINGS[given] : oneOf("locking", given, LOCKINGS);
 }
 
 const TRACKER = Symbol("tracker");
@@ -506,7 +498,8 @@ export function mergeCallOptions(
         : integerIn("atLeast", atLeast, 0, Number.MAX_SAFE_INTEGER),
     integers: integers === undefined ? base.integers : oneOf("integers", integers, INTEGER_MODES),
     raw: raw ?? base.raw,
-    locking: options.locking === undefined ? base.locking : lockingOf(options.locking),
+    locking:
+      options.locking === undefined ? base.locking : oneOf("locking", options.locking, LOCKINGS),
     retries:
       options.retries === undefined ? base.retries : integerIn("retries", options.retries, 0, 100),
     idleMs: idleMs === undefined ? base.idleMs : integerIn("idleMs", idleMs, 1, DAY_MS),

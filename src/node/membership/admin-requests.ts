@@ -3,13 +3,9 @@
  * setting changes.
  */
 
-import {
-  COMMAND_VERSION_AUTO_ANALYZE,
-  COMMAND_VERSION_DATED,
-} from "../../model/command-versions.ts";
 import type { Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
-import { AUTO_ANALYZE, ENGINE_VERSION, parseSettingName } from "../../model/settings.ts";
+import { ENGINE_VERSION } from "../../model/settings.ts";
 import { addsToken, revokesAccess, type Users } from "../../model/users.ts";
 import type { Environment } from "../../ports/environment.ts";
 import type {
@@ -52,11 +48,6 @@ export interface AdminRequestsParts {
 }
 
 const NOT_BY_SETTING = failure("REFUSED", "only balsa upgrade can set the engine version");
-const NOT_UPGRADED = failure(
-  "REFUSED",
-  `${AUTO_ANALYZE} cannot be set until every member is known to run Balsa 0.4.0 or later, and has no effect until then: ` +
-    "upgrade or start the other nodes",
-);
 /**
  * A node that has just connected counts as reachable only after it has answered a heartbeat, so a
  * transfer waits this long.
@@ -114,24 +105,17 @@ export class AdminRequests {
 
   set(call: SetCall, sink: ExecuteSink): void {
     const { environment, writes, users, refusal } = this.#parts;
-    const error = refusal() ?? this.#settingProblem(call.name);
+    const error = refusal() ?? (call.name === ENGINE_VERSION ? NOT_BY_SETTING : null);
     const isRevocation = revokesAccess(users(), call.name, call.value);
-    const isDated = addsToken(call.name, call.value) && this.allApply(COMMAND_VERSION_DATED);
+    const isDated = addsToken(call.name, call.value);
     if (error === null) writes.set({ ...call, isRevocation, isDated }, sink);
     else environment.defer(() => sink.failed(error));
   }
 
-  #settingProblem(name: string): Failure | null {
-    if (name === ENGINE_VERSION) return NOT_BY_SETTING;
-    const isUnknown = parseSettingName(name).name === AUTO_ANALYZE && !this.allKnowAutoAnalyze();
-    return isUnknown ? NOT_UPGRADED : null;
-  }
-
-  allKnowAutoAnalyze(): boolean {
-    return this.allApply(COMMAND_VERSION_AUTO_ANALYZE);
-  }
-
-  /** Whether every member, including the learners, is known to support this `Command.version`. */
+  /**
+   * Whether every member, including the learners, is known to support this `Command.version`. See
+   * "Required fields" in CONTRIBUTING.md.
+   */
   allApply(version: number): boolean {
     const { id, raft, peers } = this.#parts;
     const members = memberIds(raft.status().configuration);

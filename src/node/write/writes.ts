@@ -110,12 +110,9 @@ export class Writes {
     this.statisticsChecks = new StatisticsChecks(environment, (...args) => this.followUp(...args));
   }
 
-  /**
-   * Makes the leader's own writes. Must be called periodically.
-   * @param mayAnalyze whether every member knows the setting that turns automatic statistics off
-   */
-  sweep(mayAnalyze: () => boolean): void {
-    this.statisticsChecks.sweep(() => this.#parts.refuseWrite() === null && mayAnalyze());
+  /** Makes the leader's own writes. Must be called periodically. */
+  sweep(): void {
+    this.statisticsChecks.sweep(() => this.#parts.refuseWrite() === null);
     this.#periodic.sweep();
     for (const batch of this.#parts.engine.takeUploadDrops?.() ?? []) this.followUp(CATALOG, batch);
   }

@@ -4,8 +4,7 @@
  */
 
 import type { ServerDuplexStream } from "@grpc/grpc-js";
-import { COMMAND_VERSION_IMAGE } from "../../model/command-versions.ts";
-import { checkDatabaseName, notUpgraded } from "../../model/databases.ts";
+import { checkDatabaseName } from "../../model/databases.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { databaseRepairing } from "../../model/quarantine.ts";
 import type { Logger } from "../../ports/environment.ts";
@@ -104,7 +103,6 @@ class Upload {
     if (images === null) throw new BalsaError("REFUSED", "this node accepts no files");
     if (parseImageName(name) === null)
       throw new BalsaError("INVALID_ARGUMENT", "an upload must begin with the name of its image");
-    if (!isForwarded && !node.allApply(COMMAND_VERSION_IMAGE)) throw notUpgraded();
     this.#name = name;
     const archive = isForwarded ? null : archiver?.receiveImage(name);
     const copy = from === undefined ? undefined : await this.#copierOf(checkDatabaseName(from));

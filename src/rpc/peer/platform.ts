@@ -5,6 +5,7 @@
  */
 
 import { ownHost } from "../../engine/shared/sqlite/math-fingerprint.ts";
+import { COMMAND_VERSION_OF_PEERS } from "../../model/command-versions.ts";
 import { packageVersion } from "../../std/package-files.ts";
 import type { Hello } from "../../wire/generated/messages.ts";
 import { PEER_VERSION } from "../../wire/peer-codec.ts";
@@ -49,14 +50,16 @@ export function platformConflict(
   return extensionConflict(mine.extensions, other.extensions);
 }
 
-/**
- * Returns the reason why a node with another protocol version cannot be a peer, or null if the
- * versions match.
- */
-export function versionConflict({ version }: Pick<Hello, "version">): string | null {
-  if (version === PEER_VERSION) return null;
+/** Returns the reason why a node of another release cannot be a peer, or null if it can. */
+export function versionConflict(hello: Pick<Hello, "version" | "commandVersion">): string | null {
+  const { version, commandVersion = 0 } = hello;
+  if (version === PEER_VERSION && commandVersion >= COMMAND_VERSION_OF_PEERS) return null;
+  const difference =
+    version === PEER_VERSION
+      ? "it runs a release before 0.4.0, which cannot apply this node's log entries"
+      : `it uses protocol version ${version}, but this node uses ${PEER_VERSION}`;
   return (
-    `it uses protocol version ${version}, but this node uses ${PEER_VERSION}: their builds cannot be in one cluster; ` +
+    `${difference}: their builds cannot be in one cluster; ` +
     "stop all nodes, install the newer release on each, and start them (docs/operating/reference.md#upgrade)"
   );
 }

@@ -1,4 +1,4 @@
-// Code generated from proto/ by `npm run generate`. DO NOT EDIT.
+// Code generated from proto/ by `make generate`. DO NOT EDIT.
 
 // @ts-nocheck: protobufjs generates JavaScript. The exports have types.
 import { checkListLength, Codec, missing, NO_BYTES, unknownValue } from "../codec.ts";

@@ -1,4 +1,4 @@
-// Code generated from proto/ by `npm run generate`. DO NOT EDIT.
+// Code generated from proto/ by `make generate`. DO NOT EDIT.
 
 export type ProblemSeverity = "warning" | "critical";
 
@@ -96,7 +96,7 @@ export interface StatusResponse {
   readonly usage?: NodeUsage | undefined;
   /** the node's SQLite extensions with their hashes; absent if it has none */
   readonly extensions?: string | undefined;
-  /** the highest id that has ever been a member; 0 from a node of version 0.3.0 */
+  /** the highest id that has ever been a member */
   readonly highestId: number;
   /** the node's work on whole databases, such as fetching a snapshot; absent if there is none */
   readonly copying?: string | undefined;

@@ -1,4 +1,4 @@
-// Code generated from proto/ by `npm run generate`. DO NOT EDIT.
+// Code generated from proto/ by `make generate`. DO NOT EDIT.
 
 import * as codecs from "./codecs.ts";
 

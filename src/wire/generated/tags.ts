@@ -1,4 +1,4 @@
-// Code generated from proto/ by `npm run generate`. DO NOT EDIT.
+// Code generated from proto/ by `make generate`. DO NOT EDIT.
 
 // The tag of each field: its number × 8 + its wire type.
 export const STATUS_REQUEST = { usage: 8, databases: 16 } as const;

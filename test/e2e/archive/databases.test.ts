@@ -142,7 +142,7 @@ test("one database is restored to a past entry without touching the others", asy
   await db.database("other").sql`INSERT INTO t VALUES ('later')`;
   await archived();
   const restore = (...more: string[]) =>
-    run("database", "restore", "acme", "--index", `${index}`, ...more);
+    run("database", "rewind", "acme", "--index", `${index}`, ...more);
   expect(await restore("--as", "acme-before")).toMatchObject({ code: 0 });
   expect([await valuesIn("acme-before"), await valuesIn("acme")]).toEqual([["acme", "kept"], []]);
   expect(await restore("--replace")).toMatchObject({
@@ -173,7 +173,7 @@ test("an untrusted database that has been dropped is restored as untrusted", asy
   await db.databases.drop("hostile");
   await archived();
   expect(
-    await run("database", "restore", "hostile", "--index", `${index}`, "--as", "hostile"),
+    await run("database", "rewind", "hostile", "--index", `${index}`, "--as", "hostile"),
   ).toMatchObject({ code: 0 });
   expect(await db.databases.limits("hostile")).toEqual({ readOnly: true, untrusted: true });
   await db.databases.drop("hostile");
@@ -185,7 +185,7 @@ test("a database is not replaced with an earlier one of the same name", async ()
   await db.databases.create("fork-4", { from: "other" });
   await archived();
   const point = ["--archive", url, "--index", `${index}`];
-  expect(await run("database", "restore", "fork-4", ...point, "--replace", "--yes")).toMatchObject({
+  expect(await run("database", "rewind", "fork-4", ...point, "--replace", "--yes")).toMatchObject({
     code: 1,
     err: expect.stringContaining("has been reused"),
   });
@@ -227,7 +227,7 @@ test("while main is broken on all nodes, the commands name it and serve the othe
   expect(valuesOf(file)).toEqual([0, 0]);
 
   const point = ["--archive", url, "--index", `${index}`];
-  expect(await run("database", "restore", "main", ...point, "--replace", "--yes")).toMatchObject({
+  expect(await run("database", "rewind", "main", ...point, "--replace", "--yes")).toMatchObject({
     code: 0,
   });
   expect(await valuesIn("main")).toEqual(["main"]);

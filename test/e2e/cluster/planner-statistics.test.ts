@@ -1,12 +1,9 @@
 /** Tests that a cluster refreshes its planner statistics by itself. */
 
 import { expect, onTestFinished, test } from "vitest";
-import { ClusterAdmin, connect, type Database } from "../../../src/client/index.ts";
-import { NodeProcess } from "../../../src/server/node-process.ts";
-import { removeDirectory } from "../../../src/std/files.ts";
+import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/command.ts";
-import { unpackProgram } from "../../releases/stored-data.ts";
 
 const WAIT_MS = 60_000;
 const SCHEMA = `
@@ -52,43 +49,4 @@ test("every node gets new statistics after a table has grown, unless auto_analyz
   expect(await db.database("kept").prepare("PRAGMA optimize").all()).toEqual([]);
   expect(await usesAccounts(db.database("kept"))).toBe(true);
   await cluster.assertIdentical();
-}, 180_000);
-
-test("0.3.0 applies PRAGMA optimize, and automatic refreshes wait until no member runs it", async () => {
-  const dir = unpackProgram("0.3.0");
-  onTestFinished(() => removeDirectory(dir));
-  const old: typeof import("../../../src/testing/index.ts") = await import(
-    `${dir}/dist/testing/index.js`
-  );
-  const cluster = await old.TestCluster.start({ nodes: 2, directConnections: true });
-  const { endpoints } = cluster;
-  const admin = new ClusterAdmin({ endpoints, deadlineMs: WAIT_MS });
-  const db = connect({ endpoints, deadlineMs: WAIT_MS });
-  onTestFinished(async () => {
-    await Promise.all([db.close({ deadlineMs: 0 }), admin.close()]);
-    await cluster.stop();
-  });
-  const upgrade = async (id: number) => {
-    await cluster.node(id).stop();
-    cluster.nodes[id - 1] = new NodeProcess(cluster.node(id).options);
-    cluster.node(id).start();
-    await cluster.caughtUp();
-    await cluster.until("node 1 does not lead", WAIT_MS, () =>
-      admin.transferLeadership(1).catch(() => null),
-    );
-  };
-  await upgrade(1);
-  await expect(admin.set("auto_analyze", "off")).rejects.toThrow(/until every member .* 0\.4\.0/);
-  await db.databases.create("waiting");
-  const waiting = db.database("waiting");
-  for (const each of [waiting, db]) await each.exec(`${SCHEMA}; ${FILL}`);
-  await db.exec("PRAGMA optimize");
-  await db.exec(`CREATE TABLE copy AS ${QUERY}`);
-  const verified = await balsa("verify", "--endpoints", endpoints.join());
-  expect(verified.code, verified.out + verified.err).toBe(0);
-  expect(await usesAccounts(waiting)).toBe(false);
-
-  await upgrade(2);
-  await untilRefreshed(cluster, waiting);
-  expect(cluster.logTail(10_000)).not.toMatch(/diverg/);
 }, 180_000);

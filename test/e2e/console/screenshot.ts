@@ -1,5 +1,5 @@
 /**
- * `npm run screenshot` records the README's picture: the console after the leader was killed under
+ * `make screenshot` records the README's picture: the console after the leader was killed under
  * load, and has returned.
  */
 

@@ -3,16 +3,12 @@
  * rows.
  */
 
-import { lstatSync, mkdtempSync, readFileSync, utimesSync } from "node:fs";
-import { tmpdir } from "node:os";
+import { lstatSync, readFileSync, utimesSync } from "node:fs";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { describe, expect, onTestFinished, test } from "vitest";
-import { connect } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
-import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
-import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa } from "../../cli/command.ts";
 import {
   baseCopies,
@@ -23,16 +19,9 @@ import {
   NAMED_ROWS,
   ROWS,
   rowsOf,
-  unpack,
   VERSIONS,
 } from "../../releases/stored-data.ts";
-
-function unpacked(version: string): string {
-  const dir = mkdtempSync(join(tmpdir(), "balsa-release-"));
-  onTestFinished(() => removeDirectory(dir));
-  unpack(version, dir);
-  return dir;
-}
+import { startNodeIn, unpacked } from "./recorded-node.ts";
 
 test("the stored data covers every kind of log entry", () => {
   const entries = VERSIONS.flatMap((version) => entriesAfterBase(unpacked(version)));
@@ -44,17 +33,7 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
   const rows: unknown = JSON.parse(readFileSync(join(DATA, version, ROWS), "utf8"));
 
   test("a node opens the directory, and has the same rows after balsa upgrade", async () => {
-    const dir = unpacked(version);
-    const endpoint = `127.0.0.1:${await freePorts(1)}`;
-    const files = { dir: join(dir, "node"), log: join(dir, "node.log") };
-    const node = new NodeProcess({ id: 1, endpoint, peers: null, args: [], ...files });
-    const db = connect({ endpoints: [endpoint], integers: "bigint", deadlineMs: 60_000 });
-    onTestFinished(async ({ task }) => {
-      await Promise.all([db.close({ deadlineMs: 0 }), node.kill()]);
-      if (task.result?.state === "fail") process.stderr.write(`${node.logTail(40)}\n`);
-    });
-    node.start();
-    await db.ready();
+    const { db, endpoint } = await startNodeIn(unpacked(version));
 
     expect(await balsa("upgrade", "--endpoints", endpoint)).toMatchObject({
       code: 0,

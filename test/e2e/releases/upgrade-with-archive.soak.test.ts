@@ -1,13 +1,16 @@
-/** Upgrades a cluster of 0.3.0 with a running archive, while old and new clients write. */
+/** Upgrades the previous release with a running archive, while old and new clients write. */
 
-import { mkdirSync } from "node:fs";
+import { mkdirSync, mkdtempSync } from "node:fs";
+import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa } from "../../cli/command.ts";
-import { loadRelease } from "./load-release.ts";
+import { PREVIOUS_RELEASE } from "../../releases/previous-commit.ts";
+import { loadPreviousRelease } from "./previous-release.ts";
 import { startWriter } from "./writers.ts";
 
 const WAIT_MS = 90_000;
@@ -15,8 +18,12 @@ const WRITES_PER_STEP = 100;
 const DATABASES = ["main", "acme"];
 const CONTENT = "SELECT count(*) AS count, total(noise % 1000) AS sum FROM event";
 
-test("no request fails during an upgrade from 0.3.0, and each of its moments restores", async () => {
-  const { dir, TestCluster } = await loadRelease("0.3.0");
+test("no request fails during an upgrade, and each of its moments restores", {
+  tags: ["history"],
+}, async () => {
+  const { TestCluster } = await loadPreviousRelease();
+  const dir = mkdtempSync(join(tmpdir(), "balsa-upgrade-"));
+  onTestFinished(() => removeDirectory(dir));
   const archive = `file://${join(dir, "archive")}`;
   mkdirSync(new URL(archive));
   const cluster = await TestCluster.start({
@@ -66,7 +73,9 @@ test("no request fails during an upgrade from 0.3.0, and each of its moments res
   expect(await balsa("upgrade", "--majority", ...endpoints)).toMatchObject({ code: 0 });
   await markMoment();
   await replace(leader);
-  expect((await db.status()).nodes.map(({ status }) => status?.version)).not.toContain("0.3.0");
+  expect((await db.status()).nodes.map(({ status }) => status?.version)).not.toContain(
+    PREVIOUS_RELEASE.version,
+  );
 
   for (const writer of writers) writer.isRunning = false;
   await Promise.all(writers.map(({ ended }) => ended));

@@ -373,7 +373,7 @@ test("the databases of a shard that is gone for good are reported, and not left 
 
 // The demo needs nine nodes. faults.test.ts also kills leaders during moves.
 test("the demo loses and duplicates nothing", { timeout: 300_000 }, async () => {
-  const output = await runTestProgram("demo-shards", ["8"]);
+  const output = await runTestProgram("cluster/demo/shards.ts", ["8"]);
   expect(output).toMatch(/node (\d) has taken over from node (?!\1)/);
   expect(output).toContain('"lost":0,"duplicated":0,"failed":0,"equal":true');
 });

@@ -10,7 +10,12 @@ import { makePlan } from "./make-plan.ts";
 import { play, shorten } from "./run.ts";
 
 test("leaders and followers hold the same content after random requests", async () => {
-  await runTestProgram("determinism", ["--runs", "500", "--seed", `${seed * 1_000}`]);
+  await runTestProgram("test/soak/determinism/main.ts", [
+    "--runs",
+    "500",
+    "--seed",
+    `${seed * 1_000}`,
+  ]);
 }, 3_600_000);
 
 test("the same seed produces the same plan", () => {

@@ -1,5 +1,5 @@
 /**
- * `npm run determinism -- --runs 500 --seed N` executes runs N to N + 499 on all cores and prints
+ * `make determinism RUNS=500 SEED=N` executes runs N to N + 499 on all cores and prints
  * their coverage. It fails if a node differs from its leader or if a feature was never covered.
  * `--reproduce N` repeats one run and, if it fails, prints a shorter script that still fails.
  */
@@ -49,7 +49,7 @@ function take(report: RunReport, totals: Totals, count: number): void {
   totals.coverage.merge(report.coverage);
   if (report.failure !== null) {
     console.log(`\nrun ${report.seed} failed: ${report.failure}`);
-    console.log(`reproduce with: npm run determinism -- --reproduce ${report.seed}\n`);
+    console.log(`reproduce with: make determinism REPRODUCE=${report.seed}\n`);
   }
   const done = totals.passed + totals.failed;
   if (done % 100 === 0) console.log(`${done} of ${count} runs, ${totals.failed} failed`);

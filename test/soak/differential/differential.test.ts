@@ -17,11 +17,22 @@ const SHORT_RUN_STEPS = 80;
 // The short run without a cluster is in engine/writer/determinism/generated-sql.slow.test.ts.
 if (isSoak) {
   test("random requests produce the same results and rows in Balsa as in plain SQLite", async () => {
-    await runTestProgram("differential", ["--runs", "200", "--seed", `${seed * 1_000}`]);
+    await runTestProgram("test/soak/differential/main.ts", [
+      "--runs",
+      "200",
+      "--seed",
+      `${seed * 1_000}`,
+    ]);
   }, 3_600_000);
 
   test("a three-node cluster produces the same results and rows as plain SQLite", async () => {
-    await runTestProgram("differential", ["--cluster", "--runs", "6", "--seed", `${seed}`]);
+    await runTestProgram("test/soak/differential/main.ts", [
+      "--cluster",
+      "--runs",
+      "6",
+      "--seed",
+      `${seed}`,
+    ]);
   }, 3_600_000);
 } else {
   test("a three-node cluster produces the same results and rows as plain SQLite in a short run", async () => {

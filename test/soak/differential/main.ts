@@ -1,5 +1,5 @@
 /**
- * The differential test: `make differential RUNS=4000 SEED=1`, or `npm run differential -- --help`.
+ * The differential test: `make differential RUNS=4000 SEED=1`, or `ARGS=--help`.
  *
  * Random requests run on both Balsa and plain better-sqlite3. The test compares results, SQLite
  * error codes, change counts, last rowids and the content of every table on every node. A third of
@@ -81,7 +81,7 @@ async function many({ seed: from, runs, cluster, coverage: isListed }: Given): P
       console.log(
         `\nrun ${report.seed}, request ${report.at}: ${report.kind}: ${report.failure.slice(0, 1_000)}`,
       );
-      console.log(`make it smaller with: npm run differential -- --reproduce ${report.seed}`);
+      console.log(`make it smaller with: make differential REPRODUCE=${report.seed}`);
     }
     if ((passed + failed) % 200 === 0)
       console.log(`${passed + failed} of ${runs} runs, ${failed} failed`);

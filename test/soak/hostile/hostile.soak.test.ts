@@ -7,5 +7,5 @@ import { runTestProgram } from "../../support/runner/test-program.ts";
 test("hostile requests do not stop a node or cause a write to be lost", {
   timeout: 1_200_000,
 }, async () => {
-  await runTestProgram("hostile", ["--minutes", "3", "--seed", `${seed}`]);
+  await runTestProgram("test/soak/hostile/main.ts", ["--minutes", "3", "--seed", `${seed}`]);
 });

@@ -1,5 +1,5 @@
 /**
- * In `npm run hostile -- --minutes 60 --seed N`, clients send hostile SQL to a cluster through
+ * In `make hostile ARGS="--minutes 60 --seed N"`, clients send hostile SQL to a cluster through
  * every method while another client inserts numbered rows. The run fails if a node stops, diverges
  * or quarantines main, or if that client loses a write, duplicates one, or gets no result for 30
  * seconds.

@@ -2,14 +2,15 @@
  * The only reasons for which a test may be skipped. Any other skip fails the run (reporter.ts).
  *
  * A test declares what it needs with a tag, as in `test("…", { tags: ["root"] }, …)`. The only
- * valid reasons are the platform, the user's privileges and a missing program. A failed download or
- * compilation must fail the tests that need it.
+ * valid reasons are the platform, the user's privileges, and a missing program or history. A failed
+ * download or compilation must fail the tests that need it.
  */
 
 import { spawnSync } from "node:child_process";
 import { existsSync, mkdtempSync, rmSync, statSync, utimesSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
+import { PREVIOUS_RELEASE, REPOSITORY } from "../../releases/previous-commit.ts";
 
 const isLinux = process.platform === "linux";
 
@@ -27,6 +28,13 @@ export const ALLOWED_SKIPS = [
     name: "root",
     description: "needs the right to mount file systems and to create network namespaces",
     skip: spawnSync("unshare", ["--mount", "--net", "true"]).status !== 0,
+  },
+  {
+    name: "history",
+    description: "needs the previous release's commit, which a shallow clone lacks",
+    skip:
+      spawnSync("git", ["cat-file", "-e", PREVIOUS_RELEASE.commit], { cwd: REPOSITORY }).status !==
+      0,
   },
   needsProgram("openssl", "to check certificates"),
   needsProgram("systemd-analyze", "to check the systemd unit"),
