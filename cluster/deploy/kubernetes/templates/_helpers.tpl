@@ -1,4 +1,4 @@
-{{/* The content of helm.json, which src/cli/kubernetes/chart-file.ts writes. */}}
+{{/* The content of helm.json, which src/deploy/kubernetes/chart-file.ts writes. */}}
 {{- define "balsa.folder" -}}
 {{- $folder := fromJson .Values.folder -}}
 {{- if eq .Values.folder "installed" -}}

@@ -1,0 +1,50 @@
+/** Installs a machine's file into a directory, without starting its node. */
+
+import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { expect, test } from "vitest";
+import { install } from "../../src/deploy/machine/install-steps.ts";
+import type { SetupCaller } from "../../src/deploy/setup-events.ts";
+import { fromWindows, newSite } from "./new-folder.ts";
+
+async function newMachine() {
+  const site = await newSite();
+  await site.create();
+  const dir = join(site.home, "o'neil");
+  const caller: SetupCaller = {
+    onEvent: site.onEvent,
+    withSignal: (_kept, run) => run(new AbortController().signal),
+  };
+  const run = (dryRun = false) =>
+    install(site.machineFile, { dir, dryRun, program: "balsa" }, caller);
+  return { site, dir, run, environment: join(dir, "config/node.env") };
+}
+
+test("a dry run reports the changes, and makes none", async () => {
+  const { site, dir, run, environment } = await newMachine();
+  expect(await run(true)).toEqual({ isPrepared: true, status: 0 });
+  expect(site.texts.join("")).toContain(`would write ${environment}\n`);
+  expect([existsSync(dir), readdirSync(join(site.home, "archive"))]).toEqual([false, []]);
+});
+
+test("install keeps the machine's own lines from Windows, and refuses those it could lose", async () => {
+  const { site, dir, run, environment } = await newMachine();
+  await run();
+  const read = () => readFileSync(environment, "utf8");
+  const clean = read().replace(/^BALSA_LISTEN=.*/m, `BALSA_LISTEN=${site.address}`);
+  writeFileSync(environment, fromWindows(clean));
+  await run();
+  expect(read()).toBe(clean);
+
+  const refusals = [
+    [fromWindows(`BALSA_ARCHIVE_KEEP_DAYS=90\n${clean}`), /--set BALSA_ARCHIVE_KEEP_DAYS=90/],
+    [clean.replace(/^BALSA_DIR=.*/m, "$& # the large disk"), /line 3 of .* has a comment/],
+  ] as const;
+  for (const [text, reason] of refusals) {
+    writeFileSync(environment, text);
+    await expect(run()).rejects.toThrow(reason);
+    expect(read()).toBe(text);
+  }
+  expect(readdirSync(dir).sort()).toEqual(["config", "data"]);
+  expect(readdirSync(site.home).sort()).toEqual(["archive", "o'neil", "production"]);
+});
