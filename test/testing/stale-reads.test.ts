@@ -2,16 +2,25 @@
 
 import { expect, test } from "vitest";
 import { connect } from "../../src/client/index.ts";
-import { type Operation, record, recordingOf } from "../../src/testing/recorded-database.ts";
+import {
+  type RecordedOperation,
+  record,
+  recordingOf,
+} from "../../src/testing/recorded-database.ts";
 import { assertNoStaleReads, findViolations } from "../../src/testing/stale-reads.ts";
 
-type Kind = Operation["kind"];
+type Kind = RecordedOperation["kind"];
 
-const operation = (kind: Kind, index: number, invokedAt: number, returnedAt: number): Operation => {
+const operation = (
+  kind: Kind,
+  index: number,
+  invokedAt: number,
+  returnedAt: number,
+): RecordedOperation => {
   return { kind, index, invokedAt, returnedAt, text: `${kind} ${index}`, node: 1 };
 };
 
-const found = (operations: readonly Operation[]) =>
+const found = (operations: readonly RecordedOperation[]) =>
   findViolations(operations).map(({ late, missed }) => [late.text, missed.text]);
 
 test("a read that misses a write is a violation only if the write finished before the read began", () => {
