@@ -7,6 +7,7 @@ import { appendFileSync, copyFileSync, readdirSync, readFileSync, writeFileSync 
 import { join } from "node:path";
 import { build, type Metafile, type Plugin, transformSync } from "esbuild";
 import { hooksBinary } from "../engine/shared/sqlite/hooks-binary.ts";
+import { nodeOption } from "../model/node-options.ts";
 import { type Exports, shareModules, shareTypes } from "./client-files.ts";
 
 const manifest = JSON.parse(readFileSync("package.json", "utf8"));
@@ -171,10 +172,22 @@ function listNodeFiles(): void {
   appendFileSync("dist/embedded/index.js", `() => { ${urls.join("; ")} };\n`);
 }
 
+/** Gives each node option its help as a docstring, which editors show for `openNode`. */
+function documentOptions(): void {
+  const path = "dist/model/node-options.d.ts";
+  const text = readFileSync(path, "utf8").replace(/^ {4}readonly (\w+): \{$/gm, (line, name) => {
+    const { help, details, default: value } = nodeOption(name);
+    const sentences = [`${help}.`, details, value === undefined ? "" : `Default ${value}.`];
+    return `    /** ${sentences.filter(Boolean).join(" ")} */\n${line}`;
+  });
+  writeFileSync(path, text);
+}
+
 const groups = GROUPS.map((entries) => buildGroup(entries));
 writeLicenses(await Promise.all([...groups, buildGroup(["cli/program-main"], serveOnly)]), "dist");
 shareModules(manifest.exports, Object.keys(manifest.peerDependencies));
 shareTypes();
+documentOptions();
 writeCommonJs(manifest.exports);
 listNodeFiles();
 await buildConsole();

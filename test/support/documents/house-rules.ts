@@ -202,7 +202,11 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "uplot",
     ],
   },
-  bundle: { values: ["engine/shared/sqlite/hooks-binary.ts"], types: [], packages: ["esbuild"] },
+  bundle: {
+    values: ["engine/shared/sqlite/hooks-binary.ts", "model/node-options.ts"],
+    types: [],
+    packages: ["esbuild"],
+  },
   // This is the composition root, which assembles a node from its parts.
   server: {
     values: [
