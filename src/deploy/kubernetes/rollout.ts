@@ -61,7 +61,7 @@ export class Rollout {
     this.#parts = parts;
   }
 
-  /** @throws BalsaError if a node does not work. Nodes that were not replaced keep their template. */
+  /** @throws BalsaError if a node does not work. Nodes not yet replaced keep their template. */
   async run(): Promise<void> {
     const { machines, api, onEvent } = this.#parts;
     try {
