@@ -10,7 +10,6 @@ import type { TlsOptions } from "../tls/credentials.ts";
 import { CliError, EXIT } from "./result.ts";
 
 export const DAY_MS = 86_400_000;
-export const MIB = 1024 * 1024;
 
 export function databaseOption(text = "database to use (default: main)"): Option {
   return new Option("--database <name>", text).argParser(
