@@ -56,7 +56,7 @@ const REFERENCE_PROPERTIES: { readonly [type: string]: string } = {
   TSTypeReference: "typeName",
 };
 
-const INTERNAL = /@internal\b/;
+const INTERNAL = /@(internal|hidden)\b/;
 
 export class PublicApi {
   readonly dir: string;

@@ -14,7 +14,7 @@ const DAY_MS = 86_400_000;
 const MIB = 2 ** 20;
 const TIB = 2 ** 40;
 
-/** @internal */
+/** @hidden */
 export const NODE_OPTIONS = {
   id: {
     type: integer(1, 2 ** 32),
@@ -386,12 +386,12 @@ function limit(name: keyof Limits, help: string) {
   return { type, default: DEFAULT_LIMITS[name], help, ...place, limit: name };
 }
 
-/** @internal */
+/** @hidden */
 type Table = typeof NODE_OPTIONS;
 
 export type NodeOptionName = keyof Table;
 
-/** The values of the options whose entries match `With`, and do not match `Without`. @internal */
+/** The values of the options whose entries match `With`, and do not match `Without`. @hidden */
 export type OptionValues<With = unknown, Without = never> = {
   readonly [Name in keyof Table as Table[Name] extends Without
     ? never

@@ -27,7 +27,7 @@ export type OptionType =
   | { readonly kind: "choice"; readonly choices: readonly string[] }
   | { readonly kind: Exclude<keyof ValuesByKind, "integer" | "number" | "choice"> };
 
-/** The value that an option of this type has in a program. @internal */
+/** The value that an option of this type has in a program. @hidden */
 export type OptionValue<T extends OptionType> = T extends { choices: readonly (infer Choice)[] }
   ? Choice
   : ValuesByKind[T["kind"]];

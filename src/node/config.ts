@@ -22,7 +22,7 @@ import type { NodeId } from "../raft/entry.ts";
 import type { PeerVersions } from "./membership/peer-directory.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
 
-/** The options that `openNode` accepts, as the table declares them. @internal */
+/** The options that `openNode` accepts, as the table declares them. @hidden */
 export type ProgramOptions = OptionValues<unknown, { isCommandOnly: true }>;
 
 /** The options that have a default. */
