@@ -15,16 +15,23 @@ import { temporaryObjects } from "./statements.ts";
 
 const UNDO = new Error("undo");
 
-/** @throws the error that running the migrations would throw */
+/**
+ * @param isBeforeRun whether a real run follows, which a result that may be wrong must not prevent
+ * @throws the error that running the migrations would throw
+ */
 export async function dryRun(
   db: Database,
   pending: readonly MigrationScript[],
   deadlineMs: number,
   totalMs: number,
+  isBeforeRun = false,
 ): Promise<void> {
   const [hasKeys] = (await db.prepare("PRAGMA foreign_keys").raw().get()) ?? [];
   const passed = new Set<Migration>();
+  const needsKeys = pending.some((each) => each.keys === "on");
   const run = async (tx: Transaction, foreignKeys: boolean) => {
+    // Without its cascades, a right migration leaves orphans.
+    const checksOrphans = hasKeys && (foreignKeys || !needsKeys || !isBeforeRun);
     for (const script of pending) {
       const { migration } = script;
       const keys = foreignKeys && hasKeys ? script.keys : "on";
@@ -33,7 +40,7 @@ export async function dryRun(
         if (!isStatementError(error)) throw error;
         throw keys === "either" ? UNDO : script.located(error, 0);
       });
-      if (hasKeys && (await hasNewOrphans(tx)) && !passed.has(migration))
+      if (checksOrphans && (await hasNewOrphans(tx)) && !passed.has(migration))
         throw orphanError(migration);
       await endRequest(tx, migration);
       passed.add(migration);
@@ -42,7 +49,7 @@ export async function dryRun(
   };
   for (const foreignKeys of [true, false]) {
     if (passed.size === pending.length) return;
-    if (!foreignKeys && pending.some((each) => each.keys === "on"))
+    if (!foreignKeys && needsKeys && !isBeforeRun)
       warnInexact((pending[passed.size] as MigrationScript).migration);
     const options = {
       locking: "database",

@@ -209,23 +209,24 @@ async function applyPending(
       const records = [...updates, recordStatement(next), ...toolStatements(next, history)];
       const rowCount = at === 0 ? history.applied.length : plan.rowCount + at;
       onStarted?.(next.name);
-      const scriptOf = (each: Migration, trustsNext: boolean) =>
-        new MigrationScript(each, folder.migrations, pending, trustsNext);
-      const alone = scriptOf(next, false);
-      const isWritten = await write(writer, rowCount, records, alone).catch(async (error) => {
+      const scriptOf = (each: Migration, trustedCount: number) =>
+        new MigrationScript(each, folder.migrations, pending, pending.slice(0, trustedCount));
+      const alone = scriptOf(next, 0);
+      const isWritten = await write(writer, rowCount, records, alone).catch(async (first) => {
         // A rebuild may leave an object to a later file only if the run will get past that file.
-        const last = alone.hasLosses
-          ? pending.findLastIndex((each) => mayRestore(each, error))
-          : -1;
-        if (last <= at) throw error;
-        const scripts = pending.slice(at, last + 1).map((each) => scriptOf(each, true));
-        try {
-          await dryRun(db, scripts, deadlineMs, totalMsOf(scripts.length, deadlineMs));
-        } catch (failure) {
-          if ((await readHistory(db)).applied.length === rowCount) throw failure;
-          return false;
+        for (let [error, scripts] = [first, [alone]]; ; ) {
+          const end = pending.findLastIndex((each) => mayRestore(each, error)) + 1;
+          if (end <= at + scripts.length || !scripts.some((each) => each.hasLosses)) throw error;
+          scripts = pending.slice(at, end).map((each) => scriptOf(each, end));
+          try {
+            await dryRun(db, scripts, deadlineMs, totalMsOf(scripts.length, deadlineMs), true);
+          } catch (failure) {
+            if ((await readHistory(db)).applied.length !== rowCount) return false;
+            error = failure;
+            continue;
+          }
+          return write(writer, rowCount, records, scriptOf(next, end));
         }
-        return write(writer, rowCount, records, scriptOf(next, true));
       });
       if (!isWritten) break;
       done.push(next.name);
@@ -303,7 +304,9 @@ async function tryPending(
 ): Promise<string[]> {
   const files = await readMigrations(folder);
   const { pending } = new Plan(files, await readHistory(db)).toRun(choices);
-  const scripts = pending.map((each) => new MigrationScript(each, files.migrations, pending, true));
+  const scripts = pending.map(
+    (each) => new MigrationScript(each, files.migrations, pending, pending),
+  );
   if (pending.length > 0)
     await dryRun(db, scripts, deadlineMs, totalMsOf(pending.length, deadlineMs));
   return pending.map(({ name }) => name);

@@ -30,13 +30,13 @@ export function isSafeToRepeat(sql: string, between: readonly string[]): boolean
     heads.some(
       ({ name, rest }) => name === table && rest[0] === "add" && rest.slice(1, 3).includes(column),
     );
-  /** Whether a rebuild restores an earlier definition, and loses no column that has been added. */
-  const restores = (table: string) =>
+  /** Whether a rebuild restores an earlier definition, and copies each column that exists now. */
+  const restores = (table: string, copied: readonly string[] | null) =>
     since.some(({ name }) => name === table) &&
     [...(now.get(table) ?? [])].every(
       (part) =>
         !part.startsWith("column ") ||
-        first.get(table)?.has(part) ||
+        (first.get(table)?.has(part) && (copied?.includes(part.slice("column ".length)) ?? true)) ||
         // Prisma announces that in a comment.
         sql.toLowerCase().includes(`about to drop the ${part.replace(" ", " `")}\``),
     );
@@ -49,7 +49,7 @@ export function isSafeToRepeat(sql: string, between: readonly string[]): boolean
         return true;
       const name = renamed(table, at);
       if (!created.has(table) || !first.has(name)) return false;
-      return !now.has(name) || (sources.has(sourceOf(statement)) && restores(name));
+      return !now.has(name) || (sources.has(sourceOf(statement)) && restores(name, columns));
     }
     if (head?.type !== "table" || head.verb === "create" || head.rest[0] === "add") return true;
     const { verb, name, newName, rest } = head;

@@ -68,12 +68,12 @@ export class MigrationScript {
   /** The built statements, with the position in the file of those that it contains. */
   #steps: readonly { readonly text: string; readonly at?: number; readonly start?: number }[] = [];
 
-  /** @param trustsNext whether a later pending migration may restore what a rebuild loses */
+  /** @param trusted the first pending migrations, which may restore what a rebuild loses */
   constructor(
     migration: Migration,
     folder: readonly Migration[],
     pending: readonly Migration[],
-    trustsNext: boolean,
+    trusted: readonly Migration[],
   ) {
     const at = folder.indexOf(migration);
     this.migration = migration;
@@ -81,7 +81,7 @@ export class MigrationScript {
     this.keys = keysOf(joined(this.#own.map(({ text }) => text)), migration.keys !== "on");
     this.#earlier = folder.slice(0, at);
     this.#applied = folder.slice(at + 1).filter((each) => !pending.includes(each));
-    this.#next = trustsNext ? pending.slice(pending.indexOf(migration) + 1) : [];
+    this.#next = trusted.slice(pending.indexOf(migration) + 1);
   }
 
   /** Returns the file's statements, and those that check its rebuilds and keep their counters. */

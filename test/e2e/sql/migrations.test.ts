@@ -676,3 +676,28 @@ test.for([
   await migrate(db, folder);
   await expectAsSqlite(ACCOUNTS + sql);
 });
+
+test("a rebuild does not run if the second of two files that restore its objects fails", async () => {
+  const ofAudit = "CREATE TRIGGER noted AFTER INSERT ON audit BEGIN SELECT 1; END";
+  const rebuildAudit = "CREATE TABLE n (name); DROP TABLE audit; ALTER TABLE n RENAME TO audit";
+  await addFiles([
+    `${ACCOUNTS}; ${ofAudit}`,
+    `${COPY_FIRST}; ${rebuildAudit}`,
+    `${TRIGGER}; ${UNIQUE}`,
+    `${ofAudit}; DELETE FROM nowhere`,
+  ]);
+  await expect(migrate(db, folder)).rejects.toThrow("4.sql:1: no such table: nowhere");
+  expect(await objectNames()).toContain("noted");
+});
+
+test("a rebuild that relies on a later file runs although a file between them needs a cascade", async () => {
+  await addFiles([
+    `${ACCOUNTS}; CREATE TABLE owner (id INTEGER PRIMARY KEY); INSERT INTO owner VALUES (1), (2);
+     CREATE TABLE pet (owner REFERENCES owner ON DELETE CASCADE); INSERT INTO pet VALUES (1), (2)`,
+    `PRAGMA foreign_keys = OFF; DELETE FROM audit; ${COPY_FIRST}`,
+    "DELETE FROM owner WHERE id = 2",
+    `${TRIGGER}; ${UNIQUE}`,
+  ]);
+  await migrate(db, folder);
+  expect(await count("pet")).toBe(1);
+});

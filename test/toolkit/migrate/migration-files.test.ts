@@ -276,6 +276,7 @@ describe("history", () => {
   test.for([
     [rebuild("a", "a * 100"), rebuild("a NOT NULL")],
     [rebuild("a"), rebuild("a, b")],
+    [rebuild("a, b DEFAULT 0"), "ALTER TABLE t RENAME b TO c; ALTER TABLE t RENAME c TO b"],
     [
       "DROP VIEW v; UPDATE t SET a = a * 100; CREATE VIEW v AS SELECT 1",
       "DROP VIEW v; CREATE VIEW v AS SELECT 2",
