@@ -1,6 +1,13 @@
 /** Installs a machine's file into a directory, without starting its node. */
 
-import { existsSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  statSync,
+  utimesSync,
+  writeFileSync,
+} from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { install } from "../../src/deploy/machine/install-steps.ts";
@@ -33,12 +40,17 @@ test("install keeps the machine's own lines from Windows, and refuses those it c
   const read = () => readFileSync(environment, "utf8");
   const clean = read().replace(/^BALSA_LISTEN=.*/m, `BALSA_LISTEN=${site.address}`);
   writeFileSync(environment, fromWindows(clean));
+  utimesSync(environment, 1, 1);
   await run();
   expect(read()).toBe(clean);
+  // The time tells a later run that a running node has not read this text.
+  expect(statSync(environment).mtimeMs).toBeGreaterThan(1_000);
 
   const refusals = [
     [fromWindows(`BALSA_ARCHIVE_KEEP_DAYS=90\n${clean}`), /--set BALSA_ARCHIVE_KEEP_DAYS=90/],
     [clean.replace(/^BALSA_DIR=.*/m, "$& # the large disk"), /line 3 of .* has a comment/],
+    [`${clean}BALSA_ADVERTISE=localhost\n`, /BALSA_ADVERTISE is invalid/],
+    [`${clean}BALSA_INSECURE=1\n`, /BALSA_INSECURE=1: leave it out/],
   ] as const;
   for (const [text, reason] of refusals) {
     writeFileSync(environment, text);

@@ -67,14 +67,14 @@ export function planInstall(
 
   const environment = environmentText(target.variables, place.environment);
   const environmentPath = join(configDir, ENVIRONMENT_FILE);
-  // This compares the bytes, because a shell would misread a BOM or CRLF.
-  if (
-    place.environment === null ||
-    !readFileSync(environmentPath).equals(Buffer.from(environment))
-  ) {
+  const isStored = (text: string) =>
+    place.environment !== null && readFileSync(environmentPath).equals(Buffer.from(text));
+  if (!isStored(environment)) {
     const details = differences(place.variables, target.variables);
+    // With a BOM or CRLF, the node may have started with other values than those that were read.
+    const wasPlain = isStored(place.environment ?? "");
     // A node learns its peers from the cluster.
-    const matters = details.some((line) => !line.startsWith("BALSA_PEERS="));
+    const matters = !wasPlain || details.some((line) => !line.startsWith("BALSA_PEERS="));
     needsRestart ||= matters;
     const apply = async () => {
       const before = matters ? null : statSync(environmentPath);

@@ -7,6 +7,7 @@ import { dirname, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { OperatorError } from "../../model/operator.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
+import { checkSettings } from "../../server/node-settings.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, renameDurably } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
 import { sharedVariables } from "../folder/configuration.ts";
@@ -63,6 +64,7 @@ export function findInstallation(dir: string | undefined): Installation {
  * Returns the node's environment. The machine keeps its directory and addresses.
  *
  * @param anyHost the host that stands for all of this machine's addresses
+ * @throws BalsaError INVALID_ARGUMENT if the node would refuse one of its addresses
  */
 export function nodeVariables(
   { machine, record }: MachineSettings,
@@ -76,11 +78,15 @@ export function nodeVariables(
     .some((one) => one.endsWith(`=${machine.address}`));
   const { BALSA_LISTEN: listen, BALSA_ADVERTISE: advertise } =
     isSame === true ? variables : ({} as Variables);
+  const own = {
+    BALSA_LISTEN: listen ?? `${anyHost}:${parseAddress(machine.address).port}`,
+    ...(advertise === undefined ? {} : { BALSA_ADVERTISE: advertise }),
+  };
+  checkSettings(own);
   return {
     BALSA_ID: `${machine.id}`,
     BALSA_DIR: dataDir,
-    BALSA_LISTEN: listen ?? `${anyHost}:${parseAddress(machine.address).port}`,
-    ...(advertise === undefined ? {} : { BALSA_ADVERTISE: advertise }),
+    ...own,
     BALSA_PEERS: record.machines.map(peerOf).join(","),
     BALSA_JOIN_IF_EMPTY: "1",
     BALSA_TLS_CERT: cert,
