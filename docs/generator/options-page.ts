@@ -1,7 +1,6 @@
 /** Prints the reference of the node options from their table. */
 
 import { type NodeOption, OPTION_LIST } from "../../src/model/node-options.ts";
-import type { OptionScope } from "../../src/model/option-entry.ts";
 
 const INTRODUCTION = `# Node options
 
@@ -11,10 +10,7 @@ Generated from \`src/model/node-options.ts\` by \`make api\`.
 [\`openNode\`](embedded.md#opennode) takes it under the name in the third column.
 A cluster's [folder](../guides/change-cluster.md) sets it with \`balsa renew --set VARIABLE=VALUE\`, unless noted.`;
 
-const IN_A_FOLDER: { readonly [scope in OptionScope]?: string } = {
-  machine: "`balsa install` sets it for each machine.",
-  manual: "A folder cannot set it.",
-};
+const PER_MACHINE = "`balsa install` sets it for each machine.";
 
 export function printOptions(): string {
   const shown = OPTION_LIST.filter(({ group }) => group !== "hidden");
@@ -32,7 +28,7 @@ function printRow(option: NodeOption): string {
   const { name, long, variable, limit, help, details, scope, change } = option;
   const embedded = limit === undefined ? (option.isCommandOnly ? null : name) : `limits.${limit}`;
   const names = [long, variable, embedded].map((one) => (one === null ? "" : `\`${one}\``));
-  const folder = change === undefined ? IN_A_FOLDER[scope] : `With a folder, ${change}.`;
+  const folder = scope === "machine" ? PER_MACHINE : change && `With a folder, ${change}.`;
   const meaning = [`${help}.`, details, folder].filter(Boolean).join(" ");
   return `| ${[...names, printValues(option), printAmount(option, option.default), meaning].join(" | ")} |`;
 }

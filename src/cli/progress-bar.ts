@@ -5,6 +5,7 @@
 import { createRequire } from "node:module";
 import type { SingleBar } from "cli-progress";
 import type { ProgressUpdate } from "../model/operator.ts";
+import { formatBytes } from "../std/format-bytes.ts";
 import { terminalText } from "../std/terminal-text.ts";
 
 const require = createRequire(import.meta.url);
@@ -51,5 +52,5 @@ function progressText({ step, done, total = null, unit = "bytes" }: ProgressUpda
   if (done === undefined) return name;
   const amounts = total === null ? [done] : [Math.min(done, total), total];
   if (unit !== "bytes") return `${amounts.join(" of ")} ${unit}, ${name}`;
-  return `${amounts.map((bytes) => (bytes / 1e6).toFixed(1)).join(" of ")} MB, ${name}`;
+  return `${amounts.map(formatBytes).join(" of ")}, ${name}`;
 }

@@ -82,12 +82,14 @@ export const NODE_OPTIONS = {
     help: "continuously back up the cluster to this location: file:///DIR or s3://BUCKET/PREFIX",
     scope: "folder",
     change: "use balsa renew --archive URL",
+    namesCluster: true,
   },
   archiveKey: {
     type: { kind: "file" },
     help: "file with the keys of an encrypted archive, one per line; the first encrypts",
     scope: "folder",
     change: "add its keys to the folder's archive.key",
+    namesCluster: true,
   },
   archiveCredentials: {
     type: { kind: "function" },
@@ -105,6 +107,7 @@ export const NODE_OPTIONS = {
     help: "CA certificate; enables TLS",
     scope: "folder",
     change: "copy the CA into the folder's certs/ca.pem, with its ca.key if it is a new one",
+    namesCluster: true,
     isCommandOnly: true,
   },
   tlsCert: {
@@ -124,6 +127,7 @@ export const NODE_OPTIONS = {
     help: "accept connections without TLS, even from other machines",
     details: "Loopback needs no TLS in any case.",
     scope: "manual",
+    change: "leave it out, because the machines always use TLS",
   },
   untilEof: {
     type: { kind: "boolean" },

@@ -55,8 +55,10 @@ export interface NodeOptionEntry {
   /** Further sentences for the reference. */
   readonly details?: string;
   readonly scope: OptionScope;
-  /** For the scope "folder", the advice on how to change the value. */
+  /** For the scopes "folder" and "manual", the advice on how to change the value in a folder. */
   readonly change?: string;
+  /** Set if commands also use the variable to choose a cluster, so a shell may have another's. */
+  readonly namesCluster?: true;
   /** The heading in `--help`, or "hidden". By default, it is listed first. */
   readonly group?: "Times" | "Resources" | "Request limits" | "hidden";
   /** The flag and its placeholder, if they do not follow from the name and the type. */

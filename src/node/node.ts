@@ -166,7 +166,7 @@ export class Node implements NodeService {
     this.#reads = new Reads({
       ...reading,
       handleFailure,
-      readDeadlineMs: config.readDeadlineMs,
+      config,
       admission: this.#admission,
       metrics: this.metrics,
       readers: engine.readers,

@@ -40,9 +40,7 @@ export function toNodeOptions(options: ServeOptions): Omit<NodeOptions, "adverti
 export function checkSettings(variables: { readonly [name: string]: string }): void {
   const given = Object.entries(variables).flatMap(([name, text]) => {
     if (!/^balsa/i.test(name)) return [];
-    const option = OPTION_LIST.find(
-      ({ variable, scope }) => variable === name && scope !== "manual",
-    );
+    const option = OPTION_LIST.find(({ variable }) => variable === name);
     if (option === undefined) {
       const unknown = `${name} is not among the variables in balsa serve --help`;
       throw new OperatorError("INVALID_ARGUMENT", variableWarnings({ [name]: text })[0] ?? unknown);

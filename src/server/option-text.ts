@@ -14,7 +14,8 @@ export function parseOptionText({ type }: NodeOption, text: string, before?: unk
     case "integer":
       return integerInRange(text, type.min, type.max);
     case "number":
-      return Number(text);
+      // `Number` would read an empty text as 0, which turns a check off.
+      return text.trim() === "" ? Number.NaN : Number(text);
     case "boolean":
       return ["1", "true", "yes"].includes(text.toLowerCase());
     case "switch":

@@ -46,7 +46,8 @@ test("init and renew name each option in the shell that the folder lacks, with i
   const advice = () =>
     site.texts.splice(0).flatMap((text) => /value of (.*)/.exec(text)?.[1] ?? []);
   const variables = {
-    BALSA_ARCHIVE: site.archive,
+    BALSA_ARCHIVE: "s3://of-another-cluster",
+    BALSA_TLS_CA: "of-another-cluster.pem",
     BALSA_READERS_MAX: "2",
     BALSA_ARCHIVE_KEEP_DAYS: "30",
     BALSA_LOG_LEVEL: "",

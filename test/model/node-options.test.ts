@@ -41,6 +41,7 @@ test.for(NUMERIC)("$name has the same effect and range everywhere", (option) => 
   const beyond = `${max + 1}`;
   expect(() => configOfServe([`${long}`, beyond])).toThrow(`${max}`);
   expect(() => checkSettings({ [`${variable}`]: beyond })).toThrow(`${max}`);
+  expect(() => checkSettings({ [`${variable}`]: "" })).toThrow(`${max}`);
   expect(() => checkEmbeddedOptions({ ...embedded, ...given(max + 1) })).toThrow(`${max}`);
 });
 

@@ -43,7 +43,14 @@ function aLeader(readLease = true) {
   const raft = { status: () => ({ ...status }) as RaftStatus, readIndex };
   const gate = new ReadGate({ environment, config: { electionMs: 500, readLease }, raft, driver });
   const reads = new Reads({
-    ...{ id: 1, readDeadlineMs: 1_000, environment, gate, driver, refuseRead: () => null },
+    ...{
+      id: 1,
+      config: { readDeadlineMs: 1_000 },
+      environment,
+      gate,
+      driver,
+      refuseRead: () => null,
+    },
     metrics: new NodeMetrics(environment),
     admission: new AdmissionControl(DEFAULT_LIMITS),
     readers: {

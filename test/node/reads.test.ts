@@ -17,7 +17,7 @@ test("an empty query is rejected, because it would needlessly hold a snapshot on
   const metrics = new NodeMetrics(environment as unknown as Environment);
   const parts = {
     id: 1,
-    readDeadlineMs: 1_000,
+    config: { readDeadlineMs: 1_000 },
     environment,
     metrics,
     admission: new AdmissionControl({ ...DEFAULT_LIMITS, pendingReads: 1 }),
@@ -44,7 +44,7 @@ test("a read fails if a repair replaced the database with an older one after the
   const environment = { monotonicMs: () => 0, defer: () => {} };
   const sinks: QuerySink[] = [];
   const reads = new Reads({
-    readDeadlineMs: 1_000,
+    config: { readDeadlineMs: 1_000 },
     environment,
     metrics: new NodeMetrics(environment as unknown as Environment),
     admission: new AdmissionControl(DEFAULT_LIMITS),

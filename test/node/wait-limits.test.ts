@@ -21,7 +21,13 @@ function start(place: Place, maxWaitMs: number | undefined) {
   const metrics = new NodeMetrics(environment);
   const admission = new AdmissionControl(DEFAULT_LIMITS);
   const reads = new Reads({
-    ...{ readDeadlineMs: 60_000, environment, metrics, admission, driver: { applied: 0 } },
+    ...{
+      config: { readDeadlineMs: 60_000 },
+      environment,
+      metrics,
+      admission,
+      driver: { applied: 0 },
+    },
     gate: {
       admit(_call: unknown, read: PendingQuery) {
         held.push(read);

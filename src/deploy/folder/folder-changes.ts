@@ -102,11 +102,10 @@ export async function applyChanges(
 /** Warns of each option in this process's environment that the folder could have, but lacks. */
 export function warnOfUnusedVariables(saved: SavedCluster, onEvent: OnEvent): void {
   const stored = allDigests(sharedVariables(saved));
-  for (const { scope, variable, type, change } of OPTION_LIST) {
-    if (variable === null || (scope !== "setting" && scope !== "folder")) continue;
+  for (const { scope, variable, change, namesCluster } of OPTION_LIST) {
+    if (variable === null || namesCluster || (scope !== "setting" && scope !== "folder")) continue;
     const value = process.env[variable];
-    if (!value || isAmong(stored, variable, type.kind === "url" ? withRegion(value) : value))
-      continue;
+    if (!value || isAmong(stored, variable, value)) continue;
     const advice = change ?? `use balsa renew --set ${variable}`;
     const text = `the folder does not have this shell's value of ${variable}. If the nodes need it, ${advice}`;
     onEvent({ kind: "warning", text });

@@ -13,6 +13,7 @@ import type { Environment } from "../../ports/environment.ts";
 import type { QueryCall, QueryCallSink, ServedBy } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { AdmissionControl } from "../admission.ts";
+import type { NodeConfig } from "../config.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
 import type { NodeMetrics } from "../node-metrics.ts";
 import { RequestCost } from "../request-cost.ts";
@@ -21,7 +22,7 @@ import { type LimitedRead, WaitLimits } from "./wait-limits.ts";
 
 export interface ReadsParts {
   readonly id: NodeId;
-  readonly readDeadlineMs: number;
+  readonly config: Pick<NodeConfig, "readDeadlineMs">;
   readonly environment: Environment;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
@@ -99,7 +100,8 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   #firstChunkMs: number | null = null;
 
   constructor(call: QueryCall, sink: QueryCallSink, parts: ReadsParts) {
-    const { readDeadlineMs, environment } = parts;
+    const { environment } = parts;
+    const { readDeadlineMs } = parts.config;
     this.bytes = querySize(call) + 64;
     this.#deadlineMs =
       call.timeoutMs > 0 ? Math.min(call.timeoutMs, readDeadlineMs) : readDeadlineMs;

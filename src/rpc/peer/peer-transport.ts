@@ -35,6 +35,7 @@ import {
 import { ownPlatform, type Platform, platformConflict, versionConflict } from "./platform.ts";
 
 const MIB = 1024 * 1024;
+const CONFLICTS_MAX = 32;
 
 const DEFAULT_PEER_TIMING: PeerTiming = {
   redialMinMs: 20,
@@ -108,6 +109,8 @@ export class PeerTransport implements Transport {
    * once.
    */
   readonly #refused = new Map<NodeId, string>();
+  /** The conflicts that have been logged, each with its process and minute. */
+  readonly #conflicts = new Set<string>();
   #events: TransportEvents | null = null;
   #hello: (() => PeerHello) | null = null;
   #revoked: readonly NodeId[] = [];
@@ -398,7 +401,11 @@ export class PeerTransport implements Transport {
       const { version, to } = hello;
       const facts = { remote: connection.remote, version, from: hello.id, to, id };
       const why = misled ? "it has the wrong address, or uses this node's id" : conflict;
-      logger.warn(facts, `refused a peer's connection: ${why}`);
+      // A node of another release redials several times a second until it is replaced.
+      const minute = `${hello.run} ${why} ${Math.floor(performance.now() / 60_000)}`;
+      const isRepeat = !misled && this.#conflicts.has(minute);
+      if (this.#conflicts.add(minute).size > CONFLICTS_MAX) this.#conflicts.clear();
+      if (!isRepeat) logger.warn(facts, `refused a peer's connection: ${why}`);
       // Reply with a hello so that the other side can see which node it has reached.
       this.#refuse(incoming, this.#encodedHello(hello.id));
       return;
