@@ -1,6 +1,15 @@
 /** Tests dates, batched reads and unhandled errors with Prisma's own client. */
 
-import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
+import {
+  afterAll,
+  beforeAll,
+  beforeEach,
+  describe,
+  expect,
+  onTestFinished,
+  test,
+  vi,
+} from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { DateColumns } from "../../../src/toolkit/adapters/prisma/date-columns.ts";
@@ -227,6 +236,96 @@ describe("Prisma's dates", () => {
     expect(await executeWithDates({ sql, args: [] }, dates, async (sent) => sent)).toBe(sql);
   });
 
+  const sent = async (dates: DateColumns, sql: string, ...args: unknown[]) =>
+    executeWithDates({ sql, args }, dates, async (text) => text);
+
+  test("leave a join of small tables alone only while they share one format", async () => {
+    await db.exec(`${COUPON}; ${VISIT}; ${numbers(500)} INSERT INTO Visit (at) SELECT id FROM n;
+      INSERT INTO Coupon (expires) SELECT at FROM Visit`);
+    const dates = new DateColumns(db);
+    await dates.refresh();
+    const sql = "SELECT count(*) FROM Coupon c JOIN Visit v ON v.at = c.expires";
+    expect(await sent(dates, sql)).toBe(sql);
+    await db.exec("UPDATE Coupon SET expires = '1970-01-01T00:00:00.250Z' WHERE id = 250");
+    expect(
+      await db
+        .prepare(await sent(dates, sql))
+        .pluck()
+        .get(),
+    ).toBe(500);
+  });
+
+  test("do not rescan a large column of text that ends in Z", async () => {
+    await db.exec(`${COUPON}; CREATE INDEX by_date ON Coupon (expires); ${numbers(2000)}
+      INSERT INTO Coupon (expires) SELECT '${at(1).toISOString()}' FROM n`);
+    const dates = new DateColumns(db);
+    await dates.refresh();
+    const keyset = "SELECT id FROM Coupon WHERE (expires, id) > (?, 5)";
+    expect(await sent(dates, keyset, at(1))).toBe(keyset);
+    const read = vi.spyOn(dates, "read");
+    await sent(
+      dates,
+      "WITH q AS (SELECT ? AS t) SELECT id FROM Coupon, q WHERE expires > t",
+      at(1),
+    );
+    expect(read).not.toHaveBeenCalled();
+  });
+
+  test("can fill a list beyond the limit of parameters", async () => {
+    await db.exec(`${COUPON}; CREATE INDEX by_date ON Coupon (expires); ${ROWS}`);
+    const prisma = await prismaClient(cluster.url);
+    const where = { expires: { in: Array.from({ length: 40_000 }, (_, hour) => at(hour)) } };
+    expect(await prisma.coupon.findMany({ where })).toHaveLength(6);
+  });
+
+  test("stay text for a date function, and become milliseconds in arithmetic", async () => {
+    await db.exec(
+      `${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${ms(1)}), (2, ${ms(4)})`,
+    );
+    const prisma = await prismaClient(cluster.url);
+    const find = async (sql: string) => ids(await prisma.$queryRawUnsafe(sql, at(3)));
+    const from = "SELECT id FROM Coupon, q WHERE";
+    for (const sql of [
+      `WITH q AS (SELECT ? AS t) ${from} expires / 1000 <= unixepoch(q.t)`,
+      `WITH q(t) AS (VALUES (?)) ${from} expires <= unixepoch(t) * 1000 AND expires IS NOT NULL`,
+      `WITH p AS (SELECT ? t), q AS (SELECT unixepoch(t) * 1000 u FROM p) ${from} expires <= u`,
+      "SELECT (? - expires) / 7200000 AS id FROM Coupon LIMIT 1",
+    ])
+      expect(await find(sql), sql).toBe("1");
+    const both = `WITH q AS (SELECT ? AS t) ${from} expires <= t AND date(t) > '2026'`;
+    await expect(find(both)).rejects.toThrow("bind the Date separately");
+  });
+
+  test.each(["%Y", "%Y-%m"])("compare as text with the result of strftime('%s')", async (part) => {
+    await db.exec(
+      `${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${iso(1)}), (2, '2027-01-01')`,
+    );
+    const prisma = await prismaClient(cluster.url);
+    const sql = `SELECT id, strftime('${part}', expires) AS part FROM Coupon GROUP BY part HAVING part`;
+    expect(ids(await prisma.$queryRawUnsafe(`${sql} <= ?`, at(3)))).toBe("1");
+    expect(ids(await prisma.$queryRawUnsafe(`${sql} > ?`, at(3)))).toBe("2");
+  });
+
+  test("sort a raw query by the column that SQLite would choose", async () => {
+    await db.exec(`${COUPON}; ${VISIT}; ${ROWS};
+      INSERT INTO Visit (id, expires) SELECT id, 9 - id FROM Coupon`);
+    const prisma = await prismaClient(cluster.url);
+    const find = async (sql: string) => ids(await prisma.$queryRawUnsafe(`${sql} NULLS LAST`));
+    for (const sql of [
+      "SELECT c.* FROM Coupon c LEFT JOIN Coupon p ON p.id = c.id - 1 ORDER BY expires",
+      "SELECT * FROM Coupon JOIN Visit USING (id) ORDER BY expires",
+      "SELECT c.* FROM Visit v JOIN Coupon AS c ON c.id = v.id ORDER BY expires",
+      "SELECT c.* FROM Coupon c JOIN (SELECT * FROM Coupon) l ON l.id = c.id ORDER BY expires",
+      "SELECT * FROM (SELECT id FROM Visit) JOIN Coupon USING (id) ORDER BY expires",
+      "SELECT id FROM Coupon WHERE id IN (SELECT id FROM Visit) ORDER BY expires",
+      "SELECT id, expires AS due FROM Coupon ORDER BY due",
+      "SELECT id, c.expires issued FROM Coupon c ORDER BY issued",
+    ])
+      expect(await find(sql), sql).toBe("1234567");
+    const byText = "SELECT v.* FROM Coupon c JOIN Visit v ON c.id = v.id ORDER BY expires";
+    expect(await find(byText)).toBe("7654321");
+  });
+
   test("can sort a raw UNION", async () => {
     await db.exec(`${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, 20), (2, 10)`);
     const prisma = await prismaClient(cluster.url);
@@ -289,6 +388,47 @@ describe("Prisma's dates", () => {
     const steps = plan.filter(({ parent }) => parent === 0).map(({ detail }) => detail);
     expect(steps.join()).toMatch(/SEARCH Coupon USING INDEX|MULTI-INDEX OR/);
     expect(steps.join()).not.toMatch(/SCAN|TEMP B-TREE/);
+  });
+});
+
+describe("a nested $transaction that fails", () => {
+  const add = (tx: Client, id: number) => tx.coupon.create({ data: { id } });
+  const stored = async () => (await db.prepare("SELECT id FROM Coupon").pluck().all()).join("");
+  beforeEach(() => db.exec(COUPON).then(() => {}));
+
+  test("undoes only its own writes, including those of deeper levels", async () => {
+    const prisma = await prismaClient(cluster.url);
+    await prisma.$transaction(async (tx: Client) => {
+      await add(tx, 1);
+      const nested = tx.$transaction(async (inner: Client) => {
+        await Promise.all([add(inner, 2), add(tx, 3)]);
+        await inner.$transaction((deepest: Client) => add(deepest, 4));
+        await add(inner, 5);
+        throw new Error("undo");
+      });
+      await expect(nested).rejects.toThrow("undo");
+      await tx.$transaction((inner: Client) => add(inner, 6));
+      await add(tx, 7);
+    });
+    expect(await stored()).toBe("167");
+  });
+
+  test("prevents the commit if it has undone another branch's write", async () => {
+    const prisma = await prismaClient(cluster.url);
+    const [begun, written] = [gate(), gate()];
+    const outcome = prisma.$transaction(async (tx: Client) => {
+      await add(tx, 1);
+      await Promise.allSettled([
+        tx.$transaction(async () => {
+          begun.open();
+          await written.opened;
+          throw new Error("undo");
+        }),
+        begun.opened.then(() => add(tx, 2)).then(written.open),
+      ]);
+    });
+    await expect(outcome).rejects.toThrow("has also undone a write");
+    expect(await stored()).toBe("");
   });
 });
 

@@ -104,7 +104,7 @@ export class CallbackDetector {
     this.#batched.watch(transaction);
     transaction.outerReadGuard?.addContext(() => context.getStore()?.includes(callback) === true);
     await nextTurn();
-    passToCallback([callback, ...enclosing]);
+    passToCallback(context, [callback, ...enclosing]);
     return transaction;
   }
 
@@ -193,16 +193,21 @@ function isAwaitedBy(callback: Callback): boolean {
  * Call this in a fresh event loop turn, so that the only reactions are those that return the
  * transaction to METHOD.
  */
-function passToCallback(callbacks: readonly Callback[]): void {
+export function passToCallback<T>(
+  storage: AsyncLocalStorage<T>,
+  store: T,
+  onCall?: () => void,
+): void {
   let isCalled = false;
   const stop = promiseHooks.createHook({
-    before: () => (isCalled ? stop() : context.enterWith(callbacks)),
+    before: () => (isCalled ? stop() : storage.enterWith(store)),
     // Node 24 skips `before` for promises awaited before the hook was installed, and Prisma's
     // promises restore their own context.
     init: () => {
       if (callSites().some((site) => site.getFunctionName() === METHOD && !site.isAsync())) {
         isCalled = true;
-        context.enterWith(callbacks);
+        storage.enterWith(store);
+        onCall?.();
       } else if (isCalled) stop();
     },
   });

@@ -29,6 +29,7 @@ export interface DateColumn {
 /** What is known about all rows of a column. */
 export interface ColumnScan {
   readonly formats: readonly string[];
+  readonly rows: number;
   readonly isLarge: boolean;
 }
 
@@ -74,7 +75,7 @@ const COLUMNS = `
 
 const VIEWS = "SELECT name FROM sqlite_schema WHERE type = 'view'";
 /** A view has no rowid, and may use an index of its tables. */
-const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, 0, NULL FROM pragma_table_info(?1) c WHERE ${IS_DATE}`;
+const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, 0, NULL, ${IS_DATE} FROM pragma_table_info(?1) c`;
 
 const ALL_COLUMNS = `SELECT t.name, c.name FROM pragma_table_list t, pragma_table_info(t.name) c
   WHERE t.schema = 'main' AND t.type = 'table'`;
@@ -156,15 +157,16 @@ export class DateColumns {
     return this.#scanOf(column).first;
   }
 
-  /**
-   * Returns the formats of all rows. It scans them now, unless the table is large and has only the
-   * format that the adapter writes.
-   */
+  /** Repeats a column's scan now. If that fails, its formats are unknown. */
+  async rescan(column: DateColumn): Promise<void> {
+    this.#scanOf(column).result = await this.#scan(column).catch(() => null);
+  }
+
+  /** Returns the formats of all rows. It scans them now, unless the table is large and uniform. */
   async currentFormats(column: DateColumn): Promise<readonly string[]> {
     await this.firstScan(column);
     const last = this.scanned(column);
-    const isUsual = `${last?.formats}` === FORMAT_NAMES[this.formatFor(column)];
-    return (last?.isLarge && isUsual ? last : await this.#scan(column)).formats;
+    return (last?.isLarge && isUniform(last.formats) ? last : await this.#scan(column)).formats;
   }
 
   /** Runs a query outside any transaction. */
@@ -205,8 +207,9 @@ export class DateColumns {
         .all([`${view}`])
         .catch(() => []);
     const views = await Promise.all((await db.prepare(VIEWS).pluck().all()).map(ofView));
-    for (const column of (views.flat() as Found[]).map(toColumn)) {
-      columns.push(column);
+    for (const row of views.flat() as Found[]) {
+      const column = toColumn(row);
+      if (row.at(-1) === 1) columns.push(column);
       this.#known.add(keyOf(column));
     }
     for (const names of all) this.#known.add(foldCase(names.join(".")));
@@ -242,10 +245,13 @@ export class DateColumns {
       if (typeof found === "string") formats.push(...found.split(","));
       [rows, after] = [rows + Number(count), last];
       if (!hasRowid || Number(count) < SCAN_ROWS_PER_QUERY)
-        return { formats: [...new Set(formats)], isLarge: rows > LARGE_ROWS };
+        return { formats: [...new Set(formats)], rows, isLarge: rows > LARGE_ROWS };
     }
   }
 }
+
+/** Whether the formats are a single one in which applications write dates with milliseconds. */
+export const isUniform = (formats: Iterable<string>) => /^(?:ms|T24|T29)$/.test(`${[...formats]}`);
 
 const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
 

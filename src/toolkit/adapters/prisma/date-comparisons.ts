@@ -4,12 +4,13 @@
  */
 
 import { types } from "node:util";
+import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import { quoteName, quoteText, type Token } from "../../../model/tokenizer.ts";
 import {
   type DateColumn,
   type DateColumns,
-  FORMAT_NAMES,
   IRREGULAR,
+  isUniform,
   sampleOf,
 } from "./date-columns.ts";
 import {
@@ -19,6 +20,7 @@ import {
   type Fragment,
   words,
 } from "./date-statement.ts";
+import { toValue } from "./values.ts";
 
 /** A replacement for the tokens from the current one up to `end`. */
 type Edit = Fragment & { readonly end: number };
@@ -49,11 +51,17 @@ const COMPOUND = words("union intersect except");
 const NUMBER_MAX = 9e18;
 /** More than any offset from UTC. */
 const MARGIN_MS = 15 * 3_600_000;
+/** Tables up to this size are joined fast enough without an index. */
+const FEW_ROWS = 100;
 const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-02"), Date.parse("9999-12-31")];
 
 export class DateComparisons {
   /** The columns that may be left as they are, depending on their scans. */
   readonly candidates: DateColumn[] = [];
+  /** The columns of small tables that are left as they are, which a new scan must confirm. */
+  readonly unconfirmed = new Set<DateColumn>();
+  /** False if the parameters for an index would exceed the limit. */
+  #hasRoom = true;
   readonly #statement: DateStatement;
   readonly #dates: DateColumns;
   /** The positions of the columns that subqueries select for a comparison with an instant. */
@@ -90,6 +98,10 @@ export class DateComparisons {
       for (const value of edit.args) args.push(value);
       at = edit.end - 1;
       from = (tokens[at] as Token).end;
+    }
+    if (this.#hasRoom && args.length > DEFAULT_LIMITS.parameters) {
+      this.#hasRoom = false;
+      return this.rewrite();
     }
     return isChanged ? { sql: text + sql.slice(from), args } : null;
   }
@@ -151,15 +163,18 @@ export class DateComparisons {
     const found = this.#statement.reference(at + 2);
     if (found === null || !this.#endsOperand(found.end)) return null;
     const test = { sql: `${operator} ?`, args: [BigInt(date)] };
-    return { ...comparison(found, test, [date], this.#dates), end: found.end };
+    return { ...this.#compare(found, test), end: found.end };
   }
 
   /** `column < ?`, `column IN (?, ?)` or `column BETWEEN ? AND ?` */
   #columnWithDates(found: ColumnReference): Edit | null {
     const test = this.#test(found.end);
-    return (
-      test && { ...comparison(found, test, test.args.map(Number), this.#dates), end: test.end }
-    );
+    return test && { ...this.#compare(found, test), end: test.end };
+  }
+
+  #compare(operand: Operand, test: Fragment): Fragment {
+    if (this.#hasRoom) return comparison(operand, test, test.args.map(Number), this.#dates);
+    return { sql: `${instant(operand.sql)} ${test.sql}`, args: test.args };
   }
 
   /** Parses a comparison with dates from its operator on, and converts them to milliseconds. */
@@ -225,7 +240,7 @@ export class DateComparisons {
     };
   }
 
-  /** Whether the expressions are dates, and not in large tables that share one format. */
+  /** Whether the expressions are dates, unless they share one format and need an index. */
   #needsInstants(compared: readonly Expression[], operator: string): boolean {
     if (compared.some(({ instant }) => instant === null)) return false;
     const hasDate = compared.some(({ args }) => args.some(types.isDate));
@@ -239,9 +254,10 @@ export class DateComparisons {
     const scans = columns.map((column) => this.#dates.scanned(column));
     const formats = new Set(scans.flatMap((scan) => scan?.formats ?? IRREGULAR));
     if (formats.size > 1 || formats.has(IRREGULAR)) return true;
-    const isUsual = (column: DateColumn) =>
-      formats.has(FORMAT_NAMES[this.#dates.formatFor(column)]);
-    return (hasDate && !columns.every(isUsual)) || !scans.some((scan) => scan?.isLarge);
+    if (scans.some((scan) => scan?.isLarge)) return hasDate && !isUniform(formats);
+    if (hasDate || scans.every((scan) => (scan?.rows ?? 0) <= FEW_ROWS)) return true;
+    for (const column of columns) this.unconfirmed.add(column);
+    return false;
   }
 
   #row(at: number): { readonly items: readonly Expression[]; readonly end: number } | null {
@@ -345,8 +361,8 @@ export function comparison(
   instants: readonly number[],
   dates: DateColumns,
 ): Fragment {
-  const { sql, column } = operand;
-  const exact = { sql: `${instant(sql)} ${test.sql}`, args: test.args };
+  const { column } = operand;
+  const exact = exactComparison(operand, test);
   // The text of a year beyond these does not sort with the others.
   const isExtreme = instants.some((ms) => ms < FIRST_MS || ms > LAST_MS);
   if (column?.index === "none" || isExtreme || /^(?:not|<>|!=)/.test(test.sql)) return exact;
@@ -355,6 +371,19 @@ export function comparison(
   const isRegular = column !== undefined && regularFormats(column, dates) !== null;
   const range = rangeOf(operand, low, high, isRegular ? 0 : MARGIN_MS);
   return { sql: `((${range.sql}) AND ${exact.sql})`, args: [...range.args, ...exact.args] };
+}
+
+/** Outside a date column, text that is no date, such as a month, is ordered as text. */
+function exactComparison({ sql, column }: Operand, test: Fragment): Fragment {
+  const asInstants = `${instant(sql)} ${test.sql}`;
+  if (column !== undefined || !/^(?:[<>]=? |(?:not )?between)/.test(test.sql))
+    return { sql: asInstants, args: test.args };
+  const isOther = `typeof(${sql}) = 'text' AND ${sql} NOT GLOB '????-??-??*'`;
+  const texts = test.args.map((ms) => toValue(new Date(Number(ms)), "iso8601"));
+  return {
+    sql: `iif(${isOther}, ${sql} ${test.sql}, ${asInstants})`,
+    args: [...texts, ...test.args],
+  };
 }
 
 /**

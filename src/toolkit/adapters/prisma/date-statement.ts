@@ -1,6 +1,6 @@
 /** Parses a statement far enough to find the date column that each name or parameter refers to. */
 
-import { nameAt, type Token, tokenize, wordOf } from "../../../model/tokenizer.ts";
+import { nameAt, quoteName, type Token, tokenize, wordOf } from "../../../model/tokenizer.ts";
 import type { DateColumn, DateColumns } from "./date-columns.ts";
 
 /** A piece of SQL with the values of its parameters. */
@@ -20,12 +20,27 @@ export interface ColumnReference {
   readonly candidates: readonly DateColumn[];
   /** Whether one of the statement's tables has a column of that name. */
   readonly isStored: boolean;
+  /** Whether it may name the result of a subquery, or an alias. */
+  readonly isDerived: boolean;
+}
+
+/** An item of a FROM clause, or the table that a statement writes to. */
+interface Source {
+  /** The position of its SELECT, or -1. */
+  readonly scope: number;
+  readonly qualifier: string | null;
+  /** Null for a subquery, or a table that WITH defines. */
+  readonly table: string | null;
 }
 
 /** The tokens after which an operand begins that no operator to its left can claim. */
 export const BEFORE = words("( , select where on having by and or not when then else");
 const CLAUSES = words("select from where set group having order limit returning");
 const BEFORE_TABLE = words("from join update into");
+const AFTER_TABLE = words(
+  "join left right full inner cross natural on using indexed not where group having window order limit union intersect except",
+);
+const AFTER_SORT_KEY = words("asc desc nulls limit , ) ; ");
 
 export function words(text: string): ReadonlySet<string> {
   return new Set(text.split(" "));
@@ -47,6 +62,11 @@ export class DateStatement {
   readonly #tables = new Map<string, string | null>();
   /** The names of all tables, without those that WITH defines. */
   readonly #stored = new Set<string>();
+  readonly #sources: Source[] = [];
+  /** The position of the SELECT that each token belongs to, or -1. */
+  readonly #scopes: number[] = [];
+  /** The number of parentheses around each token. */
+  readonly #depths: number[] = [];
   /** Whether WITH names the columns of a table, which may hide those of a stored one. */
   #hasColumnList = false;
   /** The table that the statement writes to, and the position after its name. */
@@ -58,17 +78,24 @@ export class DateStatement {
     this.#dates = dates;
     this.tokens = tokenize(sql);
     this.words = this.tokens.map((one) => wordOf(sql, one) ?? sql.slice(one.start, one.end));
-    const open = [""];
+    const [open, selects] = [[""], [-1]];
     let [count, isNamed] = [0, false];
     for (const [at, word] of this.words.entries()) {
       if (word === "(") open.push("");
       else if (word === ")") open.pop();
       else if (CLAUSES.has(word)) open[open.length - 1] = word;
       this.clauses.push(open.at(-1) ?? "");
+      selects.length = Math.min(selects.length, open.length);
+      if (word === "(") selects.push(selects.at(-1) ?? -1);
+      else if (word === "select") selects[selects.length - 1] = at;
+      else if (word === "returning" || (word === "conflict" && this.word(at - 1) === "on"))
+        selects[0] = -1;
+      this.#scopes.push(selects.at(-1) ?? -1);
+      this.#depths.push(open.length);
       // In `UPDATE OR IGNORE name`, the table follows the third word.
-      if (word === "update" && this.word(at + 1) === "or") this.#addTable(at + 3, word);
+      if (word === "update" && this.word(at + 1) === "or") this.#addTable(at + 3, at);
       else if (BEFORE_TABLE.has(word) || (word === "," && open.at(-1) === "from"))
-        this.#addTable(at + 1, word);
+        this.#addTable(at + 1, at);
       if (this.tokens[at]?.kind !== "parameter") continue;
       isNamed ||= word[0] !== "?";
       const number = Number(word.slice(1)) || count + 1;
@@ -84,27 +111,89 @@ export class DateStatement {
 
   reference(start: number): ColumnReference | null {
     const last = this.#lastPart(start);
-    const [token, name] = [this.tokens[last], this.#name(last)];
+    const [token, name] = [this.tokens[last], this.name(last)];
     if (token === undefined || name === null || BEFORE.has(this.word(last))) return null;
     if (this.word(last + 1) === "(") return null;
-    const owner = last > start ? this.#tables.get(this.#name(last - 2) ?? "") : null;
+    const result = this.#isSortKey(start) ? this.#resultNamed(name, start) : null;
+    const owner =
+      last > start ? this.#tables.get(this.name(last - 2) ?? "") : this.#ownerOf(name, start);
     if (owner != null && this.word(last)[0] === "`") this.#dates.expect(owner, name);
     const tables = owner == null ? [...this.#stored] : [owner];
     const candidates = tables.flatMap((table) => this.#column(table, name) ?? []);
     const owners = tables.filter((table) => this.#dates.has(table, name));
-    const isCertain =
-      owner != null ||
-      (candidates.length > 0 &&
-        owners.length === 1 &&
-        !this.#hasColumnList &&
-        !this.#isAlias(name));
+    const isDerived =
+      owner == null && (owners.length === 0 || this.#hasColumnList || this.#isAlias(name));
+    const isCertain = owner != null || (owners.length === 1 && !isDerived);
     return {
       sql: this.sql.slice(this.tokens[start]?.start, token.end),
       end: last + 1,
       column: isCertain ? candidates[0] : undefined,
       candidates,
       isStored: owners.length > 0,
+      isDerived,
+      ...result,
     };
+  }
+
+  /** Returns the only table of the token's own query that has such a column, or null. */
+  #ownerOf(name: string, at: number): string | null {
+    const [owner, other] = this.#sources.filter(
+      ({ scope, table }) => scope === this.#scopes[at] && this.#dates.has(table ?? "", name),
+    );
+    return other === undefined ? (owner?.table ?? null) : null;
+  }
+
+  /** Whether the token is a whole key in the ORDER BY of a SELECT. */
+  #isSortKey(at: number): boolean {
+    if (this.clauses[at] !== "order" || !/^(?:by|,)$/.test(this.word(at - 1))) return false;
+    const isOfSelect = this.#depths[at] === this.#depths[this.#scopes[at] ?? -1];
+    return isOfSelect && AFTER_SORT_KEY.has(this.word(at + 1));
+  }
+
+  /**
+   * Finds the result column that a sort key names, which SQLite prefers to a column of a table.
+   * Returns null if the name means the same inside an expression.
+   */
+  #resultNamed(name: string, key: number): Partial<ColumnReference> | null {
+    const scope = this.#scopes[key] as number;
+    let start = scope + (/^(?:distinct|all)$/.test(this.word(scope + 1)) ? 2 : 1);
+    for (let at = start; at < key; at += 1) {
+      const isEnd = this.word(at) === "," || CLAUSES.has(this.word(at));
+      if (this.#depths[at] !== this.#depths[scope] || !isEnd) continue;
+      if (this.word(at - 1) === "distinct") continue;
+      const before = this.word(at - 2);
+      if (this.word(at - 1) === "*") {
+        const found = this.#inStar(name, scope, before === "." ? this.name(at - 3) : null);
+        if (found !== null) return found;
+      } else if (at - 1 > start && before !== "." && this.name(at - 1) === name) {
+        const found = this.reference(start);
+        const isPlain = found?.end === at - (before === "as" ? 2 : 1);
+        return isPlain ? { sql: found.sql, column: found.column } : { column: undefined };
+      }
+      if (this.word(at) !== ",") break;
+      start = at + 1;
+    }
+    return null;
+  }
+
+  /** Like `#resultNamed`, among the columns of `*` or `qualifier.*`. */
+  #inStar(name: string, scope: number, qualifier: string | null): Partial<ColumnReference> | null {
+    const isSelected = (word: string, at: number) =>
+      this.clauses[at] === "select" &&
+      this.#scopes[at] !== scope &&
+      (word === "*" || this.name(at) === name);
+    const mayHave = ({ table }: Source) =>
+      table === null
+        ? this.#hasColumnList || this.words.some(isSelected)
+        : this.#dates.has(table, name);
+    const owners = this.#sources.filter((source) => source.scope === scope && mayHave(source));
+    const first = owners.find((source) => qualifier === null || source.qualifier === qualifier);
+    if (first === undefined || owners.length === 1) return null;
+    // These joins can fill a shared column from either table.
+    const isMerged = qualifier === null && this.words.some((one) => /^(?:right|full)$/.test(one));
+    if (first.table === null || first.qualifier === null || isMerged) return { column: undefined };
+    const sql = `${quoteName(first.qualifier)}.${quoteName(name)}`;
+    return { sql, column: this.#column(first.table, name) };
   }
 
   /** Returns the date columns that an INSERT writes, by their places, or null if it is none. */
@@ -128,16 +217,16 @@ export class DateStatement {
 
   /** Returns the date column of the written table that the token names. */
   assignedColumn(at: number): DateColumn | undefined {
-    const [table, name] = [this.#written?.table ?? "", this.#name(at) ?? ""];
+    const [table, name] = [this.#written?.table ?? "", this.name(at) ?? ""];
     if (this.word(at)[0] === "`") this.#dates.expect(table, name);
     return this.#column(table, name);
   }
 
   /** Whether the token is the alias of a result column, and a condition uses that name. */
   isAliasInUse(at: number): boolean {
-    const name = this.#name(at);
+    const name = this.name(at);
     const isUse = (clause: string, other: number) =>
-      /^(?:from|where|having)$/.test(clause) && this.#name(other) === name;
+      /^(?:from|where|having)$/.test(clause) && this.name(other) === name;
     return name !== null && this.#isAlias(name) && this.clauses.some(isUse);
   }
 
@@ -145,20 +234,23 @@ export class DateStatement {
     return this.#dates.of(table).find((one) => one.name === name);
   }
 
-  /** Records `[schema.]table [[AS] alias]`. A keyword in the place of the alias does no harm. */
-  #addTable(start: number, verb: string): void {
+  /** Records `[schema.]table [[AS] alias]`. */
+  #addTable(start: number, verbAt: number): void {
+    const [verb, scope] = [this.word(verbAt), this.#scopes[verbAt] ?? -1];
+    if (this.word(start) === "(")
+      this.#sources.push({ scope, qualifier: this.#aliasAfter(this.#closing(start)), table: null });
     const last = this.#lastPart(start);
-    const name = this.#name(last);
+    const name = this.name(last);
     if (name === null || name === "set") return;
     const isCommonTable = last === start && this.words.includes("with") && this.#isDefined(name);
     const table = isCommonTable ? null : name;
+    this.#sources.push({ scope, qualifier: this.#aliasAfter(last) ?? name, table });
     if (table !== null) this.#stored.add(table);
     else
       this.#hasColumnList ||= this.words.some(
-        (word, at) => word === "(" && this.#name(at - 1) === name,
+        (word, at) => word === "(" && this.name(at - 1) === name,
       );
-    const alias = this.#name(last + (this.word(last + 1) === "as" ? 2 : 1)) ?? name;
-    for (const key of [name, alias])
+    for (const key of [name, this.#aliasAfter(last) ?? name])
       this.#tables.set(
         key,
         this.#tables.has(key) && this.#tables.get(key) !== table ? null : table,
@@ -167,12 +259,27 @@ export class DateStatement {
       this.#written ??= { table: name, end: last + 1, isInsert: verb === "into" };
   }
 
+  #aliasAfter(at: number): string | null {
+    if (AFTER_TABLE.has(this.word(at + 1))) return null;
+    return this.name(at + (this.word(at + 1) === "as" ? 2 : 1));
+  }
+
+  /** Returns the position of the parenthesis that closes the one at `start`. */
+  #closing(start: number): number {
+    let at = start;
+    for (let depth = 1; depth > 0 && at < this.words.length; ) {
+      at += 1;
+      depth += Number(this.word(at) === "(") - Number(this.word(at) === ")");
+    }
+    return at;
+  }
+
   /** Whether WITH may define a table of this name. */
   #isDefined(name: string): boolean {
     return this.words.some(
       (word, at) =>
         /^(?:with|recursive|,)$/.test(word) &&
-        this.#name(at + 1) === name &&
+        this.name(at + 1) === name &&
         /^(?:as|\()$/.test(this.word(at + 2)),
     );
   }
@@ -180,7 +287,7 @@ export class DateStatement {
   /** Whether the statement may give this name to an expression. */
   #isAlias(name: string): boolean {
     return this.tokens.some((_, at) => {
-      if (this.clauses[at] !== "select" || this.#name(at) !== name) return false;
+      if (this.clauses[at] !== "select" || this.name(at) !== name) return false;
       return !/^(?:select|distinct|,|\.)$/.test(this.word(at - 1));
     });
   }
@@ -189,7 +296,7 @@ export class DateStatement {
     return this.word(start + 1) === "." ? this.#lastPart(start + 2) : start;
   }
 
-  #name(at: number): string | null {
+  name(at: number): string | null {
     return this.tokens[at]?.kind === "string" ? null : nameAt(this.sql, this.tokens[at]);
   }
 }

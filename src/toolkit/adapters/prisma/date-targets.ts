@@ -6,7 +6,12 @@ import { type DateStatement, words } from "./date-statement.ts";
 
 export type DateTarget =
   | { readonly kind: "write"; readonly column: DateColumn }
-  | { readonly kind: "meet"; readonly columns: readonly DateColumn[] };
+  | {
+      readonly kind: "meet";
+      readonly columns: readonly DateColumn[];
+      /** Whether a date function also receives the date, through its alias. */
+      readonly isParsed?: boolean;
+    };
 
 /** An expression between commas, logical operators or clauses. */
 interface Term {
@@ -14,6 +19,10 @@ interface Term {
   /** The dates that have no target yet. */
   readonly dates: Date[];
   isComparison: boolean;
+  /** Whether it subtracts values, or takes the least or greatest. */
+  isComputed: boolean;
+  /** Whether it has a name that may stand for a date parameter, outside any date function. */
+  hasDerived: boolean;
   awaitsAnd: boolean;
   /** Whether it has a value that is no stored date, such as another column or NULL. */
   hasOther: boolean;
@@ -48,15 +57,16 @@ export function targetsOf(statement: DateStatement): Map<unknown, DateTarget> {
   let isInValues = false;
 
   const endTerm = (level: Level, end: number) => {
-    const { columns, dates, isComparison, hasOther, written } = level.term;
+    const { columns, dates, isComparison, isComputed, hasDerived, hasOther, written } = level.term;
     const outer = levels.at(-2)?.term;
     const assign = (target: DateTarget) => {
       for (const date of dates) targets.set(date, target);
     };
     const clause = statement.clauses[end - 1] ?? "";
     level.term = newTerm();
+    if (isComputed && columns.length > 0) assign({ kind: "meet", columns });
     if (isComparison) {
-      if (dates.length === 0) loose.push(...columns);
+      if (dates.length === 0 && hasDerived) loose.push(...columns);
       if (columns.length > 0 || !hasOther)
         assign({ kind: "meet", columns: columns.length > 0 ? columns : loose });
     } else if (written !== null || level.place !== null) {
@@ -68,6 +78,8 @@ export function targetsOf(statement: DateStatement): Map<unknown, DateTarget> {
       const isParsed = DATE_FUNCTIONS.has(level.call);
       outer.hasOther ||= hasOther || isParsed;
       if (isParsed) return;
+      outer.hasDerived ||= hasDerived;
+      outer.isComputed ||= level.call === "min" || level.call === "max";
       outer.columns.push(...columns);
       outer.dates.push(...dates);
     } else if (KEYS.has(clause)) assign({ kind: "meet", columns });
@@ -99,7 +111,8 @@ export function targetsOf(statement: DateStatement): Map<unknown, DateTarget> {
     } else if (COMPARISONS.has(word)) {
       term.isComparison = true;
       term.awaitsAnd ||= word === "between";
-    } else if (types.isDate(value)) term.dates.push(value);
+    } else if (word === "-") term.isComputed = true;
+    else if (types.isDate(value)) term.dates.push(value);
     else if (statement.isAssignment(at)) {
       term.written = { column: statement.assignedColumn(at) };
       at += 1;
@@ -108,16 +121,46 @@ export function targetsOf(statement: DateStatement): Map<unknown, DateTarget> {
       if (found === null) continue;
       term.columns.push(...found.candidates);
       term.hasOther ||= word === "null" || (found.isStored && found.candidates.length === 0);
+      term.hasDerived ||= found.isDerived && word !== "null";
       at = found.end - 1;
     }
   }
   endTerm(levels.at(-1) as Level, statement.words.length);
+  return withParsedAliases(targets, statement);
+}
+
+/** Corrects the targets of the dates whose aliases are arguments of date functions. */
+function withParsedAliases(targets: Map<unknown, DateTarget>, statement: DateStatement) {
+  for (const [at, date] of statement.values) {
+    const target = targets.get(date);
+    if (target?.kind !== "meet" || statement.clauses[at] !== "select") continue;
+    if (!/^(?:select|,)$/.test(statement.word(at - 1))) continue;
+    const aliasAt = at + (statement.word(at + 1) === "as" ? 2 : 1);
+    const name = statement.name(aliasAt);
+    if (name === null) continue;
+    const uses = statement.words.flatMap((_, use) =>
+      use !== aliasAt && statement.name(use) === name ? isParsedAt(statement, use) : [],
+    );
+    if (!uses.includes(true)) continue;
+    if (uses.includes(false)) targets.set(date, { ...target, isParsed: true });
+    else targets.delete(date);
+  }
   return targets;
+}
+
+/** Whether a name is the time value of a date function. */
+function isParsedAt(statement: DateStatement, at: number): boolean {
+  const start = statement.word(at - 1) === "." ? at - 2 : at;
+  const isAfterFormat =
+    statement.word(start - 4) === "strftime" && statement.word(start - 1) === ",";
+  const isFirst =
+    statement.word(start - 1) === "(" && DATE_FUNCTIONS.has(statement.word(start - 2));
+  return (isFirst || isAfterFormat) && /^[),]$/.test(statement.word(at + 1));
 }
 
 function newTerm(): Term {
   const flags = { isComparison: false, awaitsAnd: false, hasOther: false };
-  return { columns: [], dates: [], written: null, ...flags };
+  return { columns: [], dates: [], written: null, isComputed: false, hasDerived: false, ...flags };
 }
 
 /** A column can be named `end` too, but it does not follow an operand. */

@@ -22,6 +22,9 @@ import { toValue } from "./values.ts";
 
 /** What a statement without date parameters must contain to be affected. */
 const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]|\bbetween\b/i;
+const TWO_USES =
+  "a Date in this query is passed to a date function, which needs text, and also meets dates " +
+  "that are stored as milliseconds: bind the Date separately for each use";
 
 /**
  * @param given each Date in its `args` must be a separate object
@@ -34,17 +37,24 @@ export async function executeWithDates<T>(
   maySortByIndex = true,
 ): Promise<T> {
   while (dates.pending !== null) await dates.pending;
-  const { query, targets, candidates } = plan(given, dates, maySortByIndex);
-  const scans = candidates.flatMap((column) => dates.firstScan(column) ?? []);
+  let planned = plan(given, dates, maySortByIndex);
+  const scans = planned.candidates.flatMap((column) => dates.firstScan(column) ?? []);
   if (dates.pending !== null || scans.length > 0) {
     await Promise.all(scans);
     return await executeWithDates(given, dates, execute, maySortByIndex);
   }
+  if (planned.unconfirmed.length > 0) {
+    const work = Promise.all(planned.unconfirmed.map((column) => dates.rescan(column)));
+    if (routeOf(given.sql) !== "read") dates.hold(work);
+    await work;
+    planned = plan(given, dates, maySortByIndex);
+  }
+  const { query, targets, candidates } = planned;
   const args = [...query.args];
   const lookups = keysToLookUp(args, targets, dates);
   if (lookups.size > 0) {
     const work = Promise.all([...lookups].map((each) => useStoredKeys(...each, args, dates)));
-    dates.hold(work);
+    if (dates.pending === null) dates.hold(work);
     await work;
   }
   const work = formatsToMeet(
@@ -60,6 +70,8 @@ export async function executeWithDates<T>(
       return toValue(value, dates.formatFor(target.column));
     }
     const format = target && !Number.isNaN(Number(value)) && formats?.get(target);
+    if (format === "ms" && dates.option === "unixepoch-ms") return toValue(value, dates.option);
+    if (format === "ms" && target?.isParsed) throw new BalsaError("REFUSED", TWO_USES);
     return format ? spelled(value as Date, format) : toValue(value, dates.option ?? "iso8601");
   });
   try {
@@ -72,15 +84,17 @@ export async function executeWithDates<T>(
 }
 
 function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
-  const none = { query: given, targets: new Map<unknown, DateTarget>(), candidates: [] };
+  const noTargets = new Map<unknown, DateTarget>();
+  const none = { query: given, targets: noTargets, candidates: [], unconfirmed: [] };
   if (!given.args.some(types.isDate) && !CANDIDATE.test(given.sql)) return none;
   const statement = new DateStatement(given, dates);
   if (!statement.isUnderstood || /^(?:create|alter)$/.test(statement.word(0))) return none;
   const isRead = routeOf(given.sql) === "read";
   const comparisons = new DateComparisons(statement, dates, maySortByIndex && isRead);
   const query = comparisons.rewrite() ?? given;
-  const targets = query.args.some(types.isDate) ? targetsOf(statement) : none.targets;
-  return { query, targets, candidates: comparisons.candidates };
+  const targets = query.args.some(types.isDate) ? targetsOf(statement) : noTargets;
+  const { candidates, unconfirmed } = comparisons;
+  return { query, targets, candidates, unconfirmed: [...unconfirmed] };
 }
 
 /** Finds the format for each target that dates meet as they are. Returns null if there is none. */

@@ -18,6 +18,7 @@ import { DateColumns } from "./date-columns.ts";
 import { executeWithDates } from "./dates.ts";
 import { toPrismaError } from "./errors.ts";
 import { hasLateQuery } from "./late-queries.ts";
+import { Savepoints } from "./savepoints.ts";
 import {
   parseArgument,
   type ResultSet,
@@ -176,11 +177,14 @@ class PrismaTransaction extends Queryable {
   idleSince = performance.now();
   readonly #connection: SqlConnection;
   readonly #callbacks: CallbackDetector;
+  readonly #savepoints = new Savepoints((sql) => this.#send(sql));
 
   constructor(connection: SqlConnection, translate: Translate, callbacks: CallbackDetector) {
     super((query) => {
       this.idleSince = Infinity;
-      const result = translate(query, (sql, args) => connection.queryRaw(sql, args));
+      const result = translate(query, (sql, args) =>
+        this.#savepoints.note(sql, connection.queryRaw(sql, args)),
+      );
       return result.finally(() => (this.idleSince = performance.now()));
     });
     this.#connection = connection;
@@ -203,6 +207,8 @@ class PrismaTransaction extends Queryable {
     const isPending = this.idleSince === Infinity;
     if (this.#callbacks.end(this) && (isPending || (await hasLateQuery())))
       this.preventCommit(callsPending());
+    const { refusal } = this.#savepoints;
+    if (refusal !== null) this.preventCommit(refusal);
     return this.#send("COMMIT");
   }
 
@@ -215,15 +221,15 @@ class PrismaTransaction extends Queryable {
   }
 
   createSavepoint(name: string): Promise<void> {
-    return this.#send(`SAVEPOINT ${name}`);
+    return this.#savepoints.create(name);
   }
 
   rollbackToSavepoint(name: string): Promise<void> {
-    return this.#send(`ROLLBACK TO ${name}`);
+    return this.#savepoints.end("ROLLBACK TO", name);
   }
 
   releaseSavepoint(name: string): Promise<void> {
-    return this.#send(`RELEASE ${name}`);
+    return this.#savepoints.end("RELEASE", name);
   }
 
   async #send(sql: string): Promise<void> {
