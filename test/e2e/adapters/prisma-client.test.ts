@@ -326,6 +326,16 @@ describe("Prisma's dates", () => {
     expect(await find(byText)).toBe("7654321");
   });
 
+  test("meet a TEXT column in the format of timestampFormat", async () => {
+    await db.exec(`${VISIT}; INSERT INTO Visit (id, expires) VALUES (1, ${ms(1)}), (2, ${ms(4)})`);
+    const dates = new DateColumns(db, "unixepoch-ms");
+    await dates.refresh();
+    const given = { sql: "SELECT id FROM Visit WHERE expires > ?", args: [at(3)] };
+    expect(await executeWithDates(given, dates, (sql, args) => dates.read(sql, args))).toEqual([
+      [2],
+    ]);
+  });
+
   test("can sort a raw UNION", async () => {
     await db.exec(`${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, 20), (2, 10)`);
     const prisma = await prismaClient(cluster.url);

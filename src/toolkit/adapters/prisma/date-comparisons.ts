@@ -362,7 +362,7 @@ export function comparison(
   dates: DateColumns,
 ): Fragment {
   const { column } = operand;
-  const exact = exactComparison(operand, test);
+  const exact = exactComparison(operand, test, dates);
   // The text of a year beyond these does not sort with the others.
   const isExtreme = instants.some((ms) => ms < FIRST_MS || ms > LAST_MS);
   if (column?.index === "none" || isExtreme || /^(?:not|<>|!=)/.test(test.sql)) return exact;
@@ -373,13 +373,13 @@ export function comparison(
   return { sql: `((${range.sql}) AND ${exact.sql})`, args: [...range.args, ...exact.args] };
 }
 
-/** Outside a date column, text that is no date, such as a month, is ordered as text. */
-function exactComparison({ sql, column }: Operand, test: Fragment): Fragment {
+/** Outside a date column, text that is no date, such as a month, meets the date as it is written. */
+function exactComparison({ sql, column }: Operand, test: Fragment, dates: DateColumns): Fragment {
   const asInstants = `${instant(sql)} ${test.sql}`;
   if (column !== undefined || !/^(?:[<>]=? |(?:not )?between)/.test(test.sql))
     return { sql: asInstants, args: test.args };
   const isOther = `typeof(${sql}) = 'text' AND ${sql} NOT GLOB '????-??-??*'`;
-  const texts = test.args.map((ms) => toValue(new Date(Number(ms)), "iso8601"));
+  const texts = test.args.map((ms) => toValue(new Date(Number(ms)), dates.option ?? "iso8601"));
   return {
     sql: `iif(${isOther}, ${sql} ${test.sql}, ${asInstants})`,
     args: [...texts, ...test.args],
