@@ -373,7 +373,7 @@ export function comparison(
   return { sql: `((${range.sql}) AND ${exact.sql})`, args: [...range.args, ...exact.args] };
 }
 
-/** Outside a date column, text that is no date, such as a month, meets the date as it is written. */
+/** Outside a date column, text that is no date, such as a month, meets the date unconverted. */
 function exactComparison({ sql, column }: Operand, test: Fragment, dates: DateColumns): Fragment {
   const asInstants = `${instant(sql)} ${test.sql}`;
   if (column !== undefined || !/^(?:[<>]=? |(?:not )?between)/.test(test.sql))

@@ -18,7 +18,7 @@ import { DateColumns } from "./date-columns.ts";
 import { executeWithDates } from "./dates.ts";
 import { toPrismaError } from "./errors.ts";
 import { hasLateQuery } from "./late-queries.ts";
-import { Savepoints } from "./savepoints.ts";
+import { NestedTransactions } from "./nested-transactions.ts";
 import {
   parseArgument,
   type ResultSet,
@@ -177,13 +177,13 @@ class PrismaTransaction extends Queryable {
   idleSince = performance.now();
   readonly #connection: SqlConnection;
   readonly #callbacks: CallbackDetector;
-  readonly #savepoints = new Savepoints((sql) => this.#send(sql));
+  readonly #nested = new NestedTransactions((sql) => this.#send(sql));
 
   constructor(connection: SqlConnection, translate: Translate, callbacks: CallbackDetector) {
     super((query) => {
       this.idleSince = Infinity;
       const result = translate(query, (sql, args) =>
-        this.#savepoints.note(sql, connection.queryRaw(sql, args)),
+        this.#nested.note(sql, connection.queryRaw(sql, args)),
       );
       return result.finally(() => (this.idleSince = performance.now()));
     });
@@ -207,7 +207,7 @@ class PrismaTransaction extends Queryable {
     const isPending = this.idleSince === Infinity;
     if (this.#callbacks.end(this) && (isPending || (await hasLateQuery())))
       this.preventCommit(callsPending());
-    const { refusal } = this.#savepoints;
+    const { refusal } = this.#nested;
     if (refusal !== null) this.preventCommit(refusal);
     return this.#send("COMMIT");
   }
@@ -221,15 +221,15 @@ class PrismaTransaction extends Queryable {
   }
 
   createSavepoint(name: string): Promise<void> {
-    return this.#savepoints.create(name);
+    return this.#nested.create(name);
   }
 
   rollbackToSavepoint(name: string): Promise<void> {
-    return this.#savepoints.end("ROLLBACK TO", name);
+    return this.#nested.end("ROLLBACK TO", name);
   }
 
   releaseSavepoint(name: string): Promise<void> {
-    return this.#savepoints.end("RELEASE", name);
+    return this.#nested.end("RELEASE", name);
   }
 
   async #send(sql: string): Promise<void> {

@@ -9,14 +9,14 @@ import { passToCallback } from "./callback-detector.ts";
 interface Savepoint {
   readonly name: string;
   readonly level: Nesting;
-  /** Whether the async context identifies its callback. If not, every statement counts as its own. */
+  /** Whether the async context identifies its callback. If not, all statements are its own. */
   isTracked: boolean;
 }
 
 /** The savepoints whose callbacks started the running code. */
 const context = new AsyncLocalStorage<readonly Savepoint[]>();
 
-export class Savepoints {
+export class NestedTransactions {
   readonly #root = new Nesting();
   /** Innermost first. */
   #open: readonly Savepoint[] = [];
