@@ -114,12 +114,15 @@ describe("an integer beyond 2^53", () => {
     ],
     ["-- credit\nUPDATE node SET parent = parent + ? RETURNING ? + 1", [2, 1]],
     ["UPDATE node SET parent = parent + ? - ?", [1e16 + 2, 1e16]],
-    ["UPDATE node SET parent = parent + CASE WHEN id > ? THEN ? END", [1, 2]],
-    ["UPDATE node SET parent = CASE WHEN id > ? THEN parent + ? ELSE 0 END", [1, 2]],
-    ["UPDATE node SET parent = (SELECT max(parent) FROM node) + ?", [2]],
-    ["UPDATE node SET (note, parent) = ('a', parent + ?)", [2]],
-    ["WITH v (d) AS (VALUES (?)) UPDATE node SET parent = parent + v.d FROM v", [2]],
-    ["REPLACE INTO node (id, parent) SELECT id, parent + ? FROM node", [2]],
+    ["UPDATE node SET parent = max(parent + ?, 0) WHERE id / 3 > ?", [2, 1]],
+    ["UPDATE node SET note = note IS DISTINCT FROM ?, parent = ifnull(parent, 0) - -?", [1, 2]],
+    ["WITH v AS (SELECT ? FROM node) UPDATE node SET size = abs(?), parent=?+parent;", [5, 7, 2]],
+    [
+      `INSERT INTO node (id, parent) SELECT ${LARGE}, ? FROM node WHERE true
+        ON CONFLICT (id) DO UPDATE SET parent = "node"."parent" + "excluded"."parent" * ?
+        ON CONFLICT DO NOTHING`,
+      [1, 2],
+    ],
   ])("stays exact in %s", async (text, values) => {
     const k = knex({ client: knexClient(cluster.url) });
     onTestFinished(() => k.destroy());
@@ -218,6 +221,58 @@ test.each([
   expect(await stored({ client: knexClient(cluster.url) })).toEqual(
     await stored({ client: "better-sqlite3", connection: { filename: ":memory:" } }),
   );
+});
+
+describe("a write with other arithmetic", () => {
+  const SMALL = "(1, 10, 3, 1, 5)";
+  const WITH_NULL = "(1, NULL, 1, 1, 5), (2, 100, 1, 1, 5), (3, 100, 1, 1, 5)";
+  const MIXED = `(1, 10, 1, 1, 5), (2, ${LARGE}, 1, 1, 5)`;
+  const HUGE = "(1, 5e15, 1, 1, 5), (2, 5e15, 1, 1, 5)";
+  const set = (assignments: string) => `UPDATE a SET ${assignments}`;
+
+  test.each<[string, string]>([
+    [set("n = CASE WHEN m > ? THEN end - start ELSE 0 END"), SMALL],
+    [set("n = n + CASE WHEN a.end > ? THEN a.end - a.start ELSE 0 END"), SMALL],
+    [set("n = ? * CASE WHEN end IS NULL THEN 0 ELSE end - start END"), SMALL],
+    [set("n = n + CASE WHEN m > ? THEN end ELSE start END"), SMALL],
+    [set("n = end - start * ?"), SMALL],
+    [set("n = m * ? * 100."), SMALL],
+    [set("n = n * 1e-1 * ? + 1.5e+1"), SMALL],
+    [set(`n = ? + '{"a":2}' ->> 'a'`), SMALL],
+    [set("n = ? + x'31'"), SMALL],
+    [set("n = max('5', ?) + 1, m = (SELECT -?), start = NOT -?"), SMALL],
+    ["INSERT INTO a (n) SELECT n + m FROM a WHERE id < ? UNION SELECT 4 ORDER BY n + m", SMALL],
+    ["INSERT INTO a (n) SELECT ? * row_number() OVER (ORDER BY id) + m FROM a", SMALL],
+    ["INSERT INTO a (n) SELECT DISTINCT n + ? FROM a", MIXED],
+    ["INSERT INTO a (n, m) VALUES ((SELECT max(n) FROM a) + ?, ? / 100)", MIXED],
+    [set("n = CAST(n + ? AS INTEGER)"), MIXED],
+    [set("n = n + CASE id WHEN ? THEN ? ELSE 0 END"), MIXED],
+    [set("n = n + (SELECT m * ? FROM a WHERE id = ?)"), MIXED],
+    [set("n = n + (SELECT coalesce(max(m), ?) FROM a WHERE id = 7)"), MIXED],
+    [set("n = n - (SELECT min(n) FROM a), m = ?"), MIXED],
+    [set("n = n + ? * v.d FROM (SELECT abs(-1) AS d) AS v"), MIXED],
+    [set("n = (SELECT sum(n * ? * 500) FROM a) WHERE id = 1"), HUGE],
+    [set("n = n + (SELECT count(*) FROM a WHERE m = 1) * ?, m = 0"), WITH_NULL],
+    [set("n = (SELECT count(*) FROM a WHERE m = 1) * ? + n, m = 0"), WITH_NULL],
+    [set("n = coalesce((SELECT sum(m) FROM a), 0) + n, m = ?"), WITH_NULL],
+    [set("n = n + (SELECT sum(m) FROM a), m = ?"), WITH_NULL],
+    [
+      set("n = (SELECT sum(m) FROM a) * ? + (SELECT n FROM a b WHERE b.id = a.id), m = 0"),
+      WITH_NULL,
+    ],
+  ])("stores what better-sqlite3 does: %s", async (statement, rows) => {
+    const stored = async (config: knex.Knex.Config) => {
+      const k = knex({ ...config, useNullAsDefault: true });
+      onTestFinished(() => k.destroy());
+      await k.raw("CREATE TABLE a (id INTEGER PRIMARY KEY, n INTEGER, m INTEGER, start, end)");
+      await k.raw(`INSERT INTO a VALUES ${rows}`);
+      await k.raw(statement, Array(statement.split("?").length - 1).fill(2));
+      return k.raw("SELECT quote(n), quote(m), quote(start) FROM a ORDER BY id");
+    };
+    expect(await stored({ client: knexClient(cluster.url) })).toEqual(
+      await stored({ client: "better-sqlite3", connection: { filename: ":memory:" } }),
+    );
+  });
 });
 
 test.each([
