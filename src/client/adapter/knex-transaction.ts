@@ -1,6 +1,6 @@
 /**
  * Makes Knex's transactions all or nothing. Knex itself resolves `trx.commit()` if COMMIT fails,
- * commits while queries are pending, and ignores `readOnly` on SQLite.
+ * commits while queries or nested transactions are pending, and ignores `readOnly` on SQLite.
  */
 
 import { BalsaError } from "../../model/errors.ts";
@@ -18,10 +18,12 @@ export interface KnexTransaction {
   readonly txid: string;
   readonly readOnly?: boolean;
   readonly outerTx?: KnexTransaction | null;
+  /** Whether it has failed to begin, or its commit or rollback has been called. */
+  readonly _completed?: boolean;
   readonly trxClient: BuilderSource & {
     /** Receives Knex's own statements as strings, and rejects all queries after the end. */
     query(connection: object, query: string | object): Promise<unknown>;
-    transaction(...args: unknown[]): object;
+    transaction(...args: unknown[]): KnexTransaction;
     _query(connection: object, query: { readonly sql: string }): Promise<unknown>;
   };
   /** Sends one of Knex's own statements. Its error reaches only the transaction's promise. */
@@ -97,9 +99,12 @@ function guard(trx: KnexTransaction, connection: object, isNested: boolean): voi
     });
   };
   const nest = client.transaction.bind(client);
+  // Nested transactions run one after another, so the latest is the last to end.
+  let latest: KnexTransaction | null = null;
   client.transaction = (...args) => {
     exposeAwaits();
-    return nest(...args);
+    latest = nest(...args);
+    return latest;
   };
   let isEnding = false;
   let failure: { readonly error: unknown } | null = null;
@@ -120,7 +125,8 @@ function guard(trx: KnexTransaction, connection: object, isNested: boolean): voi
     const { started, pending } = calls;
     try {
       await untilCallsArrive();
-      if (pending > 0 || calls.started > started) throw callsPending();
+      const hasOpenChild = latest !== null && !latest._completed;
+      if (pending > 0 || calls.started > started || hasOpenChild) throw callsPending();
       const unrun = findUnrun();
       if (unrun !== null) throw neverRan(unrun);
       if (!isNested && nesting.refusal !== null) throw nesting.refusal;

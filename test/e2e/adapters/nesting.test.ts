@@ -95,7 +95,39 @@ beforeAll(async () => {
 afterAll(() => cluster.stop());
 beforeEach(() => db.exec("DELETE FROM item").then(() => {}));
 
+/** Starts a nested transaction that writes 1, and writes 2 once `finish` is called. */
+function halfDone() {
+  const [begun, resumed] = [gate(), gate()];
+  let nested: Promise<unknown> = Promise.resolve();
+  return {
+    async start(begin: Begin) {
+      nested = begin(async (inner) => {
+        await inner.add(1);
+        begun.open();
+        await resumed.opened;
+        await inner.add(2);
+      }).catch(() => {});
+      await begun.opened;
+    },
+    finish() {
+      resumed.open();
+      return nested;
+    },
+  };
+}
+
 describe.each(Object.entries(TOOLS))("with %s", (name, open) => {
+  test("the error of a lost transaction names the loss, although a nested one hid it", async () => {
+    await db.exec(`CREATE TRIGGER lose BEFORE INSERT ON item WHEN new.id = 2
+      BEGIN SELECT RAISE(ROLLBACK, 'lost'); END`);
+    onTestFinished(() => db.exec("DROP TRIGGER lose").then(() => {}));
+    const transaction = (await open())(async (outer) => {
+      for (const id of [1, 2, 3]) await outer.nest((inner) => inner.add(id)).catch(() => {});
+    });
+    await expect(transaction).rejects.toThrow("the transaction was rolled back");
+    expect(await ids()).toEqual([]);
+  });
+
   describe.each(["nest", "manual"] as const)("and %s", (how) => {
     test("a rollback undoes its own writes, through any handle and at any depth", async () => {
       await (await open())(async (outer) => {
@@ -149,6 +181,50 @@ describe.each(Object.entries(TOOLS))("with %s", (name, open) => {
       expect(await ids()).toEqual([]);
     });
   });
+});
+
+// TypeORM's rollback would wait for the nested callback.
+test.each([
+  ["Knex", 1],
+  ["Knex", 2],
+  ["Sequelize", 1],
+  ["Sequelize", 2],
+])("%s writes nothing of an unfinished nested transaction at depth %i", async (name, depth) => {
+  const half = halfDone();
+  const body = (level: Level) => half.start(level.nest);
+  const transaction = await (TOOLS[name] as () => Promise<Begin>)();
+  const ended = transaction(depth === 1 ? body : (outer) => outer.nest(body));
+  await expect(ended).rejects.toThrow("still pending");
+  await half.finish();
+  expect(await ids()).toEqual([]);
+});
+
+test("Knex does not commit while a manual nested transaction is open", async () => {
+  const half = halfDone();
+  const transaction = await (TOOLS["Knex"] as () => Promise<Begin>)();
+  await expect(transaction((outer) => half.start(outer.manual))).rejects.toThrow("still pending");
+  await half.finish();
+  expect(await ids()).toEqual([]);
+});
+
+test("Sequelize refuses the writes of a transaction whose parent has been rolled back", async () => {
+  const half = halfDone();
+  await (await (TOOLS["Sequelize"] as () => Promise<Begin>)())(async (outer) => {
+    await outer.nest((inner) => half.start(inner.nest).then(undo)).catch(() => {});
+    await half.finish();
+    await outer.add(3);
+  });
+  expect(await ids()).toEqual([3]);
+});
+
+test("Sequelize closes the connection of a transaction whose commit has failed", async () => {
+  const sequelize = await sequelizeOn(cluster.url);
+  const transaction = await sequelize.transaction();
+  sequelize.query(insert(1), { transaction }).catch(() => {});
+  await expect(transaction.commit()).rejects.toThrow("still pending");
+  expect(Object.values(sequelize.connectionManager.connections)).not.toContain(
+    transaction.connection,
+  );
 });
 
 test("TypeORM stays usable if a callback ends before its runners", async () => {

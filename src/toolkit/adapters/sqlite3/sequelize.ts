@@ -9,7 +9,7 @@ import {
 import { Nesting } from "../../../client/adapter/nesting.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { callsPending, untilCallsArrive } from "../../../client/transaction/open-calls.ts";
-import type { BalsaError } from "../../../model/errors.ts";
+import { BalsaError } from "../../../model/errors.ts";
 
 /** The open transaction of a `Database`. */
 export interface OrmConnection {
@@ -23,9 +23,14 @@ interface Transaction {
   readonly id: string;
   readonly connection?: object;
   readonly parent?: Transaction;
+  readonly finished?: "commit" | "rollback";
   readonly _afterCommitHooks: ((transaction: object) => unknown)[];
   prepareEnvironment(...args: unknown[]): Promise<unknown>;
   commit(): Promise<void>;
+  /** Closes the connection of an outermost transaction. */
+  cleanup(): void;
+  /** Runs instead of `cleanup` after a failed COMMIT or ROLLBACK. */
+  forceCleanup(): Promise<void>;
 }
 
 interface Query {
@@ -78,7 +83,7 @@ export function watchCallbacks(prototype: { transaction: Method }): void {
 }
 
 export function guardTransactions(prototype: Transaction): void {
-  const { commit, prepareEnvironment } = prototype;
+  const { commit, forceCleanup, prepareEnvironment } = prototype;
   prototype.prepareEnvironment = function (...args) {
     const { parent } = this;
     if (parent?.connection !== undefined && databases.has(parent.connection)) {
@@ -94,8 +99,16 @@ export function guardTransactions(prototype: Transaction): void {
     return prepareEnvironment.apply(this, args);
   };
   prototype.commit = async function () {
-    const open = this.parent ? undefined : openOf(this);
-    if (open === undefined) return commit.call(this).finally(() => nestings.get(this)?.end());
+    const open = openOf(this);
+    if (open === undefined) return commit.call(this);
+    if (this.parent) {
+      const nesting = nestingOf(this);
+      if (nesting.isIdle) return commit.call(this).finally(() => nesting.end());
+      // Sequelize does not roll back after a failed commit, so the outermost transaction must.
+      open.preventCommit(callsPending());
+      nesting.end();
+      throw callsPending();
+    }
     await untilCallsArrive();
     open.expectIdle();
     const { isIdle, refusal } = nestingOf(this);
@@ -105,13 +118,32 @@ export function guardTransactions(prototype: Transaction): void {
     await commit.call(this);
     for (const hook of hooks) await hook.call(this, this);
   };
+  // On SQLite, Sequelize would leave the connection open.
+  prototype.forceCleanup = async function () {
+    return openOf(this) === undefined ? forceCleanup.call(this) : this.cleanup();
+  };
+}
+
+/** Whether it or a transaction around it has been rolled back, or the outermost one has ended. */
+function hasEnded({ finished, parent }: Transaction): boolean {
+  return parent ? finished === "rollback" || hasEnded(parent) : finished !== undefined;
+}
+
+function notExecuted(): BalsaError {
+  const message =
+    "the statement was not executed, because a transaction around it has ended: " +
+    "await each nested transaction";
+  return new BalsaError("TRANSACTION_ABORTED", message);
 }
 
 export function watchQueries(prototype: Query): void {
   const { run, _handleQueryResponse: respond } = prototype;
   prototype.run = function (sql, ...rest) {
-    const result = run.call(this, sql, ...rest);
     const { transaction } = this.options;
+    // Sequelize checks only the statement's own transaction.
+    const isOrphan = transaction?.parent && openOf(transaction) && hasEnded(transaction);
+    if (isOrphan) return Promise.reject(notExecuted());
+    const result = run.call(this, sql, ...rest);
     const named = savepoints.get(transaction?.connection ?? this);
     if (!transaction || named === undefined) return result;
     // Sequelize sends a savepoint's statements through the parent.

@@ -331,6 +331,11 @@ class Runner extends BetterSqlite3QueryRunner {
   override async commitTransaction(): Promise<void> {
     try {
       await untilCallsArrive();
+      // If a nested transaction cannot begin, TypeORM rolls back the one around it.
+      if (!this.isTransactionActive && this.attempt?.loss != null) {
+        this.#lostCommit = new QueryFailedError("COMMIT", [], this.attempt.loss);
+        throw this.#lostCommit;
+      }
       const nesting = this.attempt?.nesting;
       const level = nesting?.current.innermost;
       if (level?.isManual) await level.untilIdle();
