@@ -226,7 +226,7 @@ test.each([
 describe("a write with other arithmetic", () => {
   const SMALL = "(1, 10, 3, 1, 5)";
   const WITH_NULL = "(1, NULL, 1, 1, 5), (2, 100, 1, 1, 5), (3, 100, 1, 1, 5)";
-  const MIXED = `(1, 10, 1, 1, 5), (2, ${LARGE}, 1, 1, 5)`;
+  const MIXED = `(1, 10, 1, 1, 5), (2, ${LARGE + 1000n}, 1, 1, 5)`;
   const HUGE = "(1, 5e15, 1, 1, 5), (2, 5e15, 1, 1, 5)";
   const set = (assignments: string) => `UPDATE a SET ${assignments}`;
 
