@@ -71,7 +71,7 @@ function assignmentsOf(sql: string): Part[][] {
   return hasNamed && anonymous > 0 ? [] : assignments;
 }
 
-/** Accepts columns, parameters and literals, combined by `OPERATORS`, `FUNCTIONS` and parentheses. */
+/** Accepts columns, parameters and literals, with `OPERATORS`, `FUNCTIONS` and parentheses. */
 class Parser {
   readonly #sql: string;
   readonly #parts: readonly Part[];
