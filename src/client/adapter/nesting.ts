@@ -7,6 +7,7 @@
 import { AsyncLocalStorage } from "node:async_hooks";
 import { BalsaError } from "../../model/errors.ts";
 import { routeOf } from "../../model/statement-route.ts";
+import { nextTurn } from "../../std/timers.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
 import { callsPending } from "../transaction/open-calls.ts";
 import { enterMicrotasks, resumeWith } from "./callback-context.ts";
@@ -138,6 +139,8 @@ export class Nesting {
       resolve();
     };
     await turn;
+    // If the caller has just resumed, all microtasks of this turn belong to its level.
+    await nextTurn();
     if (level.#state !== "open") throw callsPending();
     return levels.run(level, run);
   }

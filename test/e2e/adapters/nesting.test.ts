@@ -162,6 +162,26 @@ describe.each(Object.entries(TOOLS))("with %s", (name, open) => {
       expect(await ids()).toEqual(takesTurns ? [1, 3] : []);
     });
 
+    test("nothing commits if a rollback at depth 2 undoes a concurrent write", async () => {
+      const [begun, written] = [gate(), gate()];
+      const fail = async (inner: Level) => {
+        await inner.add(1);
+        begun.open();
+        await written.opened;
+        await undo();
+      };
+      const transaction = (await open())((outer) =>
+        outer.manual((parent) =>
+          Promise.allSettled([
+            parent[how](fail),
+            begun.opened.then(() => parent.add(2)).then(written.open),
+          ]),
+        ),
+      );
+      await expect(transaction).rejects.toThrow("alongside");
+      expect(await ids()).toEqual([]);
+    });
+
     test("nothing commits if a rollback undoes a concurrent write of the parent", async () => {
       const [begun, written] = [gate(), gate()];
       const transaction = (await open())(async (outer) => {
