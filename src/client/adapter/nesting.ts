@@ -41,6 +41,7 @@ export class Nesting {
   /** The manual level that has this level's turn, once its caller has resumed. */
   #guest: Nesting | null = null;
   #state: "open" | "over" | "abandoned" = "open";
+  #isEnding = false;
   /** Passes the turn on. It is null for a level that its ORM orders. */
   #onEnd: (() => void) | null = null;
 
@@ -61,9 +62,18 @@ export class Nesting {
 
   /** This level, or the innermost open manual one in it, which any of its code may continue. */
   get innermost(): Nesting {
+    return this.#innermostWhere(() => true);
+  }
+
+  /** The level in whose queue a new nested transaction of this level waits. */
+  get #host(): Nesting {
+    return this.#innermostWhere((guest) => !guest.#isEnding);
+  }
+
+  #innermostWhere(accepts: (guest: Nesting) => boolean): Nesting {
     let level: Nesting = this;
     for (let guest = level.#guest; guest !== null; guest = guest.#guest) {
-      if (!guest.#isIn(this)) break;
+      if (!guest.#isIn(this) || !accepts(guest)) break;
       level = guest;
     }
     return level;
@@ -112,12 +122,12 @@ export class Nesting {
   /** Runs a nested transaction's callback once the earlier ones have ended. */
   nest<T>(run: () => Promise<T>): Promise<T> {
     const level = new Nesting(this);
-    return this.innermost.#queue(level, run).finally(() => level.end());
+    return this.#host.#queue(level, run).finally(() => level.end());
   }
 
   /** Begins a manual nested transaction once the earlier ones have ended. Call `end` on it. */
   async open(begin: () => Promise<void>): Promise<void> {
-    const [level, host] = [new Nesting(this), this.innermost];
+    const [level, host] = [new Nesting(this), this.#host];
     this.#shared.manual.add(level);
     await host.#queue(level, begin).catch((error: unknown) => {
       level.end();
@@ -143,6 +153,11 @@ export class Nesting {
     await nextTurn();
     if (level.#state !== "open") throw callsPending();
     return levels.run(level, run);
+  }
+
+  /** Call this before its commit or rollback is sent, so that new levels wait for its end. */
+  beginEnd(): void {
+    this.#isEnding = true;
   }
 
   end(): void {

@@ -247,6 +247,26 @@ test("Sequelize closes the connection of a transaction whose commit has failed",
   );
 });
 
+test("a TypeORM runner waits for another one that is rolling back", async () => {
+  const source = await new BalsaDataSource(cluster.url).initialize();
+  onTestFinished(() => source.destroy());
+  const rollingBack = gate();
+  source.subscribers.push({ beforeTransactionRollback: () => rollingBack.open() });
+  const attempt = async (id: number, how: "commitTransaction" | "rollbackTransaction") => {
+    const runner = source.createQueryRunner();
+    await runner.startTransaction();
+    await runner.query(insert(id));
+    await runner[how]().finally(() => runner.release());
+  };
+  await source.transaction(() =>
+    Promise.all([
+      attempt(1, "rollbackTransaction"),
+      rollingBack.opened.then(() => attempt(2, "commitTransaction")),
+    ]),
+  );
+  expect(await ids()).toEqual([2]);
+});
+
 test("TypeORM stays usable if a callback ends before its runners", async () => {
   const transaction = await (TOOLS["TypeORM"] as () => Promise<Begin>)();
   let runners: Promise<unknown>[] = [];

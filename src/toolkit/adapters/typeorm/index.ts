@@ -341,6 +341,7 @@ class Runner extends BetterSqlite3QueryRunner {
       if (level?.isManual) await level.untilIdle();
       if (level?.isIdle === false || nesting?.isCallerAbandoned) throw callsPending();
       if (this.transactionDepth === 1 && nesting?.refusal) throw nesting.refusal;
+      level?.beginEnd();
       await this.#step(super.commitTransaction());
       if (level?.isManual) level.end();
     } catch (error) {
@@ -364,6 +365,7 @@ class Runner extends BetterSqlite3QueryRunner {
     if (level?.isIdle === false) await level.untilIdle();
     if (this.attempt?.nesting.isCallerAbandoned) return;
     const depth = this.transactionDepth;
+    level?.beginEnd();
     try {
       await this.#step(super.rollbackTransaction());
     } finally {
