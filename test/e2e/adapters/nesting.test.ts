@@ -247,11 +247,11 @@ test("Sequelize closes the connection of a transaction whose commit has failed",
   );
 });
 
-test("a TypeORM runner waits for another one that is rolling back", async () => {
+test("a TypeORM runner waits for another one that is committing", async () => {
   const source = await new BalsaDataSource(cluster.url).initialize();
   onTestFinished(() => source.destroy());
-  const rollingBack = gate();
-  source.subscribers.push({ beforeTransactionRollback: () => rollingBack.open() });
+  const committing = gate();
+  source.subscribers.push({ beforeTransactionCommit: () => committing.open() });
   const attempt = async (id: number, how: "commitTransaction" | "rollbackTransaction") => {
     const runner = source.createQueryRunner();
     await runner.startTransaction();
@@ -260,11 +260,11 @@ test("a TypeORM runner waits for another one that is rolling back", async () => 
   };
   await source.transaction(() =>
     Promise.all([
-      attempt(1, "rollbackTransaction"),
-      rollingBack.opened.then(() => attempt(2, "commitTransaction")),
+      attempt(1, "commitTransaction"),
+      committing.opened.then(() => attempt(2, "rollbackTransaction")),
     ]),
   );
-  expect(await ids()).toEqual([2]);
+  expect(await ids()).toEqual([1]);
 });
 
 test("TypeORM stays usable if a callback ends before its runners", async () => {
