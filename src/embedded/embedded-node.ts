@@ -17,7 +17,7 @@ import type { Extension } from "../model/extension.ts";
 import { DEFAULT_LIMITS } from "../model/limits.ts";
 import { definedOf, type OrUndefined } from "../model/option-names.ts";
 import { formatAddress, parseAddress } from "../rpc/addresses.ts";
-import { checkNetwork, type NetworkConfig } from "../server/serve-node.ts";
+import { checkNetwork, type NetworkConfig } from "../server/network-config.ts";
 import { threadOptions } from "../std/own-environment.ts";
 import { threadEntry } from "../std/package-files.ts";
 import { clearTimeout, setTimeout } from "../std/timers.ts";

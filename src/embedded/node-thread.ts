@@ -11,7 +11,8 @@ import type { Freshness, LocalAdmission } from "../node/read/local-gate.ts";
 import { waitingText } from "../node/unavailable-errors.ts";
 import { LogWriter } from "../server/logging/log-writer.ts";
 import { type LogLevel, openLogger } from "../server/logging/logger.ts";
-import { type NetworkConfig, serveNode } from "../server/serve-node.ts";
+import type { NetworkConfig } from "../server/network-config.ts";
+import { serveNode } from "../server/serve-node.ts";
 import { invariant } from "../std/invariant.ts";
 
 /** Passed to the thread when it starts. */

@@ -5,7 +5,7 @@ import { readExtensions } from "../engine/shared/sqlite/extension-files.ts";
 import { FsDisk } from "../log/fs-disk.ts";
 import { loadIdentity } from "../log/identity-store.ts";
 import { variableWarnings } from "../model/environment-names.ts";
-import { OPTION_LIST, type OptionValues } from "../model/node-options.ts";
+import { type NodeOption, OPTION_LIST, type OptionValues } from "../model/node-options.ts";
 import { OperatorError } from "../model/operator.ts";
 import { checkOptions, type NodeOptions } from "../node/config.ts";
 import type { Identity } from "../ports/log.ts";
@@ -33,6 +33,16 @@ export function toNodeOptions(options: ServeOptions): Omit<NodeOptions, "adverti
   };
 }
 
+/** @throws BalsaError INVALID_ARGUMENT, which names the variable */
+export function parseVariable(option: NodeOption, text: string): unknown {
+  try {
+    return parseOptionText(option, text);
+  } catch (error) {
+    const message = `${option.variable} is invalid. ${messageOf(error)}`;
+    throw new OperatorError("INVALID_ARGUMENT", message);
+  }
+}
+
 /**
  * Checks that a node would start with these environment variables.
  * @throws BalsaError INVALID_ARGUMENT
@@ -45,11 +55,7 @@ export function checkSettings(variables: { readonly [name: string]: string }): v
       const unknown = `${name} is not among the variables in balsa serve --help`;
       throw new OperatorError("INVALID_ARGUMENT", variableWarnings({ [name]: text })[0] ?? unknown);
     }
-    try {
-      return [[option.name, parseOptionText(option, text)]];
-    } catch (error) {
-      throw new OperatorError("INVALID_ARGUMENT", `${name} is invalid. ${messageOf(error)}`);
-    }
+    return [[option.name, parseVariable(option, text)]];
   });
   const anyNode = { id: 1, dir: "data", listen: "127.0.0.1:4001", join: true };
   const node = toNodeOptions({ ...anyNode, ...Object.fromEntries(given) });

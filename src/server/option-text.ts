@@ -17,7 +17,7 @@ export function parseOptionText({ type }: NodeOption, text: string, before?: unk
       // `Number` would read an empty text as 0, which turns a check off.
       return text.trim() === "" ? Number.NaN : Number(text);
     case "boolean":
-      return ["1", "true", "yes"].includes(text.toLowerCase());
+      return parseBoolean(text);
     case "switch":
       return oneOf(text, ["on", "off"]) === "on";
     case "choice":
@@ -33,6 +33,12 @@ export function parseOptionText({ type }: NodeOption, text: string, before?: unk
     default:
       return text;
   }
+}
+
+function parseBoolean(text: string): boolean {
+  if (/^(1|true|yes)$/i.test(text)) return true;
+  if (/^(0|false|no|off|)$/i.test(text)) return false;
+  throw invalidValue(text, "1 or 0");
 }
 
 function oneOf(text: string, choices: readonly string[]): string {

@@ -1,5 +1,7 @@
 /** Installs a machine's file into a directory, without starting its node. */
 
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import {
   existsSync,
   readdirSync,
@@ -9,8 +11,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { expect, test } from "vitest";
+import { expect, onTestFinished, test } from "vitest";
 import { install } from "../../src/deploy/machine/install-steps.ts";
+import { hasOtherSettings } from "../../src/deploy/machine/installation.ts";
 import type { SetupCaller } from "../../src/deploy/setup-events.ts";
 import { fromWindows, newSite } from "./new-folder.ts";
 
@@ -45,11 +48,16 @@ test("install keeps the machine's own lines from Windows, and refuses those it c
   expect(read()).toBe(clean);
   // The time tells a later run that a running node has not read this text.
   expect(statSync(environment).mtimeMs).toBeGreaterThan(1_000);
+  writeFileSync(environment, clean.replace(/^BALSA_PEERS=.*\n/m, ""));
+  await run();
+  expect(read()).toBe(clean);
 
   const refusals = [
     [fromWindows(`BALSA_ARCHIVE_KEEP_DAYS=90\n${clean}`), /--set BALSA_ARCHIVE_KEEP_DAYS=90/],
     [clean.replace(/^BALSA_DIR=.*/m, "$& # the large disk"), /line 3 of .* has a comment/],
     [`${clean}BALSA_ADVERTISE=localhost\n`, /BALSA_ADVERTISE is invalid/],
+    [`${clean}BALSA_ADVERTISE=0.0.0.0:4001\n`, /no other node can connect/],
+    [clean.replace(/^BALSA_DIR=.*/m, "BALSA_DIR=data"), /must be an absolute path/],
     [`${clean}BALSA_INSECURE=1\n`, /BALSA_INSECURE=1: leave it out/],
   ] as const;
   for (const [text, reason] of refusals) {
@@ -59,4 +67,13 @@ test("install keeps the machine's own lines from Windows, and refuses those it c
   }
   expect(readdirSync(dir).sort()).toEqual(["config", "data"]);
   expect(readdirSync(site.home).sort()).toEqual(["archive", "o'neil", "production"]);
+});
+
+test("a node that has started with other settings is recognized", { tags: ["linux"] }, async () => {
+  const env = { BALSA_ARCHIVE_KEEP_DAYS: "1", BALSA_PEERS: "1=db-1:4001" };
+  const node = spawn(process.execPath, ["-e", "process.stdin.resume()"], { env });
+  onTestFinished(() => void node.kill());
+  await once(node, "spawn");
+  const targets = [{}, { BALSA_ARCHIVE_KEEP_DAYS: "90" }, { BALSA_ARCHIVE_KEEP_DAYS: "1" }];
+  expect(targets.map((one) => hasOtherSettings(node.pid!, one))).toEqual([true, true, false]);
 });

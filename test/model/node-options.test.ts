@@ -55,3 +55,8 @@ test("the heartbeat's default follows a short election timeout", () => {
   expect(configOfServe([]).heartbeatMs).toBe(200);
   expect(configOfServe(["--election-ms", "100"]).heartbeatMs).toBe(40);
 });
+
+test("a variable for a flag without a value refuses a word that it does not know", () => {
+  expect(() => configOfServe([], { BALSA_JOIN_IF_EMPTY: "0" })).not.toThrow();
+  expect(() => configOfServe([], { BALSA_JOIN_IF_EMPTY: "on" })).toThrow("BALSA_JOIN_IF_EMPTY is");
+});

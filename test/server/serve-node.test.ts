@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { checkNetwork } from "../../src/server/serve-node.ts";
+import { checkNetwork } from "../../src/server/network-config.ts";
 
 test.each([
   ["0.0.0.0:4001", undefined, "db-1"],

@@ -12,9 +12,9 @@ import { NODE_OPTIONS, type NodeOption, OPTION_LIST } from "../../model/node-opt
 import { failLocally } from "../../model/operator.ts";
 import { LogWriter } from "../../server/logging/log-writer.ts";
 import { openLogger } from "../../server/logging/logger.ts";
-import { type ServeOptions, toNodeOptions } from "../../server/node-settings.ts";
-import { parseOptionText } from "../../server/option-text.ts";
-import { checkNetwork, serveNode } from "../../server/serve-node.ts";
+import { checkNetwork } from "../../server/network-config.ts";
+import { parseVariable, type ServeOptions, toNodeOptions } from "../../server/node-settings.ts";
+import { serveNode } from "../../server/serve-node.ts";
 import { prepareDirectory } from "../../server/start-checks.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { withResolvers } from "../../std/with-resolvers.ts";
@@ -79,7 +79,7 @@ function readOption(
   const key = command.options.find((flag) => flag.long === long)?.attributeName() ?? "";
   const [value, from] = [command.getOptionValue(key), command.getOptionValueSource(key)];
   if (from === undefined && type.kind === "boolean" && variable !== null) {
-    const isSet = parseOptionText(option, process.env[variable] ?? "") === true;
+    const isSet = parseVariable(option, process.env[variable] ?? "") === true;
     return { value: isSet || undefined, source: variable };
   }
   return { value, source: from === "default" ? null : from === "env" ? variable : long };

@@ -11,6 +11,7 @@ import {
   type Account,
   ENVIRONMENT_FILE,
   environmentText,
+  hasOtherSettings,
   type Installation,
   startTimeOf,
   UNIT_PATH,
@@ -115,6 +116,8 @@ export function planInstall(
   needsRestart ||= [...paths, ...(isService ? [UNIT_PATH] : [])].some(
     (path) => existsSync(path) && statSync(path).mtimeMs > startedMs + START_TIME_ERROR_MS,
   );
+  // Putting an older file back keeps its time.
+  needsRestart ||= hasOtherSettings(target.pid, target.variables);
   return { changes, start: !target.isRunning ? "start" : needsRestart ? "restart" : "none" };
 }
 

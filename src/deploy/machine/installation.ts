@@ -3,10 +3,12 @@
 import { execFileSync, spawnSync } from "node:child_process";
 import { existsSync, readFileSync, realpathSync } from "node:fs";
 import { chmod, chown, mkdir, writeFile } from "node:fs/promises";
-import { dirname, join, resolve } from "node:path";
+import { dirname, isAbsolute, join, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
+import { OPTION_LIST } from "../../model/node-options.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
+import { checkNetwork } from "../../server/network-config.ts";
 import { checkSettings } from "../../server/node-settings.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, renameDurably } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
@@ -50,6 +52,10 @@ export function findInstallation(dir: string | undefined): Installation {
   const path = join(configDir, ENVIRONMENT_FILE);
   const environment = existsSync(path) ? readSettingsFile(path) : null;
   const variables = parseEnvironment(environment ?? "", path);
+  if (!isAbsolute(variables["BALSA_DIR"] ?? dataDir)) {
+    const message = `nothing was changed: BALSA_DIR in ${path} must be an absolute path`;
+    throw new OperatorError("REFUSED", message);
+  }
   return {
     isService: dir === undefined,
     configDir,
@@ -64,7 +70,7 @@ export function findInstallation(dir: string | undefined): Installation {
  * Returns the node's environment. The machine keeps its directory and addresses.
  *
  * @param anyHost the host that stands for all of this machine's addresses
- * @throws BalsaError INVALID_ARGUMENT if the node would refuse one of its addresses
+ * @throws BalsaError INVALID_ARGUMENT if the node would refuse an address or a setting
  */
 export function nodeVariables(
   { machine, record }: MachineSettings,
@@ -77,12 +83,14 @@ export function nodeVariables(
     ?.split(",")
     .some((one) => one.endsWith(`=${machine.address}`));
   const { BALSA_LISTEN: listen, BALSA_ADVERTISE: advertise } =
-    isSame === true ? variables : ({} as Variables);
+    isSame === false ? ({} as Variables) : variables;
   const own = {
     BALSA_LISTEN: listen ?? `${anyHost}:${parseAddress(machine.address).port}`,
     ...(advertise === undefined ? {} : { BALSA_ADVERTISE: advertise }),
   };
-  checkSettings(own);
+  checkSettings({ ...record.settings, ...own });
+  const addresses = { listen: own.BALSA_LISTEN, advertise, listed: machine.address };
+  checkNetwork({ ...addresses, insecure: true });
   return {
     BALSA_ID: `${machine.id}`,
     BALSA_DIR: dataDir,
@@ -113,6 +121,20 @@ export function startTimeOf(pid: number): number | null {
     return Date.now() - 1_000 * uptime + 10 * Number(fields[19]);
   } catch {
     return null;
+  }
+}
+
+/** Whether a running node has started with other settings. False if that is unknown. */
+export function hasOtherSettings(pid: number, variables: Variables): boolean {
+  try {
+    const lines = readFileSync(`/proc/${pid}/environ`, "utf8").split("\0");
+    const running = Object.fromEntries(lines.map((line) => line.split(/=(.*)/s)));
+    return OPTION_LIST.some(
+      ({ scope, variable }) =>
+        scope === "setting" && running[`${variable}`] !== variables[`${variable}`],
+    );
+  } catch {
+    return false;
   }
 }
 

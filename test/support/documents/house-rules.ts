@@ -280,6 +280,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "client/options/options.ts",
       "client/connection/host-resolver.ts",
       "server/local-disk.ts",
+      "server/network-config.ts",
       "server/node-settings.ts",
       "server/option-text.ts",
       "server/start-checks.ts",
