@@ -43,7 +43,7 @@ test.for([
   ["--set BALSA_ARCHIVE_KEEP_DAYS=month", /not a whole number/],
   ["--set BALSA_HEARTBEAT_MS=1000 --set BALSA_ELECTION_MS=500", /electionMs/],
   ["--set BALSA_PROCEDURES=/opt/app.js", /use balsa renew --procedures/],
-  ["--set BALSA_INSECURE=1", /BALSA_INSECURE is not among/],
+  ["--set BALSA_INSECURE=1", /BALSA_INSECURE is not a setting: leave it out/],
   ["--set $'TZ=a\\nb'", /control character/],
   ["--remove procedures", /has no procedures to remove, but crashing/],
   ["--archive-ca certs/ca.key", /only certificates/],

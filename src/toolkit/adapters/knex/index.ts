@@ -6,8 +6,6 @@ import { types } from "node:util";
 import type { Knex } from "knex";
 // @ts-expect-error Knex has no types for its dialects.
 import SqliteClient from "knex/lib/dialects/sqlite3/index.js";
-// @ts-expect-error Nor for its builder's class.
-import QueryBuilder from "knex/lib/query/querybuilder.js";
 import {
   exactNumber,
   throwAsSqliteError,
@@ -72,6 +70,9 @@ const Sqlite = SqliteClient as Omit<typeof Knex.Client, "prototype"> &
   (new (
     config: Knex.Config,
   ) => Knex.Client & SqliteMembers);
+
+// In an unsupported version, importing this class would fail before the check.
+const QueryBuilder = SqliteClient.prototype.queryBuilder().constructor;
 
 /** Knex would round the amount of `increment` and `decrement`. */
 class ExactBuilder extends (QueryBuilder as new (

@@ -4,12 +4,8 @@
  * unhandled errors to the transaction whose code has caused them.
  */
 
-import {
-  Command,
-  ControlledTransaction,
-  ControlledTransactionBuilder,
-  type DatabaseConnection,
-} from "kysely";
+import type { DatabaseConnection } from "kysely";
+import * as kysely from "kysely";
 import { resumeAsCallback } from "../../../client/adapter/callback-context.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { untilCallsArrive } from "../../../client/transaction/open-calls.ts";
@@ -27,7 +23,13 @@ export function guardControlledCommits(
 ): void {
   if (isInstalled) return;
   isInstalled = true;
-  const builder: ControlledTransactionBuilder<unknown> = ControlledTransactionBuilder.prototype;
+  // With an unsupported version, importing these names would fail before the check.
+  const { Command, ControlledTransaction, ControlledTransactionBuilder } = Object.assign(
+    {},
+    kysely,
+  );
+  const builder: kysely.ControlledTransactionBuilder<unknown> =
+    ControlledTransactionBuilder.prototype;
   const { execute } = builder;
   builder.execute = function () {
     return resumeAsCallback(execute.call(this), (transaction) => {
@@ -36,7 +38,7 @@ export function guardControlledCommits(
       return executor.provideConnection(async (connection) => guardOf(connection));
     });
   };
-  const prototype: ControlledTransaction<unknown> = ControlledTransaction.prototype;
+  const prototype: kysely.ControlledTransaction<unknown> = ControlledTransaction.prototype;
   const { commit } = prototype;
   prototype.commit = function (this: typeof prototype) {
     const [command, executor] = [commit.call(this), this.getExecutor()];
