@@ -68,7 +68,7 @@ describe("a cluster", () => {
       ["restore", archive, "--latest", join(dir, "restored.db")],
       [
         "database",
-        "restore",
+        "rewind",
         "main",
         "--as",
         "copy",

@@ -124,7 +124,9 @@ describe("the console of a secured node", () => {
     await jobs.cancel(id);
     expect(await as.write.call("job", request)).toEqual({ changed: true });
     expect((await jobs.get(id))?.state).toBe("cancelled");
-    await cluster.connect().exec("DROP TABLE db_job; DROP TABLE db_job_schedule");
+    await cluster
+      .connect()
+      .exec("DROP TABLE db_job; DROP TABLE db_job_schedule; DROP TABLE db_job_pattern");
   });
 
   test("one wide row cannot exceed the size of a response or of a CSV line", async () => {

@@ -231,7 +231,7 @@ describe("the console of balsa cluster", { tags: ["chromium-headless-shell"] }, 
     expect([lines.length, lines[0], lines.at(-1)]).toEqual([rows + 1, "i", `${rows}`]);
 
     await runSql(page, "SELECT hex(zeroblob(1048576)) AS huge");
-    await press(page, "2 MiB");
+    await press(page, "2.0 MiB");
     expect(await page.getByRole("dialog").textContent()).toContain("only the start of 2.0 MiB");
   });
 

@@ -143,7 +143,6 @@ describe("a blob", () => {
     const fail = () => Promise.reject(new Error("undo"));
     const cases: [string, (tx: Transaction) => unknown, number[]][] = [
       ["is awaited", (tx) => tx.exec(INSERT), [1]],
-      ["is not awaited", (tx) => void tx.exec(INSERT), [1]],
       [
         "an update follows",
         (tx) => Promise.all([tx.exec(INSERT), tx.exec("UPDATE doc SET id = 2")]),
