@@ -76,4 +76,5 @@ test("a node that has started with other settings is recognized", { tags: ["linu
   await once(node, "spawn");
   const targets = [{}, { BALSA_ARCHIVE_KEEP_DAYS: "90" }, { BALSA_ARCHIVE_KEEP_DAYS: "1" }];
   expect(targets.map((one) => hasOtherSettings(node.pid!, one))).toEqual([true, true, false]);
+  expect(hasOtherSettings(node.pid!, { ...env, BALSA_DIR: "/other" })).toBe(true);
 });

@@ -116,8 +116,11 @@ export function planInstall(
   needsRestart ||= [...paths, ...(isService ? [UNIT_PATH] : [])].some(
     (path) => existsSync(path) && statSync(path).mtimeMs > startedMs + START_TIME_ERROR_MS,
   );
-  // Putting an older file back keeps its time.
-  needsRestart ||= hasOtherSettings(target.pid, target.variables);
+  // An older file that is put back has only a new ctime. Otherwise, a difference comes from the
+  // node's shell or unit, and a restart would not end it.
+  const touchedMs = statSync(environmentPath, { throwIfNoEntry: false })?.ctimeMs ?? 0;
+  if (touchedMs > startedMs + START_TIME_ERROR_MS)
+    needsRestart ||= hasOtherSettings(target.pid, target.variables);
   return { changes, start: !target.isRunning ? "start" : needsRestart ? "restart" : "none" };
 }
 

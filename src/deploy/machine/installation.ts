@@ -129,9 +129,10 @@ export function hasOtherSettings(pid: number, variables: Variables): boolean {
   try {
     const lines = readFileSync(`/proc/${pid}/environ`, "utf8").split("\0");
     const running = Object.fromEntries(lines.map((line) => line.split(/=(.*)/s)));
+    // A node learns its peers from the cluster.
     return OPTION_LIST.some(
-      ({ scope, variable }) =>
-        scope === "setting" && running[`${variable}`] !== variables[`${variable}`],
+      ({ name, variable }) =>
+        variable !== null && name !== "peers" && running[variable] !== variables[variable],
     );
   } catch {
     return false;
