@@ -116,16 +116,21 @@ export function planInstall(
   needsRestart ||= [...paths, ...(isService ? [UNIT_PATH] : [])].some(
     (path) => existsSync(path) && statSync(path).mtimeMs > startedMs + START_TIME_ERROR_MS,
   );
-  // An older file that is put back has only a new ctime. Otherwise, a difference comes from the
-  // node's shell or unit, and a restart would not end it.
-  const touchedMs = statSync(environmentPath, { throwIfNoEntry: false })?.ctimeMs ?? 0;
-  if (touchedMs > startedMs + START_TIME_ERROR_MS)
-    needsRestart ||= hasOtherSettings(target.pid, target.variables);
+  needsRestart ||= wasPutBack(environmentPath, startedMs, target);
   return { changes, start: !target.isRunning ? "start" : needsRestart ? "restart" : "none" };
 }
 
 /** Linux rounds the start of a process and its own uptime to 10 ms each. */
 const START_TIME_ERROR_MS = 20;
+
+/**
+ * Whether an older file has replaced the one that the node started with, which changes only its
+ * ctime. Any other difference comes from the node's shell or unit, and a restart would not end it.
+ */
+function wasPutBack(path: string, startedMs: number, { pid, variables }: Target): boolean {
+  const touchedMs = statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0;
+  return touchedMs > startedMs + START_TIME_ERROR_MS && hasOtherSettings(pid, variables);
+}
 
 function differences(before: Variables, after: Variables): string[] {
   const changed = Object.entries(after).filter(([name, value]) => before[name] !== value);

@@ -129,11 +129,9 @@ export function hasOtherSettings(pid: number, variables: Variables): boolean {
   try {
     const lines = readFileSync(`/proc/${pid}/environ`, "utf8").split("\0");
     const running = Object.fromEntries(lines.map((line) => line.split(/=(.*)/s)));
-    // A node learns its peers from the cluster.
-    return OPTION_LIST.some(
-      ({ name, variable }) =>
-        variable !== null && name !== "peers" && running[variable] !== variables[variable],
-    );
+    // A node learns its peers from the cluster, and a wrapper may narrow its address.
+    const compared = OPTION_LIST.filter(({ name }) => name !== "peers" && name !== "listen");
+    return compared.some(({ variable }) => variable && running[variable] !== variables[variable]);
   } catch {
     return false;
   }
