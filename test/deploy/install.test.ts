@@ -1,7 +1,6 @@
 /** Installs a machine's file into a directory, without starting its node. */
 
-import { spawn } from "node:child_process";
-import { once } from "node:events";
+import { execSync } from "node:child_process";
 import {
   existsSync,
   readdirSync,
@@ -11,7 +10,9 @@ import {
   writeFileSync,
 } from "node:fs";
 import { join } from "node:path";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
+import { digestsOf } from "../../src/deploy/folder/configuration.ts";
+import type { Variables } from "../../src/deploy/folder/settings-files.ts";
 import { install } from "../../src/deploy/machine/install-steps.ts";
 import { hasOtherSettings } from "../../src/deploy/machine/installation.ts";
 import type { SetupCaller } from "../../src/deploy/setup-events.ts";
@@ -69,12 +70,29 @@ test("install keeps the machine's own lines from Windows, and refuses those it c
   expect(readdirSync(site.home).sort()).toEqual(["archive", "o'neil", "production"]);
 });
 
-test("a node that has started with other settings is recognized", { tags: ["linux"] }, async () => {
-  const env = { BALSA_ARCHIVE_KEEP_DAYS: "1", BALSA_PEERS: "1=db-1:4001" };
-  const node = spawn(process.execPath, ["-e", "process.stdin.resume()"], { env });
-  onTestFinished(() => void node.kill());
-  await once(node, "spawn");
-  const targets = [{}, { BALSA_ARCHIVE_KEEP_DAYS: "90" }, { BALSA_ARCHIVE_KEEP_DAYS: "1" }];
-  expect(targets.map((one) => hasOtherSettings(node.pid!, one))).toEqual([true, true, false]);
-  expect(hasOtherSettings(node.pid!, { ...env, BALSA_DIR: "/other" })).toBe(true);
+test("a node that has started with other settings is recognized", () => {
+  const wanted = { BALSA_LISTEN: "127.0.0.1:4001", BALSA_PEERS: "1=db-1:4001", TZ: "UTC" };
+  const differs = (more: Variables) =>
+    hasOtherSettings({ ...wanted, ...more }, wanted, digestsOf("HTTPS_PROXY", "http://former"));
+  const others: Variables[] = [
+    { BALSA_ARCHIVE_KEEP_DAYS: "90" },
+    { BALSA_DIR: "/other" },
+    { BALSA_LISTEN: "127.0.0.1:4002" },
+    { NODE_OPTIONS: "--max-old-space-size=100" },
+    { HTTPS_PROXY: "http://former" },
+    { TZ: "Asia/Tokyo" },
+  ];
+  expect(others.filter((more) => !differs(more))).toEqual([]);
+  expect(hasOtherSettings({}, { NODE_OPTIONS: "--no-warnings" }, [])).toBe(true);
+  expect(differs({ BALSA_PEERS: "1=db-1:4001,2=db-2:4001", PATH: "/bin" })).toBe(false);
+});
+
+test("the start command passes the file's variables, and none of the shell's", async () => {
+  const { site, dir, run } = await newMachine();
+  await run();
+  const [, command = ""] = /start the node with: (.*) balsa serve/.exec(site.texts.join("")) ?? [];
+  const env = { ...process.env, BALSA_INSECURE: "1", NODE_OPTIONS: "--no-warnings" };
+  const printed = execSync(`${command} env`, { env, encoding: "utf8" });
+  expect(printed).toContain(`BALSA_DIR=${dir}/data\n`);
+  expect(printed).not.toMatch(/BALSA_INSECURE|NODE_OPTIONS/);
 });

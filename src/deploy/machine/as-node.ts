@@ -77,9 +77,9 @@ export async function runAsNode(
   signal: AbortSignal,
 ): Promise<ChildOutcome> {
   const shared = Object.entries(sharedVariables({ dir: task.stagedDir, record: file.record }));
-  // A service sees neither this shell's variables nor any home directory.
-  const inherited =
-    account === null ? process.env : { PATH: process.env["PATH"], HOME: task.stagedDir };
+  // The node does not see this shell's variables, and a service has no home directory either.
+  const { PATH, HOME } = process.env;
+  const inherited = { PATH, HOME: account === null ? HOME : task.stagedDir };
   const own = Object.fromEntries(shared.filter(([name]) => ARCHIVE_VARIABLE.test(name)));
   const [node, main] = programPaths();
   // In a session of its own, the child cannot type into root's terminal.

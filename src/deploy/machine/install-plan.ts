@@ -10,6 +10,7 @@ import type { Variables } from "../folder/settings-files.ts";
 import {
   type Account,
   ENVIRONMENT_FILE,
+  environmentOf,
   environmentText,
   hasOtherSettings,
   type Installation,
@@ -116,7 +117,7 @@ export function planInstall(
   needsRestart ||= [...paths, ...(isService ? [UNIT_PATH] : [])].some(
     (path) => existsSync(path) && statSync(path).mtimeMs > startedMs + START_TIME_ERROR_MS,
   );
-  needsRestart ||= wasPutBack(environmentPath, startedMs, target);
+  needsRestart ||= wasPutBack(environmentPath, startedMs, target, file.record.digests);
   return { changes, start: !target.isRunning ? "start" : needsRestart ? "restart" : "none" };
 }
 
@@ -127,9 +128,15 @@ const START_TIME_ERROR_MS = 20;
  * Whether an older file has replaced the one that the node started with, which changes only its
  * ctime. Any other difference comes from the node's shell or unit, and a restart would not end it.
  */
-function wasPutBack(path: string, startedMs: number, { pid, variables }: Target): boolean {
+function wasPutBack(
+  path: string,
+  startedMs: number,
+  { pid, variables }: Target,
+  digests: readonly string[],
+): boolean {
   const touchedMs = statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0;
-  return touchedMs > startedMs + START_TIME_ERROR_MS && hasOtherSettings(pid, variables);
+  const running = touchedMs > startedMs + START_TIME_ERROR_MS ? environmentOf(pid) : null;
+  return running !== null && hasOtherSettings(running, variables, digests);
 }
 
 function differences(before: Variables, after: Variables): string[] {

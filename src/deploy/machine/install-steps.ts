@@ -5,7 +5,6 @@
  * `run.command`, which report it and skip it in a dry run. Every step must be safe to repeat.
  */
 
-import { join } from "node:path";
 import { openStore } from "../../archive/open-store.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
@@ -36,7 +35,7 @@ import { planFirstStart } from "./first-start.ts";
 import { type InstallPlan, planInstall } from "./install-plan.ts";
 import { checkCluster, forgetBaseline, keepBaseline, untilRunning } from "./install-result.ts";
 import { type InstallOptions, InstallRun } from "./install-run.ts";
-import { ENVIRONMENT_FILE, nodeVariables, serviceProperty } from "./installation.ts";
+import { nodeVariables, serviceProperty, startCommand } from "./installation.ts";
 import { requireRevision } from "./machine-edits.ts";
 import { checkUser, prepareAccount } from "./node-user.ts";
 import {
@@ -44,6 +43,7 @@ import {
   checkClock,
   checkFileSystem,
   checkNames,
+  checkNewAddress,
   checkNodeVersion,
   checkOwnership,
   checkService,
@@ -133,7 +133,7 @@ async function checkMachine(run: InstallRun): Promise<CheckedMachine> {
 async function checkFile(
   run: InstallRun,
   staged: SavedCluster,
-  { hasData, variables }: CheckedMachine,
+  { hasData, variables, listen }: CheckedMachine,
 ) {
   const { file, place, account } = run;
   const { machine } = file;
@@ -148,6 +148,7 @@ async function checkFile(
   const hasRun = hasData && storedIdentity(place.dataDir)?.phase !== "blank";
   const changesExtensions = hasRun && changesVariables(run, staged, /_EXTENSIONS$/);
   requireSameExtensions(staged, machine, before, changesExtensions);
+  await checkNewAddress(listen, pid);
   if (plan.start === "restart") requireSpareVoter(machine, before);
   return { plan, before };
 }
@@ -226,8 +227,7 @@ async function startNode(
     await run.command("systemctl", "enable", "balsa");
     if (start !== "none") await run.command("systemctl", start, "balsa");
   } else if (start !== "none") {
-    const path = shellWord(join(place.configDir, ENVIRONMENT_FILE));
-    return run.report(`${start} the node with: (set -a; . ${path}; ${options.program} serve)\n`);
+    return run.report(`${start} the node with: ${startCommand(place, options.program)}\n`);
   }
   if (options.dryRun) return;
   await untilRunning(run, listen);

@@ -12,7 +12,8 @@ import { checkNetwork } from "../../server/network-config.ts";
 import { checkSettings } from "../../server/node-settings.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, renameDurably } from "../../std/files.ts";
 import { packageFile } from "../../std/package-files.ts";
-import { sharedVariables } from "../folder/configuration.ts";
+import { shellWord } from "../../std/shell-command.ts";
+import { digestsOf, sharedVariables } from "../folder/configuration.ts";
 import type { MachineSettings } from "../folder/machine-file.ts";
 import {
   type Machine,
@@ -124,17 +125,42 @@ export function startTimeOf(pid: number): number | null {
   }
 }
 
-/** Whether a running node has started with other settings. False if that is unknown. */
-export function hasOtherSettings(pid: number, variables: Variables): boolean {
+/** Returns the variables that a process started with, or null if they are unknown. */
+export function environmentOf(pid: number): Variables | null {
   try {
     const lines = readFileSync(`/proc/${pid}/environ`, "utf8").split("\0");
-    const running = Object.fromEntries(lines.map((line) => line.split(/=(.*)/s)));
-    // A node learns its peers from the cluster, and a wrapper may narrow its address.
-    const compared = OPTION_LIST.filter(({ name }) => name !== "peers" && name !== "listen");
-    return compared.some(({ variable }) => variable && running[variable] !== variables[variable]);
+    return Object.fromEntries(lines.map((line) => line.split(/=(.*)/s)));
   } catch {
-    return false;
+    return null;
   }
+}
+
+/**
+ * Whether a node runs with other settings than `wanted`. A variable that only the node has counts
+ * if it configures Balsa or Node, or if the folder once had it.
+ *
+ * @param digests those of all values that the folder has had
+ */
+export function hasOtherSettings(
+  running: Variables,
+  wanted: Variables,
+  digests: readonly string[],
+): boolean {
+  const isSetting = (name: string) =>
+    name in wanted ||
+    name === "NODE_OPTIONS" ||
+    OPTION_LIST.some(({ variable }) => variable === name) ||
+    digestsOf(name, `${running[name]}`).some((one) => digests.includes(one));
+  return Object.keys({ ...running, ...wanted }).some(
+    // A node learns its peers from the cluster.
+    (name) => name !== "BALSA_PEERS" && running[name] !== wanted[name] && isSetting(name),
+  );
+}
+
+/** Returns a command that starts the node with its file's variables, and not with the shell's. */
+export function startCommand({ configDir }: Installation, program: string): string {
+  const path = shellWord(join(configDir, ENVIRONMENT_FILE));
+  return `env -i PATH="$PATH" HOME="$HOME" sh -c 'set -a; . "$0"; exec "$@"' ${path} ${program} serve`;
 }
 
 export function serviceProperty(name: string): string {

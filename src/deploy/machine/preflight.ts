@@ -14,6 +14,7 @@ import { namesIn } from "../../recovery/seed-directories.ts";
 import { isLoopback, parseAddress } from "../../rpc/addresses.ts";
 import { demandLocalDisk } from "../../server/local-disk.ts";
 import { storedIdentity } from "../../server/node-settings.ts";
+import { checkFree, isInUse } from "../../server/start-checks.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type { Lines } from "../../std/terminal-text.ts";
 import { machineMark } from "../folder/archive-marks.ts";
@@ -24,7 +25,14 @@ import {
   machinesText,
   SAVED_FILES,
 } from "../folder/saved-cluster.ts";
-import { archiveDirectory, type Installation, programPaths, USER } from "./installation.ts";
+import {
+  archiveDirectory,
+  ENVIRONMENT_FILE,
+  environmentOf,
+  type Installation,
+  programPaths,
+  USER,
+} from "./installation.ts";
 
 const PROBE_MS = 2_000;
 /** Less than this may be the resolution and the delay of a response. */
@@ -167,6 +175,19 @@ export async function checkNames(
   }
   const usesIpv6 = found.some(({ ips }) => ips.length > 0 && ips.every((ip) => ip.includes(":")));
   return usesIpv6 ? "[::]" : "0.0.0.0";
+}
+
+/** Checks that a running node could listen on `listen` after a restart, if that is a change. */
+export async function checkNewAddress(listen: string, pid: number): Promise<void> {
+  const current = environmentOf(pid)?.["BALSA_LISTEN"] ?? listen;
+  if (current === listen) return;
+  const address = parseAddress(listen);
+  // The node itself holds its port until it stops.
+  if (current.endsWith(`:${address.port}`) && (await isInUse(address))) return;
+  await checkFree(
+    address,
+    `the node would not start again, so correct BALSA_LISTEN in ${ENVIRONMENT_FILE}`,
+  );
 }
 
 /** What a node shows to a caller without credentials. */

@@ -4,7 +4,7 @@
  */
 
 import { randomBytes, X509Certificate } from "node:crypto";
-import { appendFileSync, existsSync, readFileSync, writeFileSync } from "node:fs";
+import { appendFileSync, existsSync, readFileSync, utimesSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
@@ -78,6 +78,26 @@ test("a repeated install asks for the restart until the node has its settings", 
   await site.rollOut(2, 3);
   await site.healthy();
   expect(await site.run("balsa sql 'CALL add(1, 2)'")).toBe("3\n");
+});
+
+test("install refuses a new address that a running node could not use", {
+  tags: ["linux"],
+}, async () => {
+  const path = config(1, "node.env");
+  const before = read(path);
+  const installWith = (listen: string) => {
+    writeFileSync(path, before.replace(/^BALSA_LISTEN=.*/m, `BALSA_LISTEN=${listen}`));
+    // As if an older file was put back.
+    utimesSync(path, 1, 1);
+    return site.install(1, site.file(1), "--dry-run");
+  };
+  expect(await installWith(site.address(2))).toMatchObject(refused(/is in use.*BALSA_LISTEN/));
+  for (const usable of [site.address(6), site.address(1).replace("127.0.0.1", "localhost")])
+    expect((await installWith(usable)).out).toContain("restart the node with");
+  expect(await installWith(site.address(1))).toMatchObject({
+    code: 0,
+    out: expect.not.stringContaining("restart"),
+  });
 });
 
 test("a line that was changed back to a former value is not dropped either", async () => {

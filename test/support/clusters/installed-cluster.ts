@@ -1,7 +1,7 @@
 /** A cluster from `balsa init` and `balsa install --dir`, on loopback and without systemd. */
 
 import { execFile } from "node:child_process";
-import { mkdirSync, mkdtempSync, readFileSync, realpathSync } from "node:fs";
+import { mkdirSync, mkdtempSync, readFileSync, realpathSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseEnv } from "node:util";
@@ -95,9 +95,12 @@ export class InstalledCluster {
     }
   }
 
-  /** Starts a node with the environment that `install` wrote. */
+  /** Starts a node with the environment that `install` wrote, but only on loopback. */
   start(machine: number): RunningCommand {
-    const text = readFileSync(join(this.dir(machine), "config/node.env"), "utf8");
+    const path = join(this.dir(machine), "config/node.env");
+    const written = readFileSync(path, "utf8");
+    const text = written.replace(/^BALSA_LISTEN=.*/m, `BALSA_LISTEN=${this.address(machine)}`);
+    if (text !== written) writeFileSync(path, text);
     const env = { ...parseEnv(text), BALSA_LISTEN: this.address(machine) };
     const node = new RunningCommand(["serve"], "ignore", undefined, env);
     this.#nodes.set(machine, node);
