@@ -98,3 +98,16 @@ export function oldNodeProblem(address: string): Problem {
   const message = `${address} is an old node of the cluster that balsa recover has replaced`;
   return problem("TWO_CLUSTERS", message, "stop that node, and empty its directory");
 }
+
+/** Reports that node `id` refuses a running peer, for its release, platform or extensions. */
+export function refusedPeerProblem(id: number, peer: number, conflict: string): Problem {
+  const message = `node ${id} refuses node ${peer} as a peer: ${conflict}`;
+  const fix = "run all nodes with compatible releases, on one platform, with the same extensions";
+  return problem("NODE_UNREACHABLE", message, fix);
+}
+
+/** Returns the peer of a `refusedPeerProblem`, or null for any other problem. */
+export function refusedPeerOf({ message }: Problem): number | null {
+  const [, peer] = /^node \d+ refuses node (\d+) as a peer/.exec(message) ?? [];
+  return peer === undefined ? null : Number(peer);
+}

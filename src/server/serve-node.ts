@@ -64,7 +64,7 @@ export async function serveNode(
       transport,
       snapshots,
       logger,
-      problems: () => tls?.problems() ?? [],
+      problems: () => [...(tls?.problems() ?? []), ...transport.problems()],
     });
   } catch (error) {
     await listener.close();

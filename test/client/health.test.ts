@@ -14,7 +14,7 @@ import {
   type MemberStatus,
   type NodeStatus,
 } from "../../src/client/index.ts";
-import { type ProblemCode, problem } from "../../src/model/problems.ts";
+import { type ProblemCode, problem, refusedPeerProblem } from "../../src/model/problems.ts";
 import { StuckFollowers } from "../../src/node/node-status.ts";
 import type { ProgressView } from "../../src/raft/progress.ts";
 import { LAG_NEVER } from "../../src/wire/sql-codec.ts";
@@ -177,4 +177,14 @@ test("a follower is reported as stuck if it is behind and has stored no entries 
   const idle = [observe(5, 5, 0), observe(5, 5, 9_000)];
   const lacking = [observe(5, 7, 10_000), observe(5, 7, 15_000), observe(6, 7, 15_100)];
   expect([...idle, ...lacking]).toEqual([false, false, false, true, false]);
+});
+
+test("a peer that is refused for its release is not blamed on the network", () => {
+  const refusal = refusedPeerProblem(1, 3, "it runs a release before 0.4.0");
+  const members = { 3: { connected: false } };
+  const led = assess({ nodes: { 1: { problems: [refusal] }, 3: { leader: 0 } }, members });
+  expect(led.problems).toEqual([expect.objectContaining({ code: "NO_SPARE_VOTER" }), refusal]);
+  const alone: Partial<NodeStatus> = { role: "follower", leader: 0 };
+  const nodes = { 1: { ...alone, problems: [refusal] }, 2: alone, 3: alone };
+  expect(assess({ nodes, members }).problems[0]?.fix).toBe("fix the other problems first");
 });

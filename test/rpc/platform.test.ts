@@ -104,3 +104,22 @@ test("a node does not connect to a peer with a different architecture or extensi
   expect(answers).toBeGreaterThanOrEqual(3);
   expect(one.recorder.of("unreachable").length).toBeGreaterThanOrEqual(2);
 });
+
+test("a peer of an old release is reported as a problem, until it is replaced", async () => {
+  const [listener, other] = [await bindListener(), await bindListener()];
+  const hello = { ...helloOf(2), ...ownPlatform(), version: PEER_VERSION, to: 1 };
+  let commandVersion: number | undefined = 8;
+  other.open({
+    http2: (socket) => socket.destroy(),
+    peer: (socket) => {
+      socket.on("error", () => undefined);
+      socket.write(encodePeerFrame("hello", { ...hello, commandVersion }));
+    },
+  });
+  const peers = new Map([[2, formatAddress(other.address)]]);
+  const { transport } = startPeerNode({ id: 1, listener, peers });
+  const message = expect.stringMatching(/^node 1 refuses node 2 .*a release before 0.4.0/);
+  await eventually(() => expect(transport.problems()).toMatchObject([{ message }]));
+  commandVersion = hello.commandVersion;
+  await eventually(() => expect(transport.problems()).toEqual([]));
+});

@@ -11,6 +11,7 @@ import {
   type Problem,
   type ProblemCode,
   problem,
+  refusedPeerOf,
 } from "../../model/problems.ts";
 import { NOT_RECEIVED } from "../../model/quarantine.ts";
 import type { MemberStatus, StatusResponse } from "../../wire/generated/messages.ts";
@@ -123,8 +124,9 @@ function ofMembers(answers: readonly Answer[], silences: readonly Silence[]): He
     const isSilent = own === undefined && isAmong(silences, member.address);
     const isOut = own !== undefined && isDisabled(own);
     const found = ofMember(member, own, view);
-    // An unresponsive or disabled node has already been reported.
-    if (found !== null && !isSilent && !isOut) problems.push(found);
+    const isRefused = view.problems.some((one) => refusedPeerOf(one) === member.id);
+    // An unresponsive, disabled or refused node has already been reported.
+    if (found !== null && !isSilent && !isOut && !isRefused) problems.push(found);
     if (isOut && own.problems.length === 0) {
       const message = `node ${own.id} is not serving: ${own.unavailableReason}`;
       problems.push(problem("NOT_SERVING", message, "see the node's log"));
@@ -217,8 +219,11 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const { members } = newest.find((one) => one.members.length > 0) ?? first;
   const voters = members.filter(({ role }) => role === "voter");
   const present = voters.filter((voter) => answers.some(({ id }) => id === voter.id)).length;
+  const hasCause = answers.some(
+    (one) => isDisabled(one) || one.problems.some((found) => refusedPeerOf(found) !== null),
+  );
   if (answers.every(({ clusterId }) => clusterId === undefined)) {
-    if (present === voters.length && answers.some(isDisabled)) {
+    if (present === voters.length && hasCause) {
       const message = `the new cluster cannot form yet, although all ${present} nodes are responding`;
       return problem("NO_LEADER", message, "fix the other problems first");
     }
@@ -231,7 +236,7 @@ function noLeader(answers: readonly Answer[], silences: readonly Silence[]): Pro
   const fix =
     present < needed
       ? "start the missing nodes; if they are permanently lost, see balsa recover --help"
-      : answers.some(isDisabled)
+      : hasCause
         ? "fix the other problems first"
         : "an election takes a few seconds; if this persists, check the network between the nodes";
   return problem("NO_LEADER", `no leader is responding, so writes fail: ${count}`, fix);

@@ -150,6 +150,7 @@ export class PeerLink {
   /** The last logged failure, or null if nothing has been logged. */
   #reported: { readonly answer: string | null } | null = null;
   readonly #counts = { sentMessages: 0, sentBytes: 0, droppedDown: 0, droppedFull: 0 };
+  #conflict: string | null = null;
   #complained = false;
   #unanswered = 0;
   #pingedAtMs = 0;
@@ -167,6 +168,11 @@ export class PeerLink {
   /** The hello message of the connected process, or null while disconnected. */
   get hello(): Hello | null {
     return this.#state.kind === "established" ? this.#state.hello : null;
+  }
+
+  /** Why the process that answered the last attempt cannot be a peer, or null. */
+  get conflict(): string | null {
+    return this.#conflict;
   }
 
   get queuedBytes(): number {
@@ -355,6 +361,7 @@ export class PeerLink {
     const conflict = versionConflict(hello) ?? platformConflict(this.#parts.platform, hello);
     if (conflict !== null) {
       this.#reject(`node ${peer} cannot be a peer: ${conflict}`);
+      this.#conflict = conflict;
       return;
     }
     const isAccepted = this.#parts.events.accepts(hello);
@@ -370,6 +377,7 @@ export class PeerLink {
     this.#state = { kind: "established", hello, connection, pings, sinceMs: performance.now() };
     this.#failingSinceMs = null;
     this.#reported = null;
+    this.#conflict = null;
     this.#unanswered = 0;
     this.#complained = false;
     // Drop messages meant for a replaced data directory, since a heartbeat could commit entries
@@ -420,6 +428,7 @@ export class PeerLink {
     clearTimeout(state.timer);
     state.connection?.destroy();
     state.dialing.cancel();
+    this.#conflict = null;
     for (const { count } of state.held) this.#counts.droppedDown += count;
     this.#report({ how, error: reason }, answer);
     this.#at = (this.#at + 1) % this.#addresses.length;

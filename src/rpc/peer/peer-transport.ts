@@ -7,6 +7,7 @@
 
 import { randomBytes } from "node:crypto";
 import type { Socket } from "node:net";
+import { type Problem, refusedPeerProblem } from "../../model/problems.ts";
 import type { Logger } from "../../ports/environment.ts";
 import type {
   DiskFacts,
@@ -270,6 +271,13 @@ export class PeerTransport implements Transport {
     };
     this.#incoming.add(incoming);
     connection.start();
+  }
+
+  /** Reports the peers that run, but with another release, platform or extensions. */
+  problems(): Problem[] {
+    return [...this.#links].flatMap(([peer, { conflict }]) =>
+      conflict === null ? [] : refusedPeerProblem(this.#options.id, peer, conflict),
+    );
   }
 
   /** Round-trip times of pings to each peer. */
