@@ -4,16 +4,19 @@ import { dirname } from "node:path";
 import type { Archive } from "../archive/archive.ts";
 import { listArchives } from "../archive/open-archive.ts";
 import { type Restored, requireIntact } from "../archive/restore.ts";
-import type { ConnectOptions } from "../client/index.ts";
+import type { BalsaError, ConnectOptions, NodeStatus } from "../client/index.ts";
 import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import { failLocally, type OnEvent, type Operation, OperatorError } from "../model/operator.ts";
 import { flushArchive } from "./archive-waits.ts";
-import { askAdmin } from "./connections.ts";
+import { askAdmin, type ClusterConnection } from "./connections.ts";
 import { type RestoreTask, restoreFiles } from "./restore.ts";
 import { EARLIER_CLUSTERS, selectArchive } from "./select-archive.ts";
 
+/** Longer than an election. */
+const SILENT_WAIT_MS = 3_000;
+
 export interface PastArchiveChoice {
-  readonly connection: ConnectOptions;
+  readonly connection: ClusterConnection;
   readonly database: string;
   /** Defaults to the location that the leader writes to. */
   readonly url?: string | undefined;
@@ -36,7 +39,7 @@ export async function openPastArchive(
   { connection, database, url, cluster, archiveKey }: PastArchiveChoice,
   onEvent: OnEvent,
 ): Promise<PastArchive> {
-  const { clusterId = "" } = await askAdmin(connection, (admin) => admin.leader());
+  const { clusterId = "" } = await findLeader(connection, onEvent);
   const location = url ?? (await archiveOfCluster(connection, onEvent));
   const archives = await listArchives(location, { archiveKey }).catch(failLocally);
   const archive = selectArchive(archives, cluster ?? clusterId);
@@ -45,6 +48,20 @@ export async function openPastArchive(
     archive,
     flush: async () => (isOwn ? flushArchive(connection, database, onEvent) : null),
   };
+}
+
+/** Returns the leader's status. If it takes long to find one, a warning says what is missing. */
+async function findLeader(connection: ClusterConnection, onEvent: OnEvent): Promise<NodeStatus> {
+  const ask = (deadlineMs: number) =>
+    askAdmin({ ...connection, deadlineMs }, (admin) => admin.leader());
+  const restMs = connection.deadlineMs - SILENT_WAIT_MS;
+  if (restMs < SILENT_WAIT_MS) return ask(connection.deadlineMs);
+  return ask(SILENT_WAIT_MS).catch((error: BalsaError) => {
+    if (error.code !== "UNAVAILABLE" && error.code !== "NO_LEADER") throw error;
+    const wait = `waiting up to ${Math.round(restMs / 1_000)} s more; balsa status says what to do`;
+    onEvent({ kind: "warning", text: `${error.message}; ${wait}` });
+    return ask(restMs);
+  });
 }
 
 /** Returns the URL of the leader's archive. @throws BalsaError if it has none */
