@@ -2,9 +2,8 @@
 
 import { type Command, Option } from "commander";
 import {
-  ClusterAdmin,
+  type ClusterAdmin,
   type ConnectOptions,
-  connect,
   type Database,
   Databases,
   type SecurityOptions,
@@ -13,7 +12,7 @@ import { resolveConnectOptions } from "../client/options/options.ts";
 import { toConnectOptions } from "../client/options/url.ts";
 import { isMain } from "../model/databases.ts";
 import { formatExtension } from "../model/extension.ts";
-import type { ClusterConnection } from "../recovery/connections.ts";
+import { askAdmin, askDatabase, type ClusterConnection } from "../recovery/connections.ts";
 import { shellWord } from "../std/shell-command.ts";
 import { contextOption } from "./context.ts";
 import {
@@ -166,25 +165,14 @@ export async function withAdmin<T>(
   options: ConnectionOptions,
   run: (admin: ClusterAdmin) => Promise<T>,
 ): Promise<T> {
-  const admin = new ClusterAdmin(clientOptions(options));
-  try {
-    return await run(admin);
-  } finally {
-    admin.close();
-  }
+  return askAdmin(clientOptions(options), run);
 }
 
 export async function withDatabase<T>(
   options: ConnectionOptions,
   run: (db: Database) => Promise<T>,
-  open = connect,
 ): Promise<T> {
-  const db = open(clientOptions(options));
-  try {
-    return await run(db);
-  } finally {
-    await db.close({ deadlineMs: 0 });
-  }
+  return askDatabase(clientOptions(options), run);
 }
 
 /** Like `withDatabase`, but if the cluster is a shard, `db.databases` covers all shards. */
@@ -195,6 +183,6 @@ export function withDatabases<T>(
   return withDatabase(options, async (db) => {
     if (!(await Databases.isOneShard(db.databases))) return run(db);
     const { connectShards } = await import("../toolkit/shards/connect-shards.ts");
-    return withDatabase(options, run, connectShards);
+    return askDatabase(clientOptions(options), run, connectShards);
   });
 }

@@ -23,8 +23,9 @@ export async function askAdmin<T>(
 export async function askDatabase<T>(
   connection: ConnectOptions,
   ask: (db: Database) => Promise<T>,
+  open = connect,
 ): Promise<T> {
-  const db = connect(connection);
+  const db = open(connection);
   try {
     return await ask(db);
   } finally {
