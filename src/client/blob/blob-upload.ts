@@ -23,6 +23,7 @@ import { execute } from "./blob-execute.ts";
 import { type BlobSource, cut } from "./blob-source.ts";
 import { BEGIN_CONTENT, DISCARD, PUBLISH, PUT_CHUNK, TOUCH_CONTENT } from "./blob-statements.ts";
 import { remove, sweep } from "./blob-sweep.ts";
+import { replaceOldView } from "./old-view.ts";
 
 const CHUNK_BYTES = 256 * 1024;
 /** Maximum number of chunks in flight per upload. */
@@ -218,6 +219,7 @@ class Upload {
   }
 
   async begin(): Promise<void> {
+    await this.#withSweep(() => replaceOldView(this.#client, this.#options));
     const statement = { sql: BEGIN_CONTENT };
     const begin = () => execute(this.#client, [statement], this.#options);
     const begun = await this.#withSweep(begin).catch(async (error) => {

@@ -9,12 +9,21 @@ import { NO_BLOB_TABLES } from "../../model/databases.ts";
 export const KEPT_SECONDS = 60;
 
 /**
- * Triggers maintain each content record's state, no matter which statement changes the rows:
- * `writing` until a row of db_blob references it, `stored` while it is referenced, then `removed`.
- * `keep_until` is in log time, and is NULL while the content is stored. The view is written so that
- * older versions of SQLite can read the schema.
+ * The view is written so that older versions of SQLite can read the schema.
  * Its query is stored as one line, because drizzle-kit exits if it finds a view with more. It joins
  * the parts as text, which would corrupt them in UTF-16, so an invalid JSON path raises an error.
+ */
+export const BLOB_VIEW = `CREATE VIEW IF NOT EXISTS db_blob_value AS
+SELECT id, name, type, size, CASE WHEN length(CAST('a' AS BLOB)) = 1 THEN CAST(coalesce((\
+SELECT group_concat(data, '') OVER (ORDER BY part ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING) \
+FROM db_blob_chunk AS k WHERE k.content = b.content LIMIT 1), '') AS BLOB) \
+ELSE json_extract('{}', 'this database is UTF-16: read db_blob_chunk instead') END AS data \
+FROM db_blob AS b`;
+
+/**
+ * Triggers maintain each content record's state, no matter which statement changes the rows:
+ * `writing` until a row of db_blob references it, `stored` while it is referenced, then `removed`.
+ * `keep_until` is in log time, and is NULL while the content is stored.
  *
  * UPDATE OR REPLACE does not fire delete triggers, so db_blob_renamed marks the content that a
  * rename displaces. After UPDATE OR IGNORE, a row still references that content, so DUE excludes
@@ -58,12 +67,7 @@ CREATE TRIGGER IF NOT EXISTS db_blob_renamed BEFORE UPDATE OF name ON db_blob BE
   UPDATE db_blob_content SET state = 'removed', keep_until = unixepoch() + ${KEPT_SECONDS}
   WHERE id = (SELECT content FROM db_blob WHERE name = new.name AND id <> old.id);
 END;
-CREATE VIEW IF NOT EXISTS db_blob_value AS
-SELECT id, name, type, size, CASE WHEN length(CAST('a' AS BLOB)) = 1 THEN CAST(coalesce((\
-SELECT group_concat(data, '') OVER (ORDER BY part ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING) \
-FROM db_blob_chunk AS k WHERE k.content = b.content LIMIT 1), '') AS BLOB) \
-ELSE json_extract('{}', 'this database is UTF-16: read db_blob_chunk instead') END AS data \
-FROM db_blob AS b;
+${BLOB_VIEW};
 `;
 
 /** Whether SQLite failed because a foreign key references the blob tables before they exist. */

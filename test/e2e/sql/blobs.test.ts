@@ -8,6 +8,7 @@ import { createHash, randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, it, onTestFinished } from "vitest";
+import { BLOB_TABLES } from "../../../src/client/core/blob-tables.ts";
 import type { Database, Transaction } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { peakOf } from "../../support/clusters/process-tree.ts";
@@ -294,6 +295,20 @@ describe("a blob", () => {
     const discarded = await db.blob.stage("discarded", Buffer.from("x"));
     await discarded.discard();
     await expect(discarded.publish()).rejects.toMatchObject({ code: "NO_SUCH_BLOB" });
+  });
+
+  it("an upload replaces the view of 0.4.0, and keeps a trigger on it", async () => {
+    await db.databases.create("old-view");
+    const old = db.database("old-view");
+    await old.exec(`CREATE VIEW db_blob_value AS
+      SELECT id, name, type, size, CASE WHEN size <= 6291456 THEN x'' END AS data FROM db_blob;
+      ${BLOB_TABLES}
+      CREATE TRIGGER own INSTEAD OF DELETE ON db_blob_value BEGIN DELETE FROM db_blob; END`);
+    await old.blob.write("large", Buffer.alloc(6 * MIB + 1));
+    const lengths = old.prepare("SELECT length(data) FROM db_blob_value").raw();
+    expect(await lengths.all()).toEqual([[6 * MIB + 1]]);
+    await old.exec("DELETE FROM db_blob_value");
+    expect(await lengths.all()).toEqual([]);
   });
 
   it("SQL can read blobs as ordinary rows", async () => {
