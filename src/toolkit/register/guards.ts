@@ -9,12 +9,20 @@ import { syncBuiltinESMExports } from "node:module";
 import { basename } from "node:path";
 import type { FileRoutes } from "./files.ts";
 import { log } from "./messages.ts";
+import { fileOfPrismaEngine } from "./prisma-engine.ts";
 
 const ADDON = /sqlite|libsql|sqlcipher|turso|query_engine/i;
 /** Any other addon that can open a database has the file's header, or links to the library. */
 const SIGNATURES = ["SQLite format 3", "sqlite3_open"];
-/** The exports of these addons that take a file name as their first argument. */
-const OPENERS = ["Database", "DatabaseSync", "databaseOpen"];
+type FileOf = (args: readonly unknown[]) => unknown;
+const firstArgument: FileOf = ([file]) => file;
+/** The exports of these addons that open a file, each with the way to find its name. */
+const OPENERS: { readonly [name: string]: FileOf } = {
+  Database: firstArgument,
+  DatabaseSync: firstArgument,
+  databaseOpen: firstArgument,
+  QueryEngine: fileOfPrismaEngine,
+};
 /** SQLite in WebAssembly, whose callers write the file themselves. */
 const WASM = /\/node_modules\/(sql\.js|node-sqlite3-wasm|wa-sqlite)\//;
 const PATCHED = /^(.*\/(knex|sqlite3))\/lib\/(?:dialects\/sqlite3\/index|sqlite3)\.js$/;
@@ -60,19 +68,21 @@ function containsSqlite(addon: string): boolean {
 }
 
 function guard(exports: object, driver: string, routes: FileRoutes): void {
-  const handler: ProxyHandler<new () => object> = {
+  const handler = (fileOf: FileOf): ProxyHandler<new () => object> => ({
     apply(open, self, args) {
-      routes.requireLocal(args[0], driver);
+      routes.requireLocal(fileOf(args), driver);
       return Reflect.apply(open, self, args);
     },
     construct(open, args, subclass) {
-      routes.requireLocal(args[0], driver);
+      routes.requireLocal(fileOf(args), driver);
       return Reflect.construct(open, args, subclass.prototype === open.prototype ? open : subclass);
     },
-  };
-  const guarded = OPENERS.filter((name) => {
+  });
+  const guarded = Object.entries(OPENERS).filter(([name, fileOf]) => {
     const open = Reflect.get(exports, name);
-    return typeof open === "function" && Reflect.set(exports, name, new Proxy(open, handler));
+    return (
+      typeof open === "function" && Reflect.set(exports, name, new Proxy(open, handler(fileOf)))
+    );
   });
   if (guarded.length === 0) warnUnguarded(driver);
 }

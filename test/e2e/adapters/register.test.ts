@@ -201,6 +201,33 @@ test.for([
   expect((await run(`import "${driver}";`)).log).toMatch(warning);
 });
 
+test("Prisma's native engine opens only the files that may stay local", async () => {
+  // The stand-in for the addon's loader comes first, so the preload wraps it.
+  writeFileSync(
+    join(cwd, "addon.cjs"),
+    "process.dlopen = (module) => { module.exports = { QueryEngine: class {} }; };",
+  );
+  const { out, log } = await run(
+    `const addon = {};
+     process.dlopen(addon, "/app/libquery_engine.so.node");
+     const open = (url, more, adapter) => {
+       const datamodel = 'datasource db {\\n url = ' + url + '\\n}';
+       const options = { datamodel, configDir: "prisma", env: { URL: "file:env.db?socket_timeout=5" }, ...more };
+       try { new addon.exports.QueryEngine(options, () => {}, adapter); console.log("opened"); }
+       catch ({ message }) { console.log(message.split(" ")[1].replace(process.cwd(), "")); }
+     };
+     open('"file:./dev.db"');
+     open('env("URL")');
+     open('"file:local.db"', { datasourceOverrides: { db: "file:../other.db" } });
+     open('"file:local.db"');
+     open('"postgresql://localhost/shop"');
+     open('"file:./dev.db"', {}, {});`,
+    { BALSA_LOCAL_FILES: "local.db", NODE_OPTIONS: "--require ./addon.cjs" },
+  );
+  const refused = ["/prisma/dev.db", "/prisma/env.db", "/other.db"];
+  expect(out.split("\n"), log).toEqual([...refused, "opened", "opened", "opened"]);
+});
+
 test("a spawned process is redirected too, and finds the file that its parent has opened", async () => {
   const result =
     await run(`import sqlite3 from "sqlite3"; import fs from "node:fs"; import { spawn } from "node:child_process";
