@@ -8,6 +8,7 @@ import type { Database } from "../client/index.ts";
 import { trackedBy } from "../client/options/options.ts";
 import { ConnectionTracker } from "../client/tracking/connection-tracker.ts";
 import { opensSavepoint } from "../client/transaction/savepoints.ts";
+import { withoutChecks } from "../model/check-pragmas.ts";
 import { type ConnectionState, legacyAlterLeft } from "../model/connection.ts";
 import { controlOf, pragmaSwitchOf, readsPragma, ScriptKeys } from "../model/control-statement.ts";
 import { BalsaError, SqlError } from "../model/errors.ts";
@@ -235,7 +236,7 @@ export class SqlStream {
     this.#failure.check("", false);
     const before = controlOf(texts[0] ?? "").kind === "keys" ? texts.splice(0, 1) : [];
     for (const sql of before) await this.#query({ sql, args: [] });
-    await this.#connection.db.exec(texts.join("\n;"));
+    await this.#connection.db.exec(withoutChecks(texts.join("\n;")));
     const keys = new ScriptKeys();
     for (const text of texts) keys.note(controlOf(text));
     if (keys.isOff === null) return;

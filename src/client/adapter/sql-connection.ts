@@ -8,6 +8,7 @@
  */
 
 import { throwWithCaller } from "../../model/caller-stack.ts";
+import { withoutChecks } from "../../model/check-pragmas.ts";
 import type { ConnectionState } from "../../model/connection.ts";
 import { type Control, controlOf, pragmaSwitchOf } from "../../model/control-statement.ts";
 import { isMain } from "../../model/databases.ts";
@@ -278,7 +279,8 @@ export class SqlConnection {
   async exec(script: string): Promise<void> {
     if (this.#transition !== null) await this.#afterTransition();
     this.#beforeWrite();
-    await (this.#transaction()?.run((tx) => tx.exec(script)) ?? this.#db.exec(script));
+    const sql = withoutChecks(script);
+    await (this.#transaction()?.run((tx) => tx.exec(sql)) ?? this.#db.exec(sql));
   }
 
   /** Executes statements atomically, as one request or as one step of the open transaction. */

@@ -1,8 +1,10 @@
 /**
  * Runs a script that is too large for one request as the steps of a transaction, so that `exec` and
- * migrations stay atomic. See docs/decisions/operations.md#files.
+ * migrations stay atomic. See docs/decisions/operations.md#files. A script that writes and has a
+ * pragma such as `foreign_key_check` runs the same way, because only a step can return its rows.
  */
 
+import { mayHaveCheck, NO_EFFECT, skippedChecks } from "../../model/check-pragmas.ts";
 import { controlOf, ScriptKeys, transactionMarks } from "../../model/control-statement.ts";
 import { BalsaError, SqlError, toError, toFailure, withSql } from "../../model/errors.ts";
 import { checkStatementText, type Limits, PART_BYTES } from "../../model/limits.ts";
@@ -30,8 +32,6 @@ interface TransactionSource {
 const OVERHEAD_BYTES = 64;
 /** It starts on a new line, in case a statement ends with a line comment. */
 const SEPARATOR = "\n;";
-/** Replaces BEGIN and COMMIT, so that each statement keeps its index. */
-const NO_EFFECT = "PRAGMA shrink_memory";
 /** A large transaction is not replayed after a failover, but a script can simply run again. */
 const RETRIES = 3;
 /** The script never waits between its steps, so only the nodes' time limits apply. */
@@ -49,6 +49,8 @@ export class LargeScript {
   readonly #texts: readonly string[];
   /** The indexes of BEGIN and COMMIT. */
   readonly #marks: ReadonlySet<number>;
+  /** The indexes of the statements that are a step of their own. */
+  readonly #checks: readonly number[];
   readonly #limits: Limits;
 
   private constructor(statements: readonly SplitStatement[], limits: Limits) {
@@ -56,6 +58,7 @@ export class LargeScript {
     for (const [at, text] of this.#texts.entries())
       checkStatementText(text, limits.statementBytes, at);
     this.#marks = transactionMarks(statements);
+    this.#checks = skippedChecks(statements);
     this.#limits = limits;
   }
 
@@ -67,9 +70,11 @@ export class LargeScript {
   static of(sql: string, limits: Limits): LargeScript | null {
     if (typeof sql !== "string") return null;
     const fits = Buffer.byteLength(sql) <= bytesMaxOf(limits);
-    if (fits && sql.split(";", limits.statements + 1).length <= limits.statements) return null;
+    const isSmall = fits && sql.split(";", limits.statements + 1).length <= limits.statements;
+    if (isSmall && !mayHaveCheck(sql)) return null;
     const statements = [...placedStatements(sql, HEAD_TOKENS)];
-    const isOneRequest = statements.length <= (fits ? limits.statements : 1);
+    const isOneRequest =
+      statements.length <= (fits ? limits.statements : 1) && skippedChecks(statements).length === 0;
     return isOneRequest ? null : new LargeScript(statements, limits);
   }
 
@@ -106,7 +111,8 @@ export class LargeScript {
     );
     const done: ExecResult[] = [];
     for (let first = 0, end = 0; first < texts.length; first = end) {
-      end = endOfStep(texts, first, this.#limits);
+      const check = this.#checks.find((at) => at >= first) ?? texts.length;
+      end = Math.min(endOfStep(texts, first, this.#limits), Math.max(check, first + 1));
       try {
         done.push(await tx.exec(texts.slice(first, end).join(SEPARATOR)));
       } catch (error) {
@@ -160,7 +166,7 @@ function keysOf(texts: readonly string[]) {
   }
   if (hasWritesWithKeys && unsafe >= 0) {
     const message =
-      "the script is larger than a request, and writes with foreign keys both off and on: " +
+      "the script is larger than a request or has a check pragma, and writes with foreign keys both off and on: " +
       "run the statements between OFF and ON as a script of their own";
     throw new BalsaError("REFUSED", message, { statementIndex: unsafe });
   }

@@ -1,12 +1,14 @@
 /** Builds the statements that apply one migration, for a run and a dry run alike. */
 
 import type { Database, Transaction } from "../../client/index.ts";
+import { withoutChecks } from "../../model/check-pragmas.ts";
 import { controlOf } from "../../model/control-statement.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { quoteText } from "../../model/tokenizer.ts";
 import { counterStatements } from "./counters.ts";
 import { describeLosses, lossChecks } from "./losses.ts";
 import { drizzleIndexesOf, type Migration } from "./migration-files.ts";
+import { prismaIndexesOf } from "./prisma-schema.ts";
 import { type AddedStatement, nameHistories } from "./rebuilds.ts";
 import { keysOf, type MigrationStatement, statementsOf } from "./statements.ts";
 
@@ -48,9 +50,12 @@ export function isStatementError(error: unknown): error is StatementError {
   return error instanceof BalsaError && ["REFUSED", "LIMIT_EXCEEDED"].includes(error.code);
 }
 
-/** Appends a semicolon to each statement on a new line, in case it ends with a line comment. */
+/**
+ * Appends a semicolon to each statement on a new line, in case it ends with a line comment. A
+ * migration returns no rows, so it needs no check pragmas.
+ */
 export function joined(statements: readonly string[]): string {
-  return statements.map((sql) => `${sql}\n;`).join("");
+  return withoutChecks(statements.map((sql) => `${sql}\n;`).join(""));
 }
 
 /** One migration on one database. */
@@ -62,6 +67,7 @@ export class MigrationScript {
   hasLosses = false;
   readonly #own: readonly MigrationStatement[];
   readonly #earlier: readonly Migration[];
+  readonly #later: readonly Migration[];
   /** The files that come after this one, but are applied. */
   readonly #applied: readonly Migration[];
   readonly #next: readonly Migration[];
@@ -80,7 +86,8 @@ export class MigrationScript {
     this.#own = withKeysOfTool(migration);
     this.keys = keysOf(joined(this.#own.map(({ text }) => text)), migration.keys !== "on");
     this.#earlier = folder.slice(0, at);
-    this.#applied = folder.slice(at + 1).filter((each) => !pending.includes(each));
+    this.#later = folder.slice(at + 1);
+    this.#applied = this.#later.filter((each) => !pending.includes(each));
     this.#next = trusted.slice(pending.indexOf(migration) + 1);
   }
 
@@ -127,8 +134,13 @@ export class MigrationScript {
   async #isRemovedByTool(): Promise<string> {
     const previous = this.#earlier.at(-1);
     const before = previous === undefined ? null : await drizzleIndexesOf(previous);
-    if (before === null)
-      return GENERATED_REBUILD.test(this.migration.sql) ? IS_GENERATED_INDEX : "0";
+    if (before === null) {
+      if (!GENERATED_REBUILD.test(this.migration.sql)) return "0";
+      // A later file may add an index again after this one has removed it.
+      const later = new Set(this.#later.flatMap(schemaChangesOf).map(({ head }) => head?.name));
+      const kept = (await prismaIndexesOf(this.migration)).filter((name) => !later.has(name));
+      return `${IS_GENERATED_INDEX} AND lower(old.name) NOT IN (${kept.map(quoteText)})`;
+    }
     const after = await drizzleIndexesOf(this.migration);
     return `lower(old.name) IN (${before.filter((name) => !after?.includes(name)).map(quoteText)})`;
   }

@@ -10,7 +10,7 @@ import { drizzle } from "drizzle-orm/libsql";
 import { migrate as migrateByDrizzle } from "drizzle-orm/libsql/migrator";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Client } from "../../../src/client/core/client.ts";
-import { BalsaError, type Database } from "../../../src/client/index.ts";
+import { BalsaError, type Database, type ExecResult } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { Jobs } from "../../../src/toolkit/jobs/index.ts";
 import {
@@ -639,6 +639,46 @@ test("a late rebuild fails if it would lose the objects of a later, applied file
     expect(message).toContain("would lack the trigger added");
     expect(message).toContain("would lack the index by_name");
   }
+});
+
+test("Prisma's rebuild fails if it omits an index that the schema has, as after a merge", async () => {
+  const migrations = join(folder, "migrations");
+  const add = (name: string, sql: string) => {
+    mkdirSync(join(migrations, name), { recursive: true });
+    writeFileSync(join(migrations, name, "migration.sql"), sql);
+  };
+  const unique = (column: string) => `CREATE UNIQUE INDEX "T_${column}_key" ON "T"("${column}");`;
+  add("20250101000000_init", `CREATE TABLE "T" (a, b, c); ${["a", "b", "c"].map(unique).join("")}`);
+  write("migrations/migration_lock.toml", 'provider = "sqlite"');
+  add(
+    "20250102000000_rebuild",
+    `-- RedefineTables
+     CREATE TABLE n (a, b, c); DROP TABLE "T"; ALTER TABLE n RENAME TO "T"; PRAGMA foreign_key_check`,
+  );
+  add("20250103000000_again", unique("c"));
+  write("schema.prisma", "model T {\n  a Int @unique\n  b Int\n  c Int @unique\n}\n");
+  const { message } = await migrate(db, migrations).catch((error) => error);
+  expect(message.match(/would lack the index \w+/g)).toEqual(["would lack the index T_a_key"]);
+  add("20250104000000_repair", unique("a"));
+  await migrate(db, migrations);
+  expect(await objectNames()).toEqual(["T_a_key", "T_c_key"]);
+});
+
+test("a script that writes returns the rows of its checks, and stays atomic", async () => {
+  const script = `PRAGMA foreign_keys = OFF; BEGIN;
+    CREATE TABLE p (id INTEGER PRIMARY KEY); CREATE TABLE c (p REFERENCES p); INSERT INTO c VALUES (7);
+    PRAGMA main.foreign_key_check; INSERT INTO p VALUES (7); PRAGMA foreign_key_check(c);
+    PRAGMA integrity_check; COMMIT`;
+  const orphan = { table: "c", rowid: 1, parent: "p", fkid: 0 };
+  const rowsOf = ({ results }: ExecResult) => results.flatMap(({ rows }) => rows);
+  expect(rowsOf(await db.exec(script))).toEqual([orphan, { integrity_check: "ok" }]);
+  for (const sql of ["PRAGMA foreign_keys = ON", "INSERT INTO p VALUES (8)"])
+    expect(rowsOf(await db.exec(`${sql}; PRAGMA quick_check`))).toEqual([{ quick_check: "ok" }]);
+  const inner = db.transaction((tx) => tx.exec("INSERT INTO p VALUES (9); PRAGMA quick_check"));
+  expect(rowsOf(await inner)).toEqual([{ quick_check: "ok" }]);
+  const failing = db.exec("DELETE FROM c; PRAGMA quick_check; INSERT INTO p VALUES (7)");
+  await expect(failing).rejects.toMatchObject({ statementIndex: 2 });
+  expect(await count("c")).toBe(1);
 });
 
 test("a rebuild does not run if the file that restores its objects fails", async () => {
