@@ -97,7 +97,7 @@ export class FileRoutes {
     if (path === null) return;
     throw refused(
       `${path} was opened with ${driver}, which cannot be redirected, so its data would not be replicated: ` +
-        `configure sqlite3 or Knex, or keep the file on this machine with BALSA_LOCAL_FILES=${path}`,
+        `configure sqlite3, Knex or an adapter of Balsa, or keep the file on this machine with BALSA_LOCAL_FILES=${path}`,
     );
   }
 
