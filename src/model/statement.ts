@@ -21,8 +21,7 @@ export interface StatementInput {
 /**
  * Consistency of a read.
  * - `linearizable` (default): sees every write acknowledged before the read began, by any client
- *   (Raft thesis §6.4). Unless the nodes have `--read-lease off`, this assumes that the leader's or
- *   the client's clock keeps running. A client on the leader's VM shares its clock.
+ *   (Raft thesis §6.4). This depends on no clock, unless the nodes have `--read-lease on`.
  * - `session`: sees every write that was acknowledged to this client, and everything that it has
  *   read.
  * - `stale`: reads whatever the node has applied, subject to `maxStalenessMs`.

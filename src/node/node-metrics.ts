@@ -64,7 +64,9 @@ export class NodeMetrics {
    * Reads that were rejected after waiting too long, so that their clients can try another node.
    */
   readsReturned = 0;
-  /** Linearizable reads that the leader admitted without a round. */
+  /** Linearizable reads that the leader admitted without a round, for their clients to confirm. */
+  readsProbed = 0;
+  /** Linearizable reads that the leader admitted under its lease. */
   readsLeased = 0;
   readonly #clock: CachedClock;
 

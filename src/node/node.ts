@@ -40,6 +40,7 @@ import {
 } from "./node-status.ts";
 import { LocalGate } from "./read/local-gate.ts";
 import { ReadGate } from "./read/read-gate.ts";
+import { reportTerm } from "./read/read-quorum.ts";
 import { Reads } from "./read/reads.ts";
 import { Watches } from "./read/watches.ts";
 import { refuseCheck } from "./repair/content-check.ts";
@@ -123,7 +124,7 @@ export class Node implements NodeService {
     this.#availability = new Availability(logger, () => this.#notify());
     this.#admission = new AdmissionControl(config.limits);
     this.#peers = new PeerDirectory(config, (all) => transport.setPeers(all), parts.peerVersions);
-    this.#raft = new RaftLoop({
+    const raft = new RaftLoop({
       log,
       transport,
       environment,
@@ -132,7 +133,8 @@ export class Node implements NodeService {
       expectsEntry: () => this.#driver.leader.isBusy,
       revealed: () => this.#driver.revealed,
     });
-    this.#clock = new LogClock({ id, environment, logger, raft: this.#raft });
+    this.#raft = raft;
+    this.#clock = new LogClock({ id, environment, logger, raft });
     const handleFailure = (why: Failure) => this.#integrity.databases.handleFailure(why);
     this.#proposals = new Proposals({
       handleFailure,
@@ -142,7 +144,8 @@ export class Node implements NodeService {
       barrier: (waiter) => this.#gate.barrier(waiter),
     });
     this.#driver = this.#createWriterDriver();
-    this.#gate = new ReadGate({ environment, config, raft: this.#raft, driver: this.#driver });
+    const clusterId = () => this.#members.identity.clusterId;
+    this.#gate = new ReadGate({ environment, config, clusterId, raft, driver: this.#driver });
     const refuseRead = () => this.#refuseRead();
     this.#writes = new Writes({
       config,
@@ -541,6 +544,8 @@ export class Node implements NodeService {
   readonly begin: NodeService["begin"] = (call, sink) => this.#writes.begin(call, sink);
   readonly query: NodeService["query"] = (call, sink) => this.#reads.query(call, sink);
   readonly awaitChange: NodeService["awaitChange"] = (call, sink) => this.#watches.add(call, sink);
+  readonly reportTerm: NodeService["reportTerm"] = () =>
+    reportTerm(this.#members.identity, this.#hasLeftRaft ? null : this.#raft.status());
 
   readonly changeMembers: NodeService["changeMembers"] = (call, sink) =>
     this.#admin.changeMembers(call, sink);

@@ -11,9 +11,11 @@ import type {
   CheckResultResponse,
   Problem,
   QueryRequest,
+  ReadQuorum,
   SetSettingRequest,
   StatusResponse,
   StepRequest,
+  TermResponse,
   TransferLeadershipRequest,
   UpgradeEngineRequest,
   Watch,
@@ -124,6 +126,8 @@ export interface ServedBy {
   readonly lagMs: number;
   /** See `QueryResponse.lease`. */
   readonly lease?: number | undefined;
+  /** See `QueryResponse.quorum`. */
+  readonly quorum?: ReadQuorum | undefined;
 }
 
 export interface QueryCallSink {
@@ -197,6 +201,8 @@ export interface NodeService {
   /** Begins an interactive transaction, which holds the writer exclusively until it ends. */
   begin(call: BeginCall, sink: BeginSink): RunningTransaction;
   query(call: QueryCall, sink: QueryCallSink): RunningQuery;
+  /** Returns this node's term, with which a client confirms the leader's reads. This is cheap. */
+  reportTerm(): TermResponse;
   /**
    * Waits for the tables of a live query to change. The sink is called at most once, and never
    * synchronously.

@@ -34,6 +34,12 @@ export const ADDRESS_KEY = "balsa-address";
  */
 export const NODE_KEY = "balsa-node";
 
+/**
+ * The key in a stream's initial metadata that is present if the node answers a `TermRequest`. An
+ * older node would end the stream.
+ */
+export const TERMS_KEY = "balsa-terms";
+
 /** Metadata key for the original client's HOST:PORT in a relayed call. */
 export const RELAYED_FOR_KEY = "balsa-relayed-for";
 

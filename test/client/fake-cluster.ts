@@ -24,7 +24,7 @@ import {
   decodeBatch,
   decodeStatement,
 } from "../../src/wire/statement-codec.ts";
-import { CLUSTER_ID_KEY, metadataFor, NODE_KEY } from "../../src/wire/status.ts";
+import { CLUSTER_ID_KEY, metadataFor, NODE_KEY, TERMS_KEY } from "../../src/wire/status.ts";
 import type { SqliteValue } from "../../src/wire/value-codec.ts";
 import { headerOf } from "../support/data/header.ts";
 import { decodeClientFrame, encodeServerFrame } from "../support/data/sql-frames.ts";
@@ -83,6 +83,8 @@ export class FakeNode {
   statusAsked = 0;
   /** If true, the node accepts requests but never responds. */
   isFrozen = false;
+  /** Whether new streams announce that the node answers a `TermRequest`. */
+  reportsTerms = false;
   /** Fields to override in the node's status. */
   statusOverrides: Partial<StatusResponse> = {};
   script: Script = () => false;
@@ -169,6 +171,7 @@ export class FakeNode {
     const metadata = metadataFor();
     metadata.set(CLUSTER_ID_KEY, this.cluster.id);
     metadata.set(NODE_KEY, `${relay}${this.id}`);
+    if (this.reportsTerms) metadata.set(TERMS_KEY, "1");
     stream.sendMetadata(metadata);
     stream.on("data", (frame: Buffer) => {
       this.frames += 1;
@@ -283,6 +286,8 @@ export class FakeCluster {
     }
     if (body.kind === "execute") this.#execute(id, body, stream);
     else if (body.kind === "query") this.#query(id, body, stream);
+    else if (body.kind === "term")
+      stream.send(id, { kind: "term", cluster: this.id, node: stream.node.id, term: this.term });
     else if (body.kind === "openSession") {
       this.#nextSession += 1;
       this.sessions.set(this.#nextSession, new Map());

@@ -1,4 +1,4 @@
-/** Tests when the leader grants its lease, and when it answers a read without a round. */
+/** Tests when the leader answers a read without a round, under a lease or for a probing client. */
 
 import { expect, test } from "vitest";
 import { DEFAULT_LIMITS } from "../../src/model/limits.ts";
@@ -7,7 +7,7 @@ import { NodeMetrics } from "../../src/node/node-metrics.ts";
 import { ReadGate } from "../../src/node/read/read-gate.ts";
 import { Reads, type ReadsParts } from "../../src/node/read/reads.ts";
 import type { QuerySink } from "../../src/ports/engine.ts";
-import type { ServedBy } from "../../src/ports/node-service.ts";
+import type { QueryCall, ServedBy } from "../../src/ports/node-service.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import { votersOnly } from "../../src/raft/entry.ts";
 import { Clock } from "./fakes.ts";
@@ -25,7 +25,7 @@ const READ = {
 function aLeader(readLease = true) {
   const clock = new Clock();
   const { environment } = clock;
-  const status = { role: "leader", currentTerm: 2, commitIndex: 5, configuration: VOTERS };
+  const status = { id: 1, role: "leader", currentTerm: 2, commitIndex: 5, configuration: VOTERS };
   const rounds: number[] = [];
   const driver = {
     applied: 5,
@@ -41,7 +41,8 @@ function aLeader(readLease = true) {
     return "accepted" as const;
   };
   const raft = { status: () => ({ ...status }) as RaftStatus, readIndex };
-  const gate = new ReadGate({ environment, config: { electionMs: 500, readLease }, raft, driver });
+  const config = { electionMs: 500, readLease };
+  const gate = new ReadGate({ environment, config, raft, driver, clusterId: () => "ours" });
   const reads = new Reads({
     ...{
       id: 1,
@@ -59,12 +60,12 @@ function aLeader(readLease = true) {
     },
   } as unknown as ReadsParts);
   /** Sends a read. `served` is set once it has been answered. */
-  const read = (lease?: number) => {
+  const read = (lease?: number, more: Partial<QueryCall> = {}) => {
     const answer: { served?: ServedBy } = {};
     const chunk = (_rows: Uint8Array, _done: boolean, served: ServedBy) => {
       answer.served = served;
     };
-    reads.query({ ...READ, lease }, { chunk, failed() {} });
+    reads.query({ ...READ, lease, ...more }, { chunk, failed() {} });
     clock.advance(0);
     return answer;
   };
@@ -78,7 +79,17 @@ function aLeader(readLease = true) {
     expect(answer.served).toBeDefined();
     return answer.served?.lease;
   };
-  return { clock, status, rounds, driver, gate, read, confirm, acquire };
+  /** Sends a read that names a quorum. */
+  const probed = (quorumTerm: number, quorumIndex = 0) =>
+    read(undefined, { quorumTerm, quorumIndex });
+  /** Asks for the quorum, and confirms the round after `during`. */
+  const askQuorum = (during = () => {}) => {
+    const answer = probed(0);
+    during();
+    confirm();
+    return answer.served?.quorum;
+  };
+  return { clock, status, rounds, driver, gate, read, confirm, acquire, probed, askQuorum };
 }
 
 test("a read that names the lease needs no round, and any other read does", () => {
@@ -163,5 +174,60 @@ test("a lease is not used while an open transaction has seen an uncommitted entr
   expect(read(lease).served).toBeDefined();
   driver.revealed += 1;
   expect(read(lease).served).toBeUndefined();
+  expect(rounds).toHaveLength(1);
+});
+
+test("a read that names the leader's quorum needs no round, however old the last one is", () => {
+  const { clock, rounds, gate, probed, askQuorum } = aLeader(false);
+  const quorum = { cluster: "ours", leader: 1, term: 2, index: 0, voters: [1, 2, 3], outgoing: [] };
+  expect(askQuorum()).toEqual(quorum);
+  clock.advance(60_000);
+  expect(probed(2).served).toMatchObject({ index: 5, quorum: undefined });
+  expect(rounds).toEqual([]);
+  expect(gate.ageMs()).toBe(60_000);
+});
+
+test("a leader describes its quorum only on request, and not if it grants leases", () => {
+  const { read, confirm } = aLeader(false);
+  const answer = read();
+  confirm();
+  expect(answer.served).toMatchObject({ quorum: undefined });
+  expect(aLeader(true).askQuorum()).toBeUndefined();
+});
+
+test("a leader needs a round before its first commit in a term, even if a client names that term", () => {
+  const { status, probed, askQuorum } = aLeader(false);
+  expect(probed(2)).toEqual({});
+  askQuorum();
+  status.currentTerm = 4;
+  expect(probed(4)).toEqual({});
+});
+
+test.each(CHANGES)("a quorum ends for good when %s", (_, change) => {
+  const { status, driver, confirm, probed, askQuorum } = aLeader(false);
+  askQuorum();
+  driver.readable = 7;
+  Object.assign(status, change);
+  expect(probed(2)).toEqual({});
+  confirm();
+  expect(probed(2)).toEqual({});
+});
+
+test.each(CHANGES)("a round describes no quorum if %s before it is confirmed", (_, change) => {
+  const { status, driver, askQuorum } = aLeader(false);
+  driver.readable = 7;
+  expect(askQuorum(() => Object.assign(status, change))).toBeUndefined();
+});
+
+test("a probed read waits for the commit index, and for what an open transaction has seen", () => {
+  const { status, rounds, driver, gate, probed, askQuorum } = aLeader(false);
+  askQuorum();
+  status.commitIndex = 6;
+  const answer = probed(2);
+  expect({ answer, rounds }).toEqual({ answer: {}, rounds: [] });
+  Object.assign(driver, { applied: 6, readable: 6, revealed: 7 });
+  gate.applied(6);
+  expect(answer.served).toMatchObject({ index: 6 });
+  expect(probed(2)).toEqual({});
   expect(rounds).toHaveLength(1);
 });

@@ -61,6 +61,7 @@ describe("the read gate", () => {
     gate = new ReadGate({
       environment: clock.environment,
       config: { electionMs: 1_000, readLease: true },
+      clusterId: () => "ours",
       raft: {
         status: () => ({ role: "follower" }) as RaftStatus,
         readIndex: (context) => {

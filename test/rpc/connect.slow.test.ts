@@ -4,8 +4,9 @@
  */
 
 import { type ClientDuplexStream, status as Code } from "@grpc/grpc-js";
-import { afterEach, describe, expect, test } from "vitest";
+import { afterEach, describe, expect, onTestFinished, test, vi } from "vitest";
 import type { ExecuteSink } from "../../src/ports/node-service.ts";
+import { Access } from "../../src/rpc/access/access.ts";
 import type { RunningServer, ServerOptions } from "../../src/rpc/server.ts";
 import { fromGrpc } from "../../src/wire/status.ts";
 import {
@@ -87,6 +88,17 @@ describe("watches", () => {
 });
 
 describe("requests and responses", () => {
+  test("a caller that may not use main can still ask for the term", async () => {
+    const denial = vi.spyOn(Access.prototype, "databaseDenial");
+    onTestFinished(() => denial.mockRestore());
+    denial.mockReturnValue(failure("PERMISSION_DENIED", "another database"));
+    const { node, stream } = await open();
+    stream.send({ id: 1, term: {} }, { id: 2, query: SELECT });
+    await eventually(() => expect(stream.responses).toHaveLength(2));
+    expect(stream.of(1)).toMatchObject([{ term: { node: 1, term: node.current.term } }]);
+    expect(stream.of(2)).toMatchObject([{ failure: { code: "PERMISSION_DENIED" } }]);
+  });
+
   test("responses on a stream are matched by id, in any order", async () => {
     const { node, stream } = await open();
     const sinks: ExecuteSink[] = [];

@@ -169,6 +169,11 @@ export class FakeNode implements NodeService {
     return { cancel: () => void this.watches.delete(call) };
   }
 
+  reportTerm(): ReturnType<NodeService["reportTerm"]> {
+    const { clusterId = "", id, term } = this.current;
+    return { cluster: clusterId, node: id, term };
+  }
+
   isRemoved = false;
   activity: NodeService["activity"] = { list: () => [], find: () => null };
 

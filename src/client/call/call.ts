@@ -8,6 +8,7 @@ import type { Consistency } from "../../model/statement.ts";
 import type { WriteOptions } from "../../wire/generated/messages.ts";
 import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import type { ObservedCall } from "../tracking/diagnostics.ts";
+import type { ProbeTicket } from "./confirmations.ts";
 import type { LeaseWitness } from "./lease-witness.ts";
 
 /** The interface that calls and connections need from the client. */
@@ -70,6 +71,8 @@ export interface Carried {
   readonly heldSince?: number | undefined;
   /** HOST:PORT of the client on whose behalf a node sends the request. */
   readonly clientAddress?: string | undefined;
+  /** What must be confirmed before a response to the current attempt is used. `body` sets it. */
+  ticket?: ProbeTicket | null;
   readonly owner: {
     answered(request: Carried): void;
     refused(request: Carried, failure: Failure, from: string): void;
@@ -83,7 +86,9 @@ export interface Carried {
 /** The connection that carries a request. */
 export interface Carrier {
   /** Absent if the carrier's reads never use a lease. */
-  readonly lease?: LeaseWitness;
+  readonly lease?: LeaseWitness | undefined;
+  /** Absent if the carrier's reads are never confirmed by the client. See `ReadProber`. */
+  readonly prober?: { isActive(now: number): boolean; ticket(): ProbeTicket | null } | undefined;
   send(request: Carried): void;
   /** Requests more chunks of a read. */
   fetch(request: Carried, chunks: number): void;

@@ -14,6 +14,7 @@ import type { RequestBody, ResponseBody } from "../../wire/sql-codec.ts";
 import { peekStatement } from "../../wire/statement-codec.ts";
 import { answerOf } from "./answer.ts";
 import { Call, type CallOwner, type CallTerms, type Receipt, unexpected } from "./call.ts";
+import type { ProbeTicket } from "./confirmations.ts";
 import { type Served, servedOf } from "./served.ts";
 
 /**
@@ -23,7 +24,7 @@ const WINDOW_CHUNKS = 8;
 const REFILL_CHUNKS = 4;
 
 export interface ReadTerms extends CallTerms {
-  /** The request's `timeoutMs`, `window`, `maxWaitMs` and `lease` are set for each attempt. */
+  /** Its `timeoutMs`, `window`, `maxWaitMs`, lease and quorum are set for each attempt. */
   readonly request: Extract<RequestBody, { kind: "query" }>;
   readonly integers: IntegerMode;
   /** Whether rows are arrays of values. */
@@ -44,6 +45,7 @@ export abstract class ReadCall extends Call {
   isSpread = false;
   /** Whether a node has returned an earlier attempt. */
   wasReturned = false;
+  ticket: ProbeTicket | null = null;
   #sentAt = 0;
   #columns: readonly string[] | null = null;
   #firstChunk: Uint8Array | null = null;
@@ -87,9 +89,22 @@ export abstract class ReadCall extends Call {
     // follower.
     const consistency = this.isSpread ? "linearizable" : this.consistencyFor(this.consistency);
     const timeoutMs = this.timeoutMs(now);
-    const lease = consistency === "linearizable" ? this.connection?.lease?.idAt(now) : undefined;
+    const carrier = consistency === "linearizable" ? this.connection : null;
+    const lease = carrier?.lease?.idAt(now);
+    const prober = carrier?.prober?.isActive(now) === true ? carrier.prober : null;
+    this.ticket = prober?.ticket() ?? null;
+    const quorum = this.ticket?.confirmations.quorum;
     this.#sentAt = now;
-    return { ...this.terms.request, consistency, timeoutMs, window, maxWaitMs, lease };
+    return {
+      ...this.terms.request,
+      consistency,
+      timeoutMs,
+      window,
+      maxWaitMs,
+      lease,
+      quorumTerm: prober === null ? undefined : (quorum?.term ?? 0),
+      quorumIndex: quorum?.index,
+    };
   }
 
   receive(response: ResponseBody): Receipt {

@@ -40,12 +40,14 @@ import {
   protocolConflict,
   same,
   sentFailure,
+  TERMS_KEY,
   tlsError,
 } from "../../wire/status.ts";
 import { ANSWER_MS_MAX, type Carried } from "../call/call.ts";
 import { LeaseWitness } from "../call/lease-witness.ts";
 import { FATAL_CODES, pauseMs } from "../call/retry.ts";
 import { callUnary, openChannel, STREAM_OPTIONS } from "./channel.ts";
+import { ReadProber } from "./read-prober.ts";
 
 /** Maximum frame size. A request that is larger than this gets a frame of its own. */
 const FRAME_BYTES = 900 * 1024;
@@ -79,6 +81,8 @@ export interface ConnectionOwner {
    * requests, so that it may still become ready.
    */
   connectionOverdue?(connection: Connection, error: BalsaError): boolean;
+  /** Returns the ready connections to all nodes, and reopens any that are missing. */
+  connections?(): Connection[];
 }
 
 type Answer<T> = (error: BalsaError | null, response: T | null) => void;
@@ -109,7 +113,12 @@ export class Connection {
   /** The shortest time that the node has taken to send its greeting or to answer a probe. */
   roundTripMs = 0;
   #openedAt = 0;
-  readonly lease = new LeaseWitness();
+  /**
+   * Both are undefined unless the node answers a `TermRequest`. Older nodes grant leases by
+   * default, even where the clocks cannot be trusted.
+   */
+  lease: LeaseWitness | undefined = undefined;
+  prober: ReadProber | undefined = undefined;
   /** The nodes that the stream passes through; see `NODE_KEY`. */
   #route: string | undefined;
   /** If set, the connection closes with this error once no requests are pending. */
@@ -252,6 +261,13 @@ export class Connection {
     this.node = Number(this.#route?.split(",").at(-1) ?? 0);
     this.isIndirect = metadata.get(ADDRESS_KEY).some((address) => address !== this.address);
     this.clusterId = metadata.get(CLUSTER_ID_KEY).join("") || null;
+    if (metadata.get(TERMS_KEY).length > 0) {
+      this.lease = new LeaseWitness();
+      this.prober = new ReadProber({
+        targets: () => this.#owner.connections?.().filter(({ prober }) => prober) ?? [],
+        redeliver: (responses) => this.#redeliver(responses),
+      });
+    }
     this.#state = "ready";
     this.#stopConnectTimer();
     this.lastHeardAt = performance.now();
@@ -416,7 +432,7 @@ export class Connection {
     else setImmediate(flushConnection, this);
   }
 
-  /** Called only by `flushConnection`. */
+  /** Sends the gathered requests without waiting for the end of the turn. */
   flushNow(): void {
     this.#flushScheduled = false;
     this.#flush();
@@ -428,6 +444,7 @@ export class Connection {
     while (this.#framesInFlight < FRAMES_IN_FLIGHT_MAX && this.#outbox.first() !== undefined) {
       this.#write(this.#nextFrame(now));
     }
+    this.prober?.flush();
   }
 
   #write(frame: Buffer): void {
@@ -497,7 +514,13 @@ export class Connection {
     for (const response of group) this.#onResponse(response);
   }
 
-  /** Called only by `takeGroup`. */
+  /** Puts responses that the prober has held ahead of those that arrived later. */
+  #redeliver(responses: ServerResponse[]): void {
+    this.#inbox = this.#inbox.length === 0 ? responses : responses.concat(this.#inbox);
+    if (this.#groupSize === 0) this.takeGroupNow();
+  }
+
+  /** Like `#takeGroup`, but a malformed response ends the connection. */
   takeGroupNow(): void {
     // The connection has ended.
     if (this.#inbox.length === 0) return;
@@ -508,9 +531,11 @@ export class Connection {
     }
   }
 
-  #onResponse({ id, body }: ServerResponse): void {
+  #onResponse(response: ServerResponse): void {
+    const { id, body } = response;
     const call = this.#pending.get(id);
     if (call === null) return; // a late response to a call that was dropped
+    if (!this.#mayDeliver(call, response)) return;
     if (body.kind === "failure") {
       this.#release(call);
       call.owner.refused(call, body.failure, this.address);
@@ -521,6 +546,22 @@ export class Connection {
     this.#release(call);
     if (receipt === "enough") this.#control(id, { kind: "cancel" });
     call.owner.answered(call);
+  }
+
+  /** Holds a response that is not confirmed yet, or sends its read again if it never will be. */
+  #mayDeliver(call: Carried, response: ServerResponse): boolean {
+    const { body } = response;
+    if (body.kind === "query" && body.quorum !== undefined) {
+      // The leader has asked a majority itself.
+      call.ticket = null;
+      this.prober?.learn(body.quorum);
+    }
+    const { ticket = null } = call;
+    if (ticket === null || ticket.confirmations.isConfirmed(ticket.probe)) return true;
+    if (this.prober?.hold(ticket, response) === true) return false;
+    this.drop(call);
+    this.send(call);
+    return false;
   }
 
   /** Delivers responses received before the connection ended. */
@@ -545,6 +586,7 @@ export class Connection {
     if (this.#state === "lost") return;
     const wasReady = this.#state === "ready";
     this.#takeRest();
+    this.prober?.close();
     this.#state = "lost";
     this.#lostBecause = error;
     this.#stopConnectTimer();

@@ -388,6 +388,8 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
       window: 0,
       maxWaitMs: undefined,
       lease: undefined,
+      quorumTerm: undefined,
+      quorumIndex: undefined,
       database: options.writeOptions?.database,
     };
   }

@@ -219,12 +219,15 @@ export class Router implements ConnectionOwner {
     return this.#members.size === 1 && this.#relay === null;
   }
 
+  connections(): Connection[] {
+    this.#reopen();
+    return this.#ready.flatMap(({ connection }) => connection ?? []);
+  }
+
   /** Returns the connections to followers, and reopens any that are missing. */
   followers(): Connection[] {
-    this.#reopen();
     const leader = this.leaderConnection?.node;
-    const ready = this.#ready.flatMap(({ connection }) => connection ?? []);
-    return ready.filter(({ node }) => node !== leader);
+    return this.connections().filter(({ node }) => node !== leader);
   }
 
   /** The leader's connection, or null while it is unknown. */

@@ -39,10 +39,10 @@ export class LeaderLease {
 }
 
 /**
- * Whether this node has been the leader of the same members all the time. Its own vote is not
- * delayed, and a quorum of other members may not include any node that confirmed the round.
+ * Whether this node has been the leader of the same members all the time. Otherwise it may have
+ * voted, and a quorum of other members may not include any node that confirmed the round.
  */
-function leadsAsBefore(before: RaftStatus, now: RaftStatus): boolean {
+export function leadsAsBefore(before: RaftStatus, now: RaftStatus): boolean {
   return (
     before.role === "leader" &&
     now.role === "leader" &&

@@ -1,7 +1,8 @@
 /**
  * Delays each read until this node's database is as fresh as the read requires.
  * - A linearizable read waits for a majority to confirm a read index (Raft thesis, section 6.4).
- *   Concurrent reads share a round, and the leader skips it for a read that names a valid lease.
+ *   Concurrent reads share a round. The leader skips it if the client asks the majority itself, or
+ *   names a valid lease.
  * - A session read waits until the highest index that the client has seen is applied.
  * - A stale read runs immediately, unless the last confirmed read index is older than its staleness
  *   bound.
@@ -10,18 +11,20 @@
 import type { Facts, Failure } from "../../model/errors.ts";
 import { failure } from "../../model/errors.ts";
 import type { Environment, Timer } from "../../ports/environment.ts";
-import type { ReadState } from "../../raft/effect.ts";
+import type { RaftStatus, ReadState } from "../../raft/effect.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { alignedDelayMs } from "../../std/aligned-interval.ts";
-import type { QueryRequest } from "../../wire/generated/messages.ts";
+import type { QueryRequest, ReadQuorum } from "../../wire/generated/messages.ts";
 import type { NodeConfig } from "../config.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import { LeaderLease, type LeaseRound } from "./leader-lease.ts";
+import { LeaderQuorum } from "./read-quorum.ts";
 
 export interface ReadGateParts {
   readonly environment: Environment;
   readonly config: Pick<NodeConfig, "electionMs" | "readLease">;
   readonly raft: Pick<RaftLoop, "readIndex" | "status">;
+  clusterId(): string | null;
   /** The writer driver. */
   readonly driver: {
     readonly readable: LogIndex;
@@ -53,6 +56,8 @@ export interface Waiter {
   forward?(): void;
   /** Called before `admit` if the read's round has renewed this leader's lease. */
   grant?(lease: number): void;
+  /** Called before `admit` if the read's round has confirmed a leader that uses no lease. */
+  offer?(quorum: ReadQuorum): void;
   readonly deadlineAtMs: number;
   cancelled: boolean;
 }
@@ -91,6 +96,7 @@ const SWEEP_MS = 50;
 export class ReadGate {
   readonly #parts: ReadGateParts;
   readonly #lease = new LeaderLease();
+  readonly #quorum = new LeaderQuorum();
   #contexts = 0;
   #retryMs = RETRY_MS_MIN;
   /** Reads that have arrived since the last round began. */
@@ -135,13 +141,27 @@ export class ReadGate {
    * @returns false if the read must be passed to `admit`
    */
   admitLeased(lease: number, waiter: Waiter): boolean {
-    const { environment, raft, driver } = this.#parts;
+    const { environment, raft } = this.#parts;
     const status = raft.status();
     if (!this.#lease.isValid(lease, status, environment.monotonicMs())) return false;
+    return this.#admitWithoutRound(status, waiter);
+  }
+
+  /**
+   * Admits a linearizable read without a round, if its client is asking this leader's quorum.
+   * @returns false if the read must be passed to `admit`
+   */
+  admitProbed(term: number, index: LogIndex, waiter: Waiter): boolean {
+    const status = this.#parts.raft.status();
+    return this.#quorum.isCurrent(term, index, status) && this.#admitWithoutRound(status, waiter);
+  }
+
+  #admitWithoutRound(status: RaftStatus, waiter: Waiter): boolean {
+    const { driver } = this.#parts;
     // A round waits for that commit, and starts again if this node loses its leadership.
     if (driver.revealed > status.commitIndex) return false;
     driver.recordRead(false);
-    // Only rounds bound the age of the data, so that stale reads do not depend on the lease.
+    // Only rounds bound the age of the data, because this node may have been deposed.
     this.#awaitIndex(status.commitIndex, Number.NEGATIVE_INFINITY, [waiter]);
     return true;
   }
@@ -249,6 +269,7 @@ export class ReadGate {
       this.#rounds.delete(context);
       this.#expectRoundOf(this.#parts.environment.monotonicMs() - round.startedAtMs);
       if (this.#parts.config.readLease) this.#renewLease(round, index);
+      else this.#offerQuorum(round);
       this.#awaitIndex(index, round.startedAtMs, round.waiters);
     }
     if (this.#gathering.length > 0) this.#schedule();
@@ -257,6 +278,12 @@ export class ReadGate {
   #renewLease(round: Round, index: LogIndex): void {
     const lease = this.#lease.confirmed(round, index, this.#parts.raft.status());
     if (lease !== undefined) for (const waiter of round.waiters) waiter.grant?.(lease);
+  }
+
+  #offerQuorum(round: Round): void {
+    const { raft, clusterId } = this.#parts;
+    const quorum = this.#quorum.confirmed(round.status, raft.status(), clusterId() ?? "");
+    if (quorum !== undefined) for (const waiter of round.waiters) waiter.offer?.(quorum);
   }
 
   /** Moves the reads from these rounds into a new round after the leader has been lost. */

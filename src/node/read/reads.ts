@@ -12,6 +12,7 @@ import type { QuerySink, ReaderLimits, Readers, RunningQuery } from "../../ports
 import type { Environment } from "../../ports/environment.ts";
 import type { QueryCall, QueryCallSink, ServedBy } from "../../ports/node-service.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
+import type { ReadQuorum } from "../../wire/generated/messages.ts";
 import type { AdmissionControl } from "../admission.ts";
 import type { NodeConfig } from "../config.ts";
 import type { Listable, RequestFacts } from "../listable.ts";
@@ -26,7 +27,7 @@ export interface ReadsParts {
   readonly environment: Environment;
   readonly admission: AdmissionControl;
   readonly metrics: NodeMetrics;
-  readonly gate: Pick<ReadGate, "admit" | "admitLeased" | "waiters" | "isOnLeader">;
+  readonly gate: Pick<ReadGate, "admit" | "admitLeased" | "admitProbed" | "waiters" | "isOnLeader">;
   readonly readers: Readers;
   readonly driver: { readonly applied: LogIndex };
   /** Returns the error to reject reads with, or null if this node is serving reads. */
@@ -60,8 +61,11 @@ export class Reads {
 
   #admit(call: QueryCall, query: PendingQuery): void {
     const { gate, metrics } = this.#parts;
-    const lease = call.consistency === "linearizable" ? call.lease : undefined;
-    if (lease !== undefined && gate.admitLeased(lease, query)) metrics.readsLeased += 1;
+    const { lease, quorumTerm = 0, quorumIndex = 0 } = call;
+    if (call.consistency !== "linearizable") gate.admit(call, query);
+    else if (quorumTerm > 0 && gate.admitProbed(quorumTerm, quorumIndex, query))
+      metrics.readsProbed += 1;
+    else if (lease !== undefined && gate.admitLeased(lease, query)) metrics.readsLeased += 1;
     else gate.admit(call, query);
   }
 }
@@ -92,6 +96,7 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
   #running: RunningQuery | null = null;
   #lagMs = -1;
   #lease: number | undefined = undefined;
+  #quorum: ReadQuorum | undefined = undefined;
   #admittedIndex: LogIndex = 0;
   #ended = false;
   /** Null if the read has been forwarded to the leader, which counts it. */
@@ -171,6 +176,10 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
     this.#lease = lease;
   }
 
+  offer(quorum: ReadQuorum): void {
+    if (this.#call.quorumTerm !== undefined) this.#quorum = quorum;
+  }
+
   /** Starts the read once the node's data is fresh enough. */
   admit(lagMs: number): void {
     if (this.#ended) return;
@@ -220,7 +229,10 @@ export class PendingQuery implements RunningQuery, Waiter, QuerySink, Listable, 
       this.#running?.cancel();
       return this.failed(REPLACED);
     }
-    const served = { node: this.#parts.id, index, lagMs: this.#lagMs, lease: this.#lease };
+    const node = this.#parts.id;
+    const served = { node, index, lagMs: this.#lagMs, lease: this.#lease, quorum: this.#quorum };
+    // A later chunk would replace a newer quorum in the client.
+    this.#quorum = undefined;
     this.#deliver(bytes, done, served);
   }
 

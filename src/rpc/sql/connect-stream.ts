@@ -42,7 +42,14 @@ import {
   queriedDatabase,
   type ResponseBody,
 } from "../../wire/sql-codec.ts";
-import { ADDRESS_KEY, CLUSTER_ID_KEY, metadataFor, NODE_KEY, toGrpc } from "../../wire/status.ts";
+import {
+  ADDRESS_KEY,
+  CLUSTER_ID_KEY,
+  metadataFor,
+  NODE_KEY,
+  TERMS_KEY,
+  toGrpc,
+} from "../../wire/status.ts";
 import { isReplay, lockedAtOf } from "../../wire/transaction-codec.ts";
 import { type Access, ADDRESS_MAX, type Caller } from "../access/access.ts";
 import type { Charge } from "../access/call-memory.ts";
@@ -70,9 +77,10 @@ const CHUNKS_FIRST = 1;
 const STOPPING = failure("UNAVAILABLE", "the node is stopping");
 const NO_ROWS = new Uint8Array(0);
 /**
- * The requests that name no database, because they continue an earlier request on the same stream.
+ * The requests that name no database. They continue an earlier request on the same stream, or ask
+ * for what every caller can see in the status.
  */
-const CONTINUING: readonly Request["body"]["kind"][] = ["step", "fetch", "cancel"];
+const WITHOUT_DATABASE: readonly Request["body"]["kind"][] = ["step", "fetch", "cancel", "term"];
 
 type Complete = (write: StreamWrite, body: ResponseBody) => void;
 
@@ -221,6 +229,7 @@ export class ConnectStream implements QueryOwner {
     const metadata = metadataFor(id);
     if (clusterId !== undefined) metadata.set(CLUSTER_ID_KEY, clusterId);
     metadata.set(ADDRESS_KEY, address);
+    metadata.set(TERMS_KEY, "1");
     call.sendMetadata(metadata);
     // nginx holds headers back until a message follows.
     this.#sendEmpty();
@@ -318,6 +327,9 @@ export class ConnectStream implements QueryOwner {
       }
       case "cancel":
         return this.#cancel(id);
+      case "term":
+        if (this.#admit(id)) this.#answer(id, { kind: "term", ...this.#parts.node.reportTerm() });
+        return;
       default:
         return unreachable(body);
     }
@@ -328,7 +340,7 @@ export class ConnectStream implements QueryOwner {
    * refused.
    */
   #admitToDatabase(id: number, body: Request["body"]): boolean {
-    if (CONTINUING.includes(body.kind)) return true;
+    if (WITHOUT_DATABASE.includes(body.kind)) return true;
     const { access, caller } = this.#parts;
     const denial = access.databaseDenial(caller, databaseOf(body));
     return denial === null || (this.#admit(id) && !this.#isRefused(id, denial));
@@ -420,6 +432,8 @@ export class ConnectStream implements QueryOwner {
       window: first,
       maxWaitMs: request.maxWaitMs,
       lease: request.lease,
+      quorumTerm: request.quorumTerm,
+      quorumIndex: request.quorumIndex,
       database: queriedDatabase(request),
       catalog: request.catalog,
       databaseToken: caller.database === undefined ? undefined : caller.token,
@@ -459,11 +473,11 @@ export class ConnectStream implements QueryOwner {
     query.granted -= 1;
     this.#granted -= 1;
     if (this.#mayBegin()) this.#inbox.resume();
-    const { node, index, lease } = served;
+    const { node, index, lease, quorum } = served;
     if (done) this.#forgetQuery(id, query);
     if (this.#over) return;
     const lagMs = lagOnWire(served.lagMs);
-    const body = { kind: "query", chunk, done, node, index, lagMs, lease } as const;
+    const body = { kind: "query", chunk, done, node, index, lagMs, lease, quorum } as const;
     this.#gathered(this.#answers.add(id, body));
     if (!done) this.#grant(query);
   }

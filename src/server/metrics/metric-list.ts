@@ -174,6 +174,13 @@ export const METRICS: readonly Metric[] = [
     read: ({ requests }) => [{ value: requests.readsReturned }],
   },
   {
+    ...counter(
+      "balsa_reads_probed_total",
+      "Linearizable reads whose clients asked a majority themselves.",
+    ),
+    read: ({ requests }) => [{ value: requests.readsProbed }],
+  },
+  {
     ...counter("balsa_reads_leased_total", "Linearizable reads served under the leader's lease."),
     read: ({ requests }) => [{ value: requests.readsLeased }],
   },

@@ -4512,6 +4512,10 @@ function QueryRequest$encode(m,w,q){
     CatalogQuery$encode(m.catalog,w.uint32(90).fork(),q+1).ldelim()
   if(m.lease!==undefined)
     w.uint32(96).uint64(m.lease)
+  if(m.quorumTerm!==undefined)
+    w.uint32(104).uint64(m.quorumTerm)
+  if(m.quorumIndex!==undefined)
+    w.uint32(112).uint64(m.quorumIndex)
   return w
 }
 function QueryRequest$decode(r,l,e,n){
@@ -4528,7 +4532,7 @@ function QueryRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined,lease:undefined}
+  m={statement:NO_BYTES,consistency:"linearizable",atLeast:0,maxStalenessMs:0,timeoutMs:0,window:0,maxWaitMs:undefined,watch:undefined,database:undefined,catalog:undefined,lease:undefined,quorumTerm:undefined,quorumIndex:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4574,6 +4578,216 @@ function QueryRequest$decode(r,l,e,n){
       }
       case 96:{
         m.lease=r.uint64()
+        break
+      }
+      case 104:{
+        m.quorumTerm=r.uint64()
+        break
+      }
+      case 112:{
+        m.quorumIndex=r.uint64()
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const ReadQuorumCodec: Codec<messages.ReadQuorum> = new Codec(ReadQuorum$encode, ReadQuorum$decode);
+function ReadQuorum$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.cluster)
+    w.uint32(10).string(m.cluster)
+  if(m.leader)
+    w.uint32(16).uint64(m.leader)
+  if(m.term)
+    w.uint32(24).uint64(m.term)
+  if(m.index)
+    w.uint32(32).uint64(m.index)
+  if(m.voters!=null&&m.voters.length){
+    w.uint32(42).fork()
+    for(var i=0;i<m.voters.length;++i)
+      w.uint64(m.voters[i])
+    w.ldelim()
+  }
+  if(m.outgoing!=null&&m.outgoing.length){
+    w.uint32(50).fork()
+    for(var i=0;i<m.outgoing.length;++i)
+      w.uint64(m.outgoing[i])
+    w.ldelim()
+  }
+  return w
+}
+function ReadQuorum$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={cluster:"",leader:0,term:0,index:0,voters:[],outgoing:[]}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.cluster=r.string()
+        break
+      }
+      case 16:{
+        m.leader=r.uint64()
+        break
+      }
+      case 24:{
+        m.term=r.uint64()
+        break
+      }
+      case 32:{
+        m.index=r.uint64()
+        break
+      }
+      case 42:case 40:{
+        if(!(m.voters&&m.voters.length))
+          m.voters=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.voters.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.voters.push(r.uint64())
+        break
+      }
+      case 50:case 48:{
+        if(!(m.outgoing&&m.outgoing.length))
+          m.outgoing=[]
+        if((t&7)===2){
+          var c2=r.uint32()+r.pos
+          if(c2>r.len)
+            throw RangeError("index out of range")
+          r.len=c2
+          while(r.pos<c2)
+            m.outgoing.push(r.uint64())
+          if(r.pos!==c2)
+            throw RangeError("index out of range")
+          r.len=c
+        }else
+          m.outgoing.push(r.uint64())
+        break
+      }
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const TermRequestCodec: Codec<messages.TermRequest> = new Codec(TermRequest$encode, TermRequest$decode);
+function TermRequest$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  return w
+}
+function TermRequest$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      default:
+      r.skipType(t&7,n)
+      break
+    }
+  }
+  if(l!==undefined){
+    if(r.pos!==c)
+      throw RangeError("index out of range")
+    r.len=l
+  }
+  return m
+}
+
+export const TermResponseCodec: Codec<messages.TermResponse> = new Codec(TermResponse$encode, TermResponse$decode);
+function TermResponse$encode(m,w,q){
+  if(q===undefined)q=0
+  if(q>util.recursionLimit)
+    throw Error("max depth exceeded")
+  if(m.cluster)
+    w.uint32(10).string(m.cluster)
+  if(m.node)
+    w.uint32(16).uint64(m.node)
+  if(m.term)
+    w.uint32(24).uint64(m.term)
+  return w
+}
+function TermResponse$decode(r,l,e,n){
+  if(n===undefined)n=0
+  if(n>Reader.recursionLimit)
+    throw Error("maximum nesting depth exceeded")
+  var c,m
+  if(l===undefined)
+    c=r.len
+  else{
+    c=r.pos+l
+    if(c>r.len)
+      throw RangeError("index out of range")
+    l=r.len
+    r.len=c
+  }
+  m={cluster:"",node:0,term:0}
+  while(r.pos<c){
+    var t=r.tag()
+    switch(t){
+      case 10:{
+        m.cluster=r.string()
+        break
+      }
+      case 16:{
+        m.node=r.uint64()
+        break
+      }
+      case 24:{
+        m.term=r.uint64()
         break
       }
       default:
@@ -4728,6 +4942,8 @@ function QueryResponse$encode(m,w,q){
     w.uint32(40).uint64(m.lagMs)
   if(m.lease!==undefined)
     w.uint32(48).uint64(m.lease)
+  if(m.quorum!==undefined)
+    ReadQuorum$encode(m.quorum,w.uint32(58).fork(),q+1).ldelim()
   return w
 }
 function QueryResponse$decode(r,l,e,n){
@@ -4744,7 +4960,7 @@ function QueryResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0,lease:undefined}
+  m={chunk:NO_BYTES,done:false,node:0,index:0,lagMs:0,lease:undefined,quorum:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -4770,6 +4986,10 @@ function QueryResponse$decode(r,l,e,n){
       }
       case 48:{
         m.lease=r.uint64()
+        break
+      }
+      case 58:{
+        m.quorum=ReadQuorum$decode(r,r.uint64(),undefined,n+1)
         break
       }
       default:
@@ -4808,6 +5028,8 @@ function Request$encode(m,w,q){
     StepRequest$encode(m.body,w.uint32(66).fork(m.body.batch.length),q+1).ldelim()
   if(m.clientAddress!==undefined)
     w.uint32(74).string(m.clientAddress)
+  if(m.body.kind==="term")
+    TermRequest$encode(m.body,w.uint32(82).fork(),q+1).ldelim()
   return w
 }
 function Request$decode(r,l,e,n){
@@ -4865,6 +5087,11 @@ function Request$decode(r,l,e,n){
       case 66:{
         m.body=StepRequest$decode(r,r.uint64(),undefined,n+1)
         m.body.kind="step"
+        break
+      }
+      case 82:{
+        m.body=TermRequest$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="term"
         break
       }
       case 74:{
@@ -5237,6 +5464,8 @@ function Response$encode(m,w,q){
     w.uint32(42).bytes(m.body.failure)
   if(m.body.kind==="begin")
     BeginResponse$encode(m.body,w.uint32(50).fork(m.body.result.length),q+1).ldelim()
+  if(m.body.kind==="term")
+    TermResponse$encode(m.body,w.uint32(58).fork(),q+1).ldelim()
   return w
 }
 function Response$decode(r,l,e,n){
@@ -5283,6 +5512,11 @@ function Response$decode(r,l,e,n){
       case 50:{
         m.body=BeginResponse$decode(r,r.uint64(),undefined,n+1)
         m.body.kind="begin"
+        break
+      }
+      case 58:{
+        m.body=TermResponse$decode(r,r.uint64(),undefined,n+1)
+        m.body.kind="term"
         break
       }
       default:

@@ -753,6 +753,31 @@ export interface QueryRequest {
   readonly catalog?: CatalogQuery | undefined;
   /** Lets the leader answer a linearizable read without asking a majority. Copy it from a response of the same node, for at most 27 ms after that response's request was sent. */
   readonly lease?: number | undefined;
+  /** The term and index of a ReadQuorum from the same node, or the term 0 to ask for one. While they are current, the leader answers a linearizable read without asking a majority. Unless the response has a `quorum`, use neither its rows nor its error before that quorum is confirmed. */
+  readonly quorumTerm?: number | undefined;
+  readonly quorumIndex?: number | undefined;
+}
+
+/** The nodes with which a client can confirm a leader itself (docs/decisions/reads.md#confirmation-by-the-client). A read is confirmed once a majority of `voters`, and of `outgoing` unless it is empty, has reported this cluster and term in response to a TermRequest that was sent after the read began. The leader counts without being asked. */
+export interface ReadQuorum {
+  readonly cluster: string;
+  readonly leader: number;
+  readonly term: number;
+  /** the log index of the configuration */
+  readonly index: number;
+  readonly voters: readonly number[];
+  /** the former voters, during a change of the members */
+  readonly outgoing: readonly number[];
+}
+
+/** Send this only on a stream whose initial metadata has "balsa-terms". */
+export interface TermRequest {}
+
+export interface TermResponse {
+  readonly cluster: string;
+  readonly node: number;
+  /** 0 if the node cannot confirm any */
+  readonly term: number;
 }
 
 /** Reads the list of databases. The response has one row, with JSON in its only column. */
@@ -788,6 +813,8 @@ export interface QueryResponse {
   readonly lagMs: number;
   /** set if a majority confirmed this leader for this read; see QueryRequest */
   readonly lease?: number | undefined;
+  /** likewise, if the request has a quorum_term */
+  readonly quorum?: ReadQuorum | undefined;
 }
 
 export interface Request {
@@ -802,7 +829,8 @@ export interface Request {
     | ({ readonly kind: "fetch" } & FetchRequest)
     | ({ readonly kind: "cancel" } & CancelRequest)
     | ({ readonly kind: "begin" } & BeginRequest)
-    | ({ readonly kind: "step" } & StepRequest);
+    | ({ readonly kind: "step" } & StepRequest)
+    | ({ readonly kind: "term" } & TermRequest);
 }
 
 export interface FetchRequest {
@@ -865,7 +893,8 @@ export interface Response {
     | ({ readonly kind: "query" } & QueryResponse)
     | ({ readonly kind: "openSession" } & OpenSessionResponse)
     | { readonly kind: "failure"; readonly failure: Uint8Array }
-    | ({ readonly kind: "begin" } & BeginResponse);
+    | ({ readonly kind: "begin" } & BeginResponse)
+    | ({ readonly kind: "term" } & TermResponse);
 }
 
 /** While a frame is arriving slowly, its receiver sends empty frames as a sign of life. A node sends them only to a client that set the header "balsa-node". An empty ClientFrame restarts the idle timeout of the stream's transactions. */

@@ -166,6 +166,11 @@ describe.each(ROUTES)("through %s", (route) => {
     return { status: response.statusCode, text: await text(response) };
   }
 
+  test("a token can ask for the term, with which its client confirms reads", async () => {
+    const response = await onStream(tokens.reading, { kind: "term" });
+    expect(response).toMatchObject({ kind: "term", term: expect.any(Number) });
+  });
+
   test("a token can read and write its own database", async () => {
     const [query, execute, openSession] = requestsFor("acme") as [
       RequestBody,

@@ -16,7 +16,7 @@ import { subscribe } from "../../../src/client/index.ts";
 import type { EmbeddedNode, EmbeddedNodeOptions } from "../../../src/embedded/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
-import { leasedReads } from "../../support/programs/prometheus-text.ts";
+import { readsServed } from "../../support/programs/prometheus-text.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 /** Import the built module, because the node's worker thread cannot run TypeScript. */
@@ -101,11 +101,11 @@ describe("a node inside an app", () => {
   });
 
   it("no client in the process of an embedded leader uses its lease", async () => {
-    const node = await embed();
+    const node = await embed({ readLease: true });
     await cluster.admin.transferLeadership(3);
     for (const db of [node.db, cluster.connect()])
       for (let at = 0; at < 30; at += 1) await db.prepare("SELECT n FROM t").all();
-    expect(await leasedReads(node.address)).toBe(0);
+    expect(await readsServed("leased", node.address)).toBe(0);
   });
 
   it("closing an embedded node transfers leadership, and its directory can be reopened", async () => {

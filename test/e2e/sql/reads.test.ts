@@ -9,7 +9,6 @@ import { afterAll, beforeAll, describe, expect, it } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { childrenOf, peakOf } from "../../support/clusters/process-tree.ts";
-import { leasedReads } from "../../support/programs/prometheus-text.ts";
 
 const CLIENT = join(import.meta.dirname, "../../../dist/client/index.js");
 /** This query returns an endless result of about 100 bytes per row. */
@@ -181,24 +180,6 @@ describe("a long write", () => {
     } finally {
       for (const pid of children) process.kill(pid, "SIGCONT");
     }
-  });
-});
-
-describe("the leader's lease", () => {
-  it("a client's reads use the lease, and those of the node's libSQL service do not", async () => {
-    const { endpoint } = await cluster.leader();
-    const before = await leasedReads(endpoint);
-    const requests = Array(30).fill({ type: "execute", stmt: { sql: "SELECT v FROM t" } });
-    const body = JSON.stringify({ requests: [...requests, { type: "close" }] });
-    const response = await fetch(`http://${endpoint}/v2/pipeline`, { method: "POST", body });
-    expect(await response.text()).toContain('"rows"');
-    expect(await leasedReads(endpoint)).toBe(before);
-    await expect
-      .poll(async () => {
-        for (let at = 0; at < 10; at += 1) await small(db);
-        return leasedReads((await cluster.leader()).endpoint);
-      })
-      .toBeGreaterThan(before);
   });
 });
 

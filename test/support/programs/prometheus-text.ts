@@ -110,8 +110,8 @@ function keyOf({ labels }: ParsedSample, without: readonly string[]): string {
   return JSON.stringify(pairs.sort());
 }
 
-/** Returns how many reads the node at this HOST:PORT has served under its lease. */
-export async function leasedReads(endpoint: string): Promise<number> {
+/** Returns how many reads the node at this HOST:PORT has served without a round, in this way. */
+export async function readsServed(how: "leased" | "probed", endpoint: string): Promise<number> {
   const text = await (await fetch(`http://${endpoint}/metrics`)).text();
-  return parseMetrics(text).get("balsa_reads_leased_total")?.samples[0]?.value ?? Number.NaN;
+  return parseMetrics(text).get(`balsa_reads_${how}_total`)?.samples[0]?.value ?? Number.NaN;
 }
