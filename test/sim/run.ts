@@ -26,6 +26,7 @@ import { watchSyncs } from "./named-files.ts";
 import { Operator } from "./operator.ts";
 import { PipeliningClient } from "./pipelining-client.ts";
 import { Prng } from "./prng.ts";
+import { ProbingReader } from "./probing-reader.ts";
 import { RefusedClient } from "./refused-client.ts";
 import type { SimSession } from "./sim-session.ts";
 import { SqliteStore } from "./sqlite-store.ts";
@@ -50,6 +51,8 @@ export interface SimOptions extends Choice {
    * named databases.
    */
   readonly faultsMs?: number;
+  /** The nodes' `--read-lease`. By default, it is on in a quarter of the seeds. */
+  readonly readLease?: boolean;
 }
 
 export interface SimReport {
@@ -216,7 +219,9 @@ class Simulation {
             storeRandom,
             new Prng(seed, `cache${id}`).pick(CACHE_SIZES),
           );
-    this.#world = new World({ seed, founders, hosts, victim, makeStore });
+    const readLease = options.readLease ?? new Prng(seed, "lease").chance(0.25);
+    this.#world = new World({ seed, founders, hosts, victim, readLease, makeStore });
+    const reader = new ProbingReader(this.#world, new Prng(seed, "probes"));
     this.#adversary = new Adversary(this.#world, seed, options);
     const isOperated = hasSpares && options.without?.has("operator") !== true;
     this.#operator = isOperated ? new Operator(this.#world, new Prng(seed, "operator")) : null;
@@ -234,6 +239,10 @@ class Simulation {
       nodes: () => {
         for (const host of this.#world.hosts) checkWipedNode(host);
         return this.#world.running.map(({ node }) => node);
+      },
+      readProbed: (node, call, sink) => {
+        for (const life of this.#world.running)
+          if (life.node === node) reader.query(life, call, sink);
       },
       hasMainChanged: () => this.#world.hosts.some(({ store }) => store.hasMainChanged),
       fail: (error) => this.#world.fail(error),

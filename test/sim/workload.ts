@@ -5,7 +5,12 @@
 
 import { LeaseWitness } from "../../src/client/call/lease-witness.ts";
 import type { Failure } from "../../src/model/errors.ts";
-import type { ExecuteSink, NodeService } from "../../src/ports/node-service.ts";
+import type {
+  ExecuteSink,
+  NodeService,
+  QueryCall,
+  QueryCallSink,
+} from "../../src/ports/node-service.ts";
 import type { StepKind } from "../../src/wire/generated/messages.ts";
 import { decodeBatchResult, decodeRowChunk } from "../../src/wire/result-codec.ts";
 import { encodeBatch, encodeStatement } from "../../src/wire/statement-codec.ts";
@@ -36,6 +41,8 @@ export interface WorkloadParts extends SessionParts {
   readonly isSqlite: boolean;
   /** Returns a row number that is unique to this write. */
   nextRow(): number;
+  /** Sends a linearizable read that the client confirms. The clients share their probes. */
+  readProbed(node: NodeService, call: QueryCall, sink: QueryCallSink): void;
 }
 
 export class SimClient extends SimSession {
@@ -282,7 +289,7 @@ export class SimClient extends SimSession {
         timeoutMs: 1_000,
         window: 0,
       };
-      node.query(call, {
+      const sink: QueryCallSink = {
         chunk: (bytes, _done, { index, lease }) =>
           once(() => {
             if (lease !== undefined) witness.granted(lease, sentAtMs);
@@ -302,7 +309,9 @@ export class SimClient extends SimSession {
             if (!this.mayRetry(code)) throw new Error(`a read failed with ${code}: ${message}`);
             next();
           }),
-      });
+      };
+      if (isSession || random.chance(0.3)) node.query(call, sink);
+      else this.#parts.readProbed(node, call, sink);
     }, next);
   }
 }

@@ -51,6 +51,8 @@ export interface WorldOptions {
   readonly founders: number;
   /** The name of the database that gets broken, if any. */
   readonly victim: string | null;
+  /** The nodes' `--read-lease`. It is off by default. */
+  readonly readLease?: boolean;
   makeStore(id: NodeId, random: Prng): Store;
 }
 
@@ -78,6 +80,7 @@ export class World {
   /** The machines that stay off permanently. */
   readonly givenUp = new Set<Host>();
   readonly victim: string | null;
+  readonly readLease: boolean;
   /** How often a node's copy of the victim database has been broken, or lost with its disk. */
   victimFaults = 0;
   error: unknown = null;
@@ -94,6 +97,7 @@ export class World {
     const { seed } = options;
     this.#options = options;
     this.victim = options.victim;
+    this.readLease = options.readLease ?? false;
     this.#random = new Prng(seed, "world");
     this.#tailEntries = new Prng(seed, "tail").pick([5, 5, 20, 100, 100, WHOLE_LOG]);
     this.#keepMs = new Prng(seed, "keep").chance(0.15) ? 2_000 : 0;
@@ -324,6 +328,7 @@ export class World {
         dir: "simulated",
         peers: new Map(this.#founders.map((founder) => [founder, `node${founder}:1`])),
         join: joins,
+        readLease: this.readLease,
         advertise: `node${id}:1`,
         // The tail is short, so that a node that was down for a while needs a snapshot.
         logTailEntries: this.#tailEntries,

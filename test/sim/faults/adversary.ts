@@ -8,8 +8,9 @@
 import { Prng } from "../prng.ts";
 import type { World } from "../world.ts";
 import { breakDatabase } from "./database-faults.ts";
-import { depose } from "./lease-faults.ts";
+import { deposeLeased } from "./lease-faults.ts";
 import { clog, cut, heal, redeliver, reset, slowLink, storm } from "./network-faults.ts";
+import { deposeProbed } from "./probe-faults.ts";
 import { clock, crash, pause, wipe } from "./process-faults.ts";
 import {
   changeData,
@@ -46,7 +47,7 @@ const FAULTS = {
   "change-data": changeData,
   "older-copy": restoreOlderCopy,
   "break-database": breakDatabase,
-  depose,
+  depose: (strike: Strike) => (strike.world.readLease ? deposeLeased : deposeProbed)(strike),
 } as const;
 
 export type FaultKind = keyof typeof FAULTS;

@@ -11,7 +11,7 @@ import type { Host, Life } from "../host.ts";
 import type { World } from "../world.ts";
 import type { Strike } from "./strike.ts";
 
-const READ = {
+export const READ = {
   statement: encodeStatement({ sql: "SELECT value FROM counter WHERE id = ?", args: [0] }),
   consistency: "linearizable",
   atLeast: 0,
@@ -25,7 +25,7 @@ const READS = 40;
  * Cuts the leader off, and makes the others start an election at once. Either the leader's clock
  * may stop, or the client's.
  */
-export function depose(strike: Strike): void {
+export function deposeLeased(strike: Strike): void {
   const { world, random } = strike;
   const leader = world.hosts.find(
     ({ life, paused }) => !paused && life?.view.raft?.status().role === "leader",

@@ -5,7 +5,7 @@ import type { Mutant } from "./mutation.ts";
 const FOLLOWER = "node/raft-loop: B4";
 const LEADER = "node/leader-lease";
 const CLIENT = "client/lease-witness";
-const SIMULATOR = "sim/read-lease.slow";
+const SIMULATOR = "sim/deposed-leaders.slow: no lease";
 
 const MUTANTS: readonly Omit<Mutant, "guards">[] = [
   {
@@ -75,15 +75,18 @@ const MUTANTS: readonly Omit<Mutant, "guards">[] = [
     killedBy: [LEADER],
   },
   {
-    effect: "a leased read does not wait for the commit index",
-    function: "ReadGate.admitLeased",
+    effect: "a read without a round does not wait for the commit index",
+    function: "ReadGate.#admitWithoutRound",
     change: { call: "#awaitIndex", becomes: "waiter.admit(0)" },
     killedBy: [LEADER],
   },
   {
     effect: "a leased read extends the client's lease",
     function: "ReadGate.admitLeased",
-    change: { call: "recordRead", becomes: "waiter.grant(lease)" },
+    change: {
+      call: "#admitWithoutRound",
+      becomes: "(waiter.grant(lease), this.#admitWithoutRound(status, waiter))",
+    },
     killedBy: [LEADER, SIMULATOR],
   },
   {

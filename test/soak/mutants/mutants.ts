@@ -1,5 +1,6 @@
 /** Lists all mutants. Each removes one of the program's guards, and the tests must detect it. */
 
+import { CONFIRMATION_MUTANTS } from "./confirmation.ts";
 import { DATABASE_MUTANTS } from "./databases.ts";
 import { LEASE_MUTANTS } from "./lease.ts";
 import type { Mutant } from "./mutation.ts";
@@ -11,6 +12,7 @@ export const MUTANTS: readonly Mutant[] = [
   ...RAFT_MUTANTS,
   ...PROMISE_MUTANTS,
   ...LEASE_MUTANTS,
+  ...CONFIRMATION_MUTANTS,
   ...DATABASE_MUTANTS,
   ...SHARD_MUTANTS,
 ];
