@@ -5,7 +5,7 @@ import * as core from "drizzle-orm/sqlite-core";
 import * as proxy from "drizzle-orm/sqlite-proxy";
 import { exactNumber } from "../../../client/adapter/better-sqlite3.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
-import { withExactRelations } from "./exact-integers.ts";
+import { withExactMappers, withExactRelations } from "./exact-integers.ts";
 import { type Executor, type ResultShape, withSource } from "./executor.ts";
 
 checkPeer("drizzle-orm");
@@ -113,12 +113,6 @@ function driverOf0(): DriverInterface {
   };
 }
 
-/** `JSON.parse` would round an integer beyond 2^53. */
-function textIfLarge(value: orm.SQL): orm.SQL {
-  const max = orm.sql.raw(`${Number.MAX_SAFE_INTEGER}`);
-  return orm.sql`iif(typeof(${value}) = 'integer' and ${value} not between -${max} and ${max}, cast(${value} as text), ${value})`;
-}
-
 function driverOf1(): DriverInterface {
   class Query extends api.SQLiteAsyncPreparedQuery {}
   for (const name of ["run", "all", "get", "values"]) {
@@ -130,8 +124,8 @@ function driverOf1(): DriverInterface {
   // Apart from blobs, a value arrives as it does in the JSON of a relational query.
   const blobs: Untyped = { "blob:json": api.jsonFromBlob, "blob:bigint": api.bigintFromBlob };
   const exact = {
-    integer: { castInJson: textIfLarge, normalizeInJson: exactNumber },
-    "numeric:number": { castInJson: textIfLarge, normalizeInJson: exactNumber },
+    integer: { normalizeInJson: exactNumber },
+    "numeric:number": { normalizeInJson: exactNumber },
   };
   const codecs = Object.fromEntries(
     Object.entries<Untyped>({ ...api.genericSQLiteCodecs, ...exact }).map(([type, codec]) => {
@@ -148,11 +142,12 @@ function driverOf1(): DriverInterface {
     Transaction: api.SQLiteAsyncTransaction,
     Session: api.SQLiteAsyncSession,
     optionNames: ["relations", "logger", "jit", "paramsInErrors"],
-    configure: ({ relations = {}, jit, paramsInErrors = false }) => ({
-      dialect: new api.SQLiteDialect({ codecs, useJitMappers: api.jitCompatCheck(jit) }),
-      schema: relations,
-      paramsInErrors,
-    }),
+    configure({ relations = {}, jit, paramsInErrors = false }) {
+      const dialect = new api.SQLiteDialect({ codecs, useJitMappers: api.jitCompatCheck(jit) });
+      const { mapperGenerators: generators } = dialect;
+      generators.relationalRows = withExactMappers(generators.relationalRows);
+      return { dialect, schema: relations, paramsInErrors };
+    },
     prepare(execute, { logger, paramsInErrors }, [query, mode, , preferred, mapper]) {
       const send = (method: ResultShape["method"]) => (params: unknown[]) =>
         execute(query.sql, params, shapeOf(method, mode));
