@@ -11,6 +11,7 @@ import {
   vi,
 } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
+import { nextTurn } from "../../../src/std/timers.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { DateColumns } from "../../../src/toolkit/adapters/prisma/date-columns.ts";
 import { executeWithDates } from "../../../src/toolkit/adapters/prisma/dates.ts";
@@ -344,6 +345,76 @@ describe("Prisma's dates", () => {
     expect(ids(await union)).toBe("21");
   });
 
+  const SORTED = "SELECT id, expires FROM Coupon WHERE id < 7";
+  const HALVES = `${SORTED} AND id % 2 UNION ${SORTED} AND id % 2 = 0`;
+
+  test.each([
+    [`${SORTED} ORDER BY 2`, "123456"],
+    ["SELECT * FROM Coupon WHERE id < 7 ORDER BY 2 DESC LIMIT 2", "65"],
+    [`${HALVES} ORDER BY expires`, "123456"],
+    [`SELECT 0 AS id, NULL AS due UNION ALL ${SORTED} ORDER BY due`, "0123456"],
+    [
+      "SELECT * FROM Coupon WHERE id < 3 UNION SELECT * FROM Coupon WHERE id = 3 ORDER BY expires",
+      "123",
+    ],
+    ["SELECT id FROM (SELECT id, expires AS due FROM Coupon WHERE id < 7) ORDER BY due", "123456"],
+    [`WITH q (id, due) AS (${SORTED}) SELECT id FROM q ORDER BY q.due`, "123456"],
+    [`SELECT c.id FROM (${SORTED}) c LEFT JOIN Visit USING (id) ORDER BY c.expires`, "123456"],
+    ["SELECT id FROM Coupon ORDER BY coalesce(expires, '9')", "1234567"],
+    ["SELECT id FROM Coupon ORDER BY CASE WHEN id < 7 THEN expires END", "7123456"],
+    [
+      "SELECT id, (SELECT expires FROM Coupon WHERE id = c.id) due FROM Coupon c ORDER BY due",
+      "7123456",
+    ],
+    ["SELECT id, max(expires) FROM Coupon", "6"],
+    ["SELECT id FROM Coupon WHERE expires > '2026-01-05T04:30'", "56"],
+    ["SELECT id FROM Coupon WHERE strftime('%H', expires) = '02'", "2"],
+  ])("refuse %s until they are converted as the error says", async (sql, expected) => {
+    await db.exec(`${COUPON}; ${VISIT}; ${ROWS}`);
+    const prisma = await prismaClient(cluster.url);
+    const { message } = await prisma.$queryRawUnsafe(sql).catch((error: Error) => error);
+    expect(message).toContain("several formats");
+    await prisma.$executeRawUnsafe(/UPDATE .*;/.exec(message)?.[0] ?? "no advice");
+    expect(ids(await prisma.$queryRawUnsafe(sql))).toBe(expected);
+  });
+
+  test("refuse a write or a sort that mixes columns, or a format that has just appeared", async () => {
+    await db.exec(`${COUPON}; ${VISIT}; INSERT INTO Visit (id, at) VALUES (1, ${ms(2)});
+      INSERT INTO Coupon (id, expires) VALUES (1, ${iso(1)})`);
+    const prisma = await prismaClient(cluster.url);
+    const run = (sql: string) => prisma.$queryRawUnsafe(sql);
+    await run("SELECT (SELECT max(at) FROM Visit) a, max(expires) b FROM Coupon");
+    await db.exec(`INSERT INTO Coupon (id, expires) VALUES (2, ${spaced(3)})`);
+    await expect(run(`${SORTED} ORDER BY 2`)).rejects.toThrow("several formats");
+    await db.exec("DELETE FROM Coupon WHERE id = 2");
+    for (const sql of [
+      `${SORTED} UNION ALL SELECT id, at FROM Visit ORDER BY expires`,
+      "SELECT expires FROM Coupon EXCEPT SELECT at FROM Visit",
+      "DELETE FROM Coupon WHERE expires NOT IN (SELECT at FROM Visit)",
+    ])
+      await expect(run(sql), sql).rejects.toThrow("several formats");
+    expect(await prisma.coupon.count()).toBe(1);
+  });
+
+  test("allow raw queries whose result does not depend on their formats", async () => {
+    await db.exec(
+      `${COUPON}; ${VISIT}; ${ROWS}; UPDATE Coupon SET issued = ${iso(1)} WHERE id = 1`,
+    );
+    const prisma = await prismaClient(cluster.url);
+    const own = "iif(typeof(expires) = 'text', unixepoch(expires) * 1000, expires)";
+    for (const sql of [
+      `${SORTED} ORDER BY 1`,
+      `${HALVES} ORDER BY id`,
+      "SELECT DISTINCT * FROM Coupon WHERE expires IS NOT NULL ORDER BY 1",
+      `${SORTED} ORDER BY expires IS NULL, expires`,
+      `${SORTED} AND issued >= '2026-01-01' AND date(issued) NOT NULL ORDER BY id`,
+      `${SORTED} ORDER BY ${own}`,
+      "SELECT id, json_array(expires), count(expires) n FROM Coupon GROUP BY 1 HAVING n > 0 ORDER BY 3, 1",
+      "UPDATE Coupon SET issued = issued, expires = coalesce(expires, NULL) WHERE id < 7 RETURNING id, expires",
+    ])
+      expect(ids(await prisma.$queryRawUnsafe(sql)), sql).toBe("123456");
+  });
+
   test("compare as instants in groups", async () => {
     await db.exec(`${COUPON}; ${ROWS}; UPDATE Coupon SET price = (id + 1) / 2`);
     const prisma = await prismaClient(cluster.url);
@@ -440,6 +511,35 @@ describe("a nested $transaction that fails", () => {
     await expect(outcome).rejects.toThrow("has also undone a write");
     expect(await stored()).toBe("");
   });
+
+  test.each([
+    ["first", "a model"],
+    ["last", "a model"],
+    ["first", "raw SQL"],
+  ])(
+    "prevents the commit if it is %s in a batch with another branch's write to %s",
+    async (place, kind) => {
+      const prisma = await prismaClient(cluster.url);
+      const [begun, go] = [gate(), gate()];
+      const write = async (on: Client, id: number) => {
+        await go.opened;
+        await (kind === "a model"
+          ? add(on, id)
+          : on.$executeRaw`INSERT INTO Coupon (id) VALUES (${id})`);
+      };
+      const outcome = prisma.$transaction(async (tx: Client) => {
+        const early = place === "last" ? write(tx, 2) : null;
+        const nested = tx.$transaction(async (inner: Client) => {
+          await Promise.all([write(inner, 1), nextTurn().then(begun.open)]);
+          throw new Error("undo");
+        });
+        await begun.opened;
+        await Promise.allSettled([nested, early ?? write(tx, 2), go.open()]);
+      });
+      await expect(outcome).rejects.toThrow("has also undone a write");
+      expect(await stored()).toBe("");
+    },
+  );
 });
 
 describe.each(["first", "last"])("a callback that is %s in a batch of findUnique", (place) => {

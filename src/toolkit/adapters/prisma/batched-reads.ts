@@ -8,6 +8,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
+import type { Nesting } from "../../../client/adapter/nesting.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { nextTick, nextTurn } from "../../../std/timers.ts";
 import { callSites } from "./call-sites.ts";
@@ -24,11 +25,14 @@ interface ReadingTransaction {
   /** Infinity while a statement is running. */
   readonly idleSince: number;
   readonly outerReadGuard: OuterReadGuard | undefined;
+  /** The nested transaction, or else the outermost one, that the running code belongs to. */
+  readonly level: Nesting;
 }
 
 /** A request that a callback has given to the loader, through `tx` or through the outer client. */
 interface LoaderRequest {
   readonly transaction: ReadingTransaction;
+  readonly level: Nesting;
   /** The outcome of `OuterReadGuard.lock`, or null if the read did not wait for it. */
   lock: Promise<void> | null;
 }
@@ -43,6 +47,12 @@ interface Tick {
 
 /** The tick whose requests the running code is sending. */
 const sending = new AsyncLocalStorage<Tick>();
+
+/** Returns the levels of a transaction that have made the requests which the caller is sending. */
+export function batchedLevels(transaction: ReadingTransaction): Nesting[] {
+  const requests = sending.getStore()?.requests ?? [];
+  return requests.filter((one) => one.transaction === transaction).map(({ level }) => level);
+}
 
 export class BatchedReads {
   /** Returns the transaction whose callback has started the running code. */
@@ -97,7 +107,7 @@ export class BatchedReads {
     const frames = `${callSites(FRAMES_MAX).map((site) => site.getFunctionName())}`;
     if (tick !== null && frames.includes(DISPATCH)) sending.enterWith(tick);
     else if (transaction !== undefined && frames.includes(CREATION))
-      this.#intercept(promise, { transaction, lock: null });
+      this.#intercept(promise, { transaction, level: transaction.level, lock: null });
   }
 
   /** Waits for the lock of each transaction whose callback may have made an outer read. */

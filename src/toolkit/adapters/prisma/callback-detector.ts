@@ -10,6 +10,7 @@
 
 import { AsyncLocalStorage } from "node:async_hooks";
 import { promiseHooks } from "node:v8";
+import type { Nesting } from "../../../client/adapter/nesting.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import { routeOf } from "../../../model/statement-route.ts";
@@ -46,6 +47,7 @@ const POLL_MS = 100;
 interface Transaction {
   readonly idleSince: number;
   readonly outerReadGuard: OuterReadGuard | undefined;
+  readonly level: Nesting;
   preventRetry(): void;
   preventCommit(error: BalsaError): void;
 }

@@ -169,6 +169,21 @@ export class DateColumns {
     return (last?.isLarge && isUniform(last.formats) ? last : await this.#scan(column)).formats;
   }
 
+  /** Returns the formats of all rows, and scans them now unless the table is large. */
+  async recentFormats(column: DateColumn): Promise<readonly string[]> {
+    const first = this.firstScan(column);
+    await (first ?? (this.scanned(column)?.isLarge || this.rescan(column)));
+    return this.scanned(column)?.formats ?? column.formats;
+  }
+
+  /** Returns the formats of all rows, from a new scan. */
+  async scanFormats(column: DateColumn): Promise<readonly string[]> {
+    const result = await this.#scan(column);
+    const state = this.#scans.get(keyOf(column));
+    if (state !== undefined) state.result = result;
+    return result.formats;
+  }
+
   /** Runs a query outside any transaction. */
   read(sql: string, args: readonly unknown[] = []): Promise<Value[][]> {
     const statement = this.#db.prepare(sql).raw();

@@ -60,6 +60,8 @@ export class DateComparisons {
   readonly candidates: DateColumn[] = [];
   /** The columns of small tables that are left as they are, which a new scan must confirm. */
   readonly unconfirmed = new Set<DateColumn>();
+  /** The positions of the tokens that have been replaced. */
+  readonly rewritten = new Set<number>();
   /** False if the parameters for an index would exceed the limit. */
   #hasRoom = true;
   readonly #statement: DateStatement;
@@ -96,6 +98,7 @@ export class DateComparisons {
       if (edit === null) continue;
       text += sql.slice(from, tokens[at]?.start) + edit.sql;
       for (const value of edit.args) args.push(value);
+      for (let one = at; one < edit.end; one += 1) this.rewritten.add(one);
       at = edit.end - 1;
       from = (tokens[at] as Token).end;
     }

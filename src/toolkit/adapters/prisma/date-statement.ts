@@ -196,6 +196,15 @@ export class DateStatement {
     return { sql, column: this.#column(first.table, name) };
   }
 
+  /** Returns the date columns of all tables in the statement, or those that a `*` selects. */
+  dateColumns(star?: number): DateColumn[] {
+    const qualifier = star !== undefined && this.word(star - 1) === "." && this.name(star - 2);
+    const isSelected = (source: Source) =>
+      star === undefined ||
+      (source.scope === this.#scopes[star] && (!qualifier || source.qualifier === qualifier));
+    return this.#sources.filter(isSelected).flatMap(({ table }) => this.#dates.of(table ?? ""));
+  }
+
   /** Returns the date columns that an INSERT writes, by their places, or null if it is none. */
   insertedColumns(): (DateColumn | undefined)[] | null {
     if (!this.#written?.isInsert) return null;
@@ -238,7 +247,7 @@ export class DateStatement {
   #addTable(start: number, verbAt: number): void {
     const [verb, scope] = [this.word(verbAt), this.#scopes[verbAt] ?? -1];
     if (this.word(start) === "(")
-      this.#sources.push({ scope, qualifier: this.#aliasAfter(this.#closing(start)), table: null });
+      this.#sources.push({ scope, qualifier: this.#aliasAfter(this.closing(start)), table: null });
     const last = this.#lastPart(start);
     const name = this.name(last);
     if (name === null || name === "set") return;
@@ -265,7 +274,7 @@ export class DateStatement {
   }
 
   /** Returns the position of the parenthesis that closes the one at `start`. */
-  #closing(start: number): number {
+  closing(start: number): number {
     let at = start;
     for (let depth = 1; depth > 0 && at < this.words.length; ) {
       at += 1;

@@ -18,10 +18,16 @@ import {
 import { comparison, DateComparisons, instant } from "./date-comparisons.ts";
 import { DateStatement, type Fragment } from "./date-statement.ts";
 import { type DateTarget, targetsOf } from "./date-targets.ts";
+import { type StoredUse, storedUses } from "./stored-dates.ts";
 import { toValue } from "./values.ts";
 
 /** What a statement without date parameters must contain to be affected. */
 const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]|\bbetween\b/i;
+/** The same for a raw query, which `storedUses` checks too. */
+const RAW_CANDIDATE =
+  /[<>]|\b(?:distinct|union|intersect|except)\b|(?:\(\s*select|(?:date|time|epoch|day|diff)\s*\()/i;
+/** Prisma qualifies its own tables, and needs only what `DateComparisons` rewrites. */
+const GENERATED = "`main`.`";
 const TWO_USES =
   "a Date in this query is passed to a date function, which needs text, and also meets dates " +
   "that are stored as milliseconds: bind the Date separately for each use";
@@ -49,7 +55,7 @@ export async function executeWithDates<T>(
     await work;
     planned = plan(given, dates, maySortByIndex);
   }
-  const { query, targets, candidates } = planned;
+  const { query, targets, candidates, uses } = planned;
   const args = [...query.args];
   const lookups = keysToLookUp(args, targets, dates);
   if (lookups.size > 0) {
@@ -74,8 +80,15 @@ export async function executeWithDates<T>(
     if (format === "ms" && target?.isParsed) throw new BalsaError("REFUSED", TWO_USES);
     return format ? spelled(value as Date, format) : toValue(value, dates.option ?? "iso8601");
   });
+  const checked = uses.length > 0 ? Promise.all(uses.map((use) => checkUse(use, dates))) : null;
+  if (checked !== null && routeOf(query.sql) !== "read") {
+    if (dates.pending === null) dates.hold(checked);
+    await checked;
+  }
   try {
-    return await execute(query.sql, values);
+    const result = execute(query.sql, values);
+    if (checked !== null) await Promise.allSettled([result, checked]).then(() => checked);
+    return await result;
   } catch (error) {
     const isMismatch = error instanceof SqlError && error.code === "SQLITE_MISMATCH";
     if (!isMismatch || !maySortByIndex || candidates.length === 0) throw error;
@@ -85,16 +98,42 @@ export async function executeWithDates<T>(
 
 function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
   const noTargets = new Map<unknown, DateTarget>();
-  const none = { query: given, targets: noTargets, candidates: [], unconfirmed: [] };
-  if (!given.args.some(types.isDate) && !CANDIDATE.test(given.sql)) return none;
+  const none = { query: given, targets: noTargets, candidates: [], unconfirmed: [], uses: [] };
+  const isRaw = !given.sql.includes(GENERATED);
+  const mayChange = given.args.some(types.isDate) || CANDIDATE.test(given.sql);
+  if (!mayChange && !(isRaw && RAW_CANDIDATE.test(given.sql))) return none;
   const statement = new DateStatement(given, dates);
   if (!statement.isUnderstood || /^(?:create|alter)$/.test(statement.word(0))) return none;
   const isRead = routeOf(given.sql) === "read";
   const comparisons = new DateComparisons(statement, dates, maySortByIndex && isRead);
-  const query = comparisons.rewrite() ?? given;
+  const query = (mayChange && comparisons.rewrite()) || given;
   const targets = query.args.some(types.isDate) ? targetsOf(statement) : noTargets;
-  const { candidates, unconfirmed } = comparisons;
-  return { query, targets, candidates, unconfirmed: [...unconfirmed] };
+  const { candidates, unconfirmed, rewritten } = comparisons;
+  const uses = isRaw ? storedUses(statement, rewritten) : [];
+  return { query, targets, candidates, unconfirmed: [...unconfirmed], uses };
+}
+
+/** @throws BalsaError REFUSED if the stored values are in formats that the operation would confuse */
+async function checkUse({ columns, isOrdered }: StoredUse, dates: DateColumns): Promise<void> {
+  const isMixed = (found: readonly (readonly string[])[]) => {
+    const formats = found.flat();
+    if (formats.includes("ms")) return formats.some((format) => format !== "ms");
+    // A day sorts like its midnight, and the first character tells the other formats apart.
+    const kinds = formats.filter((format) => format !== "10").map((format) => format[0]);
+    return isOrdered && new Set(kinds).size > 1;
+  };
+  // An index may serve any other use, which a scan would delay.
+  const known = columns.map((column) => (isOrdered ? dates.recentFormats(column) : column.formats));
+  if (!isMixed(await Promise.all(known))) return;
+  const found = await Promise.all(columns.map((column) => dates.scanFormats(column)));
+  // The dates have been converted since the sample.
+  if (!isMixed(found)) return dates.refresh();
+  throw severalFormats(
+    "this query would sort or compute with dates that are stored in several formats: " +
+      "sort by the column's own name, tell the formats apart with typeof()",
+    columns,
+    (column) => found[columns.indexOf(column)] ?? [],
+  );
 }
 
 /** Finds the format for each target that dates meet as they are. Returns null if there is none. */
@@ -117,6 +156,19 @@ function sharedFormat(
   const [format, ...others] = new Set(columns.flatMap(formatsOf));
   if (others.length === 0 && format !== IRREGULAR)
     return format ?? (columns[0] && FORMAT_NAMES[dates.formatFor(columns[0])]);
+  throw severalFormats(
+    "a Date in this query meets dates that are stored in several formats: " +
+      "compare it directly with a column",
+    columns,
+    formatsOf,
+  );
+}
+
+function severalFormats(
+  problem: string,
+  columns: readonly DateColumn[],
+  formatsOf: (column: DateColumn) => readonly string[],
+): BalsaError {
   const updates = [...new Set(columns)]
     .filter((column) => formatsOf(column).some((one) => one !== FORMAT_NAMES.iso8601))
     .map(({ table, name }) => {
@@ -124,11 +176,8 @@ function sharedFormat(
       const text = `strftime('%Y-%m-%dT%H:%M:%f+00:00', ${instant(column)} / 1000.0, 'unixepoch')`;
       return `UPDATE ${quoteName(table)} SET ${column} = ${text} WHERE typeof(${instant(column)}) != 'text';`;
     });
-  throw new BalsaError(
-    "REFUSED",
-    "a Date in this query meets dates that are stored in several formats: compare it directly " +
-      `with a column, or convert the stored dates (for a view, in its table) with ${updates.join(" ")}`,
-  );
+  const advice = `or convert the stored dates (for a view, in its table) with ${updates.join(" ")}`;
+  return new BalsaError("REFUSED", `${problem}, ${advice}`);
 }
 
 /** Returns the positions of the dates for each unique key that may hold another format. */

@@ -1,5 +1,6 @@
 /** Entry point "balsa/prisma": a driver adapter for Prisma ORM. */
 
+import type { Nesting } from "../../../client/adapter/nesting.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
 import { connector } from "../../../client/database/database.ts";
 import type { Database } from "../../../client/index.ts";
@@ -13,6 +14,7 @@ import { checkNames } from "../../../model/option-names.ts";
 import type { StatementResult } from "../../../model/result.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
 import { performance } from "../../../std/timers.ts";
+import { batchedLevels } from "./batched-reads.ts";
 import { CallbackDetector, hasCallback } from "./callback-detector.ts";
 import { DateColumns } from "./date-columns.ts";
 import { executeWithDates } from "./dates.ts";
@@ -183,7 +185,7 @@ class PrismaTransaction extends Queryable {
     super((query) => {
       this.idleSince = Infinity;
       const result = translate(query, (sql, args) =>
-        this.#nested.note(sql, connection.queryRaw(sql, args)),
+        this.#nested.note(sql, connection.queryRaw(sql, args), () => batchedLevels(this)),
       );
       return result.finally(() => (this.idleSince = performance.now()));
     });
@@ -201,6 +203,10 @@ class PrismaTransaction extends Queryable {
 
   get outerReadGuard(): OuterReadGuard | undefined {
     return this.#connection.outerReadGuard;
+  }
+
+  get level(): Nesting {
+    return this.#nested.current;
   }
 
   async commit(): Promise<void> {

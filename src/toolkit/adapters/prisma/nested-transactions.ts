@@ -31,10 +31,20 @@ export class NestedTransactions {
     return this.#root.refusal;
   }
 
-  /** Call this in the context of each statement, as it is sent. */
-  note<T>(sql: string, result: Promise<T>): Promise<T> {
+  /** The level that the running code belongs to. */
+  get current(): Nesting {
     const own = this.#open.find((one) => !one.isTracked || context.getStore()?.includes(one));
-    (own?.level ?? this.#root).note(sql, result);
+    return own?.level ?? this.#root;
+  }
+
+  /**
+   * Call this in the context of each statement, as it is sent.
+   * @param batched returns the levels whose requests Prisma is sending together. It does not show
+   *   whose statement this is, so it counts as that of each.
+   */
+  note<T>(sql: string, result: Promise<T>, batched: () => readonly Nesting[]): Promise<T> {
+    const others = this.#open.length > 0 ? batched() : [];
+    for (const level of new Set([this.current, ...others])) level.note(sql, result);
     return result;
   }
 
