@@ -1,6 +1,7 @@
 /** Finds the code that belongs to an ORM's transaction, which runs outside Balsa's own scope. */
 
 import { AsyncLocalStorage } from "node:async_hooks";
+import { types } from "node:util";
 import { promiseHooks } from "node:v8";
 import { nextTurn } from "../../std/timers.ts";
 import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
@@ -33,6 +34,22 @@ export async function resumeAsCallback<T>(
   watch(guard);
   await resumeWith(callbacks, guard);
   return transaction;
+}
+
+/** Call this as a transaction is requested, if `continueAsCallback` will get its result. */
+export function expectContinuation(callback: unknown): void {
+  if (!types.isAsyncFunction(callback)) exposeAwaits();
+}
+
+/**
+ * Like `resumeAsCallback`, for a callback that passes its transaction on, as to a promise's
+ * `resolve`. Call it at the start of a turn, with the result of the callback.
+ */
+export function continueAsCallback<T>(guard: OuterReadGuard | undefined, result: T): T {
+  if (guard === undefined || typeof Object(result).then === "function") return result;
+  watch(guard);
+  enterMicrotasks(callbacks, guard);
+  return result;
 }
 
 /**

@@ -7,7 +7,12 @@ import { BalsaError } from "../../model/errors.ts";
 import { nextTurn } from "../../std/timers.ts";
 import type { OuterReadGuard } from "../tracking/transaction-scope.ts";
 import { callsPending, neverRan, untilCallsArrive } from "../transaction/open-calls.ts";
-import { exposeAwaits, runAsCallback } from "./callback-context.ts";
+import {
+  continueAsCallback,
+  expectContinuation,
+  exposeAwaits,
+  runAsCallback,
+} from "./callback-context.ts";
 import { type BuilderSource, trackBuilders } from "./knex-builders.ts";
 import { Nesting } from "./nesting.ts";
 
@@ -65,7 +70,8 @@ export function guardKnexTransactions(
     const watched = (trx: unknown) => {
       const [own, outer] = callsOf.get(this) ?? [];
       const run = () => runAsCallback(guardOf(connection), () => callback(trx));
-      return own === undefined || outer === undefined ? run() : own.nesting.run(run);
+      if (own !== undefined && outer !== undefined) return own.nesting.run(run);
+      return continueAsCallback(guardOf(connection), run());
     };
     return _onAcquire?.call(this, watched, connection);
   };
@@ -74,6 +80,15 @@ export function guardKnexTransactions(
     if (isFirst) guard(this, connection, sql.startsWith("SAVEPOINT"));
     const isReadOnly = isFirst && this.readOnly === true && sql.startsWith("BEGIN");
     return query.call(this, connection, isReadOnly ? "BEGIN READONLY;" : sql, ...rest);
+  };
+}
+
+/** Prepares the client of a Knex dialect for transactions without a callback. */
+export function watchKnexClient(prototype: { transaction(...args: unknown[]): unknown }): void {
+  const { transaction } = prototype;
+  prototype.transaction = function (...args) {
+    expectContinuation(args[0]);
+    return transaction.apply(this, args);
   };
 }
 

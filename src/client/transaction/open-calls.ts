@@ -86,7 +86,7 @@ export function unhandledFailure(cause: unknown): BalsaError {
   return rolledBack("an error was not handled while it ran (see `cause`): await each call", cause);
 }
 
-function rolledBack(why: string, cause?: unknown): BalsaError {
+export function rolledBack(why: string, cause?: unknown): BalsaError {
   const message = `the transaction was rolled back, because ${why}`;
   return new BalsaError("INVALID_ARGUMENT", message, { cause });
 }

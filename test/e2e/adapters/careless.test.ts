@@ -18,6 +18,7 @@ import {
   vi,
 } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
+import { nextTurn } from "../../../src/std/timers.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { type DrizzleTransaction, drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
@@ -40,8 +41,6 @@ const ALL = Object.entries({ ...TOOLS, ...ORMS, ...MANUAL });
 const DRIVERS = ["Prisma", "sqlite3", "libSQL"];
 /** In these, the outer handle is another connection. */
 const OTHER_CONNECTION = [...DRIVERS, "Sequelize", "Knex on sqlite3", ...Object.keys(MANUAL)];
-/** These cannot tell whose unhandled error it is. */
-const UNATTRIBUTED = ["Knex without a callback", "TypeORM without a callback"];
 const TABLE = "CREATE TABLE item (id INTEGER PRIMARY KEY)";
 const LARGE = 2n ** 53n + 1n;
 
@@ -125,7 +124,7 @@ describe.each(ALL)("with %s", (name, open) => {
     });
   }
 
-  if (name === "libSQL" || !(DRIVERS.includes(name) || UNATTRIBUTED.includes(name))) {
+  if (name === "libSQL" || !DRIVERS.includes(name)) {
     test("nothing commits if work that the callback has started throws unseen", async () => {
       survive("unhandledRejection");
       const tool = await open(cluster.url);
@@ -148,6 +147,19 @@ describe.each(ALL)("with %s", (name, open) => {
         await send(insert(1)).catch(written.open);
         await send(insert(2));
       });
+      expect(await ids()).toEqual([1, 2]);
+    });
+
+    test("the transaction commits despite an unhandled error of a request that starts with it", async () => {
+      survive("unhandledRejection");
+      const tool = await open(cluster.url);
+      const written = gate();
+      const transaction = tool.transaction(async (send) => {
+        await send(insert(1));
+        await Promise.all([send(insert(2)), nextTurn().then(written.open)]);
+      });
+      void written.opened.then(() => Promise.reject(new Error("unrelated")));
+      await transaction;
       expect(await ids()).toEqual([1, 2]);
     });
   }

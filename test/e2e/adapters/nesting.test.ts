@@ -1,16 +1,19 @@
 /** Runs the same nested transactions through Knex, TypeORM and Sequelize, and checks the rows. */
 
 import { execFile } from "node:child_process";
+import { createRequire } from "node:module";
 import { promisify } from "node:util";
+import { build } from "esbuild";
 import knex, { type Knex } from "knex";
 import type { EntityManager } from "typeorm";
 import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import type { Database } from "../../../src/client/index.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
+import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
 import { gate } from "../../support/runner/gate.ts";
-import { installOrms, sequelizeOn } from "./tools.ts";
+import { fileOf, installOrms, sequelizeOn } from "./tools.ts";
 
 /** A transaction at any depth. */
 interface Level {
@@ -227,6 +230,40 @@ test("Knex does not commit while a manual nested transaction is open", async () 
   expect(await ids()).toEqual([]);
 });
 
+test.each([1, 2])(
+  "Sequelize does not commit while a manual nested transaction at depth %i is open",
+  async (depth) => {
+    const half = halfDone();
+    const body = (level: Level) => half.start(level.manual);
+    const transaction = await (TOOLS["Sequelize"] as () => Promise<Begin>)();
+    const ended = transaction(depth === 1 ? body : (outer) => outer.nest(body).catch(() => {}));
+    await expect(ended).rejects.toThrow("still open");
+    await half.finish();
+    expect(await ids()).toEqual([]);
+  },
+);
+
+test("Sequelize commits after findOrCreate, which leaves its nested transaction open", async () => {
+  const sequelize = await sequelizeOn(cluster.url);
+  const items = sequelize.define("item", {}, { tableName: "item", timestamps: false });
+  const add = (id: number) => (transaction: object) =>
+    items.findOrCreate({ where: { id }, transaction });
+  await sequelize.transaction(async (transaction: object) => {
+    await add(1)(transaction);
+    await sequelize.transaction({ transaction }, add(2));
+  });
+  expect(await ids()).toEqual([1, 2]);
+});
+
+test("Sequelize rejects the commit of a nested transaction whose parent has been rolled back", async () => {
+  const sequelize = await sequelizeOn(cluster.url);
+  const transaction = await sequelize.transaction();
+  const nested = await sequelize.transaction({ transaction });
+  await sequelize.query(insert(1), { transaction: nested });
+  await transaction.rollback();
+  await expect(nested.commit()).rejects.toMatchObject({ code: "TRANSACTION_ABORTED" });
+});
+
 test("Sequelize refuses the writes of a transaction whose parent has been rolled back", async () => {
   const half = halfDone();
   await (await (TOOLS["Sequelize"] as () => Promise<Begin>)())(async (outer) => {
@@ -307,4 +344,31 @@ test("Sequelize's first call is patched although it is loaded after useCluster",
   const args = ["-e", program, cluster.url, (await installOrms()).resolve("sequelize")];
   const { stdout } = await promisify(execFile)(process.execPath, args);
   expect(stdout).toBe("9007199254740993\n");
+});
+
+test("a bundled Sequelize runs transactions only after guardSequelize", async () => {
+  const { outputFiles } = await build({
+    entryPoints: [(await installOrms()).resolve("sequelize")],
+    external: ["pg-hstore"],
+    ...{ bundle: true, minify: true, platform: "node", write: false },
+  });
+  const bundle = { exports: Object() };
+  new Function("module", "require", `${outputFiles?.[0]?.text}`)(
+    bundle,
+    createRequire(import.meta.url),
+  );
+  const options = { dialect: "sqlite", dialectModule: sqlite3, logging: false };
+  const sequelize = new bundle.exports.Sequelize({ ...options, storage: fileOf(cluster.url) });
+  onTestFinished(() => sequelize.close());
+  const add = (id: number) => (transaction: object) => sequelize.query(insert(id), { transaction });
+  await expect(sequelize.transaction(add(1))).rejects.toThrow("call sqlite3.guardSequelize");
+  expect(() => sqlite3.guardSequelize(bundle.exports.Sequelize)).toThrow("expects an instance");
+  sqlite3.guardSequelize(sequelize);
+  const careless = async (transaction: object) => void add(2)(transaction).catch(() => {});
+  await expect(sequelize.transaction(careless)).rejects.toThrow("still pending");
+  await sequelize.transaction(add(3));
+  expect(await ids()).toEqual([3]);
+  await db.exec("INSERT INTO item VALUES (9007199254740993)");
+  const items = sequelize.define("item", {}, { tableName: "item" });
+  expect(await items.max("id")).toBe(9007199254740993n);
 });

@@ -218,21 +218,23 @@ export function knexOnSqlite3(url: string): Knex {
   return knex({ client, connection, useNullAsDefault: true });
 }
 
+function onManualKnex(k: Knex): Tool {
+  return {
+    ...onKnex(k),
+    async transaction(run) {
+      const trx = await k.transaction();
+      await transact(
+        () => run(async (sql) => trx.raw(sql)),
+        (isCommit) => (isCommit ? trx.commit() : trx.rollback()),
+      );
+    },
+  };
+}
+
 /** Transactions that the application begins and ends itself. */
 export const MANUAL: typeof TOOLS = {
-  "Knex without a callback"(url) {
-    const k = knex({ client: knexClient(url) });
-    return {
-      ...onKnex(k),
-      async transaction(run) {
-        const trx = await k.transaction();
-        await transact(
-          () => run(async (sql) => trx.raw(sql)),
-          (isCommit) => (isCommit ? trx.commit() : trx.rollback()),
-        );
-      },
-    };
-  },
+  "Knex without a callback": (url) => onManualKnex(knex({ client: knexClient(url) })),
+  "Knex on sqlite3 without a callback": (url) => onManualKnex(knexOnSqlite3(url)),
   "Kysely without a callback"(url) {
     const k = new Kysely({ dialect: new BalsaDialect({ database: url }) });
     onTestFinished(() => k.destroy());

@@ -13,6 +13,10 @@ import {
   withNumbers,
 } from "../../../client/adapter/better-sqlite3.ts";
 import {
+  continueAsCallback,
+  expectContinuation,
+} from "../../../client/adapter/callback-context.ts";
+import {
   guardKnexTransactions,
   type KnexTransaction,
 } from "../../../client/adapter/knex-transaction.ts";
@@ -152,7 +156,9 @@ export function knexClient(database: DatabaseOrUrl): typeof Knex.Client {
       const keys =
         typeof enforceForeignCheck === "boolean" ? { foreignKeys: enforceForeignCheck } : {};
       const connection = open({ readOnly, ...keys, isForOneTransaction: true });
-      const run = (trx: unknown) => connection.enter(() => container(trx));
+      const run = (trx: unknown) =>
+        connection.enter(() => continueAsCallback(connection.outerReadGuard, container(trx)));
+      expectContinuation(container);
       return guarded(super.transaction(run, { ...config, connection }, outer), readOnly);
     }
 

@@ -22,7 +22,7 @@ import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
 import { driverError } from "./errors.ts";
-import { patchOrms, refuseUnguardedKnex } from "./orm-transactions.ts";
+import { patchOrms, refuseUnguardedOrm } from "./orm-transactions.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode, type Scheduler } from "./scheduler.ts";
 import { type LockHolder, WriteLock } from "./write-lock.ts";
@@ -166,7 +166,7 @@ export class Sqlite3Connection {
     const values = statement.values(bindings);
     const { sql, args } = statement.request(values);
     const isWrite = routeOf(sql) !== "read";
-    if (/^begin\b/i.test(sql)) refuseUnguardedKnex(this.#events);
+    if (/^begin\b/i.test(sql)) refuseUnguardedOrm(this.#events);
     if (isWrite && this.#isReadOnly && !/^pragma\s+foreign_keys\b/i.test(sql)) {
       throw driverError("READONLY", "attempt to write a readonly database");
     }

@@ -9,6 +9,7 @@ import { resolve } from "node:path";
 import { useCluster } from "./connection.ts";
 import { Database, type DoneCallback, OPEN_FLAGS } from "./database.ts";
 import { RESULT_CODES } from "./errors.ts";
+import { guardSequelize } from "./orm-transactions.ts";
 import { Statement } from "./statement.ts";
 
 const objects: Record<string, Database> = {};
@@ -34,13 +35,14 @@ const PublicStatement = new Proxy(Statement, {
   construct: (_, [db, sql, ...args]) => (db as Database).prepare(sql, ...args),
 });
 
-/** The exports of the `sqlite3` package, plus `useCluster`. */
+/** The exports of the `sqlite3` package, plus `useCluster` and `guardSequelize`. */
 const sqlite3 = {
   ...OPEN_FLAGS,
   ...RESULT_CODES,
   Database,
   Statement: PublicStatement,
   useCluster,
+  guardSequelize,
   cached: { Database: cachedDatabase, objects },
   /** Does nothing; exists for compatibility. */
   verbose() {
@@ -49,4 +51,4 @@ const sqlite3 = {
 };
 
 export default sqlite3;
-export { Database, Statement, sqlite3 as "module.exports", useCluster };
+export { Database, guardSequelize, Statement, sqlite3 as "module.exports", useCluster };

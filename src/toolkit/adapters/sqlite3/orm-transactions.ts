@@ -4,18 +4,24 @@
  * So are the methods in which Sequelize would round an integer.
  */
 
-import { guardKnexTransactions, isGuarded } from "../../../client/adapter/knex-transaction.ts";
+import {
+  guardKnexTransactions,
+  isGuarded,
+  watchKnexClient,
+} from "../../../client/adapter/knex-transaction.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import {
   databases,
   guardTransactions,
+  isUnguardedSequelize,
   keepAggregatesExact,
   type OrmConnection,
   watchCallbacks,
   watchQueries,
 } from "./sequelize.ts";
 
-const ORM_FILE = /(?:transaction|sequelize|query-interface|sqlite[\\/]query)\.js$/;
+const ORM_FILE =
+  /(?:transaction|sequelize|query-interface|sqlite[\\/]query|sqlite3[\\/]index)\.js$/;
 const patched = new WeakSet<object>();
 const guardOf = (database: object) => databases.get(database)?.guard();
 
@@ -43,14 +49,36 @@ export function patchOrms(): void {
   };
 }
 
+/**
+ * Lets a copy of Sequelize 6 run transactions if Node has not loaded it itself, as in a bundle or
+ * under jest. Call it before the first query. Other copies do not need it.
+ *
+ * @param sequelize an instance of `Sequelize`
+ * @throws BalsaError INVALID_ARGUMENT for anything else
+ * @example
+ * declare const sequelize: object; // new Sequelize({ dialect: "sqlite", dialectModule: sqlite3, … })
+ * guardSequelize(sequelize);
+ */
+export function guardSequelize(sequelize: object): void {
+  const { Sequelize, dialect } = Object(sequelize);
+  const classes = [Sequelize, Sequelize?.Transaction, Sequelize?.QueryInterface, dialect?.Query];
+  if (classes.some((one) => typeof one !== "function"))
+    throw new BalsaError("INVALID_ARGUMENT", "guardSequelize expects an instance of Sequelize 6");
+  for (const one of classes) patchClass(one);
+}
+
 function patch(file: string, exports: NodeJS.Module["exports"]): void {
-  if (!ORM_FILE.test(file)) return;
-  // They are recognized by their methods, because an alias or a fork has another folder name.
-  const prototype = exports?.prototype ?? exports?.QueryInterface?.prototype;
+  if (ORM_FILE.test(file)) patchClass(exports?.prototype ? exports : exports?.QueryInterface);
+}
+
+/** Recognizes a class by its methods, because an alias or a fork has another folder name. */
+function patchClass(exported: NodeJS.Module["exports"]): void {
+  const prototype = exported?.prototype;
   if (!(prototype instanceof Object) || patched.has(prototype)) return;
   const has = (...methods: string[]) => methods.every((name) => Object.hasOwn(prototype, name));
   if (has("query", "rollbackTo", "isCompleted"))
     guardKnexTransactions(prototype, (connection) => databases.has(connection), guardOf);
+  else if (has("transaction", "acquireRawConnection")) watchKnexClient(prototype);
   else if (has("afterCommit", "prepareEnvironment")) guardTransactions(prototype);
   else if (has("transaction", "getQueryInterface")) watchCallbacks(prototype);
   else if (has("run", "_handleQueryResponse")) watchQueries(prototype);
@@ -60,9 +88,15 @@ function patch(file: string, exports: NodeJS.Module["exports"]): void {
 
 /**
  * Call this before BEGIN.
- * @throws BalsaError REFUSED if it comes from a copy of Knex that could not be patched
+ * @throws BalsaError REFUSED if it comes from a copy of Knex or Sequelize that is not patched
  */
-export function refuseUnguardedKnex(database: object): void {
+export function refuseUnguardedOrm(database: object): void {
+  if (isUnguardedSequelize(database)) {
+    const message =
+      "this copy of Sequelize could commit part of a transaction: with Sequelize 6, " +
+      "call sqlite3.guardSequelize(sequelize) first, or keep sequelize out of the bundle";
+    throw new BalsaError("REFUSED", message);
+  }
   if (Reflect.get(database, "__knexTxId") === undefined || isGuarded(database)) return;
   const message =
     "this copy of Knex would report a lost transaction as committed: " +

@@ -8,7 +8,11 @@ import {
 } from "../../../client/adapter/callback-context.ts";
 import { Nesting } from "../../../client/adapter/nesting.ts";
 import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
-import { callsPending, untilCallsArrive } from "../../../client/transaction/open-calls.ts";
+import {
+  callsPending,
+  rolledBack,
+  untilCallsArrive,
+} from "../../../client/transaction/open-calls.ts";
 import { BalsaError } from "../../../model/errors.ts";
 
 /** The open transaction of a `Database`. */
@@ -24,8 +28,13 @@ interface Transaction {
   readonly connection?: object;
   readonly parent?: Transaction;
   readonly finished?: "commit" | "rollback";
+  /** `findOrCreate` passes its own options. */
+  readonly options: { readonly where?: unknown };
+  /** The transactions that were begun directly in this one. */
+  readonly savepoints: readonly Transaction[];
   readonly _afterCommitHooks: ((transaction: object) => unknown)[];
   prepareEnvironment(...args: unknown[]): Promise<unknown>;
+  begin(): Promise<unknown>;
   commit(): Promise<void>;
   /** Closes the connection of an outermost transaction. */
   cleanup(): void;
@@ -50,6 +59,12 @@ export const databases = new WeakMap<object, OrmConnection>();
 const nestings = new WeakMap<Transaction, Nesting>();
 /** The nested transactions of each connection, by the names of their savepoints. */
 const savepoints = new WeakMap<object, Map<string, Nesting>>();
+/** The connections on which a patched copy of Sequelize has begun a transaction. */
+const guarded = new WeakSet<object>();
+
+/** Whether a copy of Sequelize that is not patched is beginning a transaction on the connection. */
+export const isUnguardedSequelize = (connection: object): boolean =>
+  typeof Reflect.get(connection, "uuid") === "string" && !guarded.has(connection);
 
 const openOf = (transaction?: Transaction | null) => databases.get(transaction?.connection ?? {});
 
@@ -83,7 +98,11 @@ export function watchCallbacks(prototype: { transaction: Method }): void {
 }
 
 export function guardTransactions(prototype: Transaction): void {
-  const { commit, forceCleanup, prepareEnvironment } = prototype;
+  const { begin, commit, forceCleanup, prepareEnvironment } = prototype;
+  prototype.begin = function () {
+    if (this.connection !== undefined) guarded.add(this.connection);
+    return begin.call(this);
+  };
   prototype.prepareEnvironment = function (...args) {
     const { parent } = this;
     if (parent?.connection !== undefined && databases.has(parent.connection)) {
@@ -103,16 +122,23 @@ export function guardTransactions(prototype: Transaction): void {
     if (open === undefined) return commit.call(this);
     if (this.parent) {
       const nesting = nestingOf(this);
-      if (nesting.isIdle) return commit.call(this).finally(() => nesting.end());
+      if (this.finished === undefined && hasEnded(this)) {
+        nesting.end();
+        throw parentEnded("the nested transaction was rolled back");
+      }
+      if (nesting.isIdle && !hasOpenChild(this))
+        return commit.call(this).finally(() => nesting.end());
       // Sequelize does not roll back after a failed commit, so the outermost transaction must.
-      open.preventCommit(callsPending());
+      const error = nesting.isIdle ? childOpen() : callsPending();
+      open.preventCommit(error);
       nesting.end();
-      throw callsPending();
+      throw error;
     }
     await untilCallsArrive();
     open.expectIdle();
     const { isIdle, refusal } = nestingOf(this);
     if (!isIdle || refusal !== null) open.preventCommit(refusal ?? callsPending());
+    else if (hasOpenChild(this)) open.preventCommit(childOpen());
     // Sequelize would run these even if the commit fails.
     const hooks = this._afterCommitHooks.splice(0);
     await commit.call(this);
@@ -129,10 +155,20 @@ function hasEnded({ finished, parent }: Transaction): boolean {
   return parent ? finished === "rollback" || hasEnded(parent) : finished !== undefined;
 }
 
-function notExecuted(): BalsaError {
-  const message =
-    "the statement was not executed, because a transaction around it has ended: " +
-    "await each nested transaction";
+/** Ignores the transactions of `findOrCreate`, which it never ends. */
+function hasOpenChild({ savepoints: children }: Transaction): boolean {
+  return children.some(
+    (child) =>
+      child.finished === undefined && (child.options.where === undefined || hasOpenChild(child)),
+  );
+}
+
+function childOpen(): BalsaError {
+  return rolledBack("a nested transaction was still open: await its commit() or rollback() first");
+}
+
+function parentEnded(outcome: string): BalsaError {
+  const message = `${outcome}, because a transaction around it has ended: await each nested transaction`;
   return new BalsaError("TRANSACTION_ABORTED", message);
 }
 
@@ -142,7 +178,7 @@ export function watchQueries(prototype: Query): void {
     const { transaction } = this.options;
     // Sequelize checks only the statement's own transaction.
     const isOrphan = transaction?.parent && openOf(transaction) && hasEnded(transaction);
-    if (isOrphan) return Promise.reject(notExecuted());
+    if (isOrphan) return Promise.reject(parentEnded("the statement was not executed"));
     const result = run.call(this, sql, ...rest);
     const named = savepoints.get(transaction?.connection ?? this);
     if (!transaction || named === undefined) return result;

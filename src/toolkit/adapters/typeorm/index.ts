@@ -29,7 +29,7 @@ import {
   throwAsSqliteError,
   toParameters,
 } from "../../../client/adapter/better-sqlite3.ts";
-import { exposeAwaits } from "../../../client/adapter/callback-context.ts";
+import { exposeAwaits, resumeAsCallback } from "../../../client/adapter/callback-context.ts";
 import { Nesting } from "../../../client/adapter/nesting.ts";
 import { checkPeer } from "../../../client/adapter/peer-packages.ts";
 import { SqlConnection } from "../../../client/adapter/sql-connection.ts";
@@ -37,6 +37,7 @@ import { connector } from "../../../client/database/database.ts";
 import type { ConnectOptions, Database } from "../../../client/index.ts";
 import { CALL_DEFAULTS, resolveConnectOptions } from "../../../client/options/options.ts";
 import { type ConnectTarget, toConnectOptions } from "../../../client/options/url.ts";
+import type { OuterReadGuard } from "../../../client/tracking/transaction-scope.ts";
 import { callsPending, untilCallsArrive } from "../../../client/transaction/open-calls.ts";
 import { opensSavepoint } from "../../../client/transaction/savepoints.ts";
 import { controlOf } from "../../../model/control-statement.ts";
@@ -167,6 +168,8 @@ interface Attempt {
   state: "open" | "committed" | "rolledBack";
   /** When its COMMIT or ROLLBACK was sent. */
   endedMs: number;
+  /** Undefined until its BEGIN has returned. */
+  guard: OuterReadGuard | undefined;
   readonly nesting: Nesting;
   /** The latest start or end of a nested transaction, which changes TypeORM's count of them. */
   step: Promise<unknown>;
@@ -312,16 +315,18 @@ class Runner extends BetterSqlite3QueryRunner {
     this.#ticket = connections.enter(this);
     this.#lostCommit = null;
     this.#isAbandoned = false;
-    this.attempt = {
+    const attempt: Attempt = {
       runner: this,
       loss: null,
       state: "open",
       endedMs: Infinity,
+      guard: undefined,
       nesting: new Nesting(),
       step: Promise.resolve(),
     };
+    this.attempt = attempt;
     try {
-      await super.startTransaction(isolationLevel);
+      await resumeAsCallback(super.startTransaction(isolationLevel), () => attempt.guard);
     } finally {
       this.#ticket = null;
       this.#forgetEndedTransaction();
@@ -514,9 +519,10 @@ class Runner extends BetterSqlite3QueryRunner {
         else if (!connection.isOpen || callbacks.getStore() !== attempt) this.#refuseStraggler(sql);
         const result = connection.query(sql, toArgs(parameters, connection));
         if (ticket !== null && ticket === this.#ticket) {
-          const begun = this.attempt;
+          const begun = this.attempt as Attempt;
           await result;
-          connection.outerReadGuard?.addContext(() => callbacks.getStore() === begun);
+          begun.guard = connection.outerReadGuard;
+          begun.guard?.addContext(() => callbacks.getStore() === begun);
         }
         attempt?.nesting.current.note(sql, result);
         return attempt === null ? result : noteEnd(attempt, sql, result);
