@@ -113,7 +113,7 @@ function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
   return { query, targets, candidates, unconfirmed: [...unconfirmed], uses };
 }
 
-/** @throws BalsaError REFUSED if the stored values are in formats that the operation would confuse */
+/** @throws BalsaError REFUSED if the operation would confuse the stored formats */
 async function checkUse({ columns, isOrdered }: StoredUse, dates: DateColumns): Promise<void> {
   const isMixed = (found: readonly (readonly string[])[]) => {
     const formats = found.flat();

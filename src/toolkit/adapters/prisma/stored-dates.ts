@@ -1,6 +1,6 @@
 /**
  * Finds where a raw query still depends on the stored values of dates after `DateComparisons` has
- * rewritten it. It follows each date column through aliases, subqueries and conditional expressions.
+ * rewritten it. It follows each date column through aliases, subqueries and conditions.
  */
 
 import type { DateColumn } from "./date-columns.ts";

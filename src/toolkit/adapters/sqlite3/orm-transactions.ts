@@ -56,7 +56,7 @@ export function patchOrms(): void {
  * @param sequelize an instance of `Sequelize`
  * @throws BalsaError INVALID_ARGUMENT for anything else
  * @example
- * declare const sequelize: object; // new Sequelize({ dialect: "sqlite", dialectModule: sqlite3, … })
+ * declare const sequelize: object; // new Sequelize({ dialectModule: sqlite3, … })
  * guardSequelize(sequelize);
  */
 export function guardSequelize(sequelize: object): void {
