@@ -56,8 +56,10 @@ export function patchOrms(): void {
  * @param sequelize an instance of `Sequelize`
  * @throws BalsaError INVALID_ARGUMENT for anything else
  * @example
- * declare const sequelize: object; // new Sequelize({ dialectModule: sqlite3, … })
- * guardSequelize(sequelize);
+ * function setUp(sequelize: object) {
+ *   useCluster("app.db", "balsa://127.0.0.1:4001");
+ *   guardSequelize(sequelize);
+ * }
  */
 export function guardSequelize(sequelize: object): void {
   const { Sequelize, dialect } = Object(sequelize);
