@@ -15,10 +15,13 @@ const READS = 100_000;
 const BUILT = new URL("../../dist/embedded/index.js", import.meta.url);
 
 export async function readLocal(_: Settings, print: (figure: object) => void): Promise<void> {
-  const { openNode } = (await import(BUILT.href)) as typeof import("../../src/embedded/index.ts");
+  const { foundCluster, openNode } = (await import(
+    BUILT.href
+  )) as typeof import("../../src/embedded/index.ts");
   const dir = mkdtempSync(join(tmpdir(), "balsa-bench-"));
   const listen = "127.0.0.1:0";
   const address = { listen, advertise: "127.0.0.1:4001", peers: { 1: "127.0.0.1:4001" } };
+  foundCluster(dir);
   const node = await openNode({ id: 1, dir, ...address });
   let bare: Database.Database | null = null;
   try {

@@ -16,6 +16,8 @@ COPY --from=package /source/balsa-*.tgz balsa.tgz
 RUN npm install --ignore-scripts --no-audit --no-fund ./balsa.tgz && rm balsa.tgz && npm cache clean --force
 RUN install -d -o 1000 -g 1000 /data
 ENV NODE_ENV=production BALSA_DIR=/data BALSA_LISTEN_HOST=0.0.0.0 PATH=/balsa/node_modules/.bin:$PATH
+# The record of the founding stays in the container, so a restart with an empty volume founds no second cluster.
+ENV BALSA_FOUNDED_FILE=/tmp/balsa-founded
 # This is the user "node". It is given as a number because Kubernetes can verify runAsNonRoot only for numeric ids.
 USER 1000
 VOLUME /data

@@ -11,6 +11,8 @@ x-container: &container # Built from the Dockerfile in this directory. A registr
 x-node: &node
   <<: *container
   command: [serve]
+  depends_on:
+    found: { condition: service_completed_successfully }
   # A node needs up to ten seconds to stop, which is also the default limit.
   stop_grace_period: 15s
   healthcheck:
@@ -43,6 +45,16 @@ services:
       node1: { condition: service_healthy }
       node2: { condition: service_healthy }
       node3: { condition: service_healthy }
+  # Founds the cluster when this container first runs, so no restart replaces lost volumes with an empty cluster.
+  found:
+    <<: *container
+    restart: "no"
+    entrypoint: [sh, -ec]
+    command:
+      - |
+        [ -e "$$BALSA_FOUNDED_FILE" ] || [ -d /data/log ] || balsa found
+        touch "$$BALSA_FOUNDED_FILE"
+    volumes: ["data1:/data"]
   node1:
     <<: *node
     environment: { <<: *environment, BALSA_ID: "1" }

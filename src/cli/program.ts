@@ -40,6 +40,7 @@ const COMMANDS: { readonly [heading: string]: Commands } = {
   "Start nodes:": {
     cluster: ["start a development cluster on this machine", () => import("./commands/cluster.ts")],
     serve: ["start one node", () => import("./commands/serve.ts")],
+    found: ["found a new cluster, once", () => import("./commands/found.ts")],
     cert: ["create or renew TLS certificates", () => import("./commands/cert.ts")],
   },
   "Deploy to machines or Kubernetes:": {

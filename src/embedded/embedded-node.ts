@@ -37,10 +37,11 @@ const CLOSE_MS_MAX = 12_000;
 /**
  * Starts a node in this process. Resolves once the node is listening and its files are open.
  * Use `await node.db.ready()` to wait for the other nodes. That call has no default deadline, and
- * the node logs which peers are missing.
+ * the node logs which peers are missing. A new cluster first needs `balsa found` or `foundCluster`.
  *
  * @throws BalsaError INVALID_ARGUMENT for an invalid or unknown option; REFUSED for a non-loopback
- *   address without `tls` or `insecure`; UNAVAILABLE if the port or the directory cannot be used
+ *   address without `tls` or `insecure`, or an empty directory without peers to join; UNAVAILABLE
+ *   if the port or the directory cannot be used
  * @example
  * const peers = { 1: "127.0.0.1:4001", 2: "127.0.0.1:4002", 3: "127.0.0.1:4003" };
  * const node = await openNode({ id: 1, dir: "data", listen: peers[1], peers });

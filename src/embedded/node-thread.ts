@@ -94,7 +94,10 @@ try {
       else send({ kind: "admitted", id, epoch: Atomics.load(epoch, 0), ...admission });
     });
   });
-  warnWhileWaiting(() => waitingText(served.node.status()));
+  warnWhileWaiting(() => {
+    const status = served.node.status();
+    return (status.role === "blank" && status.unavailableReason) || waitingText(status);
+  });
   send({ kind: "open", port: served.address.port });
 } catch (error) {
   send({ kind: "failed", failure: toFailure(error) });

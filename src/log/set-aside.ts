@@ -33,6 +33,12 @@ function hasDatabase(dir: string): boolean {
   return FILES.some((name) => existsSync(join(dir, name)));
 }
 
+/** Whether the directory has a database whose log is gone. */
+export function hasLoneDatabase(dataDir: string): boolean {
+  const log = join(dataDir, "log");
+  return hasDatabase(dataDir) && !(existsSync(log) && readdirSync(log).length > 0);
+}
+
 function asideNumbers(dataDir: string): number[] {
   return readdirSync(dataDir).flatMap((name) => {
     const match = ASIDE.exec(name);
@@ -47,9 +53,7 @@ function asideNumbers(dataDir: string): number[] {
  * @returns the directory, or null if there is no such database
  */
 export function setLoneDatabaseAside(dataDir: string): string | null {
-  const log = join(dataDir, "log");
-  const hasLog = existsSync(log) && readdirSync(log).length > 0;
-  if (hasLog || !hasDatabase(dataDir)) return null;
+  if (!hasLoneDatabase(dataDir)) return null;
   const newest = Math.max(0, ...asideNumbers(dataDir));
   // If the node crashed between moving the log and moving the database, `rememberCluster` finishes
   // the job.

@@ -4,8 +4,8 @@ import { OPTION_LIST } from "./node-options.ts";
 import { isNear } from "./option-names.ts";
 
 /** The variables of the clients, the preload and the commands other than `serve`. */
-const OTHERS = `CONSISTENCY CONSOLE_PORT DEADLINE_MS ENDPOINTS FILES LISTEN_HOST LOCAL_FILES
-  MAX_STALENESS_MS MIGRATIONS NODES PORT TOKEN URL`;
+const OTHERS = `CONSISTENCY CONSOLE_PORT DEADLINE_MS ENDPOINTS FILES FOUNDED_FILE LISTEN_HOST
+  LOCAL_FILES MAX_STALENESS_MS MIGRATIONS NODES PORT TOKEN URL`;
 
 /** All variables without their prefix, because any two programs can share an environment. */
 export const VARIABLES = [

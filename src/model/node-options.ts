@@ -36,8 +36,10 @@ export const NODE_OPTIONS = {
   },
   peers: {
     type: { kind: "peers" },
-    help: "all initial members of a new cluster: 1=HOST:PORT,2=HOST:PORT,…",
-    details: "The list includes this node. `openNode` takes a map or an object, by id.",
+    help: "the members of the cluster to join: 1=HOST:PORT,2=HOST:PORT,…",
+    details:
+      "The list includes this node. A new cluster also needs `balsa found`, once. " +
+      "`openNode` takes a map or an object, by id.",
     scope: "machine",
   },
   join: {
@@ -47,8 +49,9 @@ export const NODE_OPTIONS = {
   },
   joinIfEmpty: {
     type: { kind: "boolean" },
-    help: "join the --peers, unless import or restore has filled the directory for a new cluster",
+    help: "has no effect, but the services that 0.4.0 has installed still set it",
     scope: "machine",
+    group: "hidden",
     isCommandOnly: true,
   },
   advertise: {

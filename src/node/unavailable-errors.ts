@@ -23,6 +23,8 @@ export function waitingText(status: LocalStatus): string | null {
     return `waiting to be added to a cluster: run balsa member add --id ${id} --address ${address}`;
   }
   const missing = voters.filter(({ connected }) => !connected);
+  if (status.role === "blank" && missing.length === 0)
+    return `waiting to be admitted by a leader, or for node ${voters[0]?.id} to found a new cluster (balsa found)`;
   if (missing.length === 0 || (isFormed && missing.length * 2 < voters.length)) return null;
   const names = missing.map(nodeName).join(" and ");
   const why = isFormed

@@ -23,11 +23,9 @@ export function toNodeOptions(options: ServeOptions): Omit<NodeOptions, "adverti
     const value = Reflect.get(options, name);
     return limit === undefined || value === undefined ? [] : [[limit, value]];
   });
-  const { joinIfEmpty = false, dir } = options;
   return {
     ...options,
     peers: options.peers ?? new Map(),
-    join: options.join === true || (joinIfEmpty && !storedIdentity(dir)?.seed),
     extensions: readExtensions(options.extensions ?? []),
     limits: Object.fromEntries(limits),
   };

@@ -1,6 +1,7 @@
 /** Opens a node's data directory, spawns its child processes, and starts the node. */
 
 import { join } from "node:path";
+import { isClusterId } from "../archive/archive.ts";
 import { Archiver } from "../archive/archiver/archiver.ts";
 import type { ArchiverParts } from "../archive/archiver/archiver-parts.ts";
 import { KnownArchives } from "../archive/archiver/known-archives.ts";
@@ -16,11 +17,17 @@ import { LogUntrustedError } from "../log/errors.ts";
 import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
 import { checkDirectoryVersion } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
-import { rememberCluster, setLogAside, setLoneDatabaseAside } from "../log/set-aside.ts";
+import {
+  hasLoneDatabase,
+  rememberCluster,
+  setLogAside,
+  setLoneDatabaseAside,
+} from "../log/set-aside.ts";
 import { CATALOG } from "../model/databases.ts";
 import { BalsaError } from "../model/errors.ts";
 import { formatExtension, type KnownExtension } from "../model/extension.ts";
 import { DEFAULT_LIMITS, withMemoryLimits } from "../model/limits.ts";
+import { OperatorError } from "../model/operator.ts";
 import type { Problem } from "../model/problems.ts";
 import { checkOptions, type NodeConfig, type NodeOptions } from "../node/config.ts";
 import { holdsEntry } from "../node/consensus/restore-raft.ts";
@@ -40,6 +47,7 @@ import { decodeCatalogAnswer } from "../wire/catalog-codec.ts";
 import { NO_BYTES } from "../wire/codec.ts";
 import type { ImageList } from "../wire/image-codec.ts";
 import { convertDirectory } from "./convert-directory.ts";
+import { FoundingMark, isBlank } from "./founding.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
 import { PeerVersionFile } from "./peer-version-file.ts";
@@ -83,7 +91,8 @@ interface NetworkParts {
  * peer has connected.
  *
  * @throws BalsaError INVALID_ARGUMENT for an invalid option or extension; UNAVAILABLE if the
- *   directory cannot be used
+ *   directory cannot be used; REFUSED if it is empty, and the node can neither found nor join a
+ *   cluster
  */
 export async function openNode(
   options: ArchivingNodeOptions,
@@ -95,6 +104,7 @@ export async function openNode(
   makeDirectory(config.dir);
   checkDirectoryVersion(config.dir);
   demandLocalDisk(config.dir);
+  const founding = await openFounding(config, store);
   const reserve = new DiskReserve(config.dir, config.minFreeBytes);
   const lock = await reserve.withSpace(() => DirectoryLock.take(config.dir));
   try {
@@ -104,9 +114,7 @@ export async function openNode(
     await procedures?.load();
     await reserve.withSpace(() => convertDirectory(config.dir));
     const disk = new FsDisk();
-    const log = await reserve.withSpace(() =>
-      openTrustedLog(config, disk, options.join === true, parts.logger),
-    );
+    const log = await reserve.withSpace(() => openTrustedLog(config, disk, parts.logger));
     const build = { ...ownEngine(extensions), engineVersion: config.engineVersion };
     const engine = createEngine(config, { extensions, procedures }, build, parts.logger);
     const dropped = log.firstIndex() - 1;
@@ -125,6 +133,7 @@ export async function openNode(
       store,
       procedures,
       reserve,
+      founding,
     });
     snapshots.start(engine.snapshots, () => node.status());
     // Keep the original method, because `stop` below overwrites it.
@@ -152,7 +161,28 @@ export async function openNode(
   }
 }
 
+/**
+ * Reads the mark of `balsa found`. A single node that lacks it has no cluster to wait for, and
+ * writes nothing into what may be the mount point of its volume.
+ */
+async function openFounding(
+  { dir, id, members }: NodeConfig,
+  store: ReturnType<typeof storeOf>,
+): Promise<FoundingMark> {
+  const isAlone = members.length === 1;
+  const archive = store && {
+    name: store.name,
+    hasCluster: async () => (await store.folders()).some(isClusterId),
+  };
+  const mark = new FoundingMark({ dir, isAlone, archive });
+  if (id !== members[0] || !isBlank(dir)) return mark;
+  await mark.check();
+  if (isAlone && mark.obstacle !== null) throw new OperatorError("REFUSED", mark.obstacle.text);
+  return mark;
+}
+
 interface OpenedParts {
+  readonly founding: FoundingMark;
   readonly log: Log;
   readonly engine: EngineSupervisor;
   readonly build: EngineIdentity;
@@ -167,7 +197,7 @@ function createNode(
   { snapshots, ...network }: NetworkParts,
   opened: OpenedParts,
 ) {
-  const { log, engine, build, store, procedures, reserve } = opened;
+  const { log, engine, build, store, procedures, reserve, founding } = opened;
   const [environment, files] = [realEnvironment, engine.snapshots];
   const archiver =
     store &&
@@ -185,6 +215,7 @@ function createNode(
   const node: Node = new Node(config, {
     ...{ log, engine, compactor: engine, environment, fetcher: snapshots, ...network },
     ...{ contentReader: files, checker: files, disk: reserve, ...hooksOf(archiver) },
+    founding,
     peerVersions: new PeerVersionFile(join(config.dir, "peers.json")),
     proceduresVersion: () => procedures?.version ?? null,
     problems: () => [
@@ -282,16 +313,17 @@ function createArchiver(
  * single-node cluster fails to start instead.
  * @throws LogUntrustedError, LogOpenError
  */
-async function openTrustedLog(
-  config: NodeConfig,
-  disk: FsDisk,
-  isJoining: boolean,
-  logger: Logger,
-): Promise<Log> {
+async function openTrustedLog(config: NodeConfig, disk: FsDisk, logger: Logger): Promise<Log> {
   const { dir, scrubIntervalMs, id: nodeId } = config;
   const open = () => openLog({ dir: join(dir, "log"), nodeId, scrubIntervalMs, disk });
-  const isSingleNode = config.peers.size <= 1 && !isJoining;
-  const lone = isSingleNode ? null : setLoneDatabaseAside(dir);
+  const isSingleNode = config.members.length === 1;
+  if (isSingleNode && hasLoneDatabase(dir)) {
+    const message =
+      `${dir} has databases, but its log is missing, and there is no other node to fetch it from. ` +
+      "Put the folder log back, or start a new cluster from a backup";
+    throw new OperatorError("REFUSED", message);
+  }
+  const lone = setLoneDatabaseAside(dir);
   if (lone !== null) {
     const what = "the log is missing: the database was set aside, and this node is waiting";
     logger.error({ aside: lone }, `${what} for the leader to readmit it`);

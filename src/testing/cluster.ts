@@ -22,6 +22,7 @@ import {
 import { formatUrl } from "../client/options/url.ts";
 import { checkNames, definedOf } from "../model/option-names.ts";
 import { FIRST_ADMIN } from "../model/users.ts";
+import { foundOnce } from "../server/founding.ts";
 import type { NodeProcess } from "../server/node-process.ts";
 import { backoffMs } from "../std/backoff.ts";
 import { removeDirectory } from "../std/files.ts";
@@ -42,7 +43,14 @@ import { Network } from "./network.ts";
 import type { LinkState } from "./network-thread.ts";
 import { connectRepeating } from "./repeating-database.ts";
 import { dropEverything, Requests, resetSettings } from "./reset.ts";
-import { hasFailed, issueCertificates, isUp, type NodeSetup, TestNode } from "./test-node.ts";
+import {
+  dataDirOf,
+  hasFailed,
+  issueCertificates,
+  isUp,
+  type NodeSetup,
+  TestNode,
+} from "./test-node.ts";
 import { TestProcess } from "./test-process.ts";
 
 const STOPPED = "the test cluster is stopped";
@@ -111,7 +119,8 @@ export class TestCluster {
    * @example
    * await using cluster = await TestCluster.start({ nodes: 3 });
    * await cluster.connect().exec("CREATE TABLE city (name TEXT)");
-   * @throws BalsaError INVALID_ARGUMENT if an option is invalid
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid; REFUSED if `dir` has had a cluster,
+   *   and all its nodes have lost their data
    * @throws Error with the nodes' logs if a node cannot start or startup takes over 60 s. The
    *   cluster is then stopped.
    */
@@ -124,6 +133,9 @@ export class TestCluster {
     const port = await freePorts(count);
     const ids = Array.from({ length: count }, (_, at) => at + 1);
     const peers = new Map(ids.map((id) => [id, `127.0.0.1:${port + id - 1}`]));
+    const dirs = ids.map((id) => dataDirOf(dir, id));
+    // Tests may share an archive, or start without one that works.
+    foundOnce(dirs, join(dir, "founded"), { ignoreArchive: true });
     const network = directConnections ? null : new Network();
     for (const id of ids) await network?.add(id, port + id - 1);
     const setup = { dir, isTemporary: options.dir === undefined, args, env, tls, network };

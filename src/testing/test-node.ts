@@ -35,7 +35,7 @@ export class TestNode extends LinkedNode {
     const { id } = given;
     const options = {
       ...given,
-      dir: join(dir, `node${id}`),
+      dir: dataDirOf(dir, id),
       log: join(dir, `node${id}.log`),
       args: tls ? [...args, ...tlsFlags(join(dir, "certs"), `node-${id}`)] : args,
       env: { ...withoutSettings(), ...env },
@@ -62,6 +62,10 @@ export class TestNode extends LinkedNode {
     if (this.isPaused) this.signal("SIGCONT");
     this.start();
   }
+}
+
+export function dataDirOf(clusterDir: string, id: number): string {
+  return join(clusterDir, `node${id}`);
 }
 
 /** Whether a node is running. A test may have replaced it with a plain `NodeProcess`. */

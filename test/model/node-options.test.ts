@@ -57,6 +57,10 @@ test("the heartbeat's default follows a short election timeout", () => {
 });
 
 test("a variable for a flag without a value refuses a word that it does not know", () => {
-  expect(() => configOfServe([], { BALSA_JOIN_IF_EMPTY: "0" })).not.toThrow();
-  expect(() => configOfServe([], { BALSA_JOIN_IF_EMPTY: "on" })).toThrow("BALSA_JOIN_IF_EMPTY is");
+  expect(() => configOfServe([], { BALSA_INSECURE: "0" })).not.toThrow();
+  expect(() => configOfServe([], { BALSA_INSECURE: "on" })).toThrow("BALSA_INSECURE is");
+});
+
+test("the --join-if-empty of 0.4.0's services is accepted", () => {
+  expect(configOfServe(["--join-if-empty"])).toEqual(configOfServe([]));
 });

@@ -20,11 +20,14 @@ interface Peer {
 describe("forming a cluster", () => {
   let clock: Clock;
   let peers: Map<NodeId, Peer>;
+  /** The nodes on whose directories balsa found has run. */
+  let marked: Set<NodeId>;
   let drop: (kind: "form" | "result", from: NodeId, to: NodeId) => boolean;
 
   beforeEach(() => {
     clock = new Clock();
     peers = new Map();
+    marked = new Set([1]);
     drop = () => false;
   });
 
@@ -52,6 +55,13 @@ describe("forming a cluster", () => {
     peer.formation = new Formation({
       environment: clock.environment,
       logger: silent,
+      founding: {
+        get obstacle() {
+          return marked.has(id) ? null : { text: "run balsa found", isError: false };
+        },
+        check() {},
+        remove: () => void marked.delete(id),
+      },
       members,
       trust: { trusts: (peer) => members.includes(peer), current: () => undefined },
       identity: () => peer.identity,
@@ -115,6 +125,36 @@ describe("forming a cluster", () => {
     expect(clusterIds().size).toBe(1);
     expect([...clusterIds()][0]).toMatch(/^[0-9a-f]{32}$/);
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([1, 1, 1]);
+  });
+
+  it("empty nodes form no cluster until the one with the lowest id is marked", () => {
+    marked = new Set([2, 3]);
+    for (const id of MEMBERS) start(id, blank(id));
+    clock.advance(60_000);
+    expect(phases()).toEqual(["blank", "blank", "blank"]);
+    expect(peers.get(1)?.unavailable).toBe("run balsa found");
+    marked.add(1);
+    clock.advance(2_000);
+    expect(phases()).toEqual(["formed", "formed", "formed"]);
+    expect(peers.get(1)?.unavailable).toBe("");
+    expect([...marked]).toEqual([]);
+  });
+
+  it("a mark is discarded if a peer has a cluster, and does not found one when that peer is wiped", () => {
+    for (const id of MEMBERS) start(id, blank(id));
+    clock.advance(2_000);
+    marked.add(1);
+    for (const id of MEMBERS) {
+      stop(id);
+      start(id, blank(id));
+      clock.advance(2_000);
+    }
+    expect(phases()).toEqual(["blank", "blank", "blank"]);
+  });
+
+  it("a node that has stored a cluster id removes a mark that a crash has left", () => {
+    start(1, { ...blank(1), clusterId: "c".repeat(32), phase: "forming", members: MEMBERS });
+    expect([...marked]).toEqual([]);
   });
 
   it("a second process with the id of a running node reports the conflict and how to resolve it", () => {
@@ -260,6 +300,7 @@ describe("forming a cluster", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
     stop(1);
+    marked.add(1);
     const wiped = start(1, blank(1));
     clock.advance(5_000);
     expect(wiped.identity.phase).toBe("blank");
@@ -325,6 +366,7 @@ describe("forming a cluster", () => {
     const seeded = (id: NodeId, seed: string | null = FILE): Identity => ({ ...blank(id), seed });
 
     it("a cluster forms when all founders were seeded with the same database file", () => {
+      marked.clear();
       for (const id of MEMBERS) start(id, seeded(id));
       clock.advance(3_000);
       expect(phases()).toEqual(["formed", "formed", "formed"]);

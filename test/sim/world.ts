@@ -296,7 +296,9 @@ export class World {
     });
     const logger = new SimLogger(this.lines, () => this.#stamp(host));
     const config = this.#configOf(host);
-    const parts = { log, engine, transport, fetcher, environment, logger };
+    // The worst case: an operator repeats balsa found whenever a directory is empty.
+    const founding = { obstacle: null, check() {}, remove() {} };
+    const parts = { log, engine, transport, fetcher, environment, logger, founding };
     const node = new Node(config, { ...parts, contentReader: engine, checker: engine });
     node.onHalt = (error) => this.#halted(host, error);
     host.life = { node, log, environment, transport, engine, view };

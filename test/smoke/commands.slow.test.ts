@@ -348,7 +348,6 @@ describe("one cluster", () => {
     const { flags } = await startNew(5);
     const added = await balsa("member", "add", ...flags, ...endpoints, "--endpoints", one.endpoint);
     expect(added).toMatchObject({ code: 0, out: "node 5 is a voter\n" });
-    expect(added.err).toContain("list all members in the first node's --peers");
   });
 });
 
@@ -400,6 +399,7 @@ test("balsa serve exits with a one-line explanation when it cannot start", async
     const flags = ["--id", `${id}`, "--dir", join(home, dir), "--listen", own];
     return ["serve", ...flags, "--peers", `1=${own}`, "--log-format", "json"];
   };
+  expect(await balsa("found", "--dir", join(home, "first"))).toMatchObject({ code: 0 });
   const first = new RunningCommand(serve(1, "first", port));
   await first.prints(/"msg":"listening"/);
   const fails = async (code: number, message: RegExp, ...argv: string[]) => {

@@ -54,6 +54,7 @@ const PROGRAMS: Record<string, string> = {
     await entry.migrate(url, home + "/migrations", { baseline: "none" });
     return db.prepare("SELECT n FROM migrated").get();`,
   "balsa/embedded": `
+    entry.foundCluster(home + "/node");
     const node = await entry.openNode({ id: 1, dir: home + "/node", listen, peers: { 1: listen }, logLevel: "silent" });
     await node.db.exec("CREATE TABLE own AS SELECT 7 AS n");
     await node.barrier();

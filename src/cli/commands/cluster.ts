@@ -13,6 +13,7 @@ import { formatExtension } from "../../model/extension.ts";
 import { NODE_OPTIONS } from "../../model/node-options.ts";
 import { FIRST_ADMIN } from "../../model/users.ts";
 import { type Address, formatAddress, parseAddress } from "../../rpc/addresses.ts";
+import { foundOnce } from "../../server/founding.ts";
 import { formatLogRecord, parseLogRecord, toNodeEvent } from "../../server/logging/log-line.ts";
 import { type NodeProcess, serveCommand } from "../../server/node-process.ts";
 import { checkFree, isInUse, prepareDirectory } from "../../server/start-checks.ts";
@@ -31,6 +32,7 @@ interface ClusterOptions {
   readonly dir: string;
   /** Port of the first node. The other nodes use consecutive ports. */
   readonly port: number;
+  readonly foundedFile?: string;
   readonly listenHost: string;
   readonly insecure?: boolean;
   readonly logLevel: string;
@@ -103,6 +105,8 @@ export function define(command: Command, output: Output, finish: Finish): void {
       "connect the nodes directly, without the console's proxies; for measurements",
     )
     .option("--tls", "encrypt connections, with new certificates in DIR/certs")
+    // The image keeps this file outside the volume, so that a container notices if that is lost.
+    .addOption(new Option("--founded-file <file>").env("BALSA_FOUNDED_FILE").hideHelp())
     .addOption(nodeFlag("archive"))
     .addOption(nodeFlag("archiveKey"))
     .addOption(nodeFlag("extensions"))
@@ -125,7 +129,9 @@ async function runCluster(options: ClusterOptions, output: Output): Promise<Exit
     await checkFree({ host, port }, advice);
   }
   const consolePort = options.console ? await chooseConsolePort(options, ports) : null;
-  for (const at of ports.keys()) prepareDirectory(join(options.dir, `${at + 1}`));
+  const dirs = ports.map((_, at) => join(options.dir, `${at + 1}`));
+  for (const dir of dirs) prepareDirectory(dir);
+  foundOnce(dirs, options.foundedFile || join(options.dir, "founded"));
   if (options.tls === true) {
     const nodes = new Map(ports.map((_, at) => [at + 1, []]));
     const dir = certificatesOf(options);

@@ -65,8 +65,6 @@ export function define(member: Command, output: Output): void {
     .action((options) => vouchForMember(options, output));
 }
 
-const UPDATE_PEERS =
-  "warning: list all members in the first node's --peers, or it will form a second cluster if it loses its disk\n";
 const JOIN_WITH_TLS =
   "With TLS, --join works only if this command uses the admin certificate and reaches the node directly; otherwise restart " +
   "the node with a --peers list of all members and itself";
@@ -115,9 +113,7 @@ async function addMember(options: AddOptions, output: Output): Promise<void> {
   const { id, address, learner = false } = options;
   return withAdmin(options, async (admin) => {
     output.err(`adding node ${id} at ${address} as a learner\n`);
-    const { members } = await admin.leader();
     await admin.changeMembers({ steps: [{ kind: "add", id, address, learner }] });
-    if (members.length === 1) output.err(UPDATE_PEERS);
     if (learner) return output.out(`node ${id} is a learner\n`);
     await untilVoter(admin, options, output);
     output.out(`node ${id} is a voter\n`);

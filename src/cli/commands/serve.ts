@@ -35,11 +35,12 @@ const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0
 
 const HELP_END = `
 Without any configuration, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
-If any option other than those for logging and procedures is set, it requires --id, --dir, --listen, and --peers or --join.`;
+If any option other than those for logging and procedures is set, it requires --id, --dir, --listen, and --peers or --join.
+A node with an empty directory only joins its peers. For a new cluster, run balsa found once.`;
 
 /**
  * Fills in the development defaults, but only if the node has no configuration at all. A node that
- * has lost part of its configuration must not form a new cluster.
+ * has lost part of its configuration must not use another directory.
  *
  * @throws CliError that lists all missing options
  */
@@ -64,7 +65,7 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
   if (missing.length === 0) return options;
   const message =
     `${missing.join(", ")} ${missing.length === 1 ? "is" : "are"} missing. Because ${given[0]} is set, there are no defaults: ` +
-    "a node needs --id, --dir, --listen, and either --peers with the initial members of a new cluster " +
+    "a node needs --id, --dir, --listen, and either --peers with the members of its cluster " +
     "(such as 1=127.0.0.1:4001), or --join to be added to a running cluster.\n" +
     `For a development node with a different port or directory, run: ${PROGRAM} cluster --nodes 1 --port PORT --dir DIR`;
   throw new CliError(EXIT.usage, linesOf(message));
@@ -127,7 +128,7 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
     keepHeapSmall();
     served.node.onHalt = (error) => {
       // Keep running if the log is missing: a supervisor would restart the node on an empty mount
-      // point, where a single node would form a new cluster.
+      // point, where it would join again as if its disk were lost.
       if (!(error instanceof LogMissingError)) shutdown.resolve(error);
     };
     if (options.untilEof === true) onInputEnd(shutdown.resolve);

@@ -1,9 +1,10 @@
 /**
- * Bootstraps a new cluster from blank nodes (docs/decisions/consensus.md#joining).
- * When all listed peers are `blank`, the node with the lowest id proposes a cluster id. Each peer
- * stores the id, enters the `forming` phase and acknowledges. Once all have done so, the proposer
- * enters the `formed` phase and notifies the others. Only `formed` nodes vote. A `blank` node that
- * finds an existing cluster is either new or has lost its disk, so it waits to be admitted.
+ * Bootstraps a new cluster from blank nodes (docs/decisions/consensus.md#founding).
+ * When all listed peers are `blank`, the node with the lowest id proposes a cluster id, but only if
+ * an operator has seeded its directory or run `balsa found` on it. Each peer stores the id, enters
+ * the `forming` phase and acknowledges. Once all have done so, the proposer enters the `formed`
+ * phase and notifies the others. Only `formed` nodes vote. A `blank` node that finds an existing
+ * cluster is either new or has lost its disk, so it waits to be admitted.
  */
 
 import type { Environment, Logger, Timer } from "../../ports/environment.ts";
@@ -13,7 +14,18 @@ import type { NodeId } from "../../raft/entry.ts";
 import type { Admission, FormResult, Taken } from "../../wire/generated/messages.ts";
 import type { PeerTrust } from "./peer-trust.ts";
 
+/** An operator's request to found an empty cluster, which may arrive while the node is running. */
+export interface Founding {
+  /** Why the node must not found a cluster, as of the last check, or null if it may. */
+  readonly obstacle: { readonly text: string; readonly isError: boolean } | null;
+  /** Starts to update `obstacle`. */
+  check(): unknown;
+  /** Durably discards the request, if there is one. */
+  remove(): void;
+}
+
 export interface FormationParts {
+  readonly founding: Founding;
   readonly environment: Environment;
   readonly logger: Logger;
   /** The founding members, or an empty list if the node is waiting to be added to a cluster. */
@@ -44,6 +56,8 @@ export class Formation {
   readonly #peers = new Map<NodeId, PeerView>();
   #storing = false;
   #timer: Timer | null = null;
+  /** The last obstacle to founding that was reported. */
+  #obstacle: string | null = null;
   #announced = false;
   #hasLeader = false;
   #hasMetOtherCluster = false;
@@ -53,7 +67,14 @@ export class Formation {
   }
 
   start(): void {
-    if (this.#parts.identity().phase === "formed") this.#announce();
+    const { phase, seed, nodeId } = this.#parts.identity();
+    const [first = nodeId] = this.#parts.members;
+    if (phase === "formed") this.#announce();
+    if (phase !== "blank") this.#parts.founding.remove();
+    else if (seed === null && first !== nodeId) {
+      const text = `this node's directory is empty: waiting to join its peers' cluster, or for node ${first} to found a new one (balsa found)`;
+      this.#parts.logger.info({}, text);
+    }
     this.#advance();
   }
 
@@ -69,6 +90,8 @@ export class Formation {
       peer.members.length === mine.length && peer.members.every((id, at) => id === mine[at]);
     const agrees = membersAgree && peer.seed === this.#parts.identity().seed;
     this.#peers.set(peer.id, { phase: peer.phase, clusterId: peer.clusterId, agrees });
+    // Otherwise the request would take effect whenever that cluster is lost.
+    if (peer.phase === "formed" && this.#mayForm) this.#parts.founding.remove();
     this.#explain(peer, membersAgree);
     this.#advance();
   }
@@ -189,6 +212,7 @@ export class Formation {
       if (members.includes(peer.id) || trust.trusts(peer.id)) this.#reportOtherCluster(text);
       else logger.warn({}, text);
     } else if (this.#mayForm && peer.phase !== "formed" && !membersAgree) {
+      if (this.#obstacle !== null) return;
       this.#parts.setUnavailable(
         `${sender} was started with --peers ${peer.members.join(",")}, but this node was started with ` +
           `${this.#parts.members.join(",")}: a cluster forms only when all lists agree`,
@@ -255,6 +279,7 @@ export class Formation {
   /** Proposes a cluster id. Only the node with the lowest id does this. */
   #propose(identity: Identity, others: readonly NodeId[]): void {
     if (this.#knowsOtherCluster) return;
+    if (identity.phase === "blank" && identity.seed === null && !this.#mayFound()) return;
     const views = others.map((id) => this.#peers.get(id));
     const willing = (view: PeerView | undefined) =>
       view?.agrees === true && (view.phase === "blank" || view.phase === "forming");
@@ -269,6 +294,18 @@ export class Formation {
     if (views.every(stored)) return this.#become({ ...identity, phase: "formed" }, () => {});
     const behind = others.filter((_, at) => !stored(views[at]));
     this.#send(behind, identity);
+  }
+
+  /** Whether an operator has asked for an empty cluster. If not, reports that and checks again. */
+  #mayFound(): boolean {
+    const { founding, setUnavailable } = this.#parts;
+    const { text = null, isError = false } = founding.obstacle ?? {};
+    if (text !== this.#obstacle) setUnavailable(text, isError ? undefined : "info");
+    this.#obstacle = text;
+    if (text === null) return true;
+    founding.check();
+    this.#advanceLater();
+    return false;
   }
 
   /** Notifies peers that are still in the `forming` phase that the cluster has been formed. */
@@ -286,6 +323,10 @@ export class Formation {
     if (peers.length === 0 || clusterId === null || phase === "blank" || phase === "lost") return;
     const request = { clusterId, phase, members };
     for (const peer of peers) this.#parts.transport.sendForm(peer, request);
+    this.#advanceLater();
+  }
+
+  #advanceLater(): void {
     this.#timer ??= this.#parts.environment.after(REPEAT_MS, () => {
       this.#timer = null;
       this.#advance();
@@ -296,6 +337,7 @@ export class Formation {
     this.#storing = true;
     this.#parts.store(identity, () => {
       this.#storing = false;
+      this.#parts.founding.remove();
       const { clusterId, phase } = identity;
       this.#parts.logger.info({ clusterId, phase }, "cluster formation");
       then();

@@ -44,7 +44,7 @@ export class Members {
 
   constructor(
     { id, electionMs, peers: listed, members }: NodeConfig,
-    { environment, logger, log, transport }: NodeParts,
+    { environment, logger, log, transport, founding }: NodeParts,
     parts: MembersParts,
   ) {
     const { peers, raft, driver, availability, isStopped, notLeader, formed, withdraw } = parts;
@@ -57,6 +57,7 @@ export class Members {
     this.trust = new PeerTrust({ id, listed, electionMs, ...view, ...io });
     this.formation = new Formation({
       ...io,
+      founding,
       members,
       log,
       identity,

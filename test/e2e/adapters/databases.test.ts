@@ -10,6 +10,7 @@ import { Kysely } from "kysely";
 import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { type AnyTransaction, type Database, subscribe } from "../../../src/client/index.ts";
 import { clusterFetch } from "../../../src/libsql/index.ts";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { record, TestCluster } from "../../../src/testing/index.ts";
 import { recordingOf } from "../../../src/testing/recorded-database.ts";
@@ -192,6 +193,7 @@ test("an embedded node's client uses a named database, while its local reads use
   )) as typeof import("../../../src/embedded/index.ts");
   const listen = `127.0.0.1:${await freePorts(1)}`;
   const dir = join(cluster.dir, "embedded");
+  foundCluster(dir);
   const node = await openNode({ id: 1, dir, listen, peers: { 1: listen }, logLevel: "silent" });
   onTestFinished(() => node.close());
   await node.db.databases.create("own");

@@ -162,7 +162,8 @@ test("an embedded node starts from the files that Next.js and Nitro trace", asyn
   const listen = `127.0.0.1:${await freePorts(1)}`;
   project.write(
     "app.mjs",
-    `import { openNode } from "balsa/embedded";
+    `import { foundCluster, openNode } from "balsa/embedded";
+    foundCluster("data");
     const node = await openNode({ id: 1, dir: "data", listen: "${listen}", peers: { 1: "${listen}" }, logLevel: "error" });
     await node.db.exec("CREATE TABLE city AS SELECT 'Faro' AS name", { deadlineMs: 60_000 });
     console.log(await node.db.prepare("SELECT name FROM city").pluck().get(), (await fetch("http://${listen}/console/")).status);

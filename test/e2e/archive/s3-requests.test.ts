@@ -13,6 +13,7 @@ import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest"
 import { openStore } from "../../../src/archive/open-store.ts";
 import { ObjectMissing } from "../../../src/archive/store.ts";
 import { connect } from "../../../src/client/index.ts";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
 import { bundled } from "../../support/clusters/bundle.ts";
@@ -217,6 +218,7 @@ test("balsa serve and balsa restore do not load the SDK for an archive in a dire
   mkdirSync(join(dir, "archive"));
   const archive = `file://${join(dir, "archive")}`;
   const listen = `127.0.0.1:${await freePorts(1)}`;
+  foundCluster(join(dir, "data"));
   const flags = ["--id", "1", "--dir", join(dir, "data"), "--listen", listen];
   const node = new RunningCommand([
     "serve",

@@ -13,6 +13,7 @@ import { afterAll, beforeAll, expect, test } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
 import { openStore } from "../../../src/archive/open-store.ts";
 import { parseS3Url, S3Store } from "../../../src/archive/s3-store.ts";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { expectMonths } from "../../archive/months-run.ts";
@@ -92,6 +93,7 @@ test("an embedded node and openArchive accept a credentials function and a key f
   process.env["AWS_SHARED_CREDENTIALS_FILE"] = join(home, "none");
   const archiveKey = join(home, "archive.key");
   writeFileSync(archiveKey, "5a".repeat(32));
+  foundCluster(join(home, "embedded"));
   const node = await openNode({
     id: 1,
     dir: join(home, "embedded"),

@@ -136,7 +136,7 @@ describe("an extension that cannot be loaded", () => {
   async function serve(...flags: readonly string[]) {
     const listen = `127.0.0.1:${await freePorts(1)}`;
     const own = ["--id", "1", "--dir", join(home, "node"), "--listen", listen];
-    const command = new RunningCommand(["serve", ...own, "--peers", `1=${listen}`, ...flags]);
+    const command = new RunningCommand(["serve", ...own, "--join", ...flags]);
     return { ...(await command.ended), err: command.err };
   }
 

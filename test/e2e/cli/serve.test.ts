@@ -4,6 +4,7 @@ import { mkdtempSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, test } from "vitest";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { killAll, RunningCommand } from "../../cli/command.ts";
@@ -14,6 +15,7 @@ let address = "";
 
 beforeEach(async () => {
   dir = mkdtempSync(join(tmpdir(), "balsa-serve-"));
+  foundCluster(dir);
   address = `127.0.0.1:${await freePorts(1)}`;
 });
 

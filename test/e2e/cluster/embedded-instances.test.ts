@@ -10,6 +10,7 @@ import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, expect, onTestFinished, test, vi } from "vitest";
 import type { EmbeddedNode } from "../../../src/embedded/index.ts";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 
@@ -41,6 +42,7 @@ async function open(id: number): Promise<EmbeddedNode> {
 }
 
 test("instances started one at a time report the missing peers and wait for them past the default deadline", async () => {
+  foundCluster(join(home, "node1"));
   const first = await open(1);
   const ready = first.db.ready();
   const failsWith = (text: string) => {
@@ -119,6 +121,7 @@ test("an app run with --watch and a preload script opens its node, serves libSQL
   const own = await freePorts(3);
   const [alone, first, absent] = [0, 1, 2].map((at) => `127.0.0.1:${own + at}`);
   const preload = `if (!require("node:worker_threads").isMainThread) throw new Error("preloaded in a thread");`;
+  for (const name of ["alone", "first"]) foundCluster(join(home, name));
   writeFileSync(join(home, "preload.cjs"), preload);
   writeFileSync(
     join(home, "app.mjs"),

@@ -17,6 +17,7 @@ import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, afterEach, beforeAll, expect, test, vi } from "vitest";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
@@ -245,6 +246,7 @@ test("if the better-sqlite3 binary is missing, the CLI and openNode explain in o
   }
   const listen = `127.0.0.1:${await freePorts(1)}`;
   const dir = join(directory, "data");
+  foundCluster(dir);
   const line = /^.*without a binary for Node v.*: (run|remove) .*better-sqlite3.*\n$/;
 
   const argv = ["serve", "--id", "1", "--dir", dir, "--listen", listen, "--peers", `1=${listen}`];
@@ -279,6 +281,7 @@ test("after better-sqlite3 was replaced, a node starts no writer with it, and pr
     writeFileSync(join(binding, "package.json"), JSON.stringify({ ...manifest, version }));
   const listen = `127.0.0.1:${await freePorts(1)}`;
   const dir = join(directory, "replaced", "data");
+  foundCluster(dir);
   const argv = ["serve", "--id", "1", "--dir", dir, "--listen", listen, "--peers", `1=${listen}`];
   const serve = () =>
     new RunningCommand(argv, "ignore", {
@@ -306,6 +309,7 @@ test("without a binary of Balsa's extension, a node compiles it, or says what to
   await removeDirectory(join(root, "dist/hooks"));
   const listen = `127.0.0.1:${await freePorts(1)}`;
   const dir = join(directory, "no-extension", "data");
+  foundCluster(dir);
   const argv = ["serve", "--id", "1", "--dir", dir, "--listen", listen, "--peers", `1=${listen}`];
   const serve = () =>
     new RunningCommand(argv, "ignore", {

@@ -7,6 +7,7 @@
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { afterAll, beforeAll, describe, expect, test, vi } from "vitest";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { balsa, killAll, MAIN, type RunningCommand } from "../../cli/command.ts";
 import { Machines } from "../../support/faults/network-namespaces.ts";
 
@@ -52,6 +53,7 @@ describe("machines with slow links", { tags: ["root"] }, () => {
       machines.slowDown(name);
     }
     const peers = ENDPOINTS.map((endpoint, at) => `${at + 1}=${endpoint}`).join();
+    foundCluster(file(`${NODES[0]}`));
     nodes = NODES.map((name, at) => {
       const flags = ["--id", `${at + 1}`, "--dir", file(name), "--listen", "0.0.0.0:4001"];
       const argv = [

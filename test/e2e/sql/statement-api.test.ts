@@ -8,6 +8,7 @@ import { join } from "node:path";
 import { afterAll, beforeAll, expect, test } from "vitest";
 import type { Locking, ProcedureTransaction } from "../../../src/client/index.ts";
 import type { EmbeddedNode } from "../../../src/embedded/index.ts";
+import { foundCluster } from "../../../src/server/founding.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 
 // The built module is used, because the node's worker thread cannot run TypeScript.
@@ -111,6 +112,7 @@ beforeAll(async () => {
     }`,
   );
   const listen = `127.0.0.1:${await freePorts(1)}`;
+  foundCluster(join(dir, "node"));
   node = await openNode({
     id: 1,
     dir: join(dir, "node"),

@@ -93,12 +93,13 @@ class Cluster {
 
   static async start(dir: string, seed: number): Promise<Cluster> {
     // Import the built module, because the node's worker thread cannot run TypeScript.
-    const { openNode } = (await import(
+    const { foundCluster, openNode } = (await import(
       BUILT.href
     )) as typeof import("../../../src/embedded/index.ts");
     const port = await freePorts(NODES);
     const endpoints = Array.from({ length: NODES }, (_, at) => `127.0.0.1:${port + at}`);
     const peers = new Map(endpoints.map((endpoint, at) => [at + 1, endpoint]));
+    foundCluster(join(dir, "1"));
     const opened = await Promise.all(
       endpoints.map((listen, at) =>
         openNode({ id: at + 1, dir: join(dir, `${at + 1}`), listen, peers, logLevel: "error" }),

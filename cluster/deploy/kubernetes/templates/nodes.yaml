@@ -79,7 +79,7 @@ spec:
       containers:
         - name: balsa
           {{- include "balsa.container" $ | nindent 10 }}
-          args: [serve, --id, "{{ $id }}", --dir, /data/node, --listen, "0.0.0.0:4001", --join-if-empty]
+          args: [serve, --id, "{{ $id }}", --dir, /data/node, --listen, "0.0.0.0:4001"]
           env:
             {{- range $name, $_ := $folder.variables }}
             - name: {{ quote $name }}
