@@ -229,8 +229,8 @@ describe("forming a cluster", () => {
     expect(MEMBERS.map((id) => peers.get(id)?.formed)).toEqual([1, 1, 1]);
   });
 
-  it("a single node forms a cluster on its own", () => {
-    peers.clear();
+  it("a single node forms a cluster on its own once it is marked", () => {
+    marked.add(7);
     const alone = start(7, blank(7), [7]);
     clock.advance(100);
     expect(alone.identity.phase).toBe("formed");
@@ -252,6 +252,7 @@ describe("forming a cluster", () => {
     for (let crashAtMs = 0; crashAtMs < 14; crashAtMs += 1) {
       for (const victim of MEMBERS) {
         peers = new Map();
+        marked.add(1);
         for (const id of MEMBERS) start(id, blank(id));
         clock.advance(crashAtMs);
         const kept = stop(victim);

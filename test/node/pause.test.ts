@@ -81,6 +81,7 @@ function aNode() {
     log: new FormedLog(),
     engine,
     transport,
+    founding: { remove() {} },
     fetcher: { fetch: () => ({ cancel() {} }) },
   };
   const { environment } = clock;

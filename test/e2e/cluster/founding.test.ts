@@ -87,9 +87,10 @@ test("the first node of a grown cluster does not split off when it loses its dir
   const first = serve(1, ...peers(1));
   await client(1).exec("CREATE TABLE orders AS SELECT 'old' AS item");
   for (const id of [2, 3]) {
-    serve(id, "--join");
+    await serve(id, "--join").prints(/listening/);
     const member = ["--id", `${id}`, "--address", addressOf(id), "--endpoints", addressOf(1)];
-    expect(await balsa("member", "add", ...member)).toMatchObject({ code: 0 });
+    const added = await balsa("member", "add", ...member);
+    expect(added.code, added.err).toBe(0);
   }
   await stop(first);
   removeDirectory(dirOf(1));
