@@ -72,6 +72,7 @@ class Site {
   newEngine = "1";
   problemsOfNew: object[] = [];
   nowMs = 0;
+  recordedFoundings = 0;
   onTick = () => {};
 
   constructor(count = 3) {
@@ -139,6 +140,7 @@ class Site {
       patienceMs: PATIENCE_MS,
       status: async () => this.#status() as never,
       upgrade: async (version) => this.events.push(`engine ${version}`),
+      recordFounding: async () => (this.recordedFoundings += 1),
       hasNewCertificate: async () => true,
       pause: async () => this.#tick(),
     }).run();
@@ -151,6 +153,16 @@ test("a rollout restarts one node at a time, waits for its vote, and ends with t
   expect(site.events).toEqual(["db-2", "db-3", "db-4", "db-5", "db-1"]);
   expect(site.downMax).toBe(1);
   expect(site.nodes.every(({ votes, isHeld }) => votes && !isHeld)).toBe(true);
+});
+
+test("a rollout records the founding as soon as there is a leader, even if it fails later", async () => {
+  const site = new Site();
+  for (const node of site.nodes) node.isCut = true;
+  await expect(site.run()).rejects.toThrow();
+  expect(site.recordedFoundings).toBe(0);
+  for (const node of site.nodes.slice(1)) node.isCut = false;
+  await expect(site.run()).rejects.toThrow();
+  expect(site.recordedFoundings).toBe(1);
 });
 
 test("a rollout releases the nodes that are up to date without restarting them", async () => {

@@ -143,8 +143,8 @@ describe("forming a cluster", () => {
   it("a mark is discarded if a peer has a cluster, and does not found one when that peer is wiped", () => {
     for (const id of MEMBERS) start(id, blank(id));
     clock.advance(2_000);
-    marked.add(1);
     for (const id of MEMBERS) {
+      marked.add(1);
       stop(id);
       start(id, blank(id));
       clock.advance(2_000);

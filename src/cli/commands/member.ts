@@ -113,6 +113,7 @@ async function addMember(options: AddOptions, output: Output): Promise<void> {
   const { id, address, learner = false } = options;
   return withAdmin(options, async (admin) => {
     output.err(`adding node ${id} at ${address} as a learner\n`);
+    const { members } = await admin.leader();
     await admin.changeMembers({ steps: [{ kind: "add", id, address, learner }] });
     if (learner) return output.out(`node ${id} is a learner\n`);
     await untilVoter(admin, options, output);

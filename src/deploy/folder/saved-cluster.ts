@@ -153,6 +153,11 @@ export function formerSourceOf({ founding }: ClusterRecord): string | null {
   return founding?.kind === "archive" ? (founding.from ?? null) : null;
 }
 
+/** Identifies the run of `balsa init` or `balsa rebuild` whose cluster this record would found. */
+export function foundingIdOf({ id, founding }: ClusterRecord): string {
+  return founding?.kind === "archive" ? `${id}-${founding.requestedAtMs}` : id;
+}
+
 /** Formats machines for a message, without the default port. */
 export function machinesText(machines: readonly Machine[]): string {
   return machines.map(({ address }) => address.replace(/(\.[^.]+\.svc)?:4001$/, "")).join(", ");

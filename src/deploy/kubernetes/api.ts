@@ -11,6 +11,7 @@ const CALL_MS_MAX = 20_000;
 const AS_HELM = "?fieldManager=helm&force=true";
 const GROUPS = {
   pods: "api/v1",
+  configmaps: "api/v1",
   statefulsets: "apis/apps/v1",
   controllerrevisions: "apis/apps/v1",
   jobs: "apis/batch/v1",
@@ -64,6 +65,7 @@ interface Resources {
     readonly data: { readonly spec: { readonly template: { readonly $patch?: string } } };
   };
   readonly jobs: object;
+  readonly configmaps: object;
 }
 
 /** Each method returns null if the object does not exist, and throws BalsaError if it fails. */

@@ -6,7 +6,9 @@ import { join, relative } from "node:path";
 import { shellWord } from "../../std/shell-command.ts";
 import { sharedVariables } from "../folder/configuration.ts";
 import {
+  type ClusterRecord,
   formerSourceOf,
+  foundingIdOf,
   SAVED_FILES,
   type SavedCluster,
   savedTls,
@@ -20,6 +22,14 @@ export const FINGERPRINTS_FILE = "fingerprints.json";
 const CONFIG_DIR = "/etc/balsa";
 /** Each pod has its own certificate under this name, so all pods can share one record. */
 const OWN_CERTIFICATE = "node-own";
+
+/** The ConfigMap in which the rollout records a founding. The nodes' pods mount it. */
+export const FOUNDED_MAP = "balsa-founded";
+
+/** The key in that ConfigMap, and so the file in a pod's folder. */
+export function foundedKey(record: ClusterRecord): string {
+  return `founded-${foundingIdOf(record)}`;
+}
 
 /**
  * @param allKeys the keys of all locations, if a rebuild restores from a former one

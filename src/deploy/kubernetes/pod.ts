@@ -11,7 +11,7 @@ import { probeNode } from "../machine/preflight.ts";
 import type { OnSetupEvent } from "../setup-events.ts";
 import { podMachines } from "./addresses.ts";
 import { openApi } from "./api.ts";
-import { FINGERPRINTS_FILE } from "./chart-file.ts";
+import { FINGERPRINTS_FILE, FOUNDED_MAP, foundedKey } from "./chart-file.ts";
 import { checkRelease, holdNodes } from "./release-check.ts";
 import { Rollout } from "./rollout.ts";
 
@@ -48,9 +48,11 @@ export function rollOut(
   const endpoints = machines.map(({ address }) => address);
   const fingerprints = JSON.parse(readFileSync(join(saved.dir, FINGERPRINTS_FILE), "utf8"));
   const ca = readFileSync(savedTls(saved).ca);
+  const api = openApi(`${saved.record.namespace}`);
   return new Rollout({
-    ...{ machines, onEvent, patienceMs },
-    api: openApi(`${saved.record.namespace}`),
+    ...{ machines, onEvent, patienceMs, api },
+    recordFounding: () =>
+      api.patch("configmaps", FOUNDED_MAP, { data: { [foundedKey(saved.record)]: "yes" } }),
     status: () => statusAs(saved, endpoints),
     upgrade: (version) =>
       withAdminAs(saved, endpoints, (admin) => admin.upgrade({ version, majority: true })),

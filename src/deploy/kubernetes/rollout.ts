@@ -26,6 +26,8 @@ export interface RolloutParts {
   /** How long to wait for a node that is not making progress. */
   readonly patienceMs: number;
   status(): Promise<ClusterStatus>;
+  /** Keeps pods with empty volumes from founding the folder's cluster again. */
+  recordFounding(): Promise<unknown>;
   /** Lets only the nodes with this engine version lead. */
   upgrade(version: string): Promise<unknown>;
   hasNewCertificate(machine: PodMachine): Promise<boolean>;
@@ -56,6 +58,7 @@ export class Rollout {
   readonly #wereReady = new Set<number>();
   /** How often each pod's containers had restarted when it was first seen, by its uid. */
   readonly #restarts = new Map<string, number>();
+  #hasRecordedFounding = false;
 
   constructor(parts: RolloutParts) {
     this.#parts = parts;
@@ -159,6 +162,10 @@ export class Rollout {
     let [shown, progressAtMs] = ["", await pause()];
     for (;;) {
       const now = await this.#observe();
+      if (now.cluster.leader !== null && !this.#hasRecordedFounding) {
+        await this.#parts.recordFounding();
+        this.#hasRecordedFounding = true;
+      }
       await this.#releaseHarmless(now.pods);
       const faults: string[] = [];
       for (const state of now.pods) {

@@ -21,6 +21,7 @@ import { planFirstStart } from "../machine/first-start.ts";
 import { requireRevision } from "../machine/machine-edits.ts";
 import type { SetupCaller } from "../setup-events.ts";
 import { type PodMachine, podMachines, podOf } from "./addresses.ts";
+import { foundedKey } from "./chart-file.ts";
 
 /** The entries of a volume. */
 const DATA = "node";
@@ -110,8 +111,12 @@ async function fill(
   const file = { machine, record, seed: null, extractSeed };
   const mark = record.archive === "" ? null : await readFolderMark(record);
   requireRevision(record, mark?.revision);
+  const foundedIn = existsSync(join(dir, foundedKey(record)))
+    ? `the release, with helm uninstall balsa --namespace ${record.namespace}`
+    : null;
   // All pods have the same Secrets, so the others have nothing that the folder lacks.
-  const start = await planFirstStart({ file, staged, dataDir, risks, mark, discard: true }, caller);
+  const parts = { file, staged, dataDir, risks, mark, foundedIn, discard: true };
+  const start = await planFirstStart(parts, caller);
   caller.onEvent({
     kind: "step",
     text: `node ${machine.id} has an empty volume, and will ${start.text}\n`,

@@ -32,6 +32,8 @@ export interface NodeTask {
   readonly stagedDir: string;
   readonly dataDir: string;
   readonly hasData: boolean;
+  /** The installed configuration, if it is from the same `balsa init` or `balsa rebuild`. */
+  readonly foundedIn: string | null;
   /** The location that the machine has used so far, if the file has another. */
   readonly formerArchive: string | null;
   /** Whether the machine reaches or reads the archive differently from now on. */

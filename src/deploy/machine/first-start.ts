@@ -1,6 +1,7 @@
 /**
  * Decides how a node with an empty directory gets its data. It joins a running cluster if there is
- * one, and is seeded only if the archive shows that no cluster has run since its file was written.
+ * one. It is seeded only once, and only if the archive shows that no cluster has run since its file
+ * was written.
  */
 
 import { join, resolve } from "node:path";
@@ -52,6 +53,8 @@ interface FirstStartParts {
   readonly risks: AcceptedRisks;
   readonly mark: FolderMark | null;
   readonly discard: boolean;
+  /** What shows, outside the volume, that the file's cluster has been founded, or null. */
+  readonly foundedIn: string | null;
 }
 
 const REBUILD = "If all machines are lost, run balsa rebuild in the folder of balsa init";
@@ -71,13 +74,7 @@ export async function planFirstStart(
       "and settings that it lacks. Install on one of them first, or accept that with --discard";
     throw new OperatorError("REFUSED", message);
   }
-  const silent = `no node responds on ${machinesText(peersOf(file)) || "another machine"}`;
-  const outdated = (why: string) =>
-    new OperatorError(
-      "REFUSED",
-      `this file cannot start a new cluster: ${why}, and ${silent}. Check that they are running, ` +
-        `and that the firewall lets this machine reach them. ${REBUILD}`,
-    );
+  const outdated = (why: string) => new OperatorError("REFUSED", outdatedText(file, why));
   const { founding } = record;
   if (founding === null) throw outdated("it was written for a running one");
   const open = async (url: string, keys: string) => {
@@ -98,6 +95,7 @@ export async function planFirstStart(
         "If that backup is another cluster's, choose a new place with balsa renew --archive URL";
       throw new OperatorError("REFUSED", `${message}. ${other}`);
     }
+    requireFirstTime(parts);
     const advice = `mount a larger disk at ${dataDir}`;
     await requireLocalSpace(nearestExisting(dataDir), 2 * (file.seed?.bytes ?? 0), advice);
     const source = async (scratch: string) => {
@@ -120,6 +118,7 @@ export async function planFirstStart(
     throw outdated(`the archive has writes from ${formatTime(newestMs)}, after balsa rebuild ran`);
   if (mark !== null && machine.id < mark.nextId && mark.rebuiltAtMs !== founding.requestedAtMs)
     throw outdated(`an earlier machine may have had the id ${machine.id}, which its folder lacks`);
+  requireFirstTime(parts);
   const chosen = choosePeriod(periods, founding, source.name);
   const { archive, toMs } = chosen;
   const untilMs =
@@ -135,6 +134,23 @@ export async function planFirstStart(
     onEvent({ kind: "restored", restored });
   };
   return { text: `start a new cluster from the backup of cluster ${archive.cluster}`, seed };
+}
+
+function outdatedText(file: MachineOfCluster, why: string): string {
+  const silent = `no node responds on ${machinesText(peersOf(file)) || "another machine"}`;
+  return (
+    `this file cannot start a new cluster: ${why}, and ${silent}. Check that they are running, ` +
+    `and that the firewall lets this machine reach them. ${REBUILD}`
+  );
+}
+
+/** The archive cannot show this if it is not mounted either, or if the cluster has none. */
+function requireFirstTime({ file, foundedIn }: FirstStartParts): void {
+  if (foundedIn === null) return;
+  const message =
+    `${outdatedText(file, "it has done so before")}. If this machine's volume is not mounted, mount it. ` +
+    `To start from the file's data again, remove ${foundedIn}`;
+  throw new OperatorError("REFUSED", message);
 }
 
 /** @throws BalsaError if a cluster is running that has no place for this node */

@@ -163,7 +163,7 @@ export async function prepareAsNode(
   caller: SetupCaller,
 ): Promise<void> {
   const { onEvent } = caller;
-  const { dataDir, hasData, formerArchive, dryRun, discard, risks } = task;
+  const { dataDir, hasData, formerArchive, dryRun, discard, risks, foundedIn } = task;
   const staged = { dir: task.stagedDir, record: file.record };
   if (!dryRun) await checkCode(staged);
   if (!hasData || task.changesArchive) {
@@ -187,7 +187,7 @@ export async function prepareAsNode(
   else if (formerArchive !== null) await checkShared(file, await movedPeers(formerArchive, file));
   const start = hasData
     ? null
-    : await planFirstStart({ file, staged, dataDir, risks, mark, discard }, caller);
+    : await planFirstStart({ file, staged, dataDir, risks, mark, discard, foundedIn }, caller);
   onEvent({
     kind: "step",
     text: "checked Node, the port, the disk, the names, the clock, the cluster and the archive\n",

@@ -97,7 +97,6 @@ export function nodeVariables(
     BALSA_DIR: dataDir,
     ...own,
     BALSA_PEERS: record.machines.map(peerOf).join(","),
-    BALSA_JOIN_IF_EMPTY: "1",
     BALSA_TLS_CERT: cert,
     BALSA_TLS_KEY: key,
     ...sharedVariables({ dir, record }),

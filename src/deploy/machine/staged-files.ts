@@ -13,7 +13,7 @@ import { PRIVATE_DIRECTORY } from "../../std/files.ts";
 import { TlsCredentials } from "../../tls/credentials.ts";
 import { type ClusterSurvey, requireTrust, surveyAs } from "../folder/cluster-check.ts";
 import { digestsOf, keyIdsIn, sharedVariables } from "../folder/configuration.ts";
-import { SAVED_FILES, type SavedCluster, savedTls } from "../folder/saved-cluster.ts";
+import { foundingIdOf, SAVED_FILES, type SavedCluster, savedTls } from "../folder/saved-cluster.ts";
 import { ARCHIVE_VARIABLE, type ChildOutcome, type NodeTask, runAsNode } from "./as-node.ts";
 import type { InstallRun } from "./install-run.ts";
 import {
@@ -120,6 +120,11 @@ export async function prepareInChild(
   const knownKeys = keyIdsIn(keys);
   const task: NodeTask = {
     ...{ stagedDir: staged.dir, dataDir, hasData, formerArchive, dryRun, discard },
+    foundedIn:
+      run.place.installed !== null &&
+      foundingIdOf(run.place.installed.record) === foundingIdOf(staged.record)
+        ? run.place.configDir
+        : null,
     changesArchive: [ARCHIVE_VARIABLE, /_ARCHIVE(_KEY)?$/].some((one) =>
       changesVariables(run, staged, one),
     ),

@@ -89,9 +89,10 @@ export class Formation {
     const membersAgree =
       peer.members.length === mine.length && peer.members.every((id, at) => id === mine[at]);
     const agrees = membersAgree && peer.seed === this.#parts.identity().seed;
+    // A request that has met another cluster must not take effect when that cluster is lost.
+    const hasMetCluster = peer.phase === "formed" || this.#knowsOtherCluster;
+    if (this.#mayForm && hasMetCluster) this.#parts.founding.remove();
     this.#peers.set(peer.id, { phase: peer.phase, clusterId: peer.clusterId, agrees });
-    // Otherwise the request would take effect whenever that cluster is lost.
-    if (peer.phase === "formed" && this.#mayForm) this.#parts.founding.remove();
     this.#explain(peer, membersAgree);
     this.#advance();
   }

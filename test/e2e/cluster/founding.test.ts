@@ -9,6 +9,7 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
 import { balsa, killAll, RunningCommand } from "../../cli/command.ts";
+import { InstalledCluster } from "../../support/clusters/installed-cluster.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const WAIT_MS = 60_000;
@@ -98,7 +99,7 @@ test("the first node of a grown cluster does not split off when it loses its dir
 
   // Repeating the step does no harm.
   await found(1);
-  serve(1, ...peers(1, 2, 3));
+  await serve(1, ...peers(1, 2, 3)).prints(/"phase":"formed"/);
   expect(await client(1).prepare("SELECT item FROM orders").all()).toEqual([{ item: "old" }]);
   expect(await found(1)).toMatchObject({ code: 1 });
 });
@@ -162,4 +163,19 @@ test("a test cluster founds no second cluster when its nodes have lost their dir
   node.start();
   expect(await node.exited).toBe("exit status 1");
   await expect(TestCluster.start({ nodes: 1, dir: home })).rejects.toThrow("founded here before");
+});
+
+test("a repeated balsa install founds no second cluster when the volume and the archive are not mounted", async () => {
+  const site = await InstalledCluster.prepare();
+  onTestFinished(() => site.remove());
+  await site.init([1]);
+  await site.bringUp(1);
+  await site.stop(1);
+  for (const dir of [join(site.dir(1), "data"), site.archive]) {
+    renameSync(dir, `${dir}.volume`);
+    mkdirSync(dir);
+  }
+  const refused = { code: 1, err: expect.stringMatching(/has done so before.*mount it/) };
+  expect(await site.install(1)).toMatchObject(refused);
+  await expectRefusal(site.start(1), "is empty");
 });

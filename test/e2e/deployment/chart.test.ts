@@ -12,6 +12,7 @@ import { dirname, join } from "node:path";
 import { promisify } from "node:util";
 import { afterAll, beforeAll, expect, onTestFinished, test } from "vitest";
 import manifest from "../../../package.json" with { type: "json" };
+import { FOUNDED_MAP } from "../../../src/deploy/kubernetes/chart-file.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, killAll, MAIN } from "../../cli/command.ts";
 import { Machines } from "../../support/faults/network-namespaces.ts";
@@ -95,6 +96,7 @@ function projectedFiles(all: Manifest[], pod: Manifest): Map<string, Buffer> {
   const { sources } = pod.volumes.find(({ name }: Manifest) => name === "folder").projected;
   return new Map(
     sources.flatMap(({ secret }: Manifest) => {
+      if (secret === undefined) return [];
       const { data } = find(all, "Secret", secret.name);
       const items = secret.items ?? Object.keys(data).map((key) => ({ key, path: key }));
       return items.map(({ key, path }: Manifest) => [path, Buffer.from(data[key], "base64")]);
@@ -172,6 +174,18 @@ test("a node's pod has its own key, and neither another node's nor the CA's", as
   expect(keys).toEqual([readFileSync(join(folder, "certs/node-2.key"), "utf8")]);
   for (const name of ["ca.key", "client-admin.key"])
     expect(JSON.stringify(all)).not.toContain(readFileSync(join(folder, "certs", name), "base64"));
+});
+
+test("the rollout may record the founding where the pods see it, and Helm does not reset that", async () => {
+  const all = await render();
+  expect(find(all, "ConfigMap", FOUNDED_MAP)).not.toHaveProperty("data");
+  expect(find(all, "Role", "balsa-rollout").rules).toContainEqual(
+    expect.objectContaining({ resourceNames: [FOUNDED_MAP], verbs: ["patch"] }),
+  );
+  const { volumes } = find(all, "StatefulSet", "db-2").spec.template.spec;
+  expect(volumes.find(({ name }: Manifest) => name === "folder").projected.sources).toContainEqual({
+    configMap: { name: FOUNDED_MAP, optional: true },
+  });
 });
 
 test("the pods' commands form a cluster with the folder's procedures", {

@@ -318,11 +318,11 @@ test("neither empty disks nor old files found a new cluster over the archive", a
     tls: { ca, cert, key },
   });
   onTestFinished(() => admin.close());
-  // A node that would form a cluster lists its founding members.
-  const joining = { status: { role: "blank", members: [] } };
+  const joining = { status: { role: "blank" } };
+  const first = { status: { role: "blank", unavailableReason: expect.stringMatching(/is empty/) } };
   await expect
     .poll(() => admin.status(), { timeout: 90_000 })
-    .toMatchObject({ nodes: [joining, joining, joining] });
+    .toMatchObject({ nodes: [first, joining, joining] });
   await site.kill(1, 3, 4);
   for (const machine of [1, 3, 4]) removeDirectory(site.dir(machine));
   expect(await site.install(1, old(1))).toMatchObject(

@@ -1,12 +1,13 @@
 /** Checks what the chart's steps refuse, in a folder whose nodes do not exist. */
 
-import { cpSync, existsSync, mkdirSync, mkdtempSync, writeFileSync } from "node:fs";
+import { cpSync, existsSync, mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { pathToFileURL } from "node:url";
-import { afterAll, beforeAll, beforeEach, expect, test, vi } from "vitest";
+import { afterAll, beforeAll, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { markFolder } from "../../../src/deploy/folder/archive-marks.ts";
 import { type ClusterRecord, readSavedCluster } from "../../../src/deploy/folder/saved-cluster.ts";
+import { foundedKey } from "../../../src/deploy/kubernetes/chart-file.ts";
 import { checkRelease } from "../../../src/deploy/kubernetes/release-check.ts";
 import { prepareVolume } from "../../../src/deploy/kubernetes/volume.ts";
 import type { SetupCaller } from "../../../src/deploy/setup-events.ts";
@@ -95,6 +96,15 @@ test("an empty volume starts no cluster over an existing backup, or for a runnin
   mkdirSync(join(archive, "a".repeat(32)));
   writeFileSync(join(archive, "a".repeat(32), "object"), "");
   await expect(prepare()).rejects.toThrow(/already has the backup of a cluster/);
+  expect(existsSync(join(volume, "node"))).toBe(false);
+});
+
+test("an empty volume starts no cluster that the rollout has seen, even without an archive", async () => {
+  const key = join(dir, foundedKey(record));
+  writeFileSync(key, "yes");
+  onTestFinished(() => rmSync(key));
+  for (const archive of [record.archive, ""])
+    await expect(prepare({ archive })).rejects.toThrow(/has done so before.*helm uninstall/);
   expect(existsSync(join(volume, "node"))).toBe(false);
 });
 

@@ -72,7 +72,7 @@ node.key: {{ .node.key }}
       - { key: node.key, path: certs/node-own.key }
 {{- end }}
 
-{{/* A hook's account, which may only look at the nodes' pods and change their StatefulSets. */}}
+{{/* A hook's account, which may only look at the nodes' pods, change their StatefulSets and record the founding. */}}
 {{- define "balsa.account" -}}
 {{- $sets := list }}
 {{- $pods := list }}
@@ -91,6 +91,7 @@ rules:
   - { apiGroups: [apps], resources: [statefulsets, statefulsets/status], resourceNames: {{ toJson $sets }}, verbs: [get, patch, delete] }
   - { apiGroups: [apps], resources: [controllerrevisions], verbs: [get] }
   - { apiGroups: [""], resources: [pods], resourceNames: {{ toJson $pods }}, verbs: [get, patch] }
+  - { apiGroups: [""], resources: [configmaps], resourceNames: [balsa-founded], verbs: [patch] }
   - { apiGroups: [batch], resources: [jobs], resourceNames: [balsa-rollout], verbs: [delete] }
 ---
 apiVersion: rbac.authorization.k8s.io/v1

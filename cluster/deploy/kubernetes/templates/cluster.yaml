@@ -11,6 +11,11 @@ apiVersion: v1
 kind: ServiceAccount
 metadata: { name: balsa, annotations: {{ toJson .Values.serviceAccountAnnotations }} }
 ---
+# The rollout records here that the cluster has been founded, so Helm must not own any data.
+apiVersion: v1
+kind: ConfigMap
+metadata: { name: balsa-founded }
+---
 # For the hooks.
 apiVersion: v1
 kind: Secret

@@ -111,6 +111,7 @@ spec:
             defaultMode: 0440
             sources:
               {{- include "balsa.sources" (dict "files" $revision "certificates" (printf "balsa-node-%d" $id)) | nindent 14 }}
+              - configMap: { name: balsa-founded, optional: true }
               {{- range $path, $_ := $folder.code }}
               - secret: { name: {{ $revision }}, items: [{ key: {{ sha256sum $path | quote }}, path: {{ quote $path }} }] }
               {{- end }}
