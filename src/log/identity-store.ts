@@ -137,6 +137,15 @@ export function loadIdentity(disk: Disk, directory: string): StoredIdentity | nu
   return newest;
 }
 
+/** Returns the identity in a data directory, or null if it has no intact one. */
+export function storedIdentity(dir: string): Identity | null {
+  try {
+    return loadIdentity(new FsDisk(), join(dir, "log"))?.identity ?? null;
+  } catch {
+    return null;
+  }
+}
+
 /**
  * Checks a data directory's format without changing or locking it.
  * @throws LogOpenError UNKNOWN_VERSION

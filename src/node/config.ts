@@ -19,7 +19,7 @@ import type {
 } from "../ports/snapshot.ts";
 import type { Transport } from "../ports/transport.ts";
 import type { NodeId } from "../raft/entry.ts";
-import type { Founding } from "./membership/formation.ts";
+import type { FoundingRequest } from "./membership/formation.ts";
 import type { PeerVersions } from "./membership/peer-directory.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
 
@@ -139,7 +139,7 @@ export interface NodeParts {
   readonly fetcher: SnapshotFetcher;
   readonly environment: Environment;
   readonly logger: Logger;
-  readonly founding: Founding;
+  readonly founding: FoundingRequest;
   /** If omitted, a restart forgets which versions the peers run. */
   readonly peerVersions?: PeerVersions;
   /** If omitted, free space is not checked. */

@@ -1,25 +1,21 @@
 /**
- * The mark that lets a node with an empty directory found a cluster
- * (docs/decisions/consensus.md#founding). It is a file in the data directory, so it is lost together
- * with the data, and the node removes it once it belongs to any cluster.
+ * Writes the mark that lets a node with an empty directory found a cluster
+ * (docs/decisions/consensus.md#founding). It is a file in the data directory, which the node
+ * removes once it belongs to any cluster.
  */
 
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import { existsSync, readdirSync, writeFileSync } from "node:fs";
 import { join, resolve } from "node:path";
+import { storedIdentity } from "../log/identity-store.ts";
 import { OperatorError } from "../model/operator.ts";
-import type { Founding } from "../node/membership/formation.ts";
-import { messageOf } from "../std/error-message.ts";
 import { PRIVATE_FILE, syncPathNow } from "../std/files.ts";
-import { shellWord } from "../std/shell-command.ts";
-import { storedIdentity } from "./node-settings.ts";
 import { prepareDirectory } from "./start-checks.ts";
 
-const MARK = "found-cluster";
-const IGNORE_ARCHIVE = "ignore-archive\n";
+export const MARK = "found-cluster";
+/** The content of a mark that skips the check of the archive. Other marks are empty. */
+export const IGNORE_ARCHIVE = "ignore-archive\n";
 /** Without an identity, these names show that a node has run in the directory. */
 const NODE_FILES = /^(catalog\.db|main\.db|databases|log\.damaged-\d+)$/;
-/** The minimum interval between two attempts to list an archive that is not reachable. */
-const RETRY_MS = 2_000;
 
 export interface FoundOptions {
   /**
@@ -88,78 +84,4 @@ function namesIn(dir: string): string[] {
     // Whatever uses the directory next reports why it cannot be read.
     return [];
   }
-}
-
-interface MarkParts {
-  readonly dir: string;
-  /** Whether the node has no peers. */
-  readonly isAlone: boolean;
-  /** Null if the node has no archive. */
-  readonly archive: { readonly name: string; hasCluster(): Promise<boolean> } | null;
-}
-
-/** A node's view of the mark in its directory. */
-export class FoundingMark implements Founding {
-  readonly #parts: MarkParts;
-  readonly #path: string;
-  obstacle: Founding["obstacle"];
-  #isChecking = false;
-  #retryAtMs = 0;
-
-  constructor(parts: MarkParts) {
-    this.#parts = parts;
-    this.#path = join(parts.dir, MARK);
-    this.obstacle = unmarked(parts);
-  }
-
-  async check(): Promise<void> {
-    if (this.#isChecking || performance.now() < this.#retryAtMs) return;
-    if (this.obstacle === null || !existsSync(this.#path)) return;
-    this.#isChecking = true;
-    try {
-      await this.#read();
-    } catch (error) {
-      const text = `cannot found a cluster until the archive is known to have none: ${messageOf(error)}`;
-      this.obstacle = { text, isError: true };
-      this.#retryAtMs = performance.now() + RETRY_MS;
-    } finally {
-      this.#isChecking = false;
-    }
-  }
-
-  async #read(): Promise<void> {
-    const { archive, dir } = this.#parts;
-    const isChecked = archive !== null && readFileSync(this.#path, "utf8") !== IGNORE_ARCHIVE;
-    if (!isChecked || !(await archive.hasCluster())) {
-      if (existsSync(this.#path)) this.obstacle = null;
-      return;
-    }
-    this.remove();
-    const text =
-      `no cluster was founded, because ${archive.name} already has the backup of one. ` +
-      "If that is this node's cluster, mount the node's volume, start its peers, or use balsa restore. " +
-      `For another cluster, choose another archive, and repeat ${commandFor(dir)}, or add --ignore-archive`;
-    this.obstacle = { text, isError: true };
-  }
-
-  remove(): void {
-    if (!existsSync(this.#path)) return;
-    rmSync(this.#path, { force: true });
-    syncPathNow(this.#parts.dir);
-    this.obstacle = unmarked(this.#parts);
-  }
-}
-
-function commandFor(dir: string): string {
-  return `balsa found --dir ${shellWord(resolve(dir))}`;
-}
-
-function unmarked({ dir, isAlone }: MarkParts): Founding["obstacle"] {
-  const join = isAlone
-    ? "If other nodes have the data, list them in --peers"
-    : "It is waiting to join its peers, if they have a cluster";
-  const text =
-    `the data directory ${resolve(dir)} is empty. If this node has had data, check that its volume is mounted, ` +
-    `or restore a backup. ${join}. To found a new, empty cluster, run once: ${commandFor(dir)}`;
-  return { text, isError: false };
 }

@@ -1,14 +1,10 @@
 /** Converts and checks the options that a node gets from flags and variables. */
 
-import { join } from "node:path";
 import { readExtensions } from "../engine/shared/sqlite/extension-files.ts";
-import { FsDisk } from "../log/fs-disk.ts";
-import { loadIdentity } from "../log/identity-store.ts";
 import { variableWarnings } from "../model/environment-names.ts";
 import { type NodeOption, OPTION_LIST, type OptionValues } from "../model/node-options.ts";
 import { OperatorError } from "../model/operator.ts";
 import { checkOptions, type NodeOptions } from "../node/config.ts";
-import type { Identity } from "../ports/log.ts";
 import { messageOf } from "../std/error-message.ts";
 import { parseOptionText } from "./option-text.ts";
 
@@ -58,13 +54,4 @@ export function checkSettings(variables: { readonly [name: string]: string }): v
   const anyNode = { id: 1, dir: "data", listen: "127.0.0.1:4001", join: true };
   const node = toNodeOptions({ ...anyNode, ...Object.fromEntries(given) });
   checkOptions({ ...node, advertise: anyNode.listen }, "");
-}
-
-/** Returns the identity in a data directory, or null if it has no intact one. */
-export function storedIdentity(dir: string): Identity | null {
-  try {
-    return loadIdentity(new FsDisk(), join(dir, "log"))?.identity ?? null;
-  } catch {
-    return null;
-  }
 }

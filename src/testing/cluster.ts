@@ -119,8 +119,8 @@ export class TestCluster {
    * @example
    * await using cluster = await TestCluster.start({ nodes: 3 });
    * await cluster.connect().exec("CREATE TABLE city (name TEXT)");
-   * @throws BalsaError INVALID_ARGUMENT if an option is invalid; REFUSED if `dir` has had a cluster,
-   *   and all its nodes have lost their data
+   * @throws BalsaError INVALID_ARGUMENT if an option is invalid; REFUSED if `dir` has had a
+   *   cluster, and all its nodes have lost their data
    * @throws Error with the nodes' logs if a node cannot start or startup takes over 60 s. The
    *   cluster is then stopped.
    */

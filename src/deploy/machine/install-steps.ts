@@ -6,9 +6,9 @@
  */
 
 import { openStore } from "../../archive/open-store.ts";
+import { storedIdentity } from "../../log/identity-store.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { parseAddress } from "../../rpc/addresses.ts";
-import { storedIdentity } from "../../server/node-settings.ts";
 import { checkFree } from "../../server/start-checks.ts";
 import { messageOf } from "../../std/error-message.ts";
 import { shellWord } from "../../std/shell-command.ts";

@@ -15,7 +15,7 @@ import type { Admission, FormResult, Taken } from "../../wire/generated/messages
 import type { PeerTrust } from "./peer-trust.ts";
 
 /** An operator's request to found an empty cluster, which may arrive while the node is running. */
-export interface Founding {
+export interface FoundingRequest {
   /** Why the node must not found a cluster, as of the last check, or null if it may. */
   readonly obstacle: { readonly text: string; readonly isError: boolean } | null;
   /** Starts to update `obstacle`. */
@@ -25,7 +25,7 @@ export interface Founding {
 }
 
 export interface FormationParts {
-  readonly founding: Founding;
+  readonly founding: FoundingRequest;
   readonly environment: Environment;
   readonly logger: Logger;
   /** The founding members, or an empty list if the node is waiting to be added to a cluster. */
@@ -72,7 +72,9 @@ export class Formation {
     if (phase === "formed") this.#announce();
     if (phase !== "blank") this.#parts.founding.remove();
     else if (seed === null && first !== nodeId) {
-      const text = `this node's directory is empty: waiting to join its peers' cluster, or for node ${first} to found a new one (balsa found)`;
+      const text =
+        "this node's directory is empty: waiting to join its peers' cluster, " +
+        `or for node ${first} to found a new one (balsa found)`;
       this.#parts.logger.info({}, text);
     }
     this.#advance();

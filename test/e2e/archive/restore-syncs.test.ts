@@ -7,7 +7,7 @@ import { promisify } from "node:util";
 import { describe, expect, onTestFinished, test } from "vitest";
 import { readFileContent } from "../../../src/engine/shared/content/content-digest.ts";
 import { copyOne } from "../../../src/engine/shared/copies/copy-databases.ts";
-import { storedIdentity } from "../../../src/server/node-settings.ts";
+import { storedIdentity } from "../../../src/log/identity-store.ts";
 import { ArchivingCluster } from "../../archive/harness.ts";
 import { MAIN } from "../../cli/command.ts";
 import { freshPath } from "../../engine/support/engine-harness.ts";

@@ -11,7 +11,7 @@ import { foundedKey } from "../../../src/deploy/kubernetes/chart-file.ts";
 import { checkRelease } from "../../../src/deploy/kubernetes/release-check.ts";
 import { prepareVolume } from "../../../src/deploy/kubernetes/volume.ts";
 import type { SetupCaller } from "../../../src/deploy/setup-events.ts";
-import { storedIdentity } from "../../../src/server/node-settings.ts";
+import { storedIdentity } from "../../../src/log/identity-store.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa, MAIN, RunningCommand } from "../../cli/command.ts";
 

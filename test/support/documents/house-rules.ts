@@ -246,7 +246,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
     packages: ["better-sqlite3", "valibot"],
   },
   testing: {
-    values: ["std", "model", "tls", "client", "server/node-process.ts"],
+    values: ["std", "model", "tls", "client", "server/node-process.ts", "server/founding.ts"],
     types: [],
     packages: ["valibot"],
   },
