@@ -274,6 +274,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "engine/shared/copies/import-database.ts",
       "engine/supervisor/children/procedure-check.ts",
       "archive",
+      "log/identity-store.ts",
       "rpc/addresses.ts",
       "client/index.ts",
       "client/admin",
