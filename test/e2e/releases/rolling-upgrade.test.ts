@@ -4,6 +4,7 @@ import { expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
+import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa } from "../../cli/command.ts";
 import { loadPreviousRelease } from "./previous-release.ts";
 import { startWriter, underFullLoad } from "./writers.ts";
@@ -70,4 +71,24 @@ test("no writes are lost or fail during a rolling upgrade", {
   expect(verified.code, verified.out + verified.err).toBe(0);
   // A node that diverged would have repaired itself by now, so only its log shows that.
   expect(cluster.logTail(10_000)).not.toMatch(/diverg/);
+});
+
+test("a node with an empty directory replaces the first member of the previous release's cluster", {
+  timeout: 900_000,
+  tags: ["history"],
+}, async () => {
+  const { TestCluster } = await loadPreviousRelease();
+  await using cluster = await TestCluster.start({ directConnections: true });
+  await cluster.connect({ deadlineMs: WAIT_MS }).exec("CREATE TABLE t AS SELECT 7 AS n");
+  const old = cluster.node(1);
+  await old.stop();
+  removeDirectory(old.dir);
+  const node = new NodeProcess(old.options);
+  cluster.nodes[0] = node;
+  node.start();
+  const db = connect({ endpoints: [node.endpoint], discover: false, consistency: "stale" });
+  onTestFinished(() => db.close({ deadlineMs: 0 }));
+  const read = () => db.prepare("SELECT n FROM t").query();
+  await expect.poll(read, { timeout: WAIT_MS }).toMatchObject({ node: 1 });
+  await cluster.voter(1, WAIT_MS);
 });
