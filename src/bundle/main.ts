@@ -6,7 +6,7 @@
 import { appendFileSync, copyFileSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { build, type Metafile, type Plugin, transformSync } from "esbuild";
-import { hooksBinary } from "../engine/shared/sqlite/hooks-binary.ts";
+import { HOOKS_SOURCES, hooksBinary } from "../engine/shared/sqlite/hooks-binary.ts";
 import { nodeOption } from "../model/node-options.ts";
 import { type Exports, shareModules, shareTypes } from "./client-files.ts";
 
@@ -41,7 +41,7 @@ const GROUPS = [
 /** What a node reads apart from its programs. */
 const NODE_FILES = [
   ...["package.json", "proto/balsa", "dist/console/web"],
-  ...["dist/hooks", "src/engine/shared/sqlite/hooks.c"],
+  ...["dist/hooks", ...HOOKS_SOURCES],
 ];
 
 /** The dependencies that are needed at every start. All others are loaded from node_modules. */

@@ -17,7 +17,7 @@ import {
 import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
 import { enclosingGuard } from "../client/tracking/transaction-scope.ts";
 import { databaseNameOf, isDatabaseName } from "../model/databases.ts";
-import { BalsaError } from "../model/errors.ts";
+import { BalsaError, toFailure } from "../model/errors.ts";
 import { performance, sleep } from "../std/timers.ts";
 import type { GateClient } from "./gate-client.ts";
 import type { LocalReads } from "./local-reads.ts";
@@ -63,6 +63,7 @@ export class Replica implements LocalNode {
     this.#reads = reads;
     this.#id = id;
     this.#snapshots = snapshots;
+    snapshots.onDamage = (error) => gate.readFailed(toFailure(error));
     const { client, call } = resolveConnectOptions({ ...options, discover: false });
     this.#own = new Database(new Client(client), { ...call, observed: UNPUBLISHED });
   }

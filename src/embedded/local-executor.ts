@@ -29,6 +29,7 @@ interface Snapshots {
   acquire(database: string): Snapshot;
   share(snapshot: Snapshot): void;
   release(snapshot: Snapshot): void;
+  explain(snapshot: Snapshot, error: unknown): unknown;
 }
 
 /** Executes a statement, with the client's rules for parameters and integers. */
@@ -84,7 +85,12 @@ export class LocalExecutor implements SyncExecutor {
           this.#snapshots.release(snapshot);
           call?.end();
         };
-        return new LocalRows(rows, (values) => this.#toRow(prepared, values), failed, ended);
+        return new LocalRows(
+          rows,
+          (values) => this.#toRow(prepared, values),
+          (error) => failed(this.#snapshots.explain(snapshot, error)),
+          ended,
+        );
       });
     } catch (error) {
       return failed(error);
@@ -115,6 +121,8 @@ export class LocalExecutor implements SyncExecutor {
     const snapshot = this.#snapshots.acquire(this.#database);
     try {
       return read(this.#prepare(snapshot), snapshot);
+    } catch (error) {
+      throw this.#snapshots.explain(snapshot, error);
     } finally {
       this.#snapshots.release(snapshot);
     }

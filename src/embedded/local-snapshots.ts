@@ -48,6 +48,8 @@ interface LocalSnapshot {
 export class LocalSnapshots {
   /** Called before each read. */
   onRead = (_database: string): void => {};
+  /** Called with the error that makes the node repair a damaged file. */
+  onDamage = (_error: BalsaError): void => {};
   readonly #path: string;
   readonly #extensions: readonly Extension[];
   readonly #sweeper = setInterval(() => this.#sweep(), SWEEP_MS).unref();
@@ -176,7 +178,8 @@ export class LocalSnapshots {
       if (database === MAIN) connections.checks = this.#checks;
       this.#checkIndex(index);
       return { database, connections, executor, index, users: 0, isInTransaction: false };
-    } catch (error) {
+    } catch (thrown) {
+      const error = readers.explain(thrown, database);
       this.#putBack(connections);
       this.#checkAtMs = 0;
       if (!(error instanceof BalsaError)) throw catalogError(error);
@@ -185,9 +188,20 @@ export class LocalSnapshots {
       if (error.facts["fault"] === undefined) throw error;
       // The file is missing or lacks writes. It may have been replaced since it was opened.
       if (mayRetry) return this.#takeSnapshot(database, false);
-      const message = `this node's copy of database "${database}" is incomplete or damaged: read through node.db`;
-      throw new BalsaError("UNAVAILABLE", message, { cause: error });
+      throw this.#damaged(database, error);
     }
+  }
+
+  /** Returns the error for a statement that has failed, and has a damaged file repaired. */
+  explain({ database, connections }: LocalSnapshot, thrown: unknown): unknown {
+    const error = connections.readers.explain(thrown, database);
+    return error !== thrown && error instanceof BalsaError ? this.#damaged(database, error) : error;
+  }
+
+  #damaged(database: string, cause: BalsaError): BalsaError {
+    this.onDamage(cause);
+    const message = `this node's copy of database "${database}" is incomplete or damaged: read through node.db`;
+    return new BalsaError("UNAVAILABLE", message, { cause });
   }
 
   #checkIndex(index: number): void {

@@ -36,6 +36,7 @@ export const PROBLEMS = {
   DATABASE_REPAIRING: { severity: "warning", title: "A database is out of service on a node" },
   DATABASE_SET_ASIDE: { severity: "warning", title: "A copy of a database was set aside" },
   DATABASE_UNCHECKED: { severity: "warning", title: "A database was not checked" },
+  NO_CHECKSUMS: { severity: "warning", title: "A database lacks page checksums" },
 
   // Disks and data directories.
   DIRECTORY_MISSING: { severity: "critical", title: "A data directory is missing or replaced" },

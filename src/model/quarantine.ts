@@ -20,6 +20,8 @@ export interface Fault {
   readonly cause: "failed" | "corrupt" | "changed" | "diverged" | "outvoted";
   /** The details, for an operator. They may quote SQL. */
   readonly reason: string;
+  /** With `corrupt`: whether a page fails its checksum, which no statement can cause. */
+  readonly isPageDamage?: boolean | undefined;
   /** With `diverged`: the entry, and its effects on this node. */
   readonly mismatch?:
     | { readonly index: number; readonly digest: number; readonly detail: string }
@@ -46,6 +48,8 @@ export interface Quarantine extends QuarantineRequest {
   readonly generation: number;
 }
 
+type BrokenDatabase = Pick<Quarantine, "name" | "cause" | "isPageDamage">;
+
 /** Why a copied database is quarantined on a node that has missed the transfer of its image. */
 export const NOT_RECEIVED = "this node has not received its file";
 
@@ -59,11 +63,19 @@ export function databaseRepairing(name: string, fault?: QuarantineRequest): Bals
   return new BalsaError("DATABASE_REPAIRING", message, { facts });
 }
 
+/** Builds the error for a file that cannot be copied, because a page fails its checksum. */
+export function databaseDamaged(name: string, reason: string): BalsaError {
+  const message =
+    `this node's copy of database "${name}" is damaged: ${reason}. ` +
+    `Use another node's copy, or restore the database (${runbookOf("DATABASE_BROKEN")})`;
+  return new BalsaError("DATABASE_REPAIRING", message, { facts: { database: name } });
+}
+
 /**
  * Builds the error for a database without a usable copy. It omits the fault's reason, which may
  * quote another user's SQL.
  */
-export function databaseBroken(broken: Pick<Quarantine, "name" | "cause">): BalsaError {
+export function databaseBroken(broken: BrokenDatabase): BalsaError {
   const { name, cause } = broken;
   const why =
     cause === "changed"
@@ -79,7 +91,8 @@ export function databaseBroken(broken: Pick<Quarantine, "name" | "cause">): Bals
   return new BalsaError("DATABASE_BROKEN", message, { facts: { database: name } });
 }
 
-export function remedyOf({ name, cause }: Pick<Quarantine, "name" | "cause">): string {
+export function remedyOf({ name, cause, isPageDamage }: BrokenDatabase): string {
+  if (isPageDamage === true) return "restore the database from a backup, or salvage its file";
   const effect = cause === "changed" ? " to accept the file as it is" : "";
   const repair = `run balsa database repair ${name}${effect}`;
   if (name === DIRECTORY || name === SHARD_MARK)

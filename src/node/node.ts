@@ -392,8 +392,8 @@ export class Node implements NodeService {
         checker,
         contentReader,
       },
-      verdicts: engine.verdicts,
-      contents: engine.contents,
+      engine,
+      peers: this.#peers,
       raft: this.#raft,
       driver: this.#driver,
       writes: this.#writes,
@@ -472,6 +472,7 @@ export class Node implements NodeService {
       install: (snapshot) => this.#storage.install(snapshot),
       broken: (error) => this.#halt(toError(error)),
     });
+    this.#integrity.checkMembers();
     this.#raft.tickEvery(tickMs(this.#config), (lateMs) => this.#sweep(lateMs));
     this.#gate.start();
     if (!this.#integrity.resync.mayLead) this.#raft.step({ kind: "abstain", isAbstaining: true });
@@ -691,7 +692,7 @@ export class Node implements NodeService {
    * has.
    */
   get originIndex(): number {
-    return Math.max(this.#integrity.resync.originIndex, this.#integrity.databases.fetchedIndex);
+    return this.#integrity.fetchedIndex;
   }
 
   /** The state of this node's databases that are, or have been, out of service. */

@@ -65,8 +65,7 @@ export function notLeader(
  */
 export function refuseVacuum({ id, role, configuration }: RaftStatus): Failure | null {
   if (isSingleton(configuration, id)) {
-    const remedy =
-      "stop it, create a compact file with balsa export --dir, and import that file into a new cluster";
+    const remedy = "stop it, and run balsa vacuum --dir with its directory";
     return failure("REFUSED", `cannot vacuum a single-node cluster while it is running: ${remedy}`);
   }
   if (role !== "leader") return null;

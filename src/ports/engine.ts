@@ -214,6 +214,10 @@ export interface DatabaseHealth {
   readonly fetchedIndex?: LogIndex | undefined;
   /** How many images the log has published, if any. The log alone cannot rebuild those. */
   readonly imageCount?: number | undefined;
+  /** The first few databases whose files lack page checksums, and the number of all. */
+  readonly withoutChecksums?:
+    | { readonly names: readonly string[]; readonly count: number }
+    | undefined;
 }
 
 /** A request to return a quarantined database to service, by applying its saved entries. */
@@ -447,6 +451,11 @@ export interface Engine {
   readonly largest?: readonly DatabaseSize[];
   /** Returns the batches that drop the uploads of `NamedUsage.abandoned`, once per report. */
   takeUploadDrops?(): Uint8Array[];
+  /**
+   * Sets whether new files and copies may have page checksums, which is the default. They must not
+   * while a member is too old to update them.
+   */
+  allowChecksums?(isAllowed: boolean): void;
   /** The databases in which all requests count as those of its tokens. */
   readonly untrusted?: { has(database: string): boolean };
   /** @param isAfterCrash makes the writer open no database until it has received the quarantines */

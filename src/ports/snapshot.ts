@@ -237,6 +237,8 @@ export interface DamagedDatabase {
    * since.
    */
   readonly generation?: number;
+  /** See `Fault`. */
+  readonly isPageDamage?: boolean;
 }
 
 export interface DamageReporter {

@@ -7,6 +7,7 @@ import { Databases } from "../client/database/databases.ts";
 import type { LoadTarget } from "../client/database/load-database.ts";
 import type { Database } from "../client/index.ts";
 import { requestAutoVacuum, vacuumInto } from "../engine/shared/content/whole-file.ts";
+import { addChecksums, removeChecksums } from "../engine/shared/copies/checksum-files.ts";
 import { copySeed } from "../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
 import { MAIN } from "../model/databases.ts";
@@ -32,8 +33,8 @@ export function loadFile(
   const { signal, onEvent } = operation;
   return load(db, { name, replace }, operation, async (path, expect) => {
     const bytes = statSync(source, { throwIfNoEntry: false })?.size ?? 0;
-    // A named database is rebuilt, which needs a second copy.
-    await requireLocalSpace(dirname(path), name === MAIN ? bytes : 2 * bytes, ELSEWHERE);
+    // The file is rebuilt, which needs a second copy.
+    await requireLocalSpace(dirname(path), 2 * bytes, ELSEWHERE);
     await expect(bytes);
     await copySeed(
       source,
@@ -45,10 +46,11 @@ export function loadFile(
     const isRebuilt = withDatabaseFile(path, { extensions }, (database) => {
       if (name === MAIN || !requestAutoVacuum(database)) return false;
       onEvent({ kind: "progress", progress: { step: "compacting the copy" } });
-      vacuumInto(database, `${path}.rebuilt`);
+      vacuumInto(database, `${path}.rebuilt`, { withChecksums: true });
       return true;
     });
     if (isRebuilt) await rename(`${path}.rebuilt`, path);
+    else addChecksums(path, extensions);
   });
 }
 
@@ -69,6 +71,7 @@ export async function load<T>(
   try {
     await Databases.load(db.databases, target, { signal }, async (expect) => {
       result = await write(path, expect);
+      if (await hasOldMember(db)) removeChecksums(path);
       const file = await open(path);
       opened = file;
       // From here on, a killed process leaves no local file.
@@ -90,4 +93,10 @@ export async function load<T>(
     await opened?.close();
     await rm(dir, { recursive: true, force: true });
   }
+}
+
+/** Whether a node has a release before 0.5.0, which would not update page checksums. */
+async function hasOldMember(db: Database): Promise<boolean> {
+  const { nodes } = await db.status();
+  return nodes.some(({ status }) => status !== null && /^0\.[0-4]\./.test(status.version));
 }

@@ -8,7 +8,10 @@ import { findWrites, REPLACED_SQL } from "../archive/search.ts";
 import type { Database } from "../client/index.ts";
 import { extractDatabase } from "../engine/shared/copies/export-database.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
+import { isMarked } from "../engine/shared/sqlite/page-checksums.ts";
 import { Catalog, catalogPath } from "../engine/shared/tables/catalog.ts";
+import { addChecksumsIn } from "../engine/supervisor/children/add-checksums.ts";
+import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import type { OnEvent, Operation } from "../model/operator.ts";
 import type { ArchivedWrite } from "../wire/generated/messages.ts";
 import { load } from "./load.ts";
@@ -54,6 +57,12 @@ export function rewindDatabase(
       ];
     });
     extractDatabase(path, name);
+    const { extensions } = task;
+    const { signal } = operation;
+    if (isMarked(path) === false)
+      await withFileWorker({ dir: dirname(path), extensions, signal, isScratch: true }, (worker) =>
+        addChecksumsIn(worker, path),
+      );
     return result;
   });
 }

@@ -8,6 +8,7 @@ import { copyFile, mkdir, mkdtemp, rename, rm } from "node:fs/promises";
 import { join, resolve } from "node:path";
 import type { Leftovers } from "../archive/fetch-copy.ts";
 import type { DatabaseSeed } from "../engine/offline/restored-seed.ts";
+import { addChecksums } from "../engine/shared/copies/checksum-files.ts";
 import {
   checkSeed,
   copySeed,
@@ -147,6 +148,7 @@ async function fill(
   const [ownCatalog = ""] = catalogs;
   if (catalog === undefined) createCatalogSeed(ownCatalog);
   else await rename(catalog, ownCatalog);
+  addChecksums(ownCatalog);
   await distribute(catalogs, (path) => finishSeed(path, at, settings, "OFF"));
   for (const main of mains) linkMain(main, catalogOf(main)[0]?.id ?? MAIN_ID);
   await rm(scratch, { recursive: true });
@@ -170,7 +172,11 @@ export function fileSeed(
   extensions: readonly KnownExtension[],
   onEvent: OnEvent,
 ): Seed {
-  const check = (copy: string) => checkImport(file, copy, extensions, onEvent);
+  const check = (copy: string) => {
+    checkImport(file, copy, extensions, onEvent);
+    onEvent({ kind: "progress", progress: { step: "adding page checksums" } });
+    addChecksums(copy, extensions);
+  };
   return { databases: [{ id: MAIN_ID, file, settings: null }], ...BEGIN, check };
 }
 

@@ -32,6 +32,7 @@ let clock: Clock;
 let events: string[];
 let scopes: DigestScope[];
 let applied: number;
+let fetchedIndex: number;
 let proposed: Uint8Array[];
 let sent: { readonly to: number; readonly report: ContentReport }[];
 let reading: DigestEvents | null;
@@ -45,7 +46,7 @@ beforeEach(() => {
   [events, proposed, sent] = [[], [], []];
   [reading, transaction] = [null, null];
   role = "follower";
-  [scopes, applied] = [[], 0];
+  [scopes, applied, fetchedIndex] = [[], 0, 0];
   begin([1, 2, 3]);
 });
 
@@ -73,6 +74,7 @@ function begin(voters: number[], clusterId = "80000000", learners: number[] = []
     },
     contentCheckMs: DAY_MS,
     clusterId: () => clusterId,
+    fetchedIndex: () => fetchedIndex,
     refuseCheck: () => (role === "leader" ? null : failure("NOT_LEADER", "ask the leader")),
     driver: {
       get applied() {

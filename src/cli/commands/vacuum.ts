@@ -5,18 +5,25 @@
  */
 
 import { setTimeout as sleep } from "node:timers/promises";
-import type { Command } from "commander";
+import { type Command, Option } from "commander";
 import { ProgressDeadline, statusOfNode } from "../../client/admin/progress-deadline.ts";
 import type { ClusterAdmin } from "../../client/index.ts";
+import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { BalsaError } from "../../model/errors.ts";
+import type { ExtensionOptions } from "../../model/extension.ts";
+import type { Compacted } from "../../ports/snapshot.ts";
+import { vacuumStopped } from "../../recovery/vacuum-stopped.ts";
 import { type ConnectionOptions, connectionOptions, withAdmin } from "../connection-options.ts";
-import { parseId } from "../options.ts";
+import { nodeFlag, parseId } from "../options.ts";
 import { CliError, EXIT, type ExitCode, type Finish, type Output } from "../result.ts";
 import { untilInterrupt, withInterrupt } from "../shutdown.ts";
 
 interface VacuumOptions extends ConnectionOptions {
   /** The node to compact. Defaults to all nodes. */
   readonly node?: number;
+  /** The data directory of a stopped node, used instead of `endpoints`. */
+  readonly dir?: string;
+  readonly extension?: readonly ExtensionOptions[];
 }
 
 const POLL_MS = 200;
@@ -34,12 +41,38 @@ const TRANSFERS_MAX = 10;
 
 export function define(command: Command, output: Output, finish: Finish): void {
   command.description(
-    "reclaim unused disk space, one node at a time, while the cluster stays online",
+    "reclaim unused disk space and add missing page checksums, one node at a time, while the cluster stays online",
   );
   connectionOptions(command, "for a node to make progress", 3_600_000);
   command
     .option("--node <id>", "only this node (default: all)", parseId)
-    .action(async (options) => finish(await vacuumNodes(options, output)));
+    .addOption(
+      new Option(
+        "--dir <dir>",
+        "instead of --endpoints: data directory of a stopped node",
+      ).conflicts("node"),
+    )
+    .addOption(nodeFlag("extensions"))
+    .action(async (options: VacuumOptions) => {
+      if (options.dir === undefined) finish(await vacuumNodes(options, output));
+      else await vacuumDirectory(options.dir, options, output);
+    });
+}
+
+async function vacuumDirectory(
+  dir: string,
+  { extension = [] }: VacuumOptions,
+  output: Output,
+): Promise<void> {
+  const compacted = await withInterrupt("no data was changed", (signal) =>
+    vacuumStopped(dir, readExtensions(extension), signal),
+  );
+  report(dir, compacted, output);
+}
+
+function report(where: string, { before, after, skipped }: Compacted, output: Output): void {
+  output.out(`${where}: ${before} bytes before, ${after} after\n`);
+  for (const line of skipped) output.err(`warning: ${where}: ${line}\n`);
 }
 
 /** Progress so far, reported after Ctrl-C. */
@@ -84,13 +117,11 @@ async function compactAll(
     try {
       if (members.length > 1) await stepDown(admin, id);
       state.current = id;
-      const { before, after, skipped } = await withAdmin(
-        { ...options, deadlineMs: CALL_MS_MAX },
-        (longRunning) => whileCompacting(admin, id, deadlineMs, longRunning.vacuum(id)),
+      const compacted = await withAdmin({ ...options, deadlineMs: CALL_MS_MAX }, (longRunning) =>
+        whileCompacting(admin, id, deadlineMs, longRunning.vacuum(id)),
       );
       state.compacted.push(id);
-      output.out(`node ${id}: ${before} bytes before, ${after} after\n`);
-      for (const line of skipped) output.err(`warning: node ${id}: ${line}\n`);
+      report(`node ${id}`, compacted, output);
     } catch (error) {
       // After any other error, such as a timeout or a broken connection, the node may still be
       // compacting.

@@ -1,6 +1,6 @@
 /**
- * Prepares restored files to seed a new cluster. No file is rebuilt, because some usable schemas
- * cannot be.
+ * Prepares restored files to seed a new cluster. Only a file without page checksums is rebuilt, and
+ * only if its schema allows that.
  */
 
 import type { ClusterSettings } from "../../model/settings.ts";
@@ -10,6 +10,7 @@ import { fileSize } from "../../std/files.ts";
 import { catalogOf } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 import { Catalog, catalogPath, databasePath } from "../shared/tables/catalog.ts";
+import { addChecksumsIn } from "../supervisor/children/add-checksums.ts";
 import { Abandoned, type FileWorker } from "../supervisor/children/file-worker-client.ts";
 
 /** The plain file of a database, and its pragma settings. */
@@ -36,7 +37,11 @@ export async function prepareSeed(
   for (const { id, name } of catalogOf(path)) {
     if (unrestored.some((one) => one.id === id)) continue;
     const file = databasePath(path, id);
-    const settings = await worker.attempt("stripForSeed", file, fileSize(file)).catch((error) => {
+    const prepare = async () => {
+      await addChecksumsIn(worker, file);
+      return worker.attempt("stripForSeed", file, fileSize(file));
+    };
+    const settings = await prepare().catch((error) => {
       if (!/^SQLITE_(CORRUPT|NOTADB|ERROR|CONSTRAINT)/.test(error.code)) throw error;
       return new Abandoned(messageOf(error));
     });

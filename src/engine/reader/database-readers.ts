@@ -4,16 +4,22 @@
  */
 
 import { existsSync } from "node:fs";
-import { MAIN } from "../../model/databases.ts";
+import { CATALOG, CATALOG_ID, MAIN } from "../../model/databases.ts";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import { databaseRepairing, type Fault } from "../../model/quarantine.ts";
 import type { CatalogRead } from "../../ports/engine.ts";
 import { encodeCatalogAnswer } from "../../wire/catalog-codec.ts";
 import type { ReaderEngine } from "../shared/ipc/child-engines.ts";
-import { faultOf, isDamage } from "../shared/sqlite/engine-fault.ts";
+import { corruption, faultOf, isDamage, isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../shared/sqlite/open-files.ts";
-import { catalogPath, databasePath, type ServedRow } from "../shared/tables/catalog.ts";
+import { pageDamage } from "../shared/sqlite/page-checksums.ts";
+import {
+  catalogDamage,
+  catalogPath,
+  databasePath,
+  type ServedRow,
+} from "../shared/tables/catalog.ts";
 import { answerFromCatalog } from "./catalog-queries.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
@@ -93,38 +99,46 @@ export class DatabaseReaders implements ReaderEngine {
     isTenant = token !== undefined,
   ): ReadChunk {
     this.#use = null;
-    // main has no tokens of its own, and a read that misses its replaced file is retried.
-    if (this.#isHeld && database !== MAIN) this.#catalog.hold();
-    this.#use = this.#held.get(database) ?? this.#begin(database);
-    // The name may belong to a new database before the node learns that the token has ended with
-    // the old one.
-    if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
-      throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
     this.#name = database;
-    this.#request = isTenant ? "token" : "read";
-    fileLimits.impose(this.#request);
     try {
+      // main has no tokens of its own, and a read that misses its replaced file is retried.
+      if (this.#isHeld && database !== MAIN) this.#catalog.hold();
+      this.#use = this.#held.get(database) ?? this.#begin(database);
+      // The name may belong to a new database before the node learns that the token has ended with
+      // the old one.
+      if (token !== undefined && this.#catalog.tokens.find(token)?.database !== database)
+        throw new BalsaError("UNAUTHENTICATED", "the token was removed while the request waited");
+      this.#request = isTenant ? "token" : "read";
+      fileLimits.impose(this.#request);
       return this.#current.start(statement);
     } catch (error) {
-      throw this.#explain(error);
+      throw this.explain(error);
     }
   }
 
-  /** Turns corruption into an error that makes the node quarantine it. */
-  #explain(error: unknown): unknown {
-    const row = this.#open.get(this.#name)?.row;
+  /** Turns corruption into an error that makes the node repair the database or the catalog. */
+  explain(error: unknown, name = this.#name): unknown {
+    if (!(error instanceof SqlError || isSqliteError(error))) return error;
+    const ofCatalog = catalogDamage(this.#options.path) !== null;
+    // A virtual table may report a damaged page with another code.
     const isCorrupt =
-      error instanceof SqlError && /^SQLITE_(CORRUPT(_INDEX)?|NOTADB)$/.test(error.code);
-    return row !== undefined && isCorrupt
-      ? unusable(row, { cause: "corrupt", reason: error.message })
-      : error;
+      pageDamage.peek() !== null || /^SQLITE_(CORRUPT(_INDEX)?|NOTADB)$/.test(error.code);
+    if (!isCorrupt) return error;
+    const fault = corruption(error.message);
+    if (ofCatalog) return databaseRepairing(name, { ...fault, id: CATALOG_ID });
+    const row = this.#open.get(name)?.row;
+    return row === undefined ? error : unusable(row, fault);
   }
 
   readCatalog(query: CatalogRead): ReadChunk {
     this.#use = null;
-    if (this.#isHeld) this.#catalog.hold();
-    const answer = answerFromCatalog(query, this.#catalog, this.#options.path);
-    return { bytes: encodeCatalogAnswer(answer), done: true };
+    try {
+      if (this.#isHeld) this.#catalog.hold();
+      const answer = answerFromCatalog(query, this.#catalog, this.#options.path);
+      return { bytes: encodeCatalogAnswer(answer), done: true };
+    } catch (error) {
+      throw this.explain(error, CATALOG);
+    }
   }
 
   /**
@@ -200,7 +214,7 @@ export class DatabaseReaders implements ReaderEngine {
     try {
       return this.#current.next(step);
     } catch (error) {
-      throw this.#explain(error);
+      throw this.explain(error);
     }
   }
 

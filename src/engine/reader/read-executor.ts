@@ -5,7 +5,7 @@
  */
 
 import { performance } from "node:perf_hooks";
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
 import { BalsaError, SqlError } from "../../model/errors.ts";
 import type { Extension } from "../../model/extension.ts";
 import { DEFAULT_LIMITS, type Limits, limitExceeded } from "../../model/limits.ts";
@@ -18,6 +18,7 @@ import { isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../shared/sqlite/extension-files.ts";
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
 import { localTime } from "../shared/sqlite/local-time.ts";
+import { openConnection } from "../shared/sqlite/page-checksums.ts";
 import { givesOneRow } from "../shared/statement/bytecode.ts";
 import {
   bindArguments,
@@ -80,7 +81,7 @@ interface OpenQuery {
 }
 
 export function openForReading(path: string): Database.Database {
-  return new Database(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+  return openConnection(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
 }
 
 /** Throws BalsaError and SqlError for failed queries. */

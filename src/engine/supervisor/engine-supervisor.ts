@@ -129,6 +129,9 @@ export class EngineSupervisor implements Engine, Compactor {
   #databaseBytes = 0;
   largest: readonly DatabaseSize[] = [];
   #abandoned: string[] = [];
+  #allowsChecksums = true;
+  /** The ids of the quarantined databases, as of the writer's last report. */
+  #quarantined = "";
 
   constructor(options: EngineSupervisorOptions) {
     this.#supply = new ChildSupply(supplyOptions(options));
@@ -141,6 +144,7 @@ export class EngineSupervisor implements Engine, Compactor {
       logger: options.logger,
       keepMs: options.copyKeepMs ?? 120_000,
       databaseBytes: () => this.#databaseBytes,
+      allowsChecksums: () => this.#allowsChecksums,
     });
     const path = join(options.dir, "main.db");
     this.#seal = new FileSeal(path);
@@ -159,6 +163,13 @@ export class EngineSupervisor implements Engine, Compactor {
       snapshotMsMax: this.#snapshotMsMax,
       databaseBytes: () => this.#databaseBytes,
     });
+  }
+
+  allowChecksums(isAllowed: boolean): void {
+    if (isAllowed === this.#allowsChecksums) return;
+    this.#allowsChecksums = isAllowed;
+    this.#snapshots.forgetCopies();
+    for (const writer of this.#writers) writer.allowChecksums(isAllowed);
   }
 
   takeUploadDrops(): Uint8Array[] {
@@ -275,13 +286,20 @@ export class EngineSupervisor implements Engine, Compactor {
       ready: (state) => {
         // Do not start readers on a file that another program has modified.
         if (state.changed === undefined) this.#pool.start();
+        if (!this.#allowsChecksums) writer.allowChecksums(false);
         events.ready(state);
       },
       executed: (id, outcome, samples) => events.executed(id, outcome, samples),
       applied: (last, mismatch) => events.applied(last, mismatch),
       committed: (last) => events.committed(last),
       recovered: (next) => events.recovered?.(next),
-      health: (health) => events.health?.(health),
+      health: (health) => {
+        const quarantined = health.quarantined.map(({ id }) => id).join();
+        // A copy may be of a file that has turned out to be wrong, or has been repaired since.
+        if (quarantined !== this.#quarantined) this.#snapshots.forgetCopies();
+        this.#quarantined = quarantined;
+        events.health?.(health);
+      },
       trust: (changes) => this.untrusted.update(changes),
       using: (id) => events.using?.(id),
       tablesWritten: (tables) => events.tablesWritten?.(tables),

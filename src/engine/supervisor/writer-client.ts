@@ -215,6 +215,11 @@ export class WriterClient implements Writer {
     if (this.#state === "open") this.#child?.send(TO_WRITER.trace, 0);
   }
 
+  allowChecksums(isAllowed: boolean): void {
+    if (this.#state !== "open") return;
+    this.#child?.send(TO_WRITER.allowChecksums, 0, encodeJson(isAllowed));
+  }
+
   limitSpace(limit: SpaceLimit): void {
     if (this.#state !== "open") return;
     this.#child?.send(TO_WRITER.limitSpace, 0, encodeJson(limit));

@@ -5,7 +5,7 @@
  */
 
 import { createHash } from "node:crypto";
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
 import { CATALOG_ID } from "../../model/databases.ts";
 import type { Extension } from "../../model/extension.ts";
 import type { ContentDigests, DatabaseContent } from "../../ports/snapshot.ts";
@@ -26,6 +26,7 @@ import {
 } from "../shared/content/round-file.ts";
 import { isDamage, isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../shared/sqlite/extension-files.ts";
+import { openConnection, pageDamage, scrub } from "../shared/sqlite/page-checksums.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../shared/tables/catalog.ts";
 import { decodeSettings } from "../shared/tables/cluster-settings.ts";
 import { TokenReader } from "../shared/tables/token-table.ts";
@@ -124,7 +125,7 @@ export class ContentSnapshot {
   }
 
   #connect(path: string): Database.Database {
-    const database = new Database(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
+    const database = openConnection(path, { readonly: true, timeout: BUSY_TIMEOUT_MS });
     loadExtensions(database, this.#extensions);
     return database;
   }
@@ -142,6 +143,12 @@ export class ContentSnapshot {
     if (database === undefined)
       return unreadContent(file, fault === null ? lost : "is quarantined");
     const all = readAll(database, (table, rows) => progress(tableName(file, table), rows));
+    // A damaged page of an index is found now, while the other nodes' copies are still intact.
+    try {
+      scrub(database);
+    } catch (error) {
+      if (pageDamage.take() !== null) all.push(unreadable(SCHEMA_NAME, error));
+    }
     const settings = id === CATALOG_ID ? settingsOf(database) : null;
     this.#release(id);
     // A damaged file has no vote, or it could outvote the only intact copy.

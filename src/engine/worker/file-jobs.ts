@@ -5,6 +5,7 @@
 
 import type { KnownExtension } from "../../model/extension.ts";
 import { inspectFile } from "../shared/content/whole-file.ts";
+import { addChecksums } from "../shared/copies/checksum-files.ts";
 import {
   acceptFiles,
   copyAsBase,
@@ -15,6 +16,7 @@ import {
 import { makePlain, stripForSeed } from "../shared/copies/export-database.ts";
 import { exposePart, readCatalog, readContents } from "../shared/data-dir/pack.ts";
 import { learnNames } from "../shared/sqlite/extension-names.ts";
+import { isMarked } from "../shared/sqlite/page-checksums.ts";
 import { tryProcedures } from "../writer/procedure/procedure-module.ts";
 import { readCatalogState } from "./catalog-file.ts";
 import { digestFile, openRound, prepareRound } from "./digest-jobs.ts";
@@ -45,6 +47,8 @@ const JOBS = {
   useOwnFile,
   compactFile,
   writeBack,
+  addChecksums,
+  isMarked,
   makePlain,
   stripForSeed,
   rollForward,

@@ -8,6 +8,7 @@ import { skipSyncs } from "../../std/files.ts";
 import { ChildChannel } from "../shared/ipc/child-channel.ts";
 import { type ChildArguments, FROM_FILE_WORKER } from "../shared/ipc/pipe-messages.ts";
 import { hooksBinary } from "../shared/sqlite/hooks-binary.ts";
+import { pageDamage } from "../shared/sqlite/page-checksums.ts";
 import { type JobError, type JobInput, type JobName, runJob } from "./file-jobs.ts";
 
 interface Request {
@@ -34,6 +35,7 @@ export async function runFileWorker({ extensions, isScratch }: ChildArguments): 
     channel.send(FROM_FILE_WORKER.progress, 0, serialize(progress));
     channel.flush();
   };
+  pageDamage.onFound = (damage) => channel.send(FROM_FILE_WORKER.damage, 0, serialize(damage));
   for (;;) {
     channel.receive();
     for (const { name, input } of requests.splice(0)) {
@@ -41,7 +43,10 @@ export async function runFileWorker({ extensions, isScratch }: ChildArguments): 
         // As part of a job, a missing binary is reported with its advice.
         if (mustSkipSyncs) skipAllSyncs();
         mustSkipSyncs = false;
-        const result = await runJob(name, input, extensions, report);
+        // Damage is reported even if the job has handled the error.
+        const result = await runJob(name, input, extensions, report).finally(() =>
+          pageDamage.take(),
+        );
         channel.send(FROM_FILE_WORKER.done, 0, serialize(result));
       } catch (error) {
         const { code } = error as NodeJS.ErrnoException;

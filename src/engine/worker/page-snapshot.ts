@@ -4,9 +4,10 @@
  * and https://sqlite.org/walformat.html.
  */
 
-import { closeSync, fstatSync, openSync, readSync, statSync } from "node:fs";
+import { closeSync, fstatSync, openSync, readSync, realpathSync, statSync } from "node:fs";
 import type { Database } from "better-sqlite3";
 import { openDatabaseFile } from "../shared/sqlite/database-file.ts";
+import { hasChecksums, verifyPages } from "../shared/sqlite/page-checksums.ts";
 
 const PAGE_COUNT_OFFSET = 28;
 const WAL_HEADER_BYTES = 32;
@@ -20,7 +21,7 @@ export interface PageSnapshot {
   readonly pageCount: number;
   /** Includes every page that has changed since the file was pinned, in no order. */
   readonly recent: Iterable<number>;
-  /** Fills `target` with consecutive pages. */
+  /** Fills `target` with consecutive pages. @throws SqliteError if one fails its checksum */
   read(first: number, target: Buffer): void;
 }
 
@@ -59,6 +60,7 @@ export class PinnedFile {
   snapshot(): PageSnapshot {
     const { pageBytes } = this;
     const inWal = this.#pagesInWal();
+    const path = hasChecksums(this.#connection) ? realpathSync(this.#connection.name) : null;
     const read = (first: number, target: Buffer) => {
       readPadded(this.#file, target, first * pageBytes);
       for (let at = 0; at < target.length; at += pageBytes) {
@@ -67,6 +69,7 @@ export class PinnedFile {
         if (readSync(this.#wal, target, at, pageBytes, position) < pageBytes)
           throw new Error("the WAL is truncated");
       }
+      if (path !== null) verifyPages(path, target, pageBytes, first + 1);
     };
     const header = Buffer.alloc(pageBytes);
     read(0, header);

@@ -2,12 +2,12 @@
 
 import { statfsSync } from "node:fs";
 import { dirname } from "node:path";
-import Database from "better-sqlite3";
 import type { Extension } from "../../model/extension.ts";
 import { requestAutoVacuum, vacuumInto } from "../shared/content/whole-file.ts";
 import { COPY_PAGES } from "../shared/copies/copy-databases.ts";
 import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
+import { hasChecksums, openConnection } from "../shared/sqlite/page-checksums.ts";
 
 /**
  * The free space that must remain after making a copy. It is small, because such copies are made
@@ -22,6 +22,8 @@ export interface FileCompaction {
   readonly to: string;
   /** Whether a file without auto-vacuum stays so. By default, it gets the incremental mode. */
   readonly keepsMode?: boolean;
+  /** Whether a file without page checksums gets them. One that has them always keeps them. */
+  readonly addsChecksums?: boolean;
 }
 
 /**
@@ -29,7 +31,7 @@ export interface FileCompaction {
  * @returns false if that is not worthwhile
  */
 export function compactFile(
-  { path, to, keepsMode = false }: FileCompaction,
+  { path, to, keepsMode = false, addsChecksums = false }: FileCompaction,
   extensions: readonly Extension[] = [],
 ): boolean {
   removeDatabaseFiles(to);
@@ -37,11 +39,13 @@ export function compactFile(
     const number = (pragma: string) => Number(database.pragma(pragma, { simple: true }));
     const freePages = number("freelist_count");
     const usedBytes = (number("page_count") - freePages) * number("page_size");
-    if (freePages === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
+    const hadChecksums = hasChecksums(database);
+    const isConverted = addsChecksums && !hadChecksums;
+    if (!isConverted && freePages === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;
     // Writing the copy back needs as much space again in the WAL.
     checkSpace(2 * usedBytes, dirname(to));
     if (!keepsMode) requestAutoVacuum(database);
-    vacuumInto(database, to);
+    vacuumInto(database, to, { withChecksums: hadChecksums || isConverted });
     return true;
   });
 }
@@ -50,7 +54,7 @@ export function compactFile(
  * Overwrites a database with its copy in one transaction, which is safe for readers and in a crash.
  */
 export async function writeBack({ path, to }: FileCompaction): Promise<void> {
-  const copy = new Database(to, { readonly: true });
+  const copy = openConnection(to, { readonly: true });
   await copy.backup(path, { progress: () => COPY_PAGES }).finally(() => copy.close());
   withDatabaseFile(path, {}, (database) => database.pragma("wal_checkpoint(TRUNCATE)"));
 }

@@ -6,6 +6,7 @@
  * Any fault terminates the process, after the reason has been sent to the node.
  */
 
+import { join } from "node:path";
 import { performance } from "node:perf_hooks";
 import type { QuarantineRequest } from "../../model/quarantine.ts";
 import type { ClusterSettings } from "../../model/settings.ts";
@@ -39,8 +40,10 @@ import {
 } from "../shared/ipc/pipe-messages.ts";
 import { hostMonotonicMs } from "../shared/ipc/running-job.ts";
 import { SampleEncoder } from "../shared/ipc/sample-frames.ts";
-import { FileChanged } from "../shared/sqlite/engine-fault.ts";
+import { CatalogDamaged, FileChanged } from "../shared/sqlite/engine-fault.ts";
+import { pageDamage } from "../shared/sqlite/page-checksums.ts";
 import { statementMeter } from "../shared/statement/statement-meter.ts";
+import { catalogDamage } from "../shared/tables/catalog.ts";
 import type { Copier } from "./checkpointer-client.ts";
 import { Checkpoints } from "./checkpoints.ts";
 import { DatabaseTurns } from "./turns.ts";
@@ -130,7 +133,11 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
       channel.reuse();
       invariant(lock !== null, "the writer's lock is held");
     }
-  } catch (error) {
+  } catch (thrown) {
+    const damage = catalogDamage(join(given.dir, "main.db"));
+    const error = damage === null ? thrown : new CatalogDamaged(damage);
+    // The next writer then reports the damage, with the state that the seal had.
+    if (error instanceof CatalogDamaged && engine === null) parts.seal.note(error.message, null);
     if (error instanceof FileChanged && engine !== null) {
       copier?.stop(STOP_MS_MAX);
       parts.seal.note(error.message, engine.state);
@@ -166,10 +173,17 @@ function callsProcedure({ type, id, payload }: Call): boolean {
 /** Reads the state from the seal if possible, to avoid opening the modified database. */
 function changedState({ what, state }: FileCheck & { kind: "changed" }, parts: WriterParts) {
   if (state !== null) return { ...state, changed: what };
-  const engine = parts.open();
-  const found = { ...engine.state, changed: what };
-  engine.close();
-  return found;
+  try {
+    const engine = parts.open();
+    const found = { ...engine.state, changed: what };
+    engine.close();
+    return found;
+  } catch (error) {
+    const advice =
+      "If a majority of the nodes is serving, start this node with an empty directory. Otherwise, restore a backup";
+    pageDamage.take();
+    throw new Error(`catalog.db is unusable: ${what}. ${advice}`, { cause: error });
+  }
 }
 
 /** Holds the lock on a modified file until the node closes the writer. */
@@ -301,6 +315,8 @@ class WriterLoop {
         return this.#sendSpaceUsed();
       case TO_WRITER.limitSpace:
         return engine.space?.setLimit(decodeJson(payload) as SpaceLimit);
+      case TO_WRITER.allowChecksums:
+        return engine.allowChecksums?.(decodeJson<boolean>(payload));
       case TO_WRITER.reportTables:
         this.#reportsTables = decodeJson<boolean>(payload);
         return;

@@ -257,6 +257,11 @@ export class PeerDirectory {
     return (this.#commandVersions.get(id) ?? 0) >= version;
   }
 
+  /** Whether a peer has reported a lower `Command.version`. */
+  isOlder(id: NodeId, version: number): boolean {
+    return (this.#commandVersions.get(id) ?? version) < version;
+  }
+
   reportedImages(id: NodeId, count = 0): void {
     this.#heldImages.set(id, count);
   }

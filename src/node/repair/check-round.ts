@@ -15,6 +15,7 @@ import { voterIds } from "../../raft/quorum.ts";
 import type {
   CheckResultResponse,
   ContentReport,
+  DatabaseDigest,
   TableDigest,
 } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
@@ -52,6 +53,10 @@ export interface RoundScope extends DigestScope {
 }
 
 export interface RoundEvents {
+  /** Whether this node's file may come from another node, and no check has confirmed it since. */
+  isCopy(id: number): boolean;
+  /** All voters have this node's content. */
+  unanimous(id: number): void;
   /** The snapshots can be taken with `open`. */
   ready(): void;
   /** The snapshots have been taken, or never will be. This is called once. */
@@ -85,7 +90,10 @@ export class CheckRound {
   #state: State = { kind: "opening" };
   #reading: RunningDigest | null = null;
   #progress: DigestProgress = { table: "", rows: 0, filesLeft: 0 };
-  readonly #digests = new Map<number, ContentDigests & Pick<ContentDifference, "generation">>();
+  readonly #digests = new Map<
+    number,
+    ContentDigests & Pick<ContentDifference, "generation"> & Pick<DatabaseDigest, "isCopy">
+  >();
   /** The databases whose digests have lost, and must not mislead a node that asks later. */
   readonly #outvoted = new Set<number>();
   /** The id of the first database that this node has left for the next round. */
@@ -96,6 +104,8 @@ export class CheckRound {
   #askedAtMs = 0;
   /** For each database whose vote has ended, whether a majority has this node's content. */
   readonly #confirmed = new Map<number, boolean>();
+  /** The confirmed databases on which a voter has not reported. Its digest may still cause a tie. */
+  readonly #provisional = new Set<number>();
 
   constructor(parts: CheckRoundParts, scope: RoundScope, events: RoundEvents) {
     this.#parts = parts;
@@ -148,7 +158,8 @@ export class CheckRound {
         this.#progress = progress;
       },
       database: ({ id, generation, digests, tables }) => {
-        if (digests !== null) this.#digests.set(id, { ...digests, generation });
+        const origin = this.#events.isCopy(id) && { isCopy: true };
+        if (digests !== null) this.#digests.set(id, { ...digests, generation, ...origin });
         for (const table of tables) {
           if (this.#scope.isRequested) this.#tables.push({ database: id, ...table });
           if (digests !== null && table.hash.startsWith("unreadable"))
@@ -236,19 +247,20 @@ export class CheckRound {
   #report(asks: boolean): ContentReport {
     const digests = [...this.#digests]
       .filter(([id]) => !this.#outvoted.has(id))
-      .map(([database, { all }]) => ({ database, digest: all }));
+      .map(([database, { all, isCopy }]) => ({ database, digest: all, ...(isCopy && { isCopy }) }));
     return { ...this.at, isInitiator: this.isInitiator, digests, asks, next: this.#ownNext };
   }
 
   #compare(): void {
     const { id: self, raft, logger, differs } = this.#parts;
-    if (this.isDecided) return;
+    const wasDecided = this.isDecided;
+    if (wasDecided && this.#provisional.size === 0) return;
     const { configuration } = raft.status();
     const reports = [...this.#reports, [self, this.#report(false)] as const].map(
       ([node, { isInitiator, digests }]) => ({
         node,
         isInitiator,
-        digests: new Map(digests.map(({ database, digest }) => [database, digest])),
+        digests: new Map(digests.map((one) => [one.database, one])),
       }),
     );
     const voters = voterIds(configuration);
@@ -256,17 +268,27 @@ export class CheckRound {
     // The round's own voters may have outvoted a node, which has been repaired since it reported.
     const hasOtherMembers = configuration.index > this.at.index;
     for (const [id, { all, generation }] of this.#digests) {
-      if (this.#confirmed.has(id)) continue;
+      if (this.#confirmed.has(id) && !this.#provisional.delete(id)) continue;
       const digests = new Map(
-        reports.map(({ node, digests }) => [node, digests.get(id) ?? UNKNOWN]),
+        reports.map(({ node, digests }) => [node, digests.get(id)?.digest ?? UNKNOWN]),
       );
       const vote = countVotes(configuration, digests);
       if (vote.kind !== "majority" && !isComplete) continue;
+      const votes = reports
+        .filter(({ node }) => voters.includes(node))
+        .flatMap(({ digests }) => digests.get(id) ?? []);
+      if (vote.kind === "majority" && isTie(votes, vote.key)) {
+        this.#confirmed.set(id, false);
+        differs({ at: this.at, id, generation, sources: [], isDisputed: true });
+        continue;
+      }
       const isDisputed = vote.kind !== "majority";
       const chosen = isDisputed
-        ? reports.find(({ isInitiator }) => isInitiator)?.digests.get(id)
+        ? reports.find(({ isInitiator }) => isInitiator)?.digests.get(id)?.digest
         : vote.key;
       this.#confirmed.set(id, !isDisputed && chosen === all);
+      if (!isComplete && chosen === all) this.#provisional.add(id);
+      if (voters.every((voter) => digests.get(voter) === all)) this.#events.unanimous(id);
       if (
         chosen === all ||
         [...digests.values()].every((other) => other === all || other === UNKNOWN)
@@ -285,7 +307,7 @@ export class CheckRound {
       differs({ at: this.at, id, generation, sources, isDisputed });
     }
     const isClean = this.#damage.length + this.unchecked.size === 0;
-    if (this.isDecided && isClean && [...this.#confirmed.values()].every(Boolean))
+    if (!wasDecided && this.isDecided && isClean && [...this.#confirmed.values()].every(Boolean))
       logger.info({ ...this.at }, "the content check found no damage");
   }
 
@@ -295,4 +317,16 @@ export class CheckRound {
       content !== null && this.#confirmed.get(id) === true ? [[id, content]] : [],
     );
   }
+}
+
+/**
+ * Whether another content has as many independent witnesses as that of the majority. A file that
+ * was copied may only repeat the fault of its source, so copies add nothing to any other witness.
+ */
+function isTie(votes: readonly DatabaseDigest[], majority: string): boolean {
+  const witnesses = (content: string) =>
+    Math.max(1, votes.filter(({ digest, isCopy }) => digest === content && isCopy !== true).length);
+  return votes.some(
+    ({ digest }) => digest !== majority && witnesses(digest) >= witnesses(majority),
+  );
 }

@@ -7,7 +7,8 @@
  * 1. The leader pauses writes, logs the start of the round, and takes its snapshots.
  * 2. Each follower takes its own snapshots just before it applies that entry.
  * 3. Each node reads them in a separate process, and sends each database's digest to the voters.
- * 4. A node whose digest differs from the majority's fetches that database from the majority.
+ * 4. A node whose digest differs from the majority's fetches that database from the majority. If
+ *    the majority rests on copies of one file, an administrator must choose.
  * 5. The leader logs the confirmed digests, so that a restored copy can be compared with them.
  *
  * Rounds are not persisted, so a node that restarts skips the current one.
@@ -40,6 +41,8 @@ export interface ContentCheckParts extends CheckRoundParts {
   /** Interval between the checks that this node begins as leader, or 0 to disable them. */
   readonly contentCheckMs: number;
   clusterId(): string | null;
+  /** The index at which this node last fetched a file from another node, or 0 if it never has. */
+  fetchedIndex(): LogIndex;
   readonly raft: Pick<RaftLoop, "status" | "propose">;
   readonly writes: Pick<Writes, "begin">;
   readonly driver: Pick<WriterDriver, "applied">;
@@ -100,6 +103,8 @@ export class ContentCheck {
   #logged: LogIndex = 0;
   /** For each database that its latest round has skipped, a line with the reason. */
   readonly #unchecked = new Map<number, string>();
+  /** For each database, the latest round since the start in which all voters had the same content. */
+  readonly #unanimousAt = new Map<number, LogIndex>();
 
   constructor(parts: ContentCheckParts) {
     this.#parts = parts;
@@ -276,14 +281,23 @@ export class ContentCheck {
   }
 
   /** Creates a round, and makes room for it. */
-  #add(scope: RoundScope, events: Omit<RoundEvents, "read">): CheckRound {
+  #add(scope: RoundScope, events: Pick<RoundEvents, "ready" | "resume">): CheckRound {
     const reading = this.#reading();
     if (reading.length >= READING_MAX) reading[0]?.skip("later rounds have begun");
     const kept = this.#rounds.filter((one) => !one.isReading && one.isDaily !== scope.isRequested);
     const unused = kept.at(-ROUNDS_KEPT[scope.isRequested ? "requested" : "daily"]);
     if (unused !== undefined) this.#rounds.splice(this.#rounds.indexOf(unused), 1);
     const read = (next: number | undefined) => this.#read(round, scope, next);
-    const round = new CheckRound(this.#parts, scope, { ...events, read });
+    // The catalog is left out, because a tie would halt all nodes.
+    const isCopy = (id: number) =>
+      id !== CATALOG_ID && this.#parts.fetchedIndex() >= (this.#unanimousAt.get(id) ?? 1);
+    const unanimous = (id: number) => this.#unanimousAt.set(id, round.at.index);
+    const round: CheckRound = new CheckRound(this.#parts, scope, {
+      ...events,
+      read,
+      isCopy,
+      unanimous,
+    });
     this.#rounds.push(round);
     return round;
   }

@@ -19,7 +19,7 @@ import type { DatabaseHealth, RepairJob, VerdictCodec } from "../../ports/engine
 import type { Logger } from "../../ports/environment.ts";
 import type { DatabaseChecker, SnapshotFetcher } from "../../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
-import { isVoter, memberIds, voterIds } from "../../raft/quorum.ts";
+import { isSingleton, isVoter, memberIds, voterIds } from "../../raft/quorum.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import type { Finding } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
@@ -50,6 +50,8 @@ export interface DatabaseRepairParts extends FindingPollParts {
    */
   originIndex(): LogIndex;
   handOver(to: NodeId): void;
+  /** See `Engine.allowChecksums`. */
+  allowsChecksums?(): boolean;
 }
 
 /** A quarantined database. */
@@ -235,7 +237,8 @@ export class DatabaseRepair {
       const request = JSON.parse(fault) as QuarantineRequest;
       this.#parts.driver.quarantine(request);
       // The statement itself may be the cause, so that each retry would need another repair.
-      if (request.cause === "corrupt" && this.#repaired.has(request.id))
+      const isSuspect = request.cause === "corrupt" && request.isPageDamage !== true;
+      if (isSuspect && this.#repaired.has(request.id))
         return failure("SQLITE_CORRUPT", `${request.reason}, even after a repair of the database`);
     }
     for (const outage of this.#outages.values()) {
@@ -532,7 +535,19 @@ export class DatabaseRepair {
       const message = `node ${id} has set aside ${path}, a copy of database "${name}" that may have been the right one`;
       return problem("DATABASE_SET_ASIDE", message, "examine the file, and then delete it");
     });
-    return [...quarantined, ...setAside];
+    return [...quarantined, ...setAside, ...this.#withoutChecksums()];
+  }
+
+  #withoutChecksums(): Problem[] {
+    const { id, raft, allowsChecksums } = this.#parts;
+    const { names = [], count = 0 } = this.#health.withoutChecksums ?? {};
+    if (count === 0 || allowsChecksums?.() === false) return [];
+    const list = `${names.join(", ")}${count > names.length ? ` and ${count - names.length} more` : ""}`;
+    const message = `node ${id} cannot detect damage to the files of ${list}, which lack page checksums`;
+    const fix = isSingleton(raft.status().configuration, id)
+      ? "stop the node, and run balsa vacuum --dir with its directory"
+      : "run balsa vacuum";
+    return [problem("NO_CHECKSUMS", message, fix)];
   }
 }
 

@@ -7693,6 +7693,8 @@ function DatabaseDigest$encode(m,w,q){
     w.uint32(8).uint64(m.database)
   if(m.digest)
     w.uint32(18).string(m.digest)
+  if(m.isCopy!==undefined)
+    w.uint32(24).bool(m.isCopy)
   return w
 }
 function DatabaseDigest$decode(r,l,e,n){
@@ -7709,7 +7711,7 @@ function DatabaseDigest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={database:0,digest:""}
+  m={database:0,digest:"",isCopy:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -7719,6 +7721,10 @@ function DatabaseDigest$decode(r,l,e,n){
       }
       case 18:{
         m.digest=r.string()
+        break
+      }
+      case 24:{
+        m.isCopy=r.bool()
         break
       }
       default:

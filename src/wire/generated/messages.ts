@@ -1237,6 +1237,8 @@ export interface DatabaseDigest {
   /** the database's id */
   readonly database: number;
   readonly digest: string;
+  /** the file may come from another node, and no check has confirmed it since */
+  readonly isCopy?: boolean | undefined;
 }
 
 export interface RaftMessages {

@@ -7,6 +7,8 @@ import { messageOf } from "../../../std/error-message.ts";
 import { createPrivateFile, fileSize } from "../../../std/files.ts";
 import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { isSqliteError } from "../sqlite/engine-fault.ts";
+import { copyWithChecksums, pageDamage } from "../sqlite/page-checksums.ts";
+import { recordFormat } from "../tables/meta-table.ts";
 import { readContent } from "./content-digest.ts";
 import { findDamage } from "./find-damage.ts";
 
@@ -42,8 +44,10 @@ export function inspectFile(
   } catch (error) {
     const reason = oneLine(messageOf(error));
     if (isSqliteError(error) && /^SQLITE_(CORRUPT|NOTADB)/.test(error.code)) lines.push(reason);
-    else if (lines.length === 0) return { kind: "unchecked", reason };
+    else if (lines.length === 0 && pageDamage.peek() === null) return { kind: "unchecked", reason };
   }
+  const damage = pageDamage.take();
+  if (damage !== null) return { kind: "damaged", reason: oneLine(damage.reason) };
   if (lines.length > 0) return { kind: "damaged", reason: lines.join("\n") };
   return { kind: "intact", contentDigest };
 }
@@ -54,15 +58,24 @@ type SchemaRow = [rowid: bigint, type: string, name: string];
  * Writes a compacted copy to `path`. Rowids are preserved in all tables, including the schema
  * table.
  */
-export function vacuumInto(database: Database.Database, path: string): void {
+export function vacuumInto(
+  database: Database.Database,
+  path: string,
+  { withChecksums = false } = {},
+): void {
   createPrivateFile(path);
-  database.prepare("VACUUM INTO ?").run(path);
+  const vacuum = () => database.prepare("VACUUM INTO ?").run(path);
+  if (withChecksums) copyWithChecksums(database, vacuum);
+  else vacuum();
   const rows = database
     .prepare<unknown[], SchemaRow>("SELECT rowid, type, name FROM main.sqlite_schema")
     .raw(true)
     .safeIntegers(true)
     .all();
-  withDatabaseFile(path, {}, (copy) => restoreSchemaOrder(copy, rows));
+  withDatabaseFile(path, {}, (copy) => {
+    restoreSchemaOrder(copy, rows);
+    recordFormat(copy, withChecksums);
+  });
 }
 
 /**

@@ -6,8 +6,10 @@ import { copyFile } from "node:fs/promises";
 import { dirname } from "node:path";
 import { setTimeout as sleep } from "node:timers/promises";
 import { crc32 } from "node:zlib";
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
 import { noSuchDatabase } from "../../../model/databases.ts";
+import { BalsaError } from "../../../model/errors.ts";
+import { databaseDamaged } from "../../../model/quarantine.ts";
 import type { PackEnd, SnapshotManifest } from "../../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../../raft/entry.ts";
 import { messageOf } from "../../../std/error-message.ts";
@@ -16,6 +18,7 @@ import { decodeConfiguration } from "../../../wire/configuration-codec.ts";
 import { readCommitTime } from "../../../wire/log-codec.ts";
 import { SNAPSHOT_CHUNK_BYTES } from "../../../wire/snapshot-sizes.ts";
 import { findDamage } from "../content/find-damage.ts";
+import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { copyBytes, requireSpace } from "../data-dir/copy-space.ts";
 import {
   chunksOf,
@@ -27,7 +30,9 @@ import {
 } from "../data-dir/pack.ts";
 import { openDatabaseFile, withDatabaseFile } from "../sqlite/database-file.ts";
 import { ForeignFile, isDamage } from "../sqlite/engine-fault.ts";
+import { openConnection, pageDamage } from "../sqlite/page-checksums.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../tables/catalog.ts";
+import { acceptForeignWrites, removeChecksums } from "./checksum-files.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
@@ -42,13 +47,17 @@ export interface CopyRequest {
   readonly to: string;
   /** The free space that another copy in progress still needs. */
   readonly reservedBytes?: number;
+  /** Whether a node of release 0.4.0 may get the copy, which must then lack page checksums. */
+  readonly isForOldNode?: boolean;
 }
 
 /** Makes a copy for another node, an export or the archive. */
 export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
-  const { path, database, to, reservedBytes = 0 } = request;
+  const { path, database, to, reservedBytes = 0, isForOldNode = false } = request;
   await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
-  const at = await (database === null ? packDatabases(path, to) : copyOne(path, database, to));
+  if (database === null) return describe(await packDatabases(path, to, isForOldNode), to);
+  const at = await copyOne(path, database, to);
+  if (isForOldNode && at.problem === undefined) removeChecksums(to);
   return describe(at, to);
 }
 
@@ -57,9 +66,17 @@ export async function copyAsImage({
   path,
   database,
   to,
+  isForOldNode = false,
 }: CopyRequest & { database: string }): Promise<boolean> {
   await requireSpace(dirname(to), copyBytes(path, database));
-  return (await copyOne(path, database, to)).problem === undefined;
+  try {
+    if ((await copyOne(path, database, to)).problem !== undefined) return false;
+  } catch (error) {
+    if (error instanceof BalsaError && error.code === "DATABASE_REPAIRING") return false;
+    throw error;
+  }
+  if (isForOldNode) removeChecksums(to);
+  return true;
 }
 
 /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
@@ -76,7 +93,11 @@ interface CopiedState extends EntryId {
 }
 
 /** Copies all databases into one file (pack.ts) without blocking the writer. */
-export async function packDatabases(path: string, to: string): Promise<CopiedState> {
+export async function packDatabases(
+  path: string,
+  to: string,
+  isForOldNode = false,
+): Promise<CopiedState> {
   const file = openDatabaseFile(catalogPath(path), { readonly: true });
   let firstFile: Database.Database | undefined;
   try {
@@ -91,6 +112,7 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
         timeMs = 0,
         problem,
       } = await copyListed(databasePath(path, row.id), row, target, source);
+      if (isForOldNode && problem === null) removeChecksums(target);
       through.index = Math.max(through.index, index);
       through.timeMs = Math.max(through.timeMs, timeMs);
       return { id: row.id, name: row.name, index, problem };
@@ -103,6 +125,7 @@ export async function packDatabases(path: string, to: string): Promise<CopiedSta
       markOrigin(own, at.index);
       new Catalog(own).syncedAll();
     });
+    if (isForOldNode) removeChecksums(part);
     const contents = { catalog: moveIntoPack(to, part), databases };
     for (const row of others)
       databases.push({ ...(await copy(row, part)), ...moveIntoPack(to, part) });
@@ -151,7 +174,7 @@ async function beginWithFirst(
 
 /**
  * Copies a database that the catalog lists. A file that is no usable copy of the database is copied
- * as it is.
+ * as it is, unless a page fails its checksum: the copy is then empty.
  * @param source see `copyDatabase`
  */
 async function copyListed(
@@ -160,7 +183,8 @@ async function copyListed(
   to: string,
   source?: Database.Database,
 ): Promise<
-  Pick<PackedDatabase, "index" | "problem"> & Partial<Pick<CopiedState, "term" | "timeMs">>
+  Pick<PackedDatabase, "index" | "problem"> &
+    Partial<Pick<CopiedState, "term" | "timeMs">> & { readonly isWithheld?: boolean }
 > {
   let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
   try {
@@ -175,10 +199,15 @@ async function copyListed(
     problem = fileSize(path) > 0 ? messageOf(error) : "its file is missing or empty";
   }
   removeDatabaseFiles(to);
-  await copyPages(path, to).catch(async () => {
+  try {
+    await copyPages(path, to);
+  } catch {
     removeDatabaseFiles(to);
+    const damage = pageDamage.take();
+    createPrivateFile(to);
+    if (damage !== null) return { index: 0, problem: damage.reason, isWithheld: true };
     await copyFile(path, to).catch(() => createPrivateFile(to));
-  });
+  }
   return { index: 0, problem };
 }
 
@@ -190,7 +219,7 @@ function isOfSource(error: unknown): boolean {
 
 /** Copies a file with the commits in its WAL, without parsing its schema. */
 async function copyPages(path: string, to: string): Promise<void> {
-  const database = new Database(path, { readonly: true, fileMustExist: true });
+  const database = openConnection(path, { readonly: true, fileMustExist: true });
   try {
     await backUp(database.exec("BEGIN; PRAGMA schema_version"), to);
   } finally {
@@ -219,7 +248,7 @@ function incompleteText({ appliedIndex }: CatalogRow, index: number): string {
 /**
  * Copies one database, given by its name or id, without blocking the writer. An unusable file is
  * copied as it is.
- * @throws BalsaError NO_SUCH_DATABASE
+ * @throws BalsaError NO_SUCH_DATABASE; DATABASE_REPAIRING if a page fails its checksum
  */
 export async function copyOne(
   path: string,
@@ -233,7 +262,9 @@ export async function copyOne(
     const [listedAt, catalog] = [readState(file), new Catalog(file)];
     const row = typeof name === "string" ? catalog.byName(name) : catalog.byId(name);
     if (row === undefined) throw noSuchDatabase(`${name}`);
-    const { problem, index, term = 0, timeMs = 0 } = await copyListed(fileOf(row), row, to);
+    const copied = await copyListed(fileOf(row), row, to);
+    const { problem, index, term = 0, timeMs = 0 } = copied;
+    if (copied.isWithheld === true) throw databaseDamaged(row.name, `${problem}`);
     if (problem !== null)
       return { ...listedAt, problem: `${problem}. ${lackingText(catalog, row, to)}` };
     // The file has all of its entries up to the index of the catalog.
@@ -301,8 +332,9 @@ export function describe(at: CopiedState, path: string): SnapshotManifest {
   return { id, ...facts };
 }
 
-/** Checks the catalog. @returns the last applied entry @throws Error if it is damaged */
+/** Checks a changed catalog. @returns the last applied entry @throws Error if it is damaged */
 export function inspectCatalog(mainPath: string): EntryId {
+  acceptForeignWrites(catalogPath(mainPath));
   return withDatabaseFile(catalogPath(mainPath), {}, (database) => {
     const [damage] = findDamage(database, "quick_check");
     if (damage !== undefined) throw new Error(`the catalog is damaged: ${damage}`);
@@ -314,6 +346,7 @@ export function inspectCatalog(mainPath: string): EntryId {
 
 /** Accepts the files as they are. A new origin makes the archive start over from a copy. */
 export function acceptFiles(mainPath: string): void {
+  for (const path of new FileSeal(mainPath).changedFiles()) acceptForeignWrites(path);
   withDatabaseFile(catalogPath(mainPath), {}, (catalog) => {
     catalog.pragma("synchronous = FULL");
     catalog.exec("UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index)");

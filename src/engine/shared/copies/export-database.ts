@@ -19,6 +19,7 @@ import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { FILE_TABLES } from "../sqlite/own-tables.ts";
 import { Catalog, catalogPath, databasePath, databasesDirectory } from "../tables/catalog.ts";
 import { decodeSettings } from "../tables/cluster-settings.ts";
+import { removeChecksums } from "./checksum-files.ts";
 import { copyOne } from "./copy-databases.ts";
 
 /**
@@ -62,7 +63,7 @@ export function listStopped(dir: string, acceptsChangedFile = false): Promise<st
  *   or may be about to replace the database; FILE_CHANGED if another program changed it and
  *   `acceptsChangedFile` is false
  */
-async function withStopped<T>(
+export async function withStopped<T>(
   dir: string,
   acceptsChangedFile: boolean,
   use: (path: string) => Promise<T>,
@@ -156,7 +157,6 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
     withDatabaseFile(path, { extensions }, (database) => {
       database.pragma("journal_mode = DELETE");
       database.pragma("foreign_keys = OFF");
-      database.pragma("secure_delete = ON");
       dropOwnTables(database);
       checkIntegrity(database, path);
       vacuumInto(database, rebuilt);
@@ -193,9 +193,9 @@ export function makePlainInPlace(path: string): void {
   withDatabaseFile(path, {}, (database) => {
     database.pragma("journal_mode = DELETE");
     database.pragma("foreign_keys = OFF");
-    database.pragma("secure_delete = ON");
     dropOwnTables(database);
   });
+  removeChecksums(path);
 }
 
 export function dropOwnTables(database: Database.Database): void {

@@ -35,6 +35,7 @@ import { withDatabaseFile } from "../sqlite/database-file.ts";
 import { loadExtensions } from "../sqlite/extension-files.ts";
 import { hooksBinary } from "../sqlite/hooks-binary.ts";
 import { NEAR_END, ROWID_MAX } from "../sqlite/max-rowid.ts";
+import { openConnection } from "../sqlite/page-checksums.ts";
 import { type UndeclaredNames, undeclaredNames } from "../statement/nondeterministic-names.ts";
 import {
   findFts5Cursors,
@@ -136,7 +137,7 @@ async function checkUnchanged(path: string, before: Stats, copied: number): Prom
 }
 
 function refuseUnusable(path: string, copy: string, extensions: readonly KnownExtension[]): void {
-  const database = new Database(copy, { fileMustExist: true });
+  const database = openConnection(copy, { fileMustExist: true });
   try {
     loadExtensions(database, extensions);
     checkSchema(database, undeclaredNames(extensions));

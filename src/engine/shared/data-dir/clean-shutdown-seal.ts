@@ -54,6 +54,9 @@ export class FileSeal {
   /** The stamps of the databases, from the seal that `break` has removed. */
   #stamps: string | null = null;
 
+  /** The state in that seal. */
+  #sealedState: EngineState | null = null;
+
   /** Called before each disk operation. Tests throw from it to simulate a crash. */
   onStep: (step: string) => void = () => {};
 
@@ -115,6 +118,7 @@ export class FileSeal {
   break(): FileCheck {
     const found = this.check();
     this.#stamps = found.kind === "intact" ? this.sealedStamps() : null;
+    this.#sealedState = toState(parse(this.#read(SEAL_SUFFIX) ?? "")?.["state"]);
     if (found.kind === "changed") this.note(found.what, found.state);
     else if (found.kind !== "unsealed") this.#remove(SEAL_SUFFIX);
     return found;
@@ -150,8 +154,12 @@ export class FileSeal {
     this.#bytes = facts.size;
   }
 
-  /** Records that the file was changed. @param state the state before the change, if known */
-  note(what: string, state: EngineState | null): void {
+  /**
+   * Records that the file was changed.
+   * @param known the state before the change. By default, it is that of the last shutdown
+   */
+  note(what: string, known: EngineState | null): void {
+    const state = known ?? this.#sealedState;
     try {
       const note = { version: VERSION, what, state: state === null ? null : toJson(state) };
       this.#write(CHANGED_SUFFIX, JSON.stringify(note));

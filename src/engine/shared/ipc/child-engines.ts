@@ -76,6 +76,7 @@ export interface WriterEngine {
   namedUsage?(): NamedUsage | undefined;
   quarantine?(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void;
   repair?(job: RepairJob): void;
+  allowChecksums?(isAllowed: boolean): void;
   execute(job: ExecuteJob, delayMs?: () => number): ExecuteOutcome;
   unlock(database: string, owner: number): void;
   apply(entries: readonly Entry[]): {

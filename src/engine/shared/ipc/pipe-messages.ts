@@ -29,8 +29,8 @@ import type { ProcedureCode } from "./procedure-code.ts";
  *   `checkpointed` with the entry up to which the file is complete; `pinned` with the bytes of WAL
  *   that readers hold back; `copying` if the request should be repeated. Their id is 1, or 0 if the
  *   writer started the checkpoint itself.
- * - `configure`, `limitSpace` and `checkFile` have no response. `spaceUsed` can follow `ready` and
- *   `checkFile`.
+ * - `configure`, `limitSpace`, `allowChecksums` and `checkFile` have no response. `spaceUsed` can
+ *   follow `ready` and `checkFile`.
  * - `reportTables` has no response. While it is on, `tablesWritten` precedes `applied` and
  *   `committed` if the tables are known.
  * - `quarantine` and `repair` are answered by `done`. `trace` has no response.
@@ -57,6 +57,7 @@ export const TO_WRITER = {
   repair: 13,
   trace: 14,
   unlock: 15,
+  allowChecksums: 16,
 } as const;
 export const FROM_WRITER = {
   ready: 1,
@@ -135,7 +136,7 @@ export const FROM_READER = {
 
 /** Frames between a file worker and its client. Each job ends with `done` or `failed`. */
 export const TO_FILE_WORKER = { job: 1 } as const;
-export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3, progress: 4 } as const;
+export const FROM_FILE_WORKER = { ready: 1, done: 2, failed: 3, progress: 4, damage: 5 } as const;
 
 export type ChildRole = "writer" | "reader" | "file-worker";
 

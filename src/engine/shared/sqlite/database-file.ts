@@ -1,9 +1,10 @@
 /** Short-lived connections to a database file, for copies, checks, imports and exports. */
 
-import Database from "better-sqlite3";
+import type Database from "better-sqlite3";
 import type { Extension } from "../../../model/extension.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { loadExtensions } from "./extension-files.ts";
+import { openConnection } from "./page-checksums.ts";
 
 export interface FileOptions {
   /** Only a connection that evaluates the user's expressions needs them. */
@@ -18,8 +19,10 @@ export function openDatabaseFile(
   path: string,
   { extensions = [], ...options }: FileOptions = {},
 ): Database.Database {
-  const database = new Database(path, { ...options, fileMustExist: true });
+  const database = openConnection(path, { ...options, fileMustExist: true });
   try {
+    // Otherwise SQLite would not write a page that it frees, which would then lack its checksum.
+    database.pragma("secure_delete = ON");
     loadExtensions(database, extensions);
     if (extensions.length === 0) declareOverloads(database);
     return database;

@@ -13,6 +13,7 @@ import type { Fault } from "../../../model/quarantine.ts";
 import { isFault, primaryCode } from "../../../model/sqlite-codes.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { localTime } from "./local-time.ts";
+import { pageDamage } from "./page-checksums.ts";
 
 /**
  * An error that terminates the writer process. The next writer recovers from the database file and
@@ -31,6 +32,9 @@ export class EngineFault extends Error {
 
 /** Another program has written to the database file. */
 export class FileChanged extends EngineFault {}
+
+/** The catalog is damaged. The node repairs it as if another program had changed it. */
+export class CatalogDamaged extends FileChanged {}
 
 /** The file is not a Balsa database. */
 export class ForeignFile extends EngineFault {}
@@ -65,7 +69,14 @@ export function faultOf(error: unknown, isShort: () => boolean): Fault | null {
   const cause = error instanceof Error ? (error.cause ?? error) : error;
   const code = `${(cause as { code?: unknown } | null)?.code}`;
   if (SHORTAGE.test(code) || (POSSIBLE_SHORTAGE.test(code) && isShort())) return null;
-  return { cause: /^SQLITE_(CORRUPT|NOTADB)/.test(code) ? "corrupt" : "failed", reason };
+  return /^SQLITE_(CORRUPT|NOTADB)/.test(code) ? corruption(reason) : { cause: "failed", reason };
+}
+
+/** Returns the fault for SQLite's report of corruption, which may be due to a failed checksum. */
+export function corruption(message: string): Fault {
+  const damage = pageDamage.take();
+  if (damage === null) return { cause: "corrupt", reason: message };
+  return { cause: "corrupt", reason: damage.reason, isPageDamage: true };
 }
 
 /**

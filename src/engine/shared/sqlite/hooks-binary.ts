@@ -1,4 +1,4 @@
-/** Finds the binary of hooks.c for this platform, and compiles it if the package has none. */
+/** Finds the binary of Balsa's SQLite extension for this platform, and compiles it if the package has none. */
 
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
@@ -13,6 +13,11 @@ import { packageFile } from "../../../std/package-files.ts";
 const PLATFORM = `${process.platform}-${process.arch}`;
 /** On Linux, the binary names no C library, so that it works with both glibc and musl. */
 const FLAGS = process.platform === "linux" ? ["-nostdlib", "-fno-stack-protector"] : [];
+
+export const HOOKS_SOURCES = [
+  "src/engine/shared/sqlite/hooks.c",
+  "src/engine/shared/sqlite/page-checksums.c",
+];
 
 export function hooksPath(): string {
   return fileURLToPath(packageFile(`dist/hooks/${PLATFORM}.so`));
@@ -37,18 +42,18 @@ export function hooksBinary(): string {
 }
 
 /**
- * Compiles hooks.c with `$CC` or `cc`. Several processes may do this at once.
+ * Compiles the extension with `$CC` or `cc`. Several processes may do this at once.
  * @throws if the compiler fails
  */
 export function compileHooks(path: string, flags: readonly string[]): void {
   const binding = dirname(createRequire(import.meta.url).resolve("better-sqlite3/package.json"));
-  const source = fileURLToPath(packageFile("src/engine/shared/sqlite/hooks.c"));
+  const sources = HOOKS_SOURCES.map((source) => fileURLToPath(packageFile(source)));
   const temporary = `${path}.${process.pid}-${threadId}`;
   const [compiler = "cc", ...first] = (process.env["CC"] || "cc").split(" ");
   const common = ["-O2", "-shared", "-fPIC", "-I", join(binding, "deps/sqlite3")];
   mkdirSync(dirname(path), { recursive: true });
   try {
-    execFileSync(compiler, [...first, ...common, ...flags, source, "-o", temporary], {
+    execFileSync(compiler, [...first, ...common, ...flags, ...sources, "-o", temporary], {
       stdio: "pipe",
     });
     renameSync(temporary, path);

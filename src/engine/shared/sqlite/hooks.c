@@ -111,7 +111,7 @@ static _Thread_local struct {
 #define SYNC_BYTES (32 << 20)
 #define USUAL_WAL_BYTES (128 << 20)
 
-/* Stored behind the file of the wrapped VFS, whose pMethods points here. */
+/* Stored behind the file of the wrapped VFS. */
 typedef struct {
   sqlite3_io_methods methods;
   const sqlite3_io_methods *wrapped;
@@ -128,8 +128,12 @@ typedef struct {
 static sqlite3_vfs *wrapped_vfs;
 static sqlite3_vfs limited_vfs;
 
+static LimitedFile *limited_of(sqlite3_file *file) {
+  return (LimitedFile *)((char *)file + limited_vfs.szOsFile) - 1;
+}
+
 static int write_limited(sqlite3_file *file, const void *data, int length, sqlite3_int64 offset) {
-  LimitedFile *limited = (LimitedFile *)file->pMethods;
+  LimitedFile *limited = limited_of(file);
   const sqlite3_int64 end = offset + length, bytes_max = files.bytes_max[limited->kind];
   if (limited->kind == TEMPORARY && end > limited->bytes) {
     files.temporary_bytes += end - limited->bytes;
@@ -148,7 +152,7 @@ static int write_limited(sqlite3_file *file, const void *data, int length, sqlit
 }
 
 static int close_limited(sqlite3_file *file) {
-  const LimitedFile *limited = (const LimitedFile *)file->pMethods;
+  const LimitedFile *limited = limited_of(file);
   files.temporary_bytes -= limited->bytes;
   file->pMethods = limited->wrapped;
   return file->pMethods->xClose(file);
@@ -157,7 +161,7 @@ static int close_limited(sqlite3_file *file) {
 static int open_limited(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *flags_out) {
   const int status = wrapped_vfs->xOpen(wrapped_vfs, name, file, flags, flags_out);
   if (status != SQLITE_OK || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL | SQLITE_OPEN_DELETEONCLOSE))) return status;
-  LimitedFile *limited = (LimitedFile *)((char *)file + limited_vfs.szOsFile) - 1;
+  LimitedFile *limited = limited_of(file);
   int kind = flags & SQLITE_OPEN_DELETEONCLOSE ? TEMPORARY : 0;
   if (flags & (SQLITE_OPEN_WAL | SQLITE_OPEN_SUBJOURNAL)) kind = JOURNAL;
   *limited = (LimitedFile){*file->pMethods, file->pMethods, kind, 0, flags, 0};

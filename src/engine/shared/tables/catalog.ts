@@ -5,15 +5,23 @@
  * files, and change with every commit to one of them.
  */
 
+import { existsSync, realpathSync } from "node:fs";
 import { basename, dirname, join } from "node:path";
 import type { Database, Statement } from "better-sqlite3";
 import { NO_LIMITS } from "../../../model/database-limits.ts";
-import { type DatabaseVersion, isStagingName, MAIN, MAIN_ID } from "../../../model/databases.ts";
+import {
+  CATALOG_ID,
+  type DatabaseVersion,
+  isStagingName,
+  MAIN,
+  MAIN_ID,
+} from "../../../model/databases.ts";
 import { survivesRestore } from "../../../model/moves.ts";
 import type { Fault } from "../../../model/quarantine.ts";
 import type { Verdict } from "../../../ports/engine.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
 import { type ImageList, imageTag, parseImageName } from "../../../wire/image-codec.ts";
+import { pageDamage } from "../sqlite/page-checksums.ts";
 import { ImageTable } from "./image-table.ts";
 import { LimitTable } from "./limit-table.ts";
 import { QUARANTINE_SCHEMA, QuarantineTable } from "./quarantine-table.ts";
@@ -376,4 +384,20 @@ export class Catalog {
     }
     return statement;
   }
+}
+
+/**
+ * Returns the id of the database whose file has this path, `CATALOG_ID`, or null for any other file,
+ * such as a copy. SQLite reports paths without symbolic links.
+ */
+export function idOfFile(mainPath: string, path: string): number | null {
+  const id = Number.parseInt(basename(path), 10) || CATALOG_ID;
+  const own = id === CATALOG_ID ? catalogPath(mainPath) : databasePath(mainPath, id);
+  return existsSync(own) && realpathSync(own) === path ? id : null;
+}
+
+/** Returns the reason if the last page that has failed its checksum belongs to the catalog. */
+export function catalogDamage(mainPath: string): string | null {
+  const damage = pageDamage.peek();
+  return damage !== null && idOfFile(mainPath, damage.path) === CATALOG_ID ? damage.reason : null;
 }

@@ -11,9 +11,12 @@ import type { Verdict } from "../../../ports/engine.ts";
 import type { EntryId } from "../../../raft/entry.ts";
 import { versionAdvice } from "../../../std/upgrade-advice.ts";
 import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../sqlite/engine-fault.ts";
+import { hasChecksums } from "../sqlite/page-checksums.ts";
 
-/** The format version of Balsa's internal tables. A file with a different version is rejected. */
-const FORMAT_VERSION = 9;
+/** The format version of Balsa's internal tables. A file with an unknown version is rejected. */
+const FORMAT_VERSION = 10;
+/** The version of a file without page checksums, to which release 0.4.0 may write too. */
+const WITHOUT_CHECKSUMS = 9;
 
 const META_SCHEMA = `CREATE TABLE IF NOT EXISTS balsa_meta(
   id INTEGER PRIMARY KEY CHECK (id = 1),
@@ -224,9 +227,18 @@ export class MetaTable {
 /** @throws EngineFault if Balsa's tables have a different format version */
 function checkFormat(database: Database): void {
   const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
-  if (format === undefined || Number(format) === FORMAT_VERSION) return;
+  if (format === undefined || [FORMAT_VERSION, WITHOUT_CHECKSUMS].includes(Number(format))) return;
   const why = versionAdvice(Number(format), FORMAT_VERSION);
   throw new EngineFault(`cannot open the database: ${why}`);
+}
+
+/** Records that a file has gained or lost its page checksums, unless it is a plain file. */
+export function recordFormat(database: Database, withChecksums: boolean): void {
+  const find = database.prepare("SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'");
+  if (find.get() === undefined) return;
+  checkFormat(database);
+  const format = withChecksums ? FORMAT_VERSION : WITHOUT_CHECKSUMS;
+  database.exec(`UPDATE main.balsa_meta SET format_version = ${format}`);
 }
 
 /**
@@ -234,11 +246,12 @@ function checkFormat(database: Database): void {
  * its last applied entry.
  */
 export function addOwnTables(database: Database, { index, term }: EntryId): void {
+  const format = hasChecksums(database) ? FORMAT_VERSION : WITHOUT_CHECKSUMS;
   const create = `
     ${META_SCHEMA};
     ${SESSION_SCHEMA};
     INSERT OR IGNORE INTO balsa_meta
-    VALUES (1, ${FORMAT_VERSION}, ${index}, ${term}, 0, 1, 0, NULL, NULL, 0, NULL)`;
+    VALUES (1, ${format}, ${index}, ${term}, 0, 1, 0, NULL, NULL, 0, NULL)`;
   database.transaction(() => database.exec(create)).immediate();
 }
 

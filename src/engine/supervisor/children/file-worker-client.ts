@@ -16,6 +16,7 @@ import { invariant } from "../../../std/invariant.ts";
 import { withResolvers } from "../../../std/with-resolvers.ts";
 import { POKED } from "../../shared/ipc/frames.ts";
 import { FROM_FILE_WORKER, TO_FILE_WORKER } from "../../shared/ipc/pipe-messages.ts";
+import type { PageDamage } from "../../shared/sqlite/page-checksums.ts";
 import type { JobError, JobInput, JobName, JobResult } from "../../worker/file-jobs.ts";
 import { type ChildEvents, EngineProcess } from "./child-process.ts";
 
@@ -101,6 +102,8 @@ interface Job {
 }
 
 export class ProcessFileWorker implements ControlledWorker {
+  /** Called for each file in which a job has met a page that fails its checksum. */
+  onDamage: (damage: PageDamage) => void = () => {};
   onProgress: (progress: unknown) => void = () => {};
   readonly #closing = withResolvers<void>();
   readonly closed = this.#closing.promise;
@@ -210,7 +213,8 @@ export class ProcessFileWorker implements ControlledWorker {
     else if (type === FROM_FILE_WORKER.progress) {
       [this.#job.firstCpuMs, this.#waitedMs] = [null, 0];
       this.onProgress(deserialize(payload));
-    } else if (type === FROM_FILE_WORKER.failed)
+    } else if (type === FROM_FILE_WORKER.damage) this.onDamage(deserialize(payload));
+    else if (type === FROM_FILE_WORKER.failed)
       this.#takeJob()?.reject(errorOf(deserialize(payload)));
     else this.#takeJob()?.resolve(deserialize(payload));
   }

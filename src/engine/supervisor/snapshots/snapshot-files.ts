@@ -35,8 +35,9 @@ import type { CopyRequest } from "../../shared/copies/copy-databases.ts";
 import { requireSpace } from "../../shared/data-dir/copy-space.ts";
 import { type ApartFile, apartDirectory, holesIn, listApart } from "../../shared/data-dir/pack.ts";
 import type { SnapshotDirectory } from "../../shared/data-dir/snapshot-directory.ts";
-import { databasePath } from "../../shared/tables/catalog.ts";
+import { databasePath, idOfFile } from "../../shared/tables/catalog.ts";
 import type { JobInput, JobName, JobResult } from "../../worker/file-jobs.ts";
+import { addChecksumsIn } from "../children/add-checksums.ts";
 import { checkFile } from "../children/check-file.ts";
 import type { ChildEvents } from "../children/child-process.ts";
 import type { ChildSupply } from "../children/child-supply.ts";
@@ -53,6 +54,8 @@ export interface SnapshotFilesOptions {
   readonly keepMs: number;
   /** Returns the size of this node's databases. */
   databaseBytes(): number;
+  /** See `Engine.allowChecksums`. */
+  allowsChecksums?(): boolean;
 }
 
 /** Maximum number of copies in use. Each one is as large as the database. */
@@ -178,9 +181,15 @@ export class ProcessSnapshotFiles
   }
 
   async copyTo(database: string, to: string): Promise<boolean> {
-    const request = { path: this.#options.directory.database, database, to };
+    const { directory, allowsChecksums } = this.#options;
     await this.#forks.acquire();
-    return this.#run("copyAsImage", request).finally(() => this.#forks.release());
+    const isForOldNode = allowsChecksums?.() === false;
+    const request = { path: directory.database, database, to, isForOldNode };
+    return this.#withWorker(async (worker) => {
+      if (!(await worker.run("copyAsImage", request))) return false;
+      if (!isForOldNode) await addChecksumsIn(worker, to);
+      return true;
+    }).finally(() => this.#forks.release());
   }
 
   refresh(id: string, database: string, done: Completion<RefreshedCopy>): void {
@@ -303,7 +312,8 @@ export class ProcessSnapshotFiles
     await directory.create();
     const startedAtMs = performance.now();
     try {
-      const request = { ...wanted, path: directory.database };
+      const isForOldNode = this.#options.allowsChecksums?.() === false;
+      const request = { ...wanted, path: directory.database, isForOldNode };
       const manifest = await this.#run("makeCopy", request);
       const file = await open(path, "r");
       const copy: Copy = {
@@ -480,9 +490,14 @@ export class ProcessSnapshotFiles
     await directory.create();
     await this.#dropUnused();
     this.#isCompacting = true;
+    const addsChecksums = this.#options.allowsChecksums?.() !== false;
     try {
       return await this.#withWorker((worker) =>
-        compactAll(worker, directory.database, directory.compact, this.#onDamage),
+        compactAll(
+          worker,
+          { mainPath: directory.database, to: directory.compact, addsChecksums },
+          this.#onDamage,
+        ),
       );
     } finally {
       this.#isCompacting = false;
@@ -539,6 +554,10 @@ export class ProcessSnapshotFiles
     const start = (events: ChildEvents) =>
       usesSpare ? supply.take("file-worker", events) : supply.run(events);
     const worker = new ProcessFileWorker(start, { runMsMax: jobMsMax(databaseBytes()), ...budget });
+    worker.onDamage = ({ path, reason }) => {
+      const id = idOfFile(this.#options.directory.database, path);
+      if (id !== null) this.#onDamage({ id, name: "", reason, isPageDamage: true });
+    };
     this.#tasks.add(worker);
     void worker.closed.then(() => worker.kill("it is closed")).then(() => this.#forget(worker));
     return worker;
@@ -560,8 +579,13 @@ export class ProcessSnapshotFiles
   }
 
   resume(): void {
-    for (const copy of this.#copies) copy.isStale = true;
+    this.forgetCopies();
     this.#suspended = false;
+  }
+
+  /** Keeps the existing copies from being offered again. */
+  forgetCopies(): void {
+    for (const copy of this.#copies) copy.isStale = true;
   }
 
   #stopTasks(done: () => void): void {

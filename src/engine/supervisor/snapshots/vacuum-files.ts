@@ -11,13 +11,13 @@ import { checkFile } from "../children/check-file.ts";
 import { Abandoned, type FileWorker } from "../children/file-worker-client.ts";
 
 /**
- * Compacts the databases in place, through a temporary copy at `to`.
+ * Compacts the databases in place, through a temporary copy at `to`, and converts the files that
+ * lack page checksums.
  * A database that cannot be compacted is left as it is. @throws Error if it is the only one
  */
 export async function compactAll(
   worker: FileWorker,
-  mainPath: string,
-  to: string,
+  { mainPath, to, addsChecksums }: { mainPath: string; to: string; addsChecksums: boolean },
   onDamage: (database: DamagedDatabase) => void = () => {},
 ): Promise<Compacted> {
   const skipped: string[] = [];
@@ -25,7 +25,7 @@ export async function compactAll(
   const rows = await worker.run("readCatalog", { path: catalogPath(mainPath), isLive: true });
   for (const { id, name, fault, generation } of rows) {
     // The nodes' option decides the auto-vacuum mode of main.
-    const job = { path: databasePath(mainPath, id), to, keepsMode: isMainId(id) };
+    const job = { path: databasePath(mainPath, id), to, keepsMode: isMainId(id), addsChecksums };
     try {
       if (fault !== null) throw new Error("it is quarantined");
       if (await compactAndCheck(worker, job)) await worker.run("writeBack", job);
@@ -37,6 +37,10 @@ export async function compactAll(
       skipped.push(`database "${name}" was not compacted: ${reason}`);
     }
   }
+  const catalog = { path: catalogPath(mainPath), to, keepsMode: true, addsChecksums };
+  const isConverted = addsChecksums && (await worker.run("isMarked", catalog.path)) === false;
+  if (isConverted && (await compactAndCheck(worker, catalog)))
+    await worker.run("writeBack", catalog);
   return { before, after: totalBytes(databasesDirectory(mainPath)), skipped };
 }
 

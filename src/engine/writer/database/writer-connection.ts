@@ -14,6 +14,7 @@ import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { EngineFault } from "../../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../../shared/sqlite/extension-files.ts";
 import { CACHE_KIB } from "../../shared/sqlite/open-files.ts";
+import { createWithChecksums, openConnection } from "../../shared/sqlite/page-checksums.ts";
 import {
   checkSchemaDeclared,
   undeclaredNames,
@@ -74,6 +75,8 @@ export interface WriterConnectionOptions {
   readonly preparedStatements?: number;
   readonly extensions?: readonly KnownExtension[];
   readonly autoVacuum?: AutoVacuum;
+  /** Whether a new file gets page checksums, as it does by default. */
+  readonly addsChecksums?: boolean;
   readonly minFreeBytes?: number;
   spaceLimit(): SpaceLimit;
 }
@@ -155,7 +158,7 @@ export class WriterConnection {
 }
 
 /**
- * Opens the writer's connection. `autoVacuum` applies only to a new file.
+ * Opens the writer's connection. `autoVacuum` and `addsChecksums` apply only to a new file.
  *
  * @throws EngineFault if the file cannot be opened, or is not a database.
  */
@@ -163,12 +166,14 @@ export function openWriterConnection(
   path: string,
   options: {
     readonly autoVacuum?: AutoVacuum | undefined;
+    readonly addsChecksums?: boolean | undefined;
     readonly extensions?: readonly KnownExtension[] | undefined;
   } = {},
 ): Database.Database {
-  const { autoVacuum = "none", extensions = [] } = options;
+  const { autoVacuum = "none", addsChecksums = true, extensions = [] } = options;
   try {
-    const database = new Database(path, { timeout: BUSY_TIMEOUT_MS });
+    const open = addsChecksums && fileSize(path) === 0 ? createWithChecksums : openConnection;
+    const database = open(path, { timeout: BUSY_TIMEOUT_MS });
     loadExtensions(database, extensions);
     const undeclared = undeclaredNames(extensions);
     if (undeclared !== null) checkSchemaDeclared(database, undeclared);

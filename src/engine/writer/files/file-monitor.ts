@@ -66,6 +66,17 @@ export class FileMonitor {
     );
     for (const [name] of due) this.#inspect(name);
     databases.quarantines.checkSetAside();
+    databases.checksums.advance();
+  }
+
+  /** Quarantines a database if another program has changed its file, which then looks damaged. */
+  checkOne(id: number): void {
+    const databases = this.#databases;
+    const open = databases.all.get(id);
+    const files = databases.closed.find(databaseFileName(id));
+    if (open === undefined) return this.quarantineChanged(databases.closed.changed(files));
+    const fault = databases.attempt(id, () => databases.check(open));
+    if (fault?.cause === "changed") databases.quarantines.add({ id, ...fault });
   }
 
   /** Rolls back, and then checks and closes all files. */

@@ -20,6 +20,7 @@ import { OpenFiles, type OpenLimit } from "../../shared/sqlite/open-files.ts";
 import {
   type Catalog,
   type CatalogRow,
+  catalogDamage,
   databaseFileName,
   databasePath,
   databasesDirectory,
@@ -30,6 +31,7 @@ import type { Difference } from "../database/commands.ts";
 import type { DatabaseAction, ReplicatedDatabase } from "../database/replicated-database.ts";
 import type { WriterConnection } from "../database/writer-connection.ts";
 import type { SpaceGuard } from "../request/space-guard.ts";
+import { ChecksumSurvey } from "./checksum-survey.ts";
 import {
   AHEAD,
   CHANGED,
@@ -92,6 +94,7 @@ export class OpenDatabases {
   /** The stamps of the files that are not open. */
   readonly closed: ClosedFiles;
   readonly kept: KeptWals;
+  readonly checksums: ChecksumSurvey;
   /** Decides how many files other than main stay open. */
   readonly budget: OpenFiles;
   readonly #parts: OpenDatabasesParts;
@@ -106,6 +109,7 @@ export class OpenDatabases {
     this.#parts = parts;
     this.budget = new OpenFiles("writer", openLimit);
     this.quarantines = new Quarantines(catalog, mainPath);
+    this.checksums = new ChecksumSurvey(mainPath, catalog);
     this.mainId = catalog.main().id;
     this.kept = new KeptWals(openLimit?.keptWals ?? 0);
     this.closed = new ClosedFiles(databasesDirectory(mainPath), catalog.ids(), sealed, this.kept);
@@ -384,9 +388,10 @@ export class OpenDatabases {
     return fault;
   }
 
-  /** @throws the error if it is due to the host */
+  /** @throws the error if it is due to the host or the catalog */
   faultOf(error: unknown): Fault {
     const { mainPath, space } = this.#parts;
+    if (catalogDamage(mainPath) !== null) throw error;
     const fault = faultOf(error, () => isShort(dirname(mainPath)) || !space.isAmple());
     if (fault === null) throw error;
     return fault;

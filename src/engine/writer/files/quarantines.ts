@@ -56,10 +56,11 @@ export class Quarantines {
     if (row === undefined) return void this.early.set(id, request);
     const { name, generation } = row;
     if (generation !== (request.generation ?? generation)) return;
-    const { cause, mismatch, sources, isDisputed } = request;
+    const { cause, isPageDamage, mismatch, sources, isDisputed } = request;
     const fault = {
       cause,
       reason: request.reason.slice(0, REASON_LENGTH_MAX),
+      isPageDamage,
       mismatch,
       sources,
       isDisputed,
@@ -128,8 +129,10 @@ export class Quarantines {
     if (this.#health?.setAside.some(({ path }) => !existsSync(path))) this.#health = null;
   }
 
-  get health(): DatabaseHealth {
-    if (this.#health !== null) return this.#health;
+  /** Returns the same object until its content changes. */
+  health(withoutChecksums: DatabaseHealth["withoutChecksums"]): DatabaseHealth {
+    if (this.#health !== null && this.#health.withoutChecksums === withoutChecksums)
+      return this.#health;
     const { id: rebuiltId, rebuiltIndex = 0 } = this.#catalog.lastRebuilt() ?? {};
     const files = listAside(this.#mainPath, this.#catalog);
     const setAside = files.filter(({ id, path }) => this.has(id) || !isBeforeSnapshot(path));
@@ -137,7 +140,15 @@ export class Quarantines {
     const quarantined = [...this.#all.values()];
     const imageCount = this.#catalog.images.count() || undefined;
     const fetchedIndex = this.#catalog.fetchedIndex || undefined;
-    this.#health = { quarantined, setAside, rebuiltIndex, rebuiltId, fetchedIndex, imageCount };
+    this.#health = {
+      quarantined,
+      setAside,
+      rebuiltIndex,
+      rebuiltId,
+      fetchedIndex,
+      imageCount,
+      withoutChecksums,
+    };
     return this.#health;
   }
 }

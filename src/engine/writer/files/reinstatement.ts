@@ -19,6 +19,7 @@ import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
 import { findDamage } from "../../shared/content/find-damage.ts";
+import { acceptForeignWrites } from "../../shared/copies/checksum-files.ts";
 import { setFileAside } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
@@ -154,7 +155,9 @@ export class Reinstatement {
     const { databases, mainPath, extensions } = this.#parts;
     if (!databases.quarantines.has(row.id)) return;
     const fault = this.#repair(row, at, true, () => {
-      withDatabaseFile(databasePath(mainPath, row.id), { extensions }, (database) => {
+      const path = databasePath(mainPath, row.id);
+      if (databases.quarantines.get(row.id)?.cause === "changed") acceptForeignWrites(path);
+      withDatabaseFile(path, { extensions }, (database) => {
         database.exec("REINDEX");
         const [damage] = findDamage(database, "integrity_check");
         if (damage !== undefined) throw new Error(damage);
@@ -197,6 +200,7 @@ export class Reinstatement {
     commits.forget(id);
     databases.quarantines.remove(id);
     databases.stamp(id);
+    databases.checksums.add(id);
     databases.written.add(row.name);
     return null;
   }

@@ -44,6 +44,7 @@ import {
   checkImage,
   loadRows,
   obsoleteImages,
+  refuseChecksums,
   requireEarlier,
 } from "./load-database.ts";
 import type { StateMachineOptions } from "./state-machine-options.ts";
@@ -57,6 +58,7 @@ export interface CatalogChangesParts
   readonly space: Pick<SpaceGuard, "requireAmple">;
   readonly remover: Pick<FileRemover, "remove">;
   configuration(): Configuration | null;
+  allowsChecksums(): boolean;
 }
 
 const ID_BYTES = 6;
@@ -187,6 +189,7 @@ export class CatalogChanges {
       change.image === undefined ? path : imagePath(this.#parts.mainPath, change.image.name);
     if (file !== path) adoptImage(file, change);
     else if (staging !== null) loadRows(staging.connection.database, path, change);
+    if (nowMs !== undefined && !this.#parts.allowsChecksums()) refuseChecksums(file);
     if (nowMs !== undefined && change.move !== undefined) requireEarlier(file, nowMs);
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(file, id).close();
@@ -194,6 +197,7 @@ export class CatalogChanges {
     if (file !== path) linkSync(file, path);
     syncPathNow(dir);
     this.#databases.stamp(id);
+    this.#databases.checksums.add(id);
   }
 
   /** Changes the catalog in the open transaction of the catalog. A new file must be on disk. */

@@ -29,6 +29,7 @@ import type { CatalogChange } from "../../../wire/generated/messages.ts";
 import { INTERRUPTED, imageTag, parseImageName } from "../../../wire/image-codec.ts";
 import { dropOwnTables, pragmaSettingsOf } from "../../shared/copies/export-database.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
+import { isMarked } from "../../shared/sqlite/page-checksums.ts";
 import { type Catalog, imagePath, imagesDirectory } from "../../shared/tables/catalog.ts";
 import { encodeSettings } from "../../shared/tables/cluster-settings.ts";
 import { addOwnTables } from "../../shared/tables/meta-table.ts";
@@ -72,6 +73,15 @@ export function requireEarlier(path: string, nowMs: number): void {
     "DATABASE_FROZEN",
     `the target's clock is ${lastMs - nowMs} ms behind the database's last write: run NTP`,
   );
+}
+
+/** @throws BalsaError REFUSED if the file has page checksums, which a member would not update */
+export function refuseChecksums(path: string): void {
+  if (isMarked(path) !== true) return;
+  const message =
+    "the file has page checksums, which the members of release 0.4.0 cannot update: " +
+    "finish the upgrade of this cluster first";
+  throw new BalsaError("REFUSED", message);
 }
 
 /** Durably turns an image into a database, under its own name. It can be repeated. */
@@ -147,7 +157,6 @@ function adopt(path: string, { move }: CatalogChange, defaults: ClusterSettings 
   withDatabaseFile(path, {}, (database) => {
     database.pragma("synchronous = EXTRA");
     database.pragma("journal_mode = DELETE");
-    database.pragma("secure_delete = ON");
     if (move !== undefined) {
       const reset = "applied_index = 0, applied_term = 0, origin_index = 0, settled = NULL";
       return void database.exec(`UPDATE main.balsa_meta SET ${reset}`);

@@ -8,7 +8,7 @@
  */
 
 import type { TrustChanges } from "../../../model/database-limits.ts";
-import { databaseNameOf, noSuchDatabase } from "../../../model/databases.ts";
+import { CATALOG_ID, databaseNameOf, noSuchDatabase } from "../../../model/databases.ts";
 import { DEFAULT_LIMITS, NO_SPACE_LIMIT } from "../../../model/limits.ts";
 import type { QuarantineRequest } from "../../../model/quarantine.ts";
 import {
@@ -35,7 +35,7 @@ import { commitTimeOf, decodeCommand } from "../../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../../wire/result-codec.ts";
 import type { EngineSpace, NamedUsage } from "../../shared/ipc/child-engines.ts";
 import { NO_PROCEDURES } from "../../shared/ipc/procedure-code.ts";
-import { EngineFault } from "../../shared/sqlite/engine-fault.ts";
+import { CatalogDamaged, EngineFault } from "../../shared/sqlite/engine-fault.ts";
 import { Catalog, databasePath } from "../../shared/tables/catalog.ts";
 import { ChainJoiner, indexBefore, type WholeEntry } from "../database/chain-joiner.ts";
 import { type Difference, needsOwnTransaction, unknownEntry } from "../database/commands.ts";
@@ -94,6 +94,7 @@ export class StateMachine {
    */
   #isEngineLogged = false;
   #spaceLimit = NO_SPACE_LIMIT;
+  #allowsChecksums = true;
   /**
    * Whether the WAL of the catalog may have old pages with the saved entries of a dropped database.
    */
@@ -135,7 +136,12 @@ export class StateMachine {
   }
 
   get health(): DatabaseHealth {
-    return this.#files.databases.quarantines.health;
+    const { quarantines, checksums } = this.#files.databases;
+    return quarantines.health(checksums.lacking);
+  }
+
+  allowChecksums(isAllowed: boolean): void {
+    this.#allowsChecksums = isAllowed;
   }
 
   get state(): EngineState {
@@ -267,10 +273,13 @@ export class StateMachine {
   }
 
   quarantine(requests: readonly QuarantineRequest[], lastIndex?: LogIndex): void {
-    const { databases, reinstatement } = this.#files;
+    const { databases, monitor, reinstatement } = this.#files;
     // The files of a snapshot can be ahead of the log.
     if (lastIndex !== undefined) this.#lastIndexAtStart = Math.max(lastIndex, this.#originIndex);
     for (const request of requests) {
+      if (request.id === CATALOG_ID) throw new CatalogDamaged(request.reason);
+      if (request.cause === "corrupt" && !databases.quarantines.has(request.id))
+        monitor.checkOne(request.id);
       databases.quarantines.add(request);
       if (request.crash !== undefined) reinstatement.crashed(request.id, request.crash);
     }
@@ -523,6 +532,7 @@ export class StateMachine {
       applying: () => (this.#phase.kind === "rebuilding" ? undefined : applying),
       lastIndexAtStart: () => this.#lastIndexAtStart,
       configuration: () => this.#configuration,
+      allowsChecksums: () => this.#allowsChecksums,
       trace: (id) => this.trace?.(id),
     });
     const { configuration, originIndex, timeMs } = files.stored;

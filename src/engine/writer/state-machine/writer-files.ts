@@ -10,6 +10,7 @@ import type { Configuration, EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { changedSince } from "../../shared/data-dir/file-stamps.ts";
 import { linkMain } from "../../shared/data-dir/main-link.ts";
+import { CatalogDamaged } from "../../shared/sqlite/engine-fault.ts";
 import {
   Catalog,
   catalogPath,
@@ -26,6 +27,7 @@ import {
 import { DEFAULT_SESSION_LIMITS } from "../database/sessions.ts";
 import type { WriterConnectionOptions } from "../database/writer-connection.ts";
 import { DatabaseCommits } from "../files/database-commits.ts";
+import { WAL_DAMAGED } from "../files/file-faults.ts";
 import { FileMonitor } from "../files/file-monitor.ts";
 import { FileRemover } from "../files/file-remover.ts";
 import { OpenDatabases, type OpenDatabasesParts } from "../files/open-databases.ts";
@@ -43,6 +45,8 @@ export interface WriterFilesParts
   /** Returns the callback for a new connection. */
   applying(): ReplicatedDatabaseParts["applying"];
   configuration(): Configuration | null;
+  /** See `Engine.allowChecksums`. */
+  allowsChecksums(): boolean;
 }
 
 /** All connections of a writer. The state machine replaces the whole object to undo an entry. */
@@ -68,7 +72,8 @@ export class WriterFiles {
     this.#parts = parts;
     this.catalog = this.#connectCatalog();
     this.stored = this.catalog.load();
-    const { meta, database, space } = this.catalog.connection;
+    const { meta, database, space, wal } = this.catalog.connection;
+    if (!wal.isRecoveredWhole()) throw new CatalogDamaged(WAL_DAMAGED.reason);
     meta.claim(database);
     const { path: mainPath, openLimit, mainClosed, extensions = [] } = options;
     const { lastIndexAtStart, trace } = parts;
@@ -112,6 +117,7 @@ export class WriterFiles {
       remover: this.#remover,
       isSkipped: options.isSkipped,
       configuration: parts.configuration,
+      allowsChecksums: parts.allowsChecksums,
     });
     this.changes = changes;
     this.ownership = new Ownership({ catalog, moves, tokens, databases, changes });
@@ -192,7 +198,8 @@ export class WriterFiles {
     const { limits = DEFAULT_LIMITS, sessionLimits = DEFAULT_SESSION_LIMITS } = this.#options;
     const { spaceLimit } = this.#parts;
     const mainPath = this.#options.path;
-    return { ...this.#options, path, mainPath, isResident, limits, sessionLimits, spaceLimit };
+    const file = { path, mainPath, isResident, addsChecksums: this.#parts.allowsChecksums() };
+    return { ...this.#options, ...file, limits, sessionLimits, spaceLimit };
   }
 
   #connect(path: string, id: number): ReplicatedDatabase {

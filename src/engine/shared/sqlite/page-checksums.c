@@ -1,0 +1,438 @@
+/*
+ * A layer of SQLite's VFS that writes a checksum into each page of a database and of its WAL, and
+ * verifies it at each read. page-checksums.ts wraps it, and docs/decisions/repair.md#page-checksums
+ * has the format and the reasons.
+ *
+ * Only a file whose first page has the mark is affected, so the process's other databases are not.
+ */
+
+#include <stddef.h>
+#include <stdint.h>
+#include "sqlite3ext.h"
+SQLITE_EXTENSION_INIT3
+
+#if __BYTE_ORDER__ != __ORDER_LITTLE_ENDIAN__
+#error "the trailer of a page is little-endian"
+#endif
+
+/* The end of each page, in the bytes that SQLite reserves for extensions. */
+typedef struct {
+  /* The number of the page, or MARK for the first. */
+  uint32_t number;
+  /* Identifies the WAL frame that the page was written to, or is zero. */
+  uint32_t frame;
+  /* XXH64 of all bytes before the trailer, with the number of the page as its seed. */
+  uint64_t checksum;
+  /* See replace_trailer(). */
+  uint32_t balance[2];
+} Trailer;
+
+/* These bytes cannot occur in UTF-8, with which the first page of other files usually ends. */
+#define MARK 0xc1a5fbc0u
+#define RESERVED_BYTES_OFFSET 20
+#define PAGE_SIZE_OFFSET 16
+#define WAL_HEADER_BYTES 32
+#define WAL_SALT_OFFSET 20
+#define FRAME_HEADER_BYTES 24
+#define FRAME_SALT_OFFSET 12
+/* Stores the CheckedFile of a database in its argument. Other layers pass unknown codes on. */
+#define FCNTL_CHECKED_FILE 0x42616c73
+
+/* Stored behind the file of the wrapped VFS. */
+typedef struct CheckedFile {
+  sqlite3_io_methods methods;
+  const sqlite3_io_methods *wrapped;
+  sqlite3_file *file;
+  /* The database that a WAL belongs to. For a database, it is the file itself. */
+  struct CheckedFile *database;
+
+  /* Of a database: */
+  struct CheckedFile *wal;
+  const char *path;
+  int has_checksums, is_removing, is_checkpointing;
+  /* The first page that has failed its check, or zero. */
+  uint32_t damaged;
+
+  /* Of a WAL: the page that follows the header that was written last, and the WAL's salt. */
+  sqlite3_int64 next_offset;
+  uint32_t next_number, salt;
+} CheckedFile;
+
+static sqlite3_vfs *plain_vfs;
+static sqlite3_vfs checked_vfs;
+
+static _Thread_local struct {
+  /* Whether the empty files that this thread opens get checksums. */
+  int marks_new_files;
+  /* The page number and the path of the last failed check, or an empty string. */
+  char damage[1024];
+} thread;
+
+static CheckedFile *checked_of(sqlite3_file *file) {
+  return (CheckedFile *)((char *)file + checked_vfs.szOsFile) - 1;
+}
+
+/* --- the checksum ----------------------------------------------------------------------------- */
+
+static const uint64_t PRIME_1 = 0x9e3779b185ebca87, PRIME_2 = 0xc2b2ae3d27d4eb4f, PRIME_3 = 0x165667b19e3779f9,
+                      PRIME_4 = 0x85ebca77c2b2ae63;
+
+static inline uint64_t rotate(uint64_t value, int bits) {
+  return value << bits | value >> (64 - bits);
+}
+
+static inline uint64_t absorb(uint64_t lane, uint64_t word) {
+  return rotate(lane + word * PRIME_2, 31) * PRIME_1;
+}
+
+static inline uint64_t word_at(const unsigned char *bytes) {
+  uint64_t word;
+  __builtin_memcpy(&word, bytes, sizeof word);
+  return word;
+}
+
+/* XXH64, for the lengths that occur here: stripes of 32 bytes, and one more word. */
+static uint64_t checksum_of(const unsigned char *page, int size, uint64_t seed) {
+  const int length = size - sizeof(Trailer);
+  uint64_t a = seed + PRIME_1 + PRIME_2, b = seed + PRIME_2, c = seed, d = seed - PRIME_1;
+  for (const unsigned char *at = page, *end = page + length - 8; at < end; at += 32) {
+    a = absorb(a, word_at(at));
+    b = absorb(b, word_at(at + 8));
+    c = absorb(c, word_at(at + 16));
+    d = absorb(d, word_at(at + 24));
+  }
+  const uint64_t lanes[] = {a, b, c, d};
+  uint64_t hash = rotate(a, 1) + rotate(b, 7) + rotate(c, 12) + rotate(d, 18);
+  for (int lane = 0; lane < 4; lane++) hash = (hash ^ absorb(0, lanes[lane])) * PRIME_1 + PRIME_4;
+  hash = rotate((hash + length) ^ absorb(0, word_at(page + length - 8)), 27) * PRIME_1 + PRIME_4;
+  hash = (hash ^ hash >> 33) * PRIME_2;
+  hash = (hash ^ hash >> 29) * PRIME_3;
+  return hash ^ hash >> 32;
+}
+
+/* --- pages ------------------------------------------------------------------------------------ */
+
+static uint32_t big_endian(const unsigned char *bytes) {
+  return (uint32_t)bytes[0] << 24 | bytes[1] << 16 | bytes[2] << 8 | bytes[3];
+}
+
+/* SQLite's other reads and writes are headers, and whole frames of the WAL. */
+static int is_page_size(int length) {
+  return length >= 512 && length <= 65536 && (length & (length - 1)) == 0;
+}
+
+static int is_first(const unsigned char *page) {
+  return __builtin_memcmp(page, "SQLite format 3", 16) == 0;
+}
+
+static int has_room(const unsigned char *first) {
+  return first[RESERVED_BYTES_OFFSET] >= sizeof(Trailer);
+}
+
+static Trailer trailer_of(const unsigned char *page, int size) {
+  Trailer trailer;
+  __builtin_memcpy(&trailer, page + size - sizeof trailer, sizeof trailer);
+  return trailer;
+}
+
+static Trailer trailer_for(const unsigned char *page, int size, uint32_t number, uint32_t frame) {
+  return (Trailer){.number = number == 1 ? MARK : number, .frame = frame, .checksum = checksum_of(page, size, number)};
+}
+
+/* Either sign suffices, so that damage to one of them does not turn the checks off. */
+static int is_marked(const unsigned char *first, int size) {
+  const Trailer trailer = trailer_of(first, size);
+  return trailer.number == MARK || (has_room(first) && trailer.checksum == checksum_of(first, size, 1));
+}
+
+/*
+ * Returns whether a page is intact. It then has the same bytes as in any copy of the file, so that
+ * copies can be compared.
+ */
+static int verify(unsigned char *page, int size, uint32_t number) {
+  const Trailer found = trailer_of(page, size);
+  const Trailer expected = trailer_for(page, size, number, 0);
+  if (found.number != expected.number || found.checksum != expected.checksum) return 0;
+  __builtin_memcpy(page + size - sizeof expected, &expected, sizeof expected);
+  return 1;
+}
+
+/*
+ * SQLite computes the checksum of a WAL frame before it writes the page. That checksum is linear, so
+ * the last two words can cancel the change to the other four.
+ */
+static void replace_trailer(unsigned char *page, int size, Trailer trailer, int is_in_wal) {
+  uint32_t before[6], after[6], first = 0, second = 0;
+  __builtin_memcpy(before, page + size - sizeof before, sizeof before);
+  __builtin_memcpy(after, &trailer, sizeof after);
+  if (is_in_wal) {
+    for (int at = 0; at < 4; at += 2) {
+      first += after[at] - before[at] + second;
+      second += after[at + 1] - before[at + 1] + first;
+    }
+    after[4] = before[4] - first - second;
+    after[5] = before[5] - second;
+  }
+  __builtin_memcpy(page + size - sizeof after, after, sizeof after);
+}
+
+static uint32_t frame_id(uint32_t salt, sqlite3_int64 page_offset) {
+  return (salt + (uint32_t)(page_offset / 8)) | 1u << 31;
+}
+
+static int report_damage(const char *path, uint32_t number) {
+  sqlite3_snprintf(sizeof thread.damage, thread.damage, "%u %s", number, path);
+  return SQLITE_CORRUPT;
+}
+
+/* --- reads and writes ------------------------------------------------------------------------- */
+
+static int read_plain(CheckedFile *checked, void *data, int length, sqlite3_int64 offset) {
+  return checked->wrapped->xRead(checked->file, data, length, offset);
+}
+
+/* Returns the page number in the header of a frame, or zero if it cannot be read. */
+static uint32_t number_in_wal(CheckedFile *wal, sqlite3_int64 page_offset) {
+  unsigned char number[4];
+  return read_plain(wal, number, 4, page_offset - FRAME_HEADER_BYTES) == SQLITE_OK ? big_endian(number) : 0;
+}
+
+/*
+ * SQLite ignores some errors, such as those from reading the planner's statistics. After one damaged
+ * page, the connection therefore cannot read or write any other.
+ *
+ * A checkpoint copies pages unchanged and unchecked, so the next read finds their damage.
+ */
+static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int64 offset) {
+  CheckedFile *checked = checked_of(file), *database = checked->database;
+  const int status = read_plain(checked, data, length, offset), is_wal = checked != database;
+  if (!is_page_size(length) || database->is_checkpointing || database->is_removing) return status;
+  if (status != SQLITE_OK && status != SQLITE_IOERR_SHORT_READ) return status;
+  if (!database->has_checksums && (is_wal ? is_first(data) : offset == 0)) database->has_checksums = is_marked(data, length);
+  if (!database->has_checksums) return status;
+  if (database->damaged == 0) {
+    const uint32_t claimed = trailer_of(data, length).number;
+    const uint32_t number = !is_wal ? offset / length + 1 : claimed == MARK ? 1 : claimed;
+    if (verify(data, length, number)) return SQLITE_OK;
+    database->damaged = is_wal ? number_in_wal(checked, offset) : number;
+    if (database->damaged == 0) database->damaged = 1;
+  }
+  return report_damage(database->path, database->damaged);
+}
+
+/* This changes the trailer in SQLite's own copy of the page too, which SQLite never looks at. */
+static int write_checked(sqlite3_file *file, const void *data, int length, sqlite3_int64 offset) {
+  CheckedFile *checked = checked_of(file), *database = checked->database;
+  unsigned char *page = (unsigned char *)data;
+  const int is_wal = checked != database;
+  if (is_wal && length == FRAME_HEADER_BYTES) {
+    checked->next_offset = offset + length;
+    checked->next_number = big_endian(page);
+    /* The salt is zero in frames whose checksums SQLite will write later. */
+    if (big_endian(page + FRAME_SALT_OFFSET) != 0) checked->salt = big_endian(page + FRAME_SALT_OFFSET);
+  } else if (is_page_size(length) && !database->is_checkpointing) {
+    const int is_first_page = is_wal ? is_first(page) : offset == 0;
+    /* The copy of a file with checksums has them too. */
+    if (is_first_page && !database->has_checksums) database->has_checksums = trailer_of(page, length).number == MARK;
+    if (database->has_checksums && database->is_removing) {
+      if (is_first_page) replace_trailer(page, length, (Trailer){0}, is_wal);
+    } else if (database->has_checksums) {
+      if (database->damaged != 0) return report_damage(database->path, database->damaged);
+      const uint32_t number = !is_wal ? offset / length + 1
+        : offset == checked->next_offset ? checked->next_number : number_in_wal(checked, offset);
+      if (number == 0 || (is_first_page && !has_room(page))) return SQLITE_IOERR_WRITE;
+      const uint32_t frame = is_wal ? frame_id(checked->salt, offset) : 0;
+      replace_trailer(page, length, trailer_for(page, length, number, frame), is_wal);
+    }
+  }
+  return checked->wrapped->xWrite(file, data, length, offset);
+}
+
+/* Only whole pages can be checked, so SQLite must neither read parts of pages nor map the file. */
+static int characteristics_checked(sqlite3_file *file) {
+  const CheckedFile *checked = checked_of(file);
+  return checked->wrapped->xDeviceCharacteristics(file) & ~(checked->database->has_checksums ? SQLITE_IOCAP_SUBPAGE_READ : 0);
+}
+
+static int fetch_checked(sqlite3_file *file, sqlite3_int64 offset, int length, void **page) {
+  const CheckedFile *checked = checked_of(file);
+  *page = NULL;
+  return checked->database->has_checksums ? SQLITE_OK : checked->wrapped->xFetch(file, offset, length, page);
+}
+
+/* --- pragmas ---------------------------------------------------------------------------------- */
+
+/*
+ * SQLite takes a damaged frame for the end of the WAL, as after a power cut. That is only safe if
+ * none of the later frames is in the database file already.
+ */
+static int has_later_frames(CheckedFile *database, sqlite3_int64 frames) {
+  unsigned char header[WAL_HEADER_BYTES];
+  if (database->wal == NULL || read_plain(database, header, sizeof header, 0) != SQLITE_OK) return 0;
+  /* The size 65,536 is stored as 1. */
+  const sqlite3_int64 size = header[PAGE_SIZE_OFFSET] << 8 | header[PAGE_SIZE_OFFSET + 1] << 16;
+  if (read_plain(database->wal, header, sizeof header, 0) != SQLITE_OK) return 0;
+  const uint32_t salt = big_endian(header + WAL_SALT_OFFSET);
+  for (sqlite3_int64 at = WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + size);; at += FRAME_HEADER_BYTES + size) {
+    if (read_plain(database->wal, header, FRAME_HEADER_BYTES, at) != SQLITE_OK) return 0;
+    const uint32_t number = big_endian(header);
+    Trailer trailer;
+    if (number == 0 || big_endian(header + FRAME_SALT_OFFSET) != salt) continue;
+    if (read_plain(database, &trailer, sizeof trailer, number * size - sizeof trailer) != SQLITE_OK) continue;
+    if (trailer.frame == frame_id(salt, at + FRAME_HEADER_BYTES)) return 1;
+  }
+}
+
+static sqlite3_int64 parse_count(const char *digits) {
+  sqlite3_int64 count = 0;
+  for (; *digits >= '0' && *digits <= '9'; digits++) count = count * 10 + (*digits - '0');
+  return count;
+}
+
+/*
+ * PRAGMA balsa_checksums returns 1 if the last snapshot of the connection has checksums.
+ * PRAGMA balsa_remove_checksums ends all checks, and makes a write of the first page remove the mark.
+ * PRAGMA balsa_has_later_frames(frames) returns the result of that function.
+ */
+static int run_pragma(CheckedFile *database, char **args) {
+  const char *name = args[1], *value = args[2];
+  if (sqlite3_stricmp(name, "balsa_checksums") == 0) {
+    args[0] = sqlite3_mprintf("%d", database->has_checksums);
+  } else if (sqlite3_stricmp(name, "balsa_remove_checksums") == 0) {
+    database->is_removing = 1;
+  } else if (sqlite3_stricmp(name, "balsa_has_later_frames") == 0 && value != NULL) {
+    args[0] = sqlite3_mprintf("%d", database->has_checksums && has_later_frames(database, parse_count(value)));
+  } else {
+    return SQLITE_NOTFOUND;
+  }
+  return SQLITE_OK;
+}
+
+static int control_checked(sqlite3_file *file, int code, void *argument) {
+  CheckedFile *checked = checked_of(file);
+  if (code == FCNTL_CHECKED_FILE) {
+    *(CheckedFile **)argument = checked;
+    return SQLITE_OK;
+  }
+  if (code == SQLITE_FCNTL_CKPT_START || code == SQLITE_FCNTL_CKPT_DONE) checked->is_checkpointing = code == SQLITE_FCNTL_CKPT_START;
+  const int status = code == SQLITE_FCNTL_PRAGMA ? run_pragma(checked, argument) : SQLITE_NOTFOUND;
+  return status == SQLITE_NOTFOUND ? checked->wrapped->xFileControl(file, code, argument) : status;
+}
+
+/* --- opening files ---------------------------------------------------------------------------- */
+
+static int close_checked(sqlite3_file *file) {
+  CheckedFile *checked = checked_of(file);
+  if (checked->database->wal == checked) checked->database->wal = NULL;
+  file->pMethods = checked->wrapped;
+  return checked->wrapped->xClose(file);
+}
+
+static int open_checked(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, int flags, int *flags_out) {
+  const int status = plain_vfs->xOpen(plain_vfs, name, file, flags, flags_out);
+  if (status != SQLITE_OK || !(flags & (SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_WAL))) return status;
+  CheckedFile *checked = checked_of(file), *database = checked;
+  if (flags & SQLITE_OPEN_WAL) {
+    sqlite3_file *owner = sqlite3_database_file_object(name);
+    if (owner->pMethods->xFileControl(owner, FCNTL_CHECKED_FILE, &database) != SQLITE_OK) return status;
+  }
+  *checked = (CheckedFile){.methods = *file->pMethods, .wrapped = file->pMethods, .file = file, .database = database, .path = name};
+  sqlite3_int64 bytes;
+  if (checked != database) database->wal = checked;
+  else if (thread.marks_new_files && file->pMethods->xFileSize(file, &bytes) == SQLITE_OK) checked->has_checksums = bytes == 0;
+  checked->methods.xClose = close_checked;
+  checked->methods.xRead = read_checked;
+  checked->methods.xWrite = write_checked;
+  checked->methods.xFileControl = control_checked;
+  checked->methods.xDeviceCharacteristics = characteristics_checked;
+  checked->methods.xFetch = fetch_checked;
+  file->pMethods = &checked->methods;
+  return SQLITE_OK;
+}
+
+/* --- SQL functions ---------------------------------------------------------------------------- */
+
+/* balsa_mark_new_files(is_on) decides whether the empty files that this thread opens get checksums. */
+static void mark_new_files(sqlite3_context *context, int count, sqlite3_value **args) {
+  thread.marks_new_files = sqlite3_value_int(args[0]);
+}
+
+/* balsa_take_damage() returns this thread's last failed check since the previous call, or NULL. */
+static void take_damage(sqlite3_context *context, int count, sqlite3_value **args) {
+  if (thread.damage[0] != 0) sqlite3_result_text(context, thread.damage, -1, SQLITE_TRANSIENT);
+  thread.damage[0] = 0;
+}
+
+/*
+ * balsa_verify_pages(pages, size, number, path) checks consecutive pages that were read without
+ * SQLite, and returns them as a read through SQLite would. The page with the lock bytes is unused.
+ */
+static void verify_pages(sqlite3_context *context, int count, sqlite3_value **args) {
+  const int length = sqlite3_value_bytes(args[0]), size = sqlite3_value_int(args[1]);
+  unsigned char *pages = is_page_size(size) && length % size == 0 ? sqlite3_malloc(length) : NULL;
+  if (pages == NULL) return sqlite3_result_error_code(context, SQLITE_MISUSE);
+  __builtin_memcpy(pages, sqlite3_value_blob(args[0]), length);
+  for (uint32_t at = 0, number = sqlite3_value_int64(args[2]); at < (uint32_t)length; at += size, number++) {
+    if (number == (1u << 30) / size + 1 || verify(pages + at, size, number)) continue;
+    sqlite3_free(pages);
+    return sqlite3_result_error_code(context, report_damage((const char *)sqlite3_value_text(args[3]), number));
+  }
+  sqlite3_result_blob(context, pages, length, sqlite3_free);
+}
+
+/*
+ * balsa_is_marked(path) returns whether the first page in a database file has the mark, or NULL if
+ * it cannot be read. Unlike other ways to read the file, the VFS keeps the process's locks on it.
+ */
+static void is_file_marked(sqlite3_context *context, int count, sqlite3_value **args) {
+  sqlite3_filename name = sqlite3_create_filename((const char *)sqlite3_value_text(args[0]), "", "", 0, NULL);
+  sqlite3_file *file = sqlite3_malloc(plain_vfs->szOsFile);
+  int flags = SQLITE_OPEN_MAIN_DB | SQLITE_OPEN_READONLY;
+  if (file != NULL) file->pMethods = NULL;
+  if (name != NULL && file != NULL && plain_vfs->xOpen(plain_vfs, name, file, flags, &flags) == SQLITE_OK) {
+    unsigned char bytes[2];
+    Trailer trailer;
+    if (file->pMethods->xRead(file, bytes, 2, PAGE_SIZE_OFFSET) == SQLITE_OK) {
+      const int size = bytes[0] << 8 | bytes[1] << 16;
+      if (is_page_size(size) && file->pMethods->xRead(file, &trailer, sizeof trailer, size - sizeof trailer) == SQLITE_OK)
+        sqlite3_result_int(context, trailer.number == MARK);
+    }
+  }
+  if (file != NULL && file->pMethods != NULL) file->pMethods->xClose(file);
+  sqlite3_free(file);
+  sqlite3_free_filename(name);
+}
+
+/*
+ * The entry point that wraps the default VFS for later connections, and adds the functions above.
+ * Its own connection never runs a client's SQL.
+ */
+int balsa_checksums_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  sqlite3_mutex *mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_VFS2);
+  sqlite3_mutex_enter(mutex);
+  if (plain_vfs == NULL) {
+    plain_vfs = sqlite3_vfs_find(NULL);
+    checked_vfs = *plain_vfs;
+    checked_vfs.zName = "balsa-checksums";
+    checked_vfs.szOsFile = (plain_vfs->szOsFile + 7) / 8 * 8 + sizeof(CheckedFile);
+    checked_vfs.xOpen = open_checked;
+    sqlite3_vfs_register(&checked_vfs, 1);
+  }
+  sqlite3_mutex_leave(mutex);
+  sqlite3_create_function(db, "balsa_mark_new_files", 1, SQLITE_UTF8, NULL, mark_new_files, NULL, NULL);
+  sqlite3_create_function(db, "balsa_take_damage", 0, SQLITE_UTF8, NULL, take_damage, NULL, NULL);
+  sqlite3_create_function(db, "balsa_verify_pages", 4, SQLITE_UTF8, NULL, verify_pages, NULL, NULL);
+  sqlite3_create_function(db, "balsa_is_marked", 1, SQLITE_UTF8, NULL, is_file_marked, NULL, NULL);
+  return SQLITE_OK_LOAD_PERMANENTLY;
+}
+
+/*
+ * The entry point that makes room for the trailer: in the connection's file if that is empty, and
+ * otherwise in the copies that VACUUM makes of it.
+ */
+int balsa_reserve_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
+  SQLITE_EXTENSION_INIT2(api);
+  int bytes = sizeof(Trailer);
+  return sqlite3_file_control(db, "main", SQLITE_FCNTL_RESERVE_BYTES, &bytes);
+}

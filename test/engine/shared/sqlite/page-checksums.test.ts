@@ -1,0 +1,243 @@
+import { execFileSync } from "node:child_process";
+import {
+  copyFileSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import type Database from "better-sqlite3";
+import { afterEach, beforeEach, expect, test } from "vitest";
+import {
+  acceptForeignWrites,
+  addChecksums,
+  removeChecksums,
+} from "../../../../src/engine/shared/copies/checksum-files.ts";
+import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
+import {
+  createWithChecksums,
+  hasChecksums,
+  isMarked,
+  openConnection,
+  pageDamage,
+} from "../../../../src/engine/shared/sqlite/page-checksums.ts";
+import { WalState } from "../../../../src/engine/writer/database/wal-state.ts";
+import { cases, seed } from "../../../support/runner/cases.ts";
+import { randomOf } from "../../../support/runner/random.ts";
+
+const PAGE = 4096;
+const FRAME = 24 + PAGE;
+/** Rows in leaves and overflow pages, an index, and free pages. */
+const FILL = `
+  CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, body BLOB);
+  WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n WHERE i < 120)
+    INSERT INTO t SELECT i, printf('name %0100d', i), CAST(printf('%.*c', i * 97, char(65 + i % 26)) AS BLOB) FROM n;
+  DELETE FROM t WHERE id % 7 = 0`;
+
+let dir: string;
+let path: string;
+let open: Database.Database[];
+
+beforeEach(() => {
+  dir = realpathSync(mkdtempSync(join(tmpdir(), "balsa-checksums-")));
+  [path, open] = [join(dir, "a.db"), []];
+});
+afterEach(() => {
+  for (const database of open) database.close();
+  rmSync(dir, { recursive: true });
+  pageDamage.take();
+});
+
+/** Creates a database whose commits stay in its WAL until it is closed. */
+function create(pragmas = ""): Database.Database {
+  const database = createWithChecksums(path).defaultSafeIntegers(true);
+  open.push(database);
+  return database.exec(
+    `${pragmas}; PRAGMA journal_mode = WAL; PRAGMA wal_autocheckpoint = 0; ${FILL}`,
+  );
+}
+
+function content(database: Database.Database): string {
+  const rows = database.prepare("SELECT rowid || name || hex(body) FROM t").pluck().all();
+  const names = database.prepare("SELECT name FROM t ORDER BY name").pluck().all();
+  return [...rows, ...names].join();
+}
+
+const contentOf = (file: string) => withDatabaseFile(file, { readonly: true }, content);
+
+/** Returns the content of a file, or SQLite's error code. */
+function outcomeOf(file: string): string {
+  try {
+    return contentOf(file);
+  } catch (error) {
+    return `${(error as NodeJS.ErrnoException).code}`;
+  }
+}
+
+function change(file: string, edit: (bytes: Buffer) => unknown): void {
+  const bytes = readFileSync(file);
+  edit(bytes);
+  writeFileSync(file, bytes);
+}
+
+function flip(file: string, at: number, bits = 1): void {
+  change(file, (bytes) => bytes.writeUInt8(bytes.readUInt8(at) ^ bits, at));
+}
+
+/** Returns a copy of the database as a crash would leave it. */
+function crashed(): string {
+  const copy = join(dir, "crashed.db");
+  rmSync(`${copy}-shm`, { force: true });
+  for (const suffix of ["", "-wal"]) copyFileSync(path + suffix, copy + suffix);
+  return copy;
+}
+
+/** Runs SQL in a process that knows nothing of the checksums. @returns the last statement's value */
+function inPlainSqlite(script: string, query = "PRAGMA integrity_check"): string {
+  const code = `const [, path, script, query] = process.argv;
+    console.log(require("better-sqlite3")(path).exec(script).prepare(query).pluck().get())`;
+  return execFileSync(process.execPath, ["-e", code, path, script, query], {
+    encoding: "utf8",
+  }).trim();
+}
+
+test("a damaged byte anywhere in a file gives an error or the right rows", () => {
+  const expected = content(create());
+  open.pop()?.close();
+  const [intact, random] = [readFileSync(path), randomOf(seed)];
+  // The header and the trailer of the first page decide whether the others are checked.
+  const places = [...Array(100).keys(), ...Array.from({ length: 24 }, (_, at) => PAGE - 1 - at)];
+  for (let count = 0; count < cases(1_500); count++)
+    places.push(Math.floor(random() * intact.length));
+  const outcomes = new Set<string>();
+  for (const at of places) {
+    writeFileSync(path, intact);
+    flip(path, at, 1 << Math.floor(random() * 8));
+    const outcome = outcomeOf(path);
+    outcomes.add(outcome === expected ? "right" : outcome.slice(0, 30));
+    if (outcome === expected)
+      expect(withDatabaseFile(path, { readonly: true }, hasChecksums)).toBe(true);
+  }
+  expect([...outcomes].sort()).toEqual(
+    ["SQLITE_CORRUPT", "right"]
+      .concat(outcomes.has("SQLITE_NOTADB") ? ["SQLITE_NOTADB"] : [])
+      .sort(),
+  );
+});
+
+test.each([
+  ["zeroed", (bytes: Buffer, at: number) => bytes.fill(0, at, at + PAGE)],
+  ["replaced by another page", (bytes: Buffer, at: number) => bytes.copy(bytes, at, at - PAGE, at)],
+])("the last page of a long value fails its check if it is %s", (_, edit) => {
+  const database = createWithChecksums(path);
+  database
+    .exec("CREATE TABLE t (name, body); INSERT INTO t VALUES ('a', randomblob(20000))")
+    .close();
+  const pages = readFileSync(path).length / PAGE;
+  change(path, (bytes) => edit(bytes, bytes.length - PAGE));
+  expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
+  expect(pageDamage.take()).toEqual({
+    path,
+    reason: `page ${pages} of ${path} does not match its checksum`,
+  });
+});
+
+test("a damaged page in the WAL is found there, and still after a checkpoint has copied it", () => {
+  const writer = create();
+  flip(`${path}-wal`, readFileSync(`${path}-wal`).lastIndexOf(`name ${"0".repeat(97)}120`) + 10);
+  expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
+  writer.pragma("wal_checkpoint(TRUNCATE)");
+  expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
+});
+
+test("a connection that has met a damaged page writes nothing more", () => {
+  create().exec("CREATE TABLE other (a)");
+  open.pop()?.close();
+  flip(path, readFileSync(path).indexOf("DDDDDDDD"));
+  withDatabaseFile(path, {}, (database) => {
+    database.exec("SELECT * FROM other");
+    expect(() => content(database)).toThrow("malformed");
+    expect(() => database.exec("INSERT INTO other VALUES (1)")).toThrow("malformed");
+  });
+});
+
+test.each([512, 4096, 65536])(
+  "a WAL with pages of %i bytes is recovered whole, also with overwritten frames",
+  (size) => {
+    const writer = create(`PRAGMA page_size = ${size}; PRAGMA cache_size = 2`);
+    writer.exec(`BEGIN; UPDATE t SET name = name || 'a'; SAVEPOINT s; DELETE FROM t; ROLLBACK TO s;
+    UPDATE t SET name = name || 'b', body = body || body; COMMIT; INSERT INTO t (name) VALUES ('last')`);
+    expect(contentOf(crashed())).toBe(content(writer));
+  },
+);
+
+test("a WAL whose lost frames are in the file already is told from one that a power cut has shortened", () => {
+  const writer = create();
+  const at = readFileSync(`${path}-wal`).length + 100;
+  writer.exec(
+    "UPDATE t SET name = name || 'a' WHERE id = 1; UPDATE t SET body = NULL WHERE id = 100",
+  );
+  const isWhole = () => {
+    const copy = crashed();
+    flip(`${copy}-wal`, at);
+    return withDatabaseFile(copy, {}, (database) =>
+      new WalState(database.defaultSafeIntegers(true), copy).isRecoveredWhole(),
+    );
+  };
+  expect((at - 32) % FRAME).toBe(100);
+  expect(isWhole()).toBe(true);
+  writer.pragma("wal_checkpoint(PASSIVE)");
+  expect(isWhole()).toBe(false);
+});
+
+test("copies have checksums, and the same bytes whichever frames their pages were in", async () => {
+  const writer = create();
+  const copies = [join(dir, "b.db"), join(dir, "c.db")] as const;
+  await writer.backup(copies[0]);
+  const reader = openConnection(path, { readonly: true });
+  await reader.backup(copies[1]).finally(() => reader.close());
+  expect(readFileSync(copies[0]).equals(readFileSync(copies[1]))).toBe(true);
+  expect([isMarked(copies[0]), contentOf(copies[0])]).toEqual([true, content(writer)]);
+});
+
+test("the checksum is XXH64 of the page without its trailer, seeded with its number", () => {
+  createWithChecksums(path).exec("CREATE TABLE t (a); INSERT INTO t VALUES ('balsa')").close();
+  expect(
+    readFileSync(path)
+      .subarray(2 * PAGE - 24)
+      .toString("hex"),
+  ).toBe("0200000000000000220e195acf09b39e0000000000000000");
+});
+
+test("plain SQLite reads a file with checksums, and its own files get none", () => {
+  create();
+  open.pop()?.close();
+  expect(inPlainSqlite("")).toBe("ok");
+  const own = join(dir, "own.db");
+  openConnection(own).exec(FILL).close();
+  expect([isMarked(own), readFileSync(own)[20]]).toEqual([false, 0]);
+});
+
+test("a file gains checksums and keeps its rowids, and other programs may write once it has lost them", () => {
+  openConnection(path).exec(FILL.replace("id INTEGER PRIMARY KEY", "id")).close();
+  const expected = contentOf(path);
+  addChecksums(path);
+  expect([isMarked(path), contentOf(path)]).toEqual([true, expected]);
+  removeChecksums(path);
+  inPlainSqlite("UPDATE t SET id = 0");
+  expect([isMarked(path), contentOf(path)]).toEqual([false, expected]);
+});
+
+test("accepting a file removes its checksums only if another program has invalidated them", () => {
+  const expected = content(create());
+  open.pop()?.close();
+  acceptForeignWrites(path);
+  expect(isMarked(path)).toBe(true);
+  inPlainSqlite("CREATE TABLE added (a); UPDATE t SET name = name");
+  expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
+  acceptForeignWrites(path);
+  expect([isMarked(path), contentOf(path)]).toEqual([false, expected]);
+});
