@@ -50,9 +50,9 @@ beforeEach(() => {
   begin([1, 2, 3]);
 });
 
-function begin(voters: number[], clusterId = "80000000", learners: number[] = []): void {
+function begin(voters: number[], clusterId = "80000000"): void {
   const { environment } = clock;
-  configuration = { ...votersOnly(voters), learners };
+  configuration = votersOnly(voters);
   check = new ContentCheck({
     id: 1,
     environment,
@@ -565,16 +565,47 @@ describe("a round that balsa verify requests", () => {
   });
 });
 
-it.each([
-  [[1, 2], [], true],
-  [[1], [2], true],
-  [[1], [], false],
-  [[1, 2, 3], [], false],
-])("with voters %j and learners %j, a check looks for corruption: %s", (voters, learners, deep) => {
-  role = "leader";
-  begin(voters, undefined, learners);
-  untilReading();
-  expect(scopes).toMatchObject([{ deep }]);
+describe("a file that was copied from another node", () => {
+  /** Reads database 1 in the round that begins at `index`, and receives the others' digests. */
+  function vote(index: number, own: string, ...others: [digest: string, isCopy?: true][]): void {
+    check.admit([beginning(index)]);
+    reading?.opened({ index: index - 1, term: 1 });
+    reading?.database({ id: 1, digests: { content: "", all: own }, tables: [] });
+    reading?.ended(null, undefined);
+    for (const [at, [digest, isCopy]] of others.entries()) {
+      const digests = [{ database: 1, digest, ...(isCopy && { isCopy }) }];
+      check.received(at + 2, { index, term: 1, isInitiator: false, digests, asks: false });
+    }
+  }
+  const differences = () => events.filter((event) => event.includes("differs"));
+  const TIE = "1 differs at 6, take one of  (disputed)";
+
+  it("a copy and its source do not outvote a third node", () => {
+    vote(6, "right", ["wrong"], ["wrong", true]);
+    expect(differences()).toEqual([TIE]);
+  });
+
+  it("a source that its copy has confirmed leaves service when a third node differs", () => {
+    vote(6, "wrong", ["wrong", true], ["right"]);
+    expect(differences()).toEqual([TIE]);
+  });
+
+  it("two independent files outvote a copy", () => {
+    fetchedIndex = 3;
+    vote(6, "wrong", ["right"], ["right"]);
+    expect(differences()).toEqual(["1 differs at 6, take one of 2,3"]);
+  });
+
+  it("a copy is a witness once all voters have agreed with it, and until the next fetch", () => {
+    const isCopy = (index: number) => {
+      vote(index, "same", ["same"], ["same"]);
+      return sent.at(-1)?.report.digests[0]?.isCopy;
+    };
+    fetchedIndex = 3;
+    expect([isCopy(6), isCopy(8)]).toEqual([true, undefined]);
+    fetchedIndex = 8;
+    expect(isCopy(10)).toBe(true);
+  });
 });
 
 it("a difference is found even if the deciding vote arrives many rounds later", () => {

@@ -101,6 +101,15 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#a-database-was-not-checked"
 
+      - alert: BalsaNoChecksums
+        expr: "balsa_problem{code=\"NO_CHECKSUMS\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "A database lacks page checksums (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#a-database-lacks-page-checksums"
+
       - alert: BalsaDirectoryMissing
         expr: "balsa_problem{code=\"DIRECTORY_MISSING\"} > 0"
         for: 5s

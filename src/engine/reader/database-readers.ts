@@ -14,12 +14,7 @@ import { corruption, faultOf, isDamage, isSqliteError } from "../shared/sqlite/e
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
 import { CACHE_KIB, OpenFiles, type OpenLimit } from "../shared/sqlite/open-files.ts";
 import { pageDamage } from "../shared/sqlite/page-checksums.ts";
-import {
-  catalogDamage,
-  catalogPath,
-  databasePath,
-  type ServedRow,
-} from "../shared/tables/catalog.ts";
+import { catalogPath, databasePath, idOfFile, type ServedRow } from "../shared/tables/catalog.ts";
 import { answerFromCatalog } from "./catalog-queries.ts";
 import { CommitWatch } from "./commit-watch.ts";
 import {
@@ -119,15 +114,15 @@ export class DatabaseReaders implements ReaderEngine {
   /** Turns corruption into an error that makes the node repair the database or the catalog. */
   explain(error: unknown, name = this.#name): unknown {
     if (!(error instanceof SqlError || isSqliteError(error))) return error;
-    const ofCatalog = catalogDamage(this.#options.path) !== null;
     // A virtual table may report a damaged page with another code.
-    const isCorrupt =
-      pageDamage.peek() !== null || /^SQLITE_(CORRUPT(_INDEX)?|NOTADB)$/.test(error.code);
-    if (!isCorrupt) return error;
+    const { path = null } = pageDamage.peek() ?? {};
+    const damagedId = path === null ? null : idOfFile(this.#options.path, path);
     const fault = corruption(error.message);
-    if (ofCatalog) return databaseRepairing(name, { ...fault, id: CATALOG_ID });
+    if (damagedId === CATALOG_ID) return databaseRepairing(name, { ...fault, id: CATALOG_ID });
     const row = this.#open.get(name)?.row;
-    return row === undefined ? error : unusable(row, fault);
+    const isCorrupt =
+      damagedId === row?.id || /^SQLITE_(CORRUPT(_INDEX)?|NOTADB)$/.test(error.code);
+    return row !== undefined && isCorrupt ? unusable(row, fault) : error;
   }
 
   readCatalog(query: CatalogRead): ReadChunk {

@@ -104,7 +104,7 @@ export class CheckRound {
   #askedAtMs = 0;
   /** For each database whose vote has ended, whether a majority has this node's content. */
   readonly #confirmed = new Map<number, boolean>();
-  /** The confirmed databases on which a voter has not reported. Its digest may still cause a tie. */
+  /** The confirmed databases on which a voter has not reported, and may still cause a tie. */
   readonly #provisional = new Set<number>();
 
   constructor(parts: CheckRoundParts, scope: RoundScope, events: RoundEvents) {

@@ -23,7 +23,6 @@ import type { ContentCodec, ContentStep } from "../../ports/engine.ts";
 import type { BeginCall, BeginCheckSink } from "../../ports/node-service.ts";
 import type { DigestScope } from "../../ports/snapshot.ts";
 import type { Entry, EntryId, LogIndex, NodeId } from "../../raft/entry.ts";
-import { memberIds, voterIds } from "../../raft/quorum.ts";
 import type { CheckResultResponse, ContentReport } from "../../wire/generated/messages.ts";
 import type { RaftLoop } from "../consensus/raft-loop.ts";
 import type { Writes } from "../write/writes.ts";
@@ -103,7 +102,7 @@ export class ContentCheck {
   #logged: LogIndex = 0;
   /** For each database that its latest round has skipped, a line with the reason. */
   readonly #unchecked = new Map<number, string>();
-  /** For each database, the latest round since the start in which all voters had the same content. */
+  /** For each database, the latest round since the start in which all voters agreed. */
   readonly #unanimousAt = new Map<number, LogIndex>();
 
   constructor(parts: ContentCheckParts) {
@@ -201,13 +200,8 @@ export class ContentCheck {
 
   // --- taking the snapshots ----------------------------------------------------------------------
 
-  #lead(requested: RoundScope, sink: BeginCheckSink): void {
+  #lead(scope: RoundScope, sink: BeginCheckSink): void {
     const { writes, raft, contents, environment } = this.#parts;
-    const { configuration } = raft.status();
-    // With fewer than three voters, a damaged file would be the right one for the other members.
-    const lacksMajority = voterIds(configuration).length < 3 && memberIds(configuration).length > 1;
-    const deep = requested.deep || lacksMajority;
-    const scope = { ...requested, deep };
     const timer = environment.after(BEGIN_MS_MAX, () => round.skip("it took too long to begin"));
     let hold: { cancel(): void } | undefined;
     const opened = () => {

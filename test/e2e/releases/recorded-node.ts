@@ -29,5 +29,5 @@ export async function startNodeIn(dir: string) {
   });
   node.start();
   await db.ready();
-  return { db, endpoint };
+  return { db, endpoint, node };
 }

@@ -1,18 +1,22 @@
 /** Follows the upgrade in docs/: one node at a time, while clients write. */
 
+import { realpathSync, rmSync } from "node:fs";
+import { join } from "node:path";
+import Sqlite from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { connect } from "../../../src/client/index.ts";
 import { ownEngineVersion } from "../../../src/engine/shared/tables/cluster-settings.ts";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { balsa } from "../../cli/command.ts";
+import { checksumsIn } from "../../support/faults/damage.ts";
 import { loadPreviousRelease } from "./previous-release.ts";
 import { startWriter, underFullLoad } from "./writers.ts";
 
 const WAIT_MS = 90_000;
 const WRITES_PER_STEP = 20;
 
-test("no writes are lost or fail during a rolling upgrade", {
+test("no writes are lost or fail during a rolling upgrade, after which the files gain checksums", {
   timeout: 900_000,
   tags: ["history"],
 }, async () => {
@@ -57,7 +61,28 @@ test("no writes are lost or fail during a rolling upgrade", {
   expect(upgraded.code, upgraded.err).toBe(0);
   expect(upgraded.out).toContain(`engine version ${ownEngineVersion()} (`);
   await awaitWrites();
+  // The old node would write to these files without updating their checksums.
+  const file = join(cluster.dir, "app.db");
+  new Sqlite(file).exec("CREATE TABLE t AS SELECT randomblob(3000000)").close();
+  const run = async (...args: string[]) =>
+    expect(await balsa(...args, "--endpoints", endpoints.join())).toMatchObject({ code: 0 });
+  await db.databases.create("created");
+  await db.databases.create("forked", { from: "created" });
+  await run("database", "import", "imported", file);
+  await cluster.caughtUp(WAIT_MS);
+  for (const { dir } of cluster.nodes) expect(checksumsIn(dir).with).toEqual([]);
   await replace(leader);
+
+  const problems = async () => (await db.status()).problems;
+  const lacking = { code: "NO_CHECKSUMS", fix: "run balsa vacuum" };
+  await expect.poll(problems).toMatchObject([lacking, lacking, lacking]);
+  await db.databases.create("later", { from: "imported" });
+  await cluster.caughtUp(WAIT_MS);
+  expect(checksumsIn(cluster.node(1).dir).with).toEqual(["later"]);
+  await underFullLoad(() => run("vacuum"));
+  await expect.poll(problems).toEqual([]);
+  for (const { dir } of cluster.nodes) expect(checksumsIn(dir).lacking).toEqual([]);
+  await awaitWrites();
 
   for (const writer of writers) writer.isRunning = false;
   await Promise.all(writers.map(({ ended }) => ended));
@@ -91,4 +116,41 @@ test("a node with an empty directory replaces the first member of the previous r
   const read = () => db.prepare("SELECT n FROM t").query();
   await expect.poll(read, { timeout: WAIT_MS }).toMatchObject({ node: 1 });
   await cluster.voter(1, WAIT_MS);
+});
+
+test("an old node can copy a new one whose files have checksums, and refuses those files themselves", {
+  timeout: 900_000,
+  tags: ["history"],
+}, async () => {
+  const { TestCluster } = await loadPreviousRelease();
+  const cluster = await TestCluster.start({ directConnections: true });
+  onTestFinished(() => cluster.stop());
+  const db = cluster.connect({ deadlineMs: WAIT_MS });
+  await db.exec("CREATE TABLE t AS SELECT 'row' AS v");
+  const leader = await cluster.leader();
+  const [old, upgraded] = cluster.nodes.filter(({ id }) => id !== leader.id) as [
+    NodeProcess,
+    NodeProcess,
+  ];
+  await upgraded.stop();
+  expect((await balsa("vacuum", "--dir", upgraded.dir)).code).toBe(0);
+  expect(checksumsIn(upgraded.dir).lacking).toEqual([]);
+  upgraded.start();
+  expect(await upgraded.exited).not.toBe(0);
+  expect(upgraded.logTail(20)).toContain("cannot open the database");
+  const node = new NodeProcess(upgraded.options);
+  cluster.nodes[node.id - 1] = node;
+  node.start();
+  await cluster.caughtUp(WAIT_MS);
+
+  await old.stop();
+  rmSync(realpathSync(join(old.dir, "main.db")));
+  old.start();
+  await expect
+    .poll(() => old.logTail(100), { timeout: WAIT_MS })
+    .toContain("no longer quarantined");
+  expect(old.logTail(100)).toContain(`"database":"main","from":${node.id}`);
+  expect(checksumsIn(old.dir).with).toEqual([]);
+  await db.exec("INSERT INTO t VALUES ('later')");
+  await cluster.assertIdentical();
 });

@@ -21,6 +21,7 @@ import {
   rowsOf,
   VERSIONS,
 } from "../../releases/stored-data.ts";
+import { checksumsIn } from "../../support/faults/damage.ts";
 import { startNodeIn, unpacked } from "./recorded-node.ts";
 
 test("the stored data covers every kind of log entry", () => {
@@ -44,6 +45,26 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     expect(named).toEqual(JSON.parse(readFileSync(join(DATA, version, NAMED_ROWS), "utf8")));
     // The release turned foreign keys off, and that setting must still apply.
     await db.exec("INSERT INTO city (name, country) VALUES ('Nice', 'FR')");
+  });
+
+  test("a single node's files gain checksums with the command that its status names", async () => {
+    const dir = unpacked(version);
+    const before = await startNodeIn(dir);
+    const problems = async () => (await before.db.status()).problems;
+    await expect.poll(problems).toContainEqual(
+      expect.objectContaining({
+        code: "NO_CHECKSUMS",
+        fix: expect.stringContaining("vacuum --dir"),
+      }),
+    );
+    await before.node.stop();
+    expect(await balsa("vacuum", "--dir", join(dir, "node"))).toMatchObject({ code: 0, err: "" });
+    expect(checksumsIn(join(dir, "node")).lacking).toEqual([]);
+
+    const { db, endpoint } = await startNodeIn(dir);
+    expect((await balsa("upgrade", "--endpoints", endpoint)).code).toBe(0);
+    expect(await rowsOf((sql) => db.prepare(sql).all())).toEqual(rows);
+    expect((await balsa("verify", "--deep", "--endpoints", endpoint)).out).toContain("undamaged");
   });
 
   test("an export has the same rows, does not convert the directory, and detects a changed file", async () => {

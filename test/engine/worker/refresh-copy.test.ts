@@ -3,7 +3,10 @@ import { copyFileSync, readFileSync, renameSync, writeFileSync } from "node:fs";
 import Sqlite from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { copyOne } from "../../../src/engine/shared/copies/copy-databases.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
+import { pageDamage } from "../../../src/engine/shared/sqlite/page-checksums.ts";
 import { refreshCopy } from "../../../src/engine/worker/refresh-copy.ts";
+import { flipByte } from "../../support/faults/damage.ts";
 import { freshPath } from "../support/engine-harness.ts";
 import { filesOf, leaderWith } from "../support/named-harness.ts";
 
@@ -11,6 +14,9 @@ const insert = (count: number) => `INSERT INTO u
   WITH RECURSIVE s(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM s LIMIT ${count})
   SELECT randomblob(3000) FROM s`;
 const update = (id: number) => `UPDATE u SET x = randomblob(3000) WHERE rowid = ${id}`;
+
+const imageOf = (file: string) =>
+  withDatabaseFile(file, { readonly: true }, (db) => db.serialize());
 
 /** Returns a database, and a receiver that gets one copy of it and then only the changed pages. */
 async function follow() {
@@ -21,7 +27,7 @@ async function follow() {
   await copyOne(path, "shop", copy);
   let received = readFileSync(copy);
   /** Checks the receiver's file against SQLite's image. Returns the number of changed pages. */
-  const refresh = (expected = db.serialize()) => {
+  const refresh = (expected = imageOf(file)) => {
     const { bytes, changes } = refreshCopy({ path, database: "shop", copy });
     const [sent, { pages, pageBytes }] = [readFileSync(copy), changes];
     received = Buffer.concat([received, randomBytes(bytes)], bytes);
@@ -52,9 +58,9 @@ test.for(["NOOP", "PASSIVE", "TRUNCATE"])(
 );
 
 test("a copy lacks the pages that an open transaction has written to the WAL", async () => {
-  const { db, refresh } = await follow();
+  const { db, file, refresh } = await follow();
   refresh();
-  const committed = db.serialize();
+  const committed = imageOf(file);
   db.exec("PRAGMA cache_size = 10; BEGIN; UPDATE u SET x = randomblob(3000)");
   expect(refresh(committed)).toBe(0);
   db.exec(`ROLLBACK; ${update(5)}`);
@@ -85,4 +91,13 @@ test("a refresh fails if the file of the database has been replaced", async () =
   copyFileSync(file, `${file}.new`);
   renameSync(`${file}.new`, file);
   expect(refresh).toThrow("was replaced");
+});
+
+test("a refresh fails instead of copying a page that fails its checksum", async () => {
+  const { db, file, refresh } = await follow();
+  db.pragma("wal_checkpoint(TRUNCATE)");
+  const expected = imageOf(file);
+  flipByte(file, 1_000_000);
+  expect(() => refresh(expected)).toThrow("malformed");
+  expect(pageDamage.take()?.reason).toContain("page 245 of");
 });

@@ -32,6 +32,7 @@ export function inspectFile(
   extensions: readonly Extension[] = [],
 ): CheckResult {
   if (fileSize(path) === 0) return { kind: "damaged", reason: "its file is missing or empty" };
+  pageDamage.take();
   const lines: string[] = [];
   const oneLine = (text: string) => text.replaceAll("\n", " ").slice(0, LINE_LENGTH_MAX);
   let contentDigest: string | null = null;

@@ -49,6 +49,7 @@ import { shapeOf } from "../statement/statement-shape.ts";
 import { Catalog } from "../tables/catalog.ts";
 import { encodeSettings } from "../tables/cluster-settings.ts";
 import { addOwnTables } from "../tables/meta-table.ts";
+import { removeChecksums } from "./checksum-files.ts";
 
 const CHUNK_BYTES = 1024 * 1024;
 const MAGIC = "SQLite format 3\0";
@@ -172,6 +173,8 @@ export function checkSeed(
   copy: string,
   extensions: readonly KnownExtension[] = [],
 ): { object: string; text: string }[] {
+  // If this was a node's file, another program has since written to it.
+  removeChecksums(copy);
   try {
     refuseUnusable(path, copy, extensions);
     return [];

@@ -1,4 +1,4 @@
-/** Finds the binary of Balsa's SQLite extension for this platform, and compiles it if the package has none. */
+/** Finds the binary of Balsa's SQLite extension for this platform, or compiles it. */
 
 import { execFileSync } from "node:child_process";
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";

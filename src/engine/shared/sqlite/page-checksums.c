@@ -31,6 +31,7 @@ typedef struct {
 #define MARK 0xc1a5fbc0u
 #define RESERVED_BYTES_OFFSET 20
 #define PAGE_SIZE_OFFSET 16
+#define PAGE_COUNT_OFFSET 28
 #define WAL_HEADER_BYTES 32
 #define WAL_SALT_OFFSET 20
 #define FRAME_HEADER_BYTES 24
@@ -52,6 +53,8 @@ typedef struct CheckedFile {
   int has_checksums, is_removing, is_checkpointing;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
+  /* The size of the database at its last commit. */
+  uint32_t page_count;
 
   /* Of a WAL: the page that follows the header that was written last, and the WAL's salt. */
   sqlite3_int64 next_offset;
@@ -213,7 +216,12 @@ static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int6
   if (database->damaged == 0) {
     const uint32_t claimed = trailer_of(data, length).number;
     const uint32_t number = !is_wal ? offset / length + 1 : claimed == MARK ? 1 : claimed;
-    if (verify(data, length, number)) return SQLITE_OK;
+    if (verify(data, length, number)) {
+      if (number == 1) database->page_count = big_endian((unsigned char *)data + PAGE_COUNT_OFFSET);
+      return SQLITE_OK;
+    }
+    /* After an incremental vacuum, SQLite reads the pages that it appends, and ignores their content. */
+    if (!is_wal && number > 1 && number > database->page_count && trailer_of(data, length).checksum == 0) return status;
     database->damaged = is_wal ? number_in_wal(checked, offset) : number;
     if (database->damaged == 0) database->damaged = 1;
   }
@@ -241,6 +249,7 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
       const uint32_t number = !is_wal ? offset / length + 1
         : offset == checked->next_offset ? checked->next_number : number_in_wal(checked, offset);
       if (number == 0 || (is_first_page && !has_room(page))) return SQLITE_IOERR_WRITE;
+      if (number == 1) database->page_count = big_endian(page + PAGE_COUNT_OFFSET);
       const uint32_t frame = is_wal ? frame_id(checked->salt, offset) : 0;
       replace_trailer(page, length, trailer_for(page, length, number, frame), is_wal);
     }

@@ -387,8 +387,8 @@ export class Catalog {
 }
 
 /**
- * Returns the id of the database whose file has this path, `CATALOG_ID`, or null for any other file,
- * such as a copy. SQLite reports paths without symbolic links.
+ * Returns the id of the database whose file has this path, `CATALOG_ID`, or null for any other
+ * file, such as a copy. SQLite reports paths without symbolic links.
  */
 export function idOfFile(mainPath: string, path: string): number | null {
   const id = Number.parseInt(basename(path), 10) || CATALOG_ID;

@@ -42,9 +42,9 @@ import { checkFile } from "../children/check-file.ts";
 import type { ChildEvents } from "../children/child-process.ts";
 import type { ChildSupply } from "../children/child-supply.ts";
 import { type Budget, ProcessFileWorker } from "../children/file-worker-client.ts";
+import { compactAll } from "../children/vacuum-files.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
 import { type DigestParts, RoundReader } from "./digest-client.ts";
-import { compactAll } from "./vacuum-files.ts";
 
 export interface SnapshotFilesOptions {
   readonly directory: SnapshotDirectory;

@@ -4,6 +4,7 @@
  * (see read-executor.ts).
  */
 
+import { existsSync } from "node:fs";
 import Database from "better-sqlite3";
 import type { KnownExtension } from "../../../model/extension.ts";
 import type { Limits } from "../../../model/limits.ts";
@@ -172,7 +173,7 @@ export function openWriterConnection(
 ): Database.Database {
   const { autoVacuum = "none", addsChecksums = true, extensions = [] } = options;
   try {
-    const open = addsChecksums && fileSize(path) === 0 ? createWithChecksums : openConnection;
+    const open = addsChecksums && !existsSync(path) ? createWithChecksums : openConnection;
     const database = open(path, { timeout: BUSY_TIMEOUT_MS });
     loadExtensions(database, extensions);
     const undeclared = undeclaredNames(extensions);

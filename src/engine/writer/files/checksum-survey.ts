@@ -1,6 +1,6 @@
 /** Finds the databases whose files lack page checksums, for the node's status. */
 
-import { CATALOG_ID } from "../../../model/databases.ts";
+import { CATALOG_ID, isStagingName } from "../../../model/databases.ts";
 import { isMarked } from "../../shared/sqlite/page-checksums.ts";
 import { type Catalog, catalogPath, databasePath } from "../../shared/tables/catalog.ts";
 
@@ -50,6 +50,6 @@ export class ChecksumSurvey {
   #nameOf(id: number): string | undefined {
     if (id === CATALOG_ID) return "the catalog";
     const name = this.#catalog.byId(id)?.name;
-    return name === undefined ? undefined : `"${name}"`;
+    return name === undefined || isStagingName(name) ? undefined : `"${name}"`;
   }
 }

@@ -93,6 +93,9 @@ export class Quarantines {
   /** Records a logged repair in the catalog's open transaction. */
   rebuilt(id: number, index: LogIndex): void {
     this.#catalog.setRebuilt(id, index);
+    const quarantine = this.get(id);
+    // The administrator has chosen the content, so any node that has it in service is a source.
+    if (quarantine?.sources !== undefined) this.set({ ...quarantine, sources: undefined, isDisputed: true });
     this.#health = null;
   }
 

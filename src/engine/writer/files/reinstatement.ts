@@ -24,6 +24,7 @@ import { setFileAside } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { DatabaseFault } from "../../shared/sqlite/engine-fault.ts";
+import { pageDamage } from "../../shared/sqlite/page-checksums.ts";
 import {
   asidePath,
   type Catalog,
@@ -160,7 +161,7 @@ export class Reinstatement {
       withDatabaseFile(path, { extensions }, (database) => {
         database.exec("REINDEX");
         const [damage] = findDamage(database, "integrity_check");
-        if (damage !== undefined) throw new Error(damage);
+        if (damage !== undefined) throw new Error(pageDamage.take()?.reason ?? damage);
       });
       return row.appliedIndex;
     });

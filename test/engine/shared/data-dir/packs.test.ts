@@ -37,8 +37,8 @@ import {
   databasePath,
   databasesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
+import { compactAll } from "../../../../src/engine/supervisor/children/vacuum-files.ts";
 import { checkCopy } from "../../../../src/engine/supervisor/snapshots/check-pack.ts";
-import { compactAll } from "../../../../src/engine/supervisor/snapshots/vacuum-files.ts";
 import { failureOf, freshPath, openCore, type TestLeader } from "../../support/engine-harness.ts";
 import { addColumn, FILE_FAULTS, UNREBUILDABLE_COLUMN } from "../../support/file-faults.ts";
 import { inlineWorker } from "../../support/inline-worker.ts";
@@ -204,7 +204,11 @@ test("a vacuum names the databases that it cannot compact, and compacts the othe
   addColumn(fileOf("quoted"), UNREBUILDABLE_COLUMN);
   rmSync(fileOf("missing"));
   writeFileSync(fileOf("garbage"), "garbage".repeat(1_000));
-  const { skipped } = await compactAll(inlineWorker(), leader.path, freshPath());
+  const { skipped } = await compactAll(inlineWorker(), {
+    mainPath: leader.path,
+    to: freshPath(),
+    addsChecksums: true,
+  });
   expect(skipped.map((line) => /"(\w+)"/.exec(line)?.[1]).sort()).toEqual([
     "garbage",
     "missing",

@@ -25,6 +25,7 @@ import {
   pageDamage,
 } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
 import { WalState } from "../../../../src/engine/writer/database/wal-state.ts";
+import { flipByte } from "../../../support/faults/damage.ts";
 import { cases, seed } from "../../../support/runner/cases.ts";
 import { randomOf } from "../../../support/runner/random.ts";
 
@@ -83,10 +84,6 @@ function change(file: string, edit: (bytes: Buffer) => unknown): void {
   writeFileSync(file, bytes);
 }
 
-function flip(file: string, at: number, bits = 1): void {
-  change(file, (bytes) => bytes.writeUInt8(bytes.readUInt8(at) ^ bits, at));
-}
-
 /** Returns a copy of the database as a crash would leave it. */
 function crashed(): string {
   const copy = join(dir, "crashed.db");
@@ -95,7 +92,7 @@ function crashed(): string {
   return copy;
 }
 
-/** Runs SQL in a process that knows nothing of the checksums. @returns the last statement's value */
+/** Runs SQL in a process that knows nothing of the checksums. @returns the query's value */
 function inPlainSqlite(script: string, query = "PRAGMA integrity_check"): string {
   const code = `const [, path, script, query] = process.argv;
     console.log(require("better-sqlite3")(path).exec(script).prepare(query).pluck().get())`;
@@ -115,7 +112,7 @@ test("a damaged byte anywhere in a file gives an error or the right rows", () =>
   const outcomes = new Set<string>();
   for (const at of places) {
     writeFileSync(path, intact);
-    flip(path, at, 1 << Math.floor(random() * 8));
+    flipByte(path, at, 1 << Math.floor(random() * 8));
     const outcome = outcomeOf(path);
     outcomes.add(outcome === expected ? "right" : outcome.slice(0, 30));
     if (outcome === expected)
@@ -147,7 +144,10 @@ test.each([
 
 test("a damaged page in the WAL is found there, and still after a checkpoint has copied it", () => {
   const writer = create();
-  flip(`${path}-wal`, readFileSync(`${path}-wal`).lastIndexOf(`name ${"0".repeat(97)}120`) + 10);
+  flipByte(
+    `${path}-wal`,
+    readFileSync(`${path}-wal`).lastIndexOf(`name ${"0".repeat(97)}120`) + 10,
+  );
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
   writer.pragma("wal_checkpoint(TRUNCATE)");
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
@@ -156,7 +156,7 @@ test("a damaged page in the WAL is found there, and still after a checkpoint has
 test("a connection that has met a damaged page writes nothing more", () => {
   create().exec("CREATE TABLE other (a)");
   open.pop()?.close();
-  flip(path, readFileSync(path).indexOf("DDDDDDDD"));
+  flipByte(path, readFileSync(path).indexOf("DDDDDDDD"));
   withDatabaseFile(path, {}, (database) => {
     database.exec("SELECT * FROM other");
     expect(() => content(database)).toThrow("malformed");
@@ -182,7 +182,7 @@ test("a WAL whose lost frames are in the file already is told from one that a po
   );
   const isWhole = () => {
     const copy = crashed();
-    flip(`${copy}-wal`, at);
+    flipByte(`${copy}-wal`, at);
     return withDatabaseFile(copy, {}, (database) =>
       new WalState(database.defaultSafeIntegers(true), copy).isRecoveredWhole(),
     );

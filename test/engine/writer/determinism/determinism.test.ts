@@ -5,11 +5,11 @@
  */
 
 import { createHash } from "node:crypto";
-import { readFileSync } from "node:fs";
 import Database from "better-sqlite3";
 import fc from "fast-check";
 import { describe, expect, test } from "vitest";
 import { readFileContent } from "../../../../src/engine/shared/content/content-digest.ts";
+import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import type { StatementWithArgs } from "../../../../src/model/statement.ts";
 import type { Entry } from "../../../../src/raft/entry.ts";
 import { decodeCommand, encodeCommand } from "../../../../src/wire/log-codec.ts";
@@ -175,7 +175,7 @@ test("the leader's and the followers' files have identical pages, apart from Bal
   const pages = (path: string) => {
     // Skip page 1, whose change counters count commits, and page 2, which holds balsa_meta and its
     // epoch.
-    const file = readFileSync(path).subarray(2 * 4096);
+    const file = withDatabaseFile(path, {}, (database) => database.serialize()).subarray(2 * 4096);
     return [file.length, createHash("sha256").update(file).digest("hex")];
   };
   const first = pages(leader.follower(() => 1));

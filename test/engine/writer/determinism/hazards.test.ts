@@ -750,7 +750,7 @@ describe("files and processes", () => {
     expect(leader.core.walSize().uncopied).toBe(0);
   });
 
-  test.each([8, 10])(
+  test.each([8, 11])(
     "a catalog with format version %i is rejected and left unchanged",
     (format) => {
       const path = freshPath();

@@ -20,7 +20,7 @@ import { FileSeal } from "../../../../src/engine/shared/data-dir/clean-shutdown-
 import { catalogOf } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import { catalogPath, databasesDirectory } from "../../../../src/engine/shared/tables/catalog.ts";
-import { compactAll } from "../../../../src/engine/supervisor/snapshots/vacuum-files.ts";
+import { compactAll } from "../../../../src/engine/supervisor/children/vacuum-files.ts";
 import { tableKey } from "../../../../src/model/databases.ts";
 import { OpenSessionResponseCodec } from "../../../../src/wire/generated/codecs.ts";
 import { encodeBatch } from "../../../../src/wire/statement-codec.ts";
@@ -449,7 +449,11 @@ describe("faults", () => {
     const rowids = () => read("a", "SELECT rowid FROM t");
     expect(rowids()).toEqual([3]);
     leader.core.close();
-    await compactAll(inlineWorker(), leader.path, `${leader.path}.copy`);
+    await compactAll(inlineWorker(), {
+      mainPath: leader.path,
+      to: `${leader.path}.copy`,
+      addsChecksums: true,
+    });
     leader.reopen();
     expect(leader.core.namedUsage()?.diskBytes).toBeLessThan(100_000);
     leader.run("INSERT INTO t VALUES (3)", [], on("a"));

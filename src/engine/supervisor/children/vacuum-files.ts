@@ -7,8 +7,8 @@ import { fileSize } from "../../../std/files.ts";
 import { totalBytes } from "../../shared/data-dir/file-stamps.ts";
 import { catalogPath, databasePath, databasesDirectory } from "../../shared/tables/catalog.ts";
 import type { FileCompaction } from "../../worker/vacuum-jobs.ts";
-import { checkFile } from "../children/check-file.ts";
-import { Abandoned, type FileWorker } from "../children/file-worker-client.ts";
+import { checkFile } from "./check-file.ts";
+import { Abandoned, type FileWorker } from "./file-worker-client.ts";
 
 /**
  * Compacts the databases in place, through a temporary copy at `to`, and converts the files that

@@ -1,14 +1,14 @@
 /** Compacts the files of a stopped node, which is how a single node's files get page checksums. */
 
-import { withStopped } from "../engine/shared/copies/export-database.ts";
-import { FileSeal } from "../engine/shared/data-dir/clean-shutdown-seal.ts";
-import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
-import { SnapshotDirectory } from "../engine/shared/data-dir/snapshot-directory.ts";
-import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
-import { compactAll } from "../engine/supervisor/snapshots/vacuum-files.ts";
-import type { Extension } from "../model/extension.ts";
-import { OperatorError } from "../model/operator.ts";
-import type { Compacted } from "../ports/snapshot.ts";
+import type { Extension } from "../../model/extension.ts";
+import { OperatorError } from "../../model/operator.ts";
+import type { Compacted } from "../../ports/snapshot.ts";
+import { withStopped } from "../shared/copies/export-database.ts";
+import { FileSeal } from "../shared/data-dir/clean-shutdown-seal.ts";
+import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
+import { SnapshotDirectory } from "../shared/data-dir/snapshot-directory.ts";
+import { withFileWorker } from "../supervisor/children/file-worker-client.ts";
+import { compactAll } from "../supervisor/children/vacuum-files.ts";
 
 /**
  * After an interruption, each file is either compacted or unchanged.
