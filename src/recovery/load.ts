@@ -7,7 +7,7 @@ import { Databases } from "../client/database/databases.ts";
 import type { LoadTarget } from "../client/database/load-database.ts";
 import type { Database } from "../client/index.ts";
 import { requestAutoVacuum, vacuumInto } from "../engine/shared/content/whole-file.ts";
-import { addChecksums, removeChecksums } from "../engine/shared/copies/checksum-files.ts";
+import { addChecksums, suspendChecksums } from "../engine/shared/copies/checksum-files.ts";
 import { copySeed } from "../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
 import { MAIN } from "../model/databases.ts";
@@ -71,7 +71,7 @@ export async function load<T>(
   try {
     await Databases.load(db.databases, target, { signal }, async (expect) => {
       result = await write(path, expect);
-      if (await hasOldMember(db)) removeChecksums(path);
+      suspendChecksums(path);
       const file = await open(path);
       opened = file;
       // From here on, a killed process leaves no local file.
@@ -93,10 +93,4 @@ export async function load<T>(
     await opened?.close();
     await rm(dir, { recursive: true, force: true });
   }
-}
-
-/** Whether a node has a release before 0.5.0, which would not update page checksums. */
-async function hasOldMember(db: Database): Promise<boolean> {
-  const { nodes } = await db.status();
-  return nodes.some(({ status }) => status !== null && /^0\.[0-4]\./.test(status.version));
 }

@@ -5,11 +5,12 @@
 
 import type { KnownExtension } from "../../model/extension.ts";
 import { inspectFile } from "../shared/content/whole-file.ts";
-import { addChecksums } from "../shared/copies/checksum-files.ts";
+import { addChecksums, suspendChecksums } from "../shared/copies/checksum-files.ts";
 import {
   acceptFiles,
+  beginCopy,
   copyAsBase,
-  copyAsImage,
+  finishCopy,
   inspectCatalog,
   makeCopy,
 } from "../shared/copies/copy-databases.ts";
@@ -31,7 +32,8 @@ const JOBS = {
   makeCopy,
   refreshCopy,
   copyAsBase,
-  copyAsImage,
+  beginCopy,
+  finishCopy,
   inspectCatalog,
   acceptFiles,
   prepareRound,
@@ -48,6 +50,7 @@ const JOBS = {
   compactFile,
   writeBack,
   addChecksums,
+  suspendChecksums,
   isMarked,
   makePlain,
   stripForSeed,

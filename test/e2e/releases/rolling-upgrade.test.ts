@@ -154,3 +154,21 @@ test("an old node can copy a new one whose files have checksums, and refuses tho
   await db.exec("INSERT INTO t VALUES ('later')");
   await cluster.assertIdentical();
 });
+
+test("a database that this release's command has loaded into an old cluster opens after the upgrade", {
+  timeout: 900_000,
+  tags: ["history"],
+}, async () => {
+  const { TestCluster } = await loadPreviousRelease();
+  await using cluster = await TestCluster.start({ nodes: 1, directConnections: true });
+  const db = cluster.connect({ deadlineMs: WAIT_MS }).database("shop");
+  const file = join(cluster.dir, "app.db");
+  new Sqlite(file).exec("CREATE TABLE t AS SELECT 1 AS n").close();
+  const at = ["--endpoints", cluster.endpoints.join()];
+  expect(await balsa("database", "import", "shop", file, ...at)).toMatchObject({ code: 0 });
+  await db.exec("INSERT INTO t VALUES (2)");
+  await cluster.node(1).stop();
+  cluster.nodes[0] = new NodeProcess(cluster.node(1).options);
+  cluster.node(1).start();
+  expect(await db.prepare("SELECT n FROM t").all()).toEqual([{ n: 1 }, { n: 2 }]);
+});

@@ -1,19 +1,18 @@
 /** Adds page checksums to a database file that is not in use, or removes them. */
 
 import { renameSync } from "node:fs";
-import type Database from "better-sqlite3";
 import type { Extension } from "../../../model/extension.ts";
 import { vacuumInto } from "../content/whole-file.ts";
 import { removeDatabaseFiles } from "../data-dir/pack.ts";
-import { withDatabaseFile } from "../sqlite/database-file.ts";
+import { declareOverloads, withDatabaseFile } from "../sqlite/database-file.ts";
 import { isSqliteError } from "../sqlite/engine-fault.ts";
 import {
+  type ChecksumChange,
   hasChecksums,
   isMarked,
-  openConnection,
+  openForChange,
   pageDamage,
   scrub,
-  stopChecking,
 } from "../sqlite/page-checksums.ts";
 import { recordFormat } from "../tables/meta-table.ts";
 
@@ -37,16 +36,34 @@ export function addChecksums(path: string, extensions: readonly Extension[] = []
   }
 }
 
-/** Durably lets other programs and earlier releases write to a file. It changes only two pages. */
+/** Lets other programs and earlier releases write to a file. */
 export function removeChecksums(path: string): void {
-  if (isMarked(path) !== true) return;
-  const database = openConnection(path, { fileMustExist: true });
+  if (isMarked(path) === true) changeMark(path, "remove");
+}
+
+/**
+ * Like `removeChecksums`, for a file that may become a database in any cluster. A node of release
+ * 0.4.0 rewrites its first page then, after which the checksums cannot be resumed.
+ */
+export function suspendChecksums(path: string): void {
+  if (isMarked(path) === true) changeMark(path, "suspend");
+}
+
+/** Undoes `suspendChecksums`, and leaves any other file as it is. */
+export function resumeChecksums(path: string): void {
+  if (isMarked(path) === false) changeMark(path, "resume");
+}
+
+/** Durably changes two pages. */
+function changeMark(path: string, change: ChecksumChange): void {
+  const database = openForChange(path, change);
   try {
-    stopChecking(database);
+    if (change === "resume" && !hasChecksums(database)) return;
+    declareOverloads(database);
     database.pragma("synchronous = EXTRA");
     database.transaction(() => {
       database.pragma(`user_version = ${database.pragma("user_version", { simple: true })}`);
-      recordFormat(database, false);
+      recordFormat(database, change === "resume");
     })();
     database.pragma("wal_checkpoint(TRUNCATE)");
   } finally {
@@ -58,7 +75,7 @@ export function removeChecksums(path: string): void {
 export function acceptForeignWrites(path: string): void {
   if (isMarked(path) !== true) return;
   try {
-    withDatabaseFile(path, {}, (database: Database.Database) => scrub(database));
+    withDatabaseFile(path, {}, scrub);
   } catch {
     if (pageDamage.take() !== null) removeChecksums(path);
   }

@@ -8,7 +8,6 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { crc32 } from "node:zlib";
 import type Database from "better-sqlite3";
 import { noSuchDatabase } from "../../../model/databases.ts";
-import { BalsaError } from "../../../model/errors.ts";
 import { databaseDamaged } from "../../../model/quarantine.ts";
 import type { PackEnd, SnapshotManifest } from "../../../ports/snapshot.ts";
 import type { Configuration, EntryId } from "../../../raft/entry.ts";
@@ -32,7 +31,7 @@ import { openDatabaseFile, withDatabaseFile } from "../sqlite/database-file.ts";
 import { ForeignFile, isDamage } from "../sqlite/engine-fault.ts";
 import { openConnection, pageDamage } from "../sqlite/page-checksums.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../tables/catalog.ts";
-import { acceptForeignWrites, removeChecksums } from "./checksum-files.ts";
+import { acceptForeignWrites, removeChecksums, suspendChecksums } from "./checksum-files.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
@@ -51,7 +50,7 @@ export interface CopyRequest {
   readonly isForOldNode?: boolean;
 }
 
-/** Makes a copy for another node, an export or the archive. */
+/** Makes a copy for another node or the archive. */
 export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> {
   const { path, database, to, reservedBytes = 0, isForOldNode = false } = request;
   await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
@@ -61,22 +60,20 @@ export async function makeCopy(request: CopyRequest): Promise<SnapshotManifest> 
   return describe(at, to);
 }
 
-/** Copies a database as the image for a fork. @returns false if it is out of service */
-export async function copyAsImage({
+/** Copies a database for an export, a fork or a move. Call `finishCopy` next. */
+export async function beginCopy({
   path,
   database,
   to,
-  isForOldNode = false,
-}: CopyRequest & { database: string }): Promise<boolean> {
-  await requireSpace(dirname(to), copyBytes(path, database));
-  try {
-    if ((await copyOne(path, database, to)).problem !== undefined) return false;
-  } catch (error) {
-    if (error instanceof BalsaError && error.code === "DATABASE_REPAIRING") return false;
-    throw error;
-  }
-  if (isForOldNode) removeChecksums(to);
-  return true;
+  reservedBytes = 0,
+}: CopyRequest & { database: string }): Promise<CopiedState> {
+  await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
+  return copyOne(path, database, to);
+}
+
+export function finishCopy({ at, to }: { at: CopiedState; to: string }): SnapshotManifest {
+  if (at.problem === undefined) suspendChecksums(to);
+  return describe(at, to);
 }
 
 /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */

@@ -50,7 +50,10 @@ export function withDatabaseFile<T>(
  * Makes the schema readable without extensions. SQLite tolerates unknown functions in it, but not a
  * built-in function with additional arguments, such as ICU's `lower(text, locale)`.
  */
-function declareOverloads(database: Database.Database, declared: readonly string[] = []): void {
+export function declareOverloads(
+  database: Database.Database,
+  declared: readonly string[] = [],
+): void {
   try {
     database.prepare("SELECT 1 FROM main.sqlite_schema");
   } catch (error) {

@@ -29,6 +29,8 @@ typedef struct {
 
 /* These bytes cannot occur in UTF-8, with which the first page of other files usually ends. */
 #define MARK 0xc1a5fbc0u
+/* The mark of a file whose checksums are valid until any program writes to it. */
+#define SUSPENDED_MARK 0xc1a5fcc0u
 #define RESERVED_BYTES_OFFSET 20
 #define PAGE_SIZE_OFFSET 16
 #define PAGE_COUNT_OFFSET 28
@@ -38,6 +40,9 @@ typedef struct {
 #define FRAME_SALT_OFFSET 12
 /* Stores the CheckedFile of a database in its argument. Other layers pass unknown codes on. */
 #define FCNTL_CHECKED_FILE 0x42616c73
+
+/* What the next write of the first page does to the mark. */
+typedef enum { KEEPING, REMOVING, SUSPENDING, RESUMING } Change;
 
 /* Stored behind the file of the wrapped VFS. */
 typedef struct CheckedFile {
@@ -50,7 +55,8 @@ typedef struct CheckedFile {
   /* Of a database: */
   struct CheckedFile *wal;
   const char *path;
-  int has_checksums, is_removing, is_checkpointing;
+  int has_checksums, is_checkpointing;
+  Change change;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
   /* The size of the database at its last commit. */
@@ -148,6 +154,17 @@ static int is_marked(const unsigned char *first, int size) {
   return trailer.number == MARK || (has_room(first) && trailer.checksum == checksum_of(first, size, 1));
 }
 
+static Trailer suspended_trailer(const unsigned char *first, int size) {
+  return (Trailer){.number = SUSPENDED_MARK, .checksum = checksum_of(first, size, SUSPENDED_MARK)};
+}
+
+/* Gives a suspended first page its mark again, in memory, unless a program has rewritten the page. */
+static void resume(unsigned char *first, int size) {
+  const Trailer found = trailer_of(first, size), marked = trailer_for(first, size, 1, 0);
+  if (found.number == SUSPENDED_MARK && found.checksum == suspended_trailer(first, size).checksum)
+    __builtin_memcpy(first + size - sizeof marked, &marked, sizeof marked);
+}
+
 /*
  * Returns whether a page is intact. It then has the same bytes as in any copy of the file, so that
  * copies can be compared.
@@ -209,9 +226,12 @@ static uint32_t number_in_wal(CheckedFile *wal, sqlite3_int64 page_offset) {
 static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int64 offset) {
   CheckedFile *checked = checked_of(file), *database = checked->database;
   const int status = read_plain(checked, data, length, offset), is_wal = checked != database;
-  if (!is_page_size(length) || database->is_checkpointing || database->is_removing) return status;
+  if (!is_page_size(length) || database->is_checkpointing || database->change == REMOVING) return status;
   if (status != SQLITE_OK && status != SQLITE_IOERR_SHORT_READ) return status;
-  if (!database->has_checksums && (is_wal ? is_first(data) : offset == 0)) database->has_checksums = is_marked(data, length);
+  if (is_wal ? is_first(data) : offset == 0) {
+    if (database->change == RESUMING) resume(data, length);
+    if (!database->has_checksums) database->has_checksums = is_marked(data, length);
+  }
   if (!database->has_checksums) return status;
   if (database->damaged == 0) {
     const uint32_t claimed = trailer_of(data, length).number;
@@ -242,7 +262,7 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
     const int is_first_page = is_wal ? is_first(page) : offset == 0;
     /* The copy of a file with checksums has them too. */
     if (is_first_page && !database->has_checksums) database->has_checksums = trailer_of(page, length).number == MARK;
-    if (database->has_checksums && database->is_removing) {
+    if (database->has_checksums && database->change == REMOVING) {
       if (is_first_page) replace_trailer(page, length, (Trailer){0}, is_wal);
     } else if (database->has_checksums) {
       if (database->damaged != 0) return report_damage(database->path, database->damaged);
@@ -251,7 +271,8 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
       if (number == 0 || (is_first_page && !has_room(page))) return SQLITE_IOERR_WRITE;
       if (number == 1) database->page_count = big_endian(page + PAGE_COUNT_OFFSET);
       const uint32_t frame = is_wal ? frame_id(checked->salt, offset) : 0;
-      replace_trailer(page, length, trailer_for(page, length, number, frame), is_wal);
+      const int suspends = number == 1 && database->change == SUSPENDING;
+      replace_trailer(page, length, suspends ? suspended_trailer(page, length) : trailer_for(page, length, number, frame), is_wal);
     }
   }
   return checked->wrapped->xWrite(file, data, length, offset);
@@ -300,15 +321,15 @@ static sqlite3_int64 parse_count(const char *digits) {
 
 /*
  * PRAGMA balsa_checksums returns 1 if the last snapshot of the connection has checksums.
- * PRAGMA balsa_remove_checksums ends all checks, and makes a write of the first page remove the mark.
+ * PRAGMA balsa_change_checksums(change) must precede the connection's first read.
  * PRAGMA balsa_has_later_frames(frames) returns the result of that function.
  */
 static int run_pragma(CheckedFile *database, char **args) {
   const char *name = args[1], *value = args[2];
   if (sqlite3_stricmp(name, "balsa_checksums") == 0) {
     args[0] = sqlite3_mprintf("%d", database->has_checksums);
-  } else if (sqlite3_stricmp(name, "balsa_remove_checksums") == 0) {
-    database->is_removing = 1;
+  } else if (sqlite3_stricmp(name, "balsa_change_checksums") == 0 && value != NULL) {
+    database->change = parse_count(value);
   } else if (sqlite3_stricmp(name, "balsa_has_later_frames") == 0 && value != NULL) {
     args[0] = sqlite3_mprintf("%d", database->has_checksums && has_later_frames(database, parse_count(value)));
   } else {

@@ -85,9 +85,16 @@ export function isMarked(path: string): boolean | null {
   return found == null ? null : found === 1;
 }
 
-/** Stops a connection's checks, and makes its next write of the first page remove the checksums. */
-export function stopChecking(database: Database.Database): void {
-  database.pragma("main.balsa_remove_checksums");
+/** The changes to a file's mark. page-checksums.c has the same list. */
+const CHANGES = { remove: 1, suspend: 2, resume: 3 } as const;
+
+export type ChecksumChange = keyof typeof CHANGES;
+
+/** Opens an existing file, whose mark changes when the connection writes the first page. */
+export function openForChange(path: string, change: ChecksumChange): Database.Database {
+  const database = openConnection(path, { fileMustExist: true });
+  database.pragma(`main.balsa_change_checksums(${CHANGES[change]})`);
+  return database;
 }
 
 /** Whether a checkpoint has copied a frame into the file that follows the first `frames` ones. */

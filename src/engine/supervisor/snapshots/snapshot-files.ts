@@ -37,13 +37,13 @@ import { type ApartFile, apartDirectory, holesIn, listApart } from "../../shared
 import type { SnapshotDirectory } from "../../shared/data-dir/snapshot-directory.ts";
 import { databasePath, idOfFile } from "../../shared/tables/catalog.ts";
 import type { JobInput, JobName, JobResult } from "../../worker/file-jobs.ts";
-import { addChecksumsIn } from "../children/add-checksums.ts";
 import { checkFile } from "../children/check-file.ts";
 import type { ChildEvents } from "../children/child-process.ts";
 import type { ChildSupply } from "../children/child-supply.ts";
 import { type Budget, ProcessFileWorker } from "../children/file-worker-client.ts";
 import { compactAll } from "../children/vacuum-files.ts";
 import { checkCopy, checkSnapshot } from "./check-pack.ts";
+import { copyAsImage, copyForOffer } from "./copy-steps.ts";
 import { type DigestParts, RoundReader } from "./digest-client.ts";
 
 export interface SnapshotFilesOptions {
@@ -181,15 +181,11 @@ export class ProcessSnapshotFiles
   }
 
   async copyTo(database: string, to: string): Promise<boolean> {
-    const { directory, allowsChecksums } = this.#options;
+    const request = { path: this.#options.directory.database, database, to };
     await this.#forks.acquire();
-    const isForOldNode = allowsChecksums?.() === false;
-    const request = { path: directory.database, database, to, isForOldNode };
-    return this.#withWorker(async (worker) => {
-      if (!(await worker.run("copyAsImage", request))) return false;
-      if (!isForOldNode) await addChecksumsIn(worker, to);
-      return true;
-    }).finally(() => this.#forks.release());
+    return this.#withWorker((worker) => copyAsImage(worker, request)).finally(() =>
+      this.#forks.release(),
+    );
   }
 
   refresh(id: string, database: string, done: Completion<RefreshedCopy>): void {
@@ -314,7 +310,7 @@ export class ProcessSnapshotFiles
     try {
       const isForOldNode = this.#options.allowsChecksums?.() === false;
       const request = { ...wanted, path: directory.database, isForOldNode };
-      const manifest = await this.#run("makeCopy", request);
+      const manifest = await this.#withWorker((worker) => copyForOffer(worker, request));
       const file = await open(path, "r");
       const copy: Copy = {
         database,

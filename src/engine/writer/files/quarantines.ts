@@ -95,7 +95,8 @@ export class Quarantines {
     this.#catalog.setRebuilt(id, index);
     const quarantine = this.get(id);
     // The administrator has chosen the content, so any node that has it in service is a source.
-    if (quarantine?.sources !== undefined) this.set({ ...quarantine, sources: undefined, isDisputed: true });
+    if (quarantine?.sources !== undefined)
+      this.set({ ...quarantine, sources: undefined, isDisputed: true });
     this.#health = null;
   }
 

@@ -187,9 +187,10 @@ export class CatalogChanges {
     removeDatabaseFiles(path);
     const file =
       change.image === undefined ? path : imagePath(this.#parts.mainPath, change.image.name);
-    if (file !== path) adoptImage(file, change);
-    else if (staging !== null) loadRows(staging.connection.database, path, change);
-    if (nowMs !== undefined && !this.#parts.allowsChecksums()) refuseChecksums(file);
+    const allowsChecksums = this.#parts.allowsChecksums();
+    if (file !== path) adoptImage(file, change, allowsChecksums);
+    else if (staging !== null) loadRows(staging.connection.database, path, change, allowsChecksums);
+    if (nowMs !== undefined && !allowsChecksums) refuseChecksums(file);
     if (nowMs !== undefined && change.move !== undefined) requireEarlier(file, nowMs);
     // Closing the only connection moves everything into the file, and syncs it.
     this.#parts.connect(file, id).close();

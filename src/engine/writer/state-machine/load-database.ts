@@ -27,6 +27,7 @@ import { PRIVATE_FILE, syncFileNow } from "../../../std/files.ts";
 import { hashPart, nextUploadDigest } from "../../../wire/catalog-codec.ts";
 import type { CatalogChange } from "../../../wire/generated/messages.ts";
 import { INTERRUPTED, imageTag, parseImageName } from "../../../wire/image-codec.ts";
+import { resumeChecksums } from "../../shared/copies/checksum-files.ts";
 import { dropOwnTables, pragmaSettingsOf } from "../../shared/copies/export-database.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
 import { isMarked } from "../../shared/sqlite/page-checksums.ts";
@@ -75,7 +76,7 @@ export function requireEarlier(path: string, nowMs: number): void {
   );
 }
 
-/** @throws BalsaError REFUSED if the file has page checksums, which a member would not update */
+/** @throws BalsaError REFUSED if a moved file has page checksums, which a member cannot update */
 export function refuseChecksums(path: string): void {
   if (isMarked(path) !== true) return;
   const message =
@@ -85,8 +86,9 @@ export function refuseChecksums(path: string): void {
 }
 
 /** Durably turns an image into a database, under its own name. It can be repeated. */
-export function adoptImage(image: string, change: CatalogChange): void {
+export function adoptImage(image: string, change: CatalogChange, allowsChecksums: boolean): void {
   if (!existsSync(image)) throw new Error(NOT_RECEIVED);
+  if (allowsChecksums) resumeChecksums(image);
   adopt(image, change, DEFAULT_SETTINGS);
 }
 
@@ -113,7 +115,12 @@ export function obsoleteImages(
  * Durably writes the rows of a staging database to the database at `path`.
  * @throws BalsaError PROTOCOL if they do not match the change's digest
  */
-export function loadRows(staging: Database, path: string, change: CatalogChange): void {
+export function loadRows(
+  staging: Database,
+  path: string,
+  change: CatalogChange,
+  allowsChecksums: boolean,
+): void {
   // The rows of 0.2.0 have no positions, and its digest is that of the file.
   const isSequential = change.bytes === undefined;
   const parts = staging
@@ -142,6 +149,7 @@ export function loadRows(staging: Database, path: string, change: CatalogChange)
   } finally {
     closeSync(file);
   }
+  if (allowsChecksums) resumeChecksums(path);
   adopt(path, change, null);
 }
 

@@ -15,6 +15,8 @@ import {
   acceptForeignWrites,
   addChecksums,
   removeChecksums,
+  resumeChecksums,
+  suspendChecksums,
 } from "../../../../src/engine/shared/copies/checksum-files.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import {
@@ -239,5 +241,18 @@ test("accepting a file removes its checksums only if another program has invalid
   inPlainSqlite("CREATE TABLE added (a); UPDATE t SET name = name");
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
   acceptForeignWrites(path);
+  expect([isMarked(path), contentOf(path)]).toEqual([false, expected]);
+});
+
+test("suspended checksums are resumed, unless another program has written to the file", () => {
+  const expected = content(create());
+  open.pop()?.close();
+  suspendChecksums(path);
+  expect(isMarked(path)).toBe(false);
+  resumeChecksums(path);
+  expect([isMarked(path), contentOf(path)]).toEqual([true, expected]);
+  suspendChecksums(path);
+  inPlainSqlite("PRAGMA journal_mode = DELETE; UPDATE t SET id = -id; UPDATE t SET id = -id");
+  resumeChecksums(path);
   expect([isMarked(path), contentOf(path)]).toEqual([false, expected]);
 });

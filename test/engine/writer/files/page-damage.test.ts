@@ -1,6 +1,5 @@
 /** Tests what the writer, the readers and the copies do with a page that fails its checksum. */
 
-import { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import { readFileSync, writeFileSync } from "node:fs";
 import { expect, onTestFinished, test } from "vitest";
 import { copyOne, packDatabases } from "../../../../src/engine/shared/copies/copy-databases.ts";
@@ -10,6 +9,7 @@ import { CatalogDamaged } from "../../../../src/engine/shared/sqlite/engine-faul
 import { isMarked } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
 import { catalogPath } from "../../../../src/engine/shared/tables/catalog.ts";
 import { WAL_DAMAGED } from "../../../../src/engine/writer/files/file-faults.ts";
+import { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import { CATALOG_ID } from "../../../../src/model/databases.ts";
 import { fileSize } from "../../../../src/std/files.ts";
 import { flipByte, rotText } from "../../../support/faults/damage.ts";
