@@ -58,6 +58,8 @@ afterEach(async () => {
 
 const select = (from = db) => from.prepare<{ how: string }>("SELECT how");
 const read = async (from = db) => (await select(from).get())?.how;
+/** Until a client knows the leader, its reads go to any node. */
+const findLeader = () => db.exec("DELETE FROM t");
 const untilProbed = () => expect.poll(read, { interval: 1 }).toBe("probed");
 const probes = () => followers.map((node) => node.of("term").length);
 const probedReads = () => leader.of("query").filter(({ quorumTerm = 0 }) => quorumTerm > 0).length;
@@ -181,6 +183,7 @@ test("session and stale reads need no probe", async () => {
 
 test("followers of an older release get no probes", async () => {
   for (const node of followers) node.reportsTerms = false;
+  await findLeader();
   for (let at = 0; at < 10; at += 1) expect(await read()).toBe("round");
   expect(probes()).toEqual([0, 0]);
 });
@@ -190,6 +193,7 @@ test.each([
   ["uses the lease that a current release grants", true, [undefined, 7]],
 ])("a client %s", async (_, reportsTerms, leases) => {
   leader.reportsTerms = reportsTerms;
+  await findLeader();
   leader.script = ({ id, body }, stream) => {
     if (body.kind === "query") stream.send(id, { ...chunkOf("round"), lease: 7 });
     return true;
