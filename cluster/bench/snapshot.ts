@@ -11,8 +11,8 @@ import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { parseArgs } from "node:util";
-import Database from "better-sqlite3";
 import { withDatabaseFile } from "../../src/engine/shared/sqlite/database-file.ts";
+import { openConnection } from "../../src/engine/shared/sqlite/page-checksums.ts";
 import { catalogPath } from "../../src/engine/shared/tables/catalog.ts";
 import { EngineSupervisor } from "../../src/engine/supervisor/engine-supervisor.ts";
 import type { Writer } from "../../src/ports/engine.ts";
@@ -54,7 +54,7 @@ function opened(engine: EngineSupervisor): Promise<Writer> {
 
 /** Creates a database with one row a page, so that each changed row is a changed page. */
 function fill(path: string, mib: number): void {
-  const database = new Database(path);
+  const database = openConnection(path);
   database.exec("CREATE TABLE page (id INTEGER PRIMARY KEY, bytes BLOB)");
   const insert = database.prepare("INSERT INTO page(bytes) VALUES (randomblob(4000))");
   for (let at = 0; at < mib; at += 1) {
@@ -68,7 +68,7 @@ function fill(path: string, mib: number): void {
 }
 
 function change(path: string): void {
-  const database = new Database(path);
+  const database = openConnection(path);
   database.exec("UPDATE page SET bytes = randomblob(4000) WHERE abs(random() % 100) = 0");
   database.close();
   advance(path);
