@@ -67,11 +67,11 @@ export const NODE_OPTIONS = {
   },
   readLease: {
     type: { kind: "switch" },
-    default: true,
+    default: false,
     help: "let the leader answer linearizable reads alone, relying on clocks",
     details:
       "The leader does so for 27 ms after a majority has confirmed it, which assumes that its own or the client's " +
-      "clock keeps running. Turn it off on all nodes if clients share a VM with a node.",
+      "clock keeps running. A read can then be stale if a client shares a VM with the leader, and that VM is frozen.",
     scope: "setting",
   },
   statementStatistics: {

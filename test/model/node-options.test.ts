@@ -45,10 +45,10 @@ test.for(NUMERIC)("$name has the same effect and range everywhere", (option) => 
   expect(() => checkEmbeddedOptions({ ...embedded, ...given(max + 1) })).toThrow(`${max}`);
 });
 
-test("a switch is on by default, and a flag overrides its variable", () => {
-  expect(configOfServe([]).readLease).toBe(true);
-  expect(configOfServe([], { BALSA_READ_LEASE: "off" }).readLease).toBe(false);
-  expect(configOfServe(["--read-lease", "on"]).readLease).toBe(true);
+test("the lease is off by default, and a flag overrides its variable", () => {
+  expect(configOfServe([]).readLease).toBe(false);
+  expect(configOfServe([], { BALSA_READ_LEASE: "on" }).readLease).toBe(true);
+  expect(configOfServe(["--read-lease", "off"]).readLease).toBe(false);
 });
 
 test("the heartbeat's default follows a short election timeout", () => {
