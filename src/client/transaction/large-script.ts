@@ -1,14 +1,20 @@
 /**
  * Runs a script that is too large for one request as the steps of a transaction, so that `exec` and
  * migrations stay atomic. See docs/decisions/operations.md#files. A script that writes and has a
- * pragma such as `foreign_key_check` runs the same way, because only a step can return its rows.
+ * pragma such as `foreign_key_check` runs the same way, because only a step can return its rows,
+ * unless steps would change what its other pragmas mean.
  */
 
 import { mayHaveCheck, NO_EFFECT, skippedChecks } from "../../model/check-pragmas.ts";
-import { controlOf, ScriptKeys, transactionMarks } from "../../model/control-statement.ts";
+import {
+  controlOf,
+  pragmaSwitchOf,
+  ScriptKeys,
+  transactionMarks,
+} from "../../model/control-statement.ts";
 import { BalsaError, SqlError, toError, toFailure, withSql } from "../../model/errors.ts";
 import { checkStatementText, type Limits, PART_BYTES } from "../../model/limits.ts";
-import { CHECK_ORPHANS } from "../../model/pragma.ts";
+import { CHECK_ORPHANS, LEGACY_ALTER } from "../../model/pragma.ts";
 import type { ExecResult } from "../../model/result.ts";
 import {
   HEAD_TOKENS,
@@ -23,7 +29,7 @@ interface OpenTransaction {
   exec(sql: string): Promise<ExecResult>;
 }
 
-interface TransactionSource {
+interface TransactionSource extends OpenTransaction {
   readonly seenIndex: number;
   transaction<T>(run: (tx: OpenTransaction) => Promise<T>, options: TransactionOptions): Promise<T>;
 }
@@ -42,8 +48,17 @@ const TIME_MS = 3_600_000;
  */
 const SAVEPOINT = /^(?=(?:savepoint|release|rollback)\b)/i;
 const WRITE = /^(insert|update|delete|replace|with)\b/i;
+const RENAME = /^alter\b.*\brename\s+to\b/is;
 /** The writes that `migrate` adds to a script. They change no row to which a foreign key refers. */
-const MIGRATE_WRITE = /^(UPDATE|DELETE FROM) (db_migration|_prisma_migrations|sqlite_sequence) /;
+const MIGRATE_WRITE =
+  /^(INSERT INTO|UPDATE|DELETE FROM) (db_migration|(_prisma|__drizzle)_migrations|sqlite_sequence) /;
+/** Whether a conflict clause or a trigger may change the parent of a key that has an action. */
+const INSERT_MAY_FIRE_ACTION = `SELECT EXISTS (
+  SELECT 1 FROM sqlite_schema AS child, pragma_foreign_key_list(child.name) AS k, sqlite_schema AS s
+  WHERE child.type = 'table'
+    AND (on_delete NOT IN ('NO ACTION', 'RESTRICT') OR on_update NOT IN ('NO ACTION', 'RESTRICT'))
+    AND iif(s.type = 'trigger', s.sql LIKE '%begin%' || k."table" || '%',
+      s.name = k."table" COLLATE NOCASE AND s.sql LIKE '%conflict%replace%'))`;
 
 export class LargeScript {
   readonly #texts: readonly string[];
@@ -52,14 +67,17 @@ export class LargeScript {
   /** The indexes of the statements that are a step of their own. */
   readonly #checks: readonly number[];
   readonly #limits: Limits;
+  /** Whether it is sent as one request, and its checks afterwards. */
+  readonly #staysWhole: boolean;
 
-  private constructor(statements: readonly SplitStatement[], limits: Limits) {
+  private constructor(statements: readonly SplitStatement[], limits: Limits, fits: boolean) {
     this.#texts = statements.map(({ text }) => text);
     for (const [at, text] of this.#texts.entries())
       checkStatementText(text, limits.statementBytes, at);
     this.#marks = transactionMarks(statements);
     this.#checks = skippedChecks(statements);
     this.#limits = limits;
+    this.#staysWhole = fits && (keysOf(this.#texts).isMixed || this.#texts.some(startsLegacy));
   }
 
   /**
@@ -73,23 +91,26 @@ export class LargeScript {
     const isSmall = fits && sql.split(";", limits.statements + 1).length <= limits.statements;
     if (isSmall && !mayHaveCheck(sql)) return null;
     const statements = [...placedStatements(sql, HEAD_TOKENS)];
-    const isOneRequest =
-      statements.length <= (fits ? limits.statements : 1) && skippedChecks(statements).length === 0;
-    return isOneRequest ? null : new LargeScript(statements, limits);
+    const isOneRequest = statements.length <= (fits ? limits.statements : 1);
+    if (isOneRequest && skippedChecks(statements).length === 0) return null;
+    return new LargeScript(statements, limits, isOneRequest);
   }
 
   /** Runs the script in a transaction of its own, with the foreign key mode that it asks for. */
   async commit(db: TransactionSource): Promise<ExecResult> {
-    const { isOff, needsOn, forbidsOrphans } = keysOf(this.#texts);
+    if (this.#staysWhole) return this.#runWhole(db, afterCommit);
+    const { isOff, isMixed, unsafe, firstOff, needsOn, forbidsOrphans } = keysOf(this.#texts);
+    if (isMixed && unsafe >= 0) throw needsBothModes(unsafe);
     const run = async (tx: OpenTransaction) => {
-      const [row = {}] = (await tx.exec("PRAGMA foreign_keys")).results[0]?.rows ?? [];
-      const hasKeys = Number(Object.values(row)[0]) === 1;
+      const hasKeys = await isTrue(tx, "PRAGMA foreign_keys");
       if (needsOn && !hasKeys) {
         const message =
           "the script turns foreign keys on, but they are off for its connection or database: turn them on there first";
         throw new BalsaError("REFUSED", message);
       }
       const result = await this.run(tx);
+      if (hasKeys && firstOff >= 0 && (await isTrue(tx, INSERT_MAY_FIRE_ACTION)))
+        throw needsBothModes(firstOff);
       // With foreign keys off, the commit makes this check.
       if (hasKeys && forbidsOrphans) await tx.exec(`PRAGMA ${CHECK_ORPHANS}`);
       return result;
@@ -106,6 +127,7 @@ export class LargeScript {
 
   /** Runs the statements in an open transaction, which the caller must roll back after an error. */
   async run(tx: OpenTransaction): Promise<ExecResult> {
+    if (this.#staysWhole) return this.#runWhole(tx, (error) => error);
     const texts = this.#texts.map((text, at) =>
       this.#marks.has(at) ? NO_EFFECT : text.replace(SAVEPOINT, ";"),
     );
@@ -116,10 +138,7 @@ export class LargeScript {
       try {
         done.push(await tx.exec(texts.slice(first, end).join(SEPARATOR)));
       } catch (error) {
-        if (!(error instanceof SqlError || error instanceof BalsaError)) throw error;
-        const statementIndex = first + error.statementIndex;
-        const placed = toError({ ...toFailure(error), statementIndex });
-        throw withSql(placed, this.#texts[statementIndex]);
+        throw this.#placed(error, first);
       }
     }
     return {
@@ -129,6 +148,51 @@ export class LargeScript {
       results: done.flatMap(({ results }) => results),
     };
   }
+
+  /** @param explain converts the error of a check */
+  async #runWhole(target: OpenTransaction, explain: (error: unknown) => unknown) {
+    const texts = this.#texts.map((text, at) => (this.#checks.includes(at) ? NO_EFFECT : text));
+    const whole = await target.exec(texts.join(SEPARATOR));
+    const results = [...whole.results];
+    for (const at of this.#checks) {
+      try {
+        results.splice(at, 1, ...(await target.exec(this.#texts[at] ?? "")).results);
+      } catch (error) {
+        throw explain(this.#placed(error, at));
+      }
+    }
+    return { ...whole, results };
+  }
+
+  /** Moves the error of a step that begins at `first` to its place in the script. */
+  #placed(error: unknown, first: number): unknown {
+    if (!(error instanceof SqlError || error instanceof BalsaError)) return error;
+    const statementIndex = first + error.statementIndex;
+    return withSql(toError({ ...toFailure(error), statementIndex }), this.#texts[statementIndex]);
+  }
+}
+
+async function isTrue(tx: OpenTransaction, sql: string): Promise<boolean> {
+  const [row = {}] = (await tx.exec(sql)).results[0]?.rows ?? [];
+  return Number(Object.values(row)[0]) === 1;
+}
+
+function needsBothModes(statementIndex: number): BalsaError {
+  const message =
+    "the script is larger than a request, and writes with foreign keys both off and on: " +
+    "run the statements between OFF and ON as a script of their own";
+  return new BalsaError("REFUSED", message, { statementIndex });
+}
+
+function afterCommit(cause: unknown): BalsaError {
+  const code = cause instanceof BalsaError ? cause.code : "INVALID_ARGUMENT";
+  const { message, statementIndex } = toFailure(cause);
+  const text = `the script has taken effect, but its check failed: ${message}`;
+  return new BalsaError(code, text, { outcome: "applied", statementIndex, cause });
+}
+
+function startsLegacy(text: string): boolean {
+  return pragmaSwitchOf(text, LEGACY_ALTER) === true;
 }
 
 /** Returns the index after the last statement of the step that begins at `first`. */
@@ -148,33 +212,30 @@ function bytesMaxOf({ statementBytes, requestBytes }: Limits): number {
 
 /**
  * Chooses one foreign key mode for the whole transaction. If some writes need them on, they are on
- * for all, and a violation by the others is an error.
- *
- * @throws BalsaError REFUSED if one of those others could then fire an action
+ * for all, and a violation by the others is an error. `firstOff` is the first of those others, and
+ * `unsafe` the first statement that could then fire an action or change a foreign key, or -1.
  */
 function keysOf(texts: readonly string[]) {
   const keys = new ScriptKeys();
   let [hasOff, hasWritesWithKeys, needsOn] = [false, false, false];
-  let unsafe = -1;
+  let [unsafe, firstOff, isLegacy] = [-1, -1, false];
   for (const [at, text] of texts.entries()) {
     keys.note(controlOf(text));
     hasOff ||= keys.isOff === true;
+    isLegacy = pragmaSwitchOf(text, LEGACY_ALTER) ?? isLegacy;
+    if (keys.isOff === true && unsafe < 0 && isLegacy && RENAME.test(text)) unsafe = at;
     if (!WRITE.test(text)) continue;
     hasWritesWithKeys ||= keys.isOff !== true;
     needsOn ||= keys.isOff === false;
-    if (keys.isOff === true && unsafe < 0 && mayFireAction(text)) unsafe = at;
+    if (keys.isOff !== true || MIGRATE_WRITE.test(text)) continue;
+    if (firstOff < 0) firstOff = at;
+    if (unsafe < 0 && mayFireAction(text)) unsafe = at;
   }
-  if (hasWritesWithKeys && unsafe >= 0) {
-    const message =
-      "the script is larger than a request or has a check pragma, and writes with foreign keys both off and on: " +
-      "run the statements between OFF and ON as a script of their own";
-    throw new BalsaError("REFUSED", message, { statementIndex: unsafe });
-  }
-  return { isOff: hasOff && !hasWritesWithKeys, needsOn, forbidsOrphans: hasOff };
+  const isMixed = hasOff && hasWritesWithKeys;
+  return { isOff: hasOff && !isMixed, isMixed, unsafe, firstOff, needsOn, forbidsOrphans: hasOff };
 }
 
 function mayFireAction(text: string): boolean {
-  if (MIGRATE_WRITE.test(text)) return false;
   for (const token of tokensOf(text))
     if (["update", "delete", "replace"].includes(wordOf(text, token) ?? "")) return true;
   return false;

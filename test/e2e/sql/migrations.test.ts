@@ -681,6 +681,65 @@ test("a script that writes returns the rows of its checks, and stays atomic", as
   expect(await count("c")).toBe(1);
 });
 
+const [KEYS_OFF, KEYS_ON] = ["PRAGMA foreign_keys = OFF", "PRAGMA foreign_keys = ON"];
+const FAMILY = `CREATE TABLE p (id INTEGER PRIMARY KEY ON CONFLICT REPLACE, n);
+  CREATE TABLE c (p REFERENCES p ON DELETE CASCADE); CREATE TABLE log (n);
+  INSERT INTO p VALUES (1, 1); INSERT INTO c VALUES (1)`;
+const MANY = `SELECT 1${"; SELECT 1".repeat(10_000)}`;
+const legacyRebuild = (last: string) => `PRAGMA legacy_alter_table = ON;
+  ALTER TABLE p RENAME TO old; CREATE TABLE p (id INTEGER PRIMARY KEY, n);
+  INSERT INTO p SELECT * FROM old; DROP TABLE old; ${last}; PRAGMA legacy_alter_table = OFF`;
+
+test.each([
+  ["updates with keys off", "UPDATE p SET n = 2; PRAGMA quick_check", "INSERT INTO log VALUES (1)"],
+  ["sets legacy_alter_table", legacyRebuild("PRAGMA quick_check"), "SELECT 1"],
+])("a script that %s returns its check", async (_, off, on) => {
+  await db.exec(FAMILY);
+  const { results } = await db.exec(`${KEYS_OFF}; ${off}; ${KEYS_ON}; ${on}`);
+  const at = off.split(";").findIndex((sql) => sql.includes("quick_check")) + 1;
+  expect(results[at]?.rows).toEqual([{ quick_check: "ok" }]);
+  expect(results).toHaveLength(off.split(";").length + 3);
+  expect(await count("c JOIN p ON p.id = c.p")).toBe(1);
+});
+
+test.each([
+  ["a check", "INSERT INTO p VALUES (1, 2); PRAGMA foreign_key_check"],
+  ["a check and a rename", legacyRebuild("PRAGMA foreign_key_check")],
+  ["steps and a rename", legacyRebuild(MANY)],
+  ["steps and a replaced row", `INSERT INTO p VALUES (1, 2); ${MANY}`],
+  [
+    "steps and a trigger",
+    `CREATE TRIGGER t AFTER INSERT ON log BEGIN DELETE FROM p; END; INSERT INTO log VALUES (0); ${MANY}`,
+  ],
+])("a script with %s never runs with keys on what needs them off", async (_, off) => {
+  await db.exec(FAMILY);
+  const script = db.exec(`${KEYS_OFF}; ${off}; ${KEYS_ON}; INSERT INTO log VALUES (1)`);
+  await expect(script).rejects.toThrow("between OFF and ON");
+  expect([await count("c"), await count("log")]).toEqual([1, 0]);
+});
+
+test("a large script may insert with keys off, and then cascade with them on", async () => {
+  await db.exec(FAMILY.replace(" ON CONFLICT REPLACE", ""));
+  const load = `INSERT INTO p VALUES (2, 2), (3, 3); INSERT INTO c VALUES (2); ${MANY};
+    CREATE TABLE copy AS SELECT * FROM p; DROP TABLE copy; CREATE INDEX by_p ON c (p)`;
+  await db.exec(`${KEYS_OFF}; ${load}; ${KEYS_ON}; DELETE FROM p WHERE id = 1`);
+  expect([await count("p"), await count("c")]).toEqual([2, 1]);
+});
+
+test("a large migration with keys on may fire a trigger that deletes a parent", async () => {
+  write("1.sql", `${FAMILY}; CREATE TRIGGER t AFTER INSERT ON log BEGIN DELETE FROM p; END`);
+  write("2.sql", `${KEYS_ON}; INSERT INTO log VALUES (1); ${MANY}`);
+  await migrate(db, folder);
+  expect(await count("c")).toBe(0);
+});
+
+test("a check that fails after its script has committed says so", async () => {
+  await db.exec(FAMILY);
+  const script = `INSERT INTO log VALUES (1); ${KEYS_OFF}; PRAGMA foreign_key_check(nowhere)`;
+  await expect(db.exec(script)).rejects.toMatchObject({ outcome: "applied", statementIndex: 2 });
+  expect(await count("log")).toBe(1);
+});
+
 test("a rebuild does not run if the file that restores its objects fails", async () => {
   await addFiles([ACCOUNTS, COPY_FIRST, `DELETE FROM nowhere; ${TRIGGER}; ${UNIQUE}`]);
   await expect(migrate(db, folder)).rejects.toThrow("3.sql:1: no such table: nowhere");
