@@ -219,7 +219,6 @@ class Upload {
   }
 
   async begin(): Promise<void> {
-    await this.#withSweep(() => replaceOldView(this.#client, this.#options));
     const statement = { sql: BEGIN_CONTENT };
     const begin = () => execute(this.#client, [statement], this.#options);
     const begun = await this.#withSweep(begin).catch(async (error) => {
@@ -229,6 +228,8 @@ class Upload {
       return begin();
     });
     this.#content = Number(begun.results[0]?.rows[0]?.["id"]);
+    // This follows a write, so that an upload that may not write fails with that reason.
+    await this.#withSweep(() => replaceOldView(this.#client, this.#options));
   }
 
   async fill(source: BlobSource): Promise<Content> {

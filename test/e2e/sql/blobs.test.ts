@@ -311,6 +311,16 @@ describe("a blob", () => {
     expect(await lengths.all()).toEqual([]);
   });
 
+  it("a first upload inside a transaction is refused as a write", async () => {
+    await db.databases.create("inside");
+    const inside = db.database("inside");
+    const transaction = inside.transaction(async (tx) => {
+      await tx.exec("CREATE TABLE t (n)");
+      await inside.blob.write("a", Buffer.alloc(1));
+    });
+    await expect(transaction).rejects.toThrow("would cause a deadlock");
+  });
+
   it("SQL can read blobs as ordinary rows", async () => {
     const bytes = Buffer.concat([Buffer.from([0, 255, 0]), randomBytes(CHUNK + 10)]);
     await db.blob.write("sql/1", bytes, { type: "image/png" });
