@@ -19,6 +19,14 @@ interface Span {
   readonly end: number;
 }
 
+/** A SELECT, or a compound of several. */
+interface Query {
+  /** The positions of its tokens outside any further parentheses. */
+  readonly level: readonly number[];
+  /** The result columns of each SELECT. */
+  readonly arms: readonly (readonly Span[])[];
+}
+
 const COMPARISONS = words("< <= > >= = == <> != between in");
 const ARITHMETIC = words("+ - * / %");
 const ORDERING_CALLS = words("min max nullif");
@@ -45,6 +53,8 @@ class Flow {
   /** The position of the first operand that was found for each comparison. */
   readonly #operands = new Map<number, number>();
   readonly #visited = new Set<string>();
+  /** By the position of the parenthesis around them, or -1. */
+  readonly #queries = new Map<number, Query>();
 
   constructor(statement: DateStatement, rewritten: ReadonlySet<number>) {
     this.#statement = statement;
@@ -114,8 +124,7 @@ class Flow {
   #select(at: number, column: DateColumn, isStar: boolean): void {
     const statement = this.#statement;
     const opener = this.#openers[at] ?? -1;
-    const level = statement.words.flatMap((_, one) => (this.#openers[one] === opener ? one : []));
-    const arms = level.filter((one) => this.#word(one) === "select").map((one) => this.#items(one));
+    const { level, arms } = this.#query(opener);
     const isOwn = ({ start, end }: Span) => start <= at && at < end;
     const items = arms.find((arm) => arm.some(isOwn)) ?? [];
     const place = items.findIndex(isOwn) + (isStar ? column.position : 0);
@@ -143,6 +152,17 @@ class Flow {
       const isStored = found.column !== undefined || (!found.isDerived && !found.candidates[0]);
       if ((isResult && arms.length > 1) || !isStored) this.#follow(found, column);
     }
+  }
+
+  #query(opener: number): Query {
+    let query = this.#queries.get(opener);
+    if (query === undefined) {
+      const level = this.#openers.flatMap((own, at) => (own === opener ? at : []));
+      const arms = level.filter((at) => this.#word(at) === "select").map((at) => this.#items(at));
+      query = { level, arms };
+      this.#queries.set(opener, query);
+    }
+    return query;
   }
 
   #isNew(place: string, { table, name }: DateColumn): boolean {
