@@ -61,6 +61,7 @@ export class PinnedFile {
     const { pageBytes } = this;
     const inWal = this.#pagesInWal();
     const path = hasChecksums(this.#connection) ? realpathSync(this.#connection.name) : null;
+    const stored = Math.ceil(fstatSync(this.#file).size / pageBytes);
     const read = (first: number, target: Buffer) => {
       readPadded(this.#file, target, first * pageBytes);
       for (let at = 0; at < target.length; at += pageBytes) {
@@ -69,7 +70,7 @@ export class PinnedFile {
         if (readSync(this.#wal, target, at, pageBytes, position) < pageBytes)
           throw new Error("the WAL is truncated");
       }
-      if (path !== null) verifyPages(path, target, pageBytes, first + 1);
+      if (path !== null) verifyPages(path, target, pageBytes, first + 1, stored);
     };
     const header = Buffer.alloc(pageBytes);
     read(0, header);

@@ -55,7 +55,7 @@ typedef struct CheckedFile {
   /* Of a database: */
   struct CheckedFile *wal;
   const char *path;
-  int has_checksums, is_checkpointing;
+  int has_checksums, is_checkpointing, page_size;
   Change change;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
@@ -196,6 +196,11 @@ static void replace_trailer(unsigned char *page, int size, Trailer trailer, int 
   __builtin_memcpy(page + size - sizeof after, after, sizeof after);
 }
 
+/* Gives a page of zeros its trailer. */
+static void mark_blank(unsigned char *page, int size, uint32_t number) {
+  replace_trailer(page, size, trailer_for(page, size, number, 0), 0);
+}
+
 static uint32_t frame_id(uint32_t salt, sqlite3_int64 page_offset) {
   return (salt + (uint32_t)(page_offset / 8)) | 1u << 31;
 }
@@ -217,6 +222,39 @@ static uint32_t number_in_wal(CheckedFile *wal, sqlite3_int64 page_offset) {
   return read_plain(wal, number, 4, page_offset - FRAME_HEADER_BYTES) == SQLITE_OK ? big_endian(number) : 0;
 }
 
+static int is_zero(const unsigned char *page, int size) {
+  for (int at = 0; at < size; at += 8) if (word_at(page + at) != 0) return 0;
+  return 1;
+}
+
+/*
+ * SQLite never writes a page that it appends and frees in one transaction, as DROP TABLE does with
+ * auto_vacuum, but may read it later. This writes such pages before the file grows past them.
+ */
+static int fill_gap(CheckedFile *database, sqlite3_int64 end) {
+  const int size = database->page_size;
+  if (!database->has_checksums || database->change == REMOVING || size == 0) return SQLITE_OK;
+  sqlite3_int64 at;
+  int status = database->wrapped->xFileSize(database->file, &at);
+  if (status != SQLITE_OK || at >= end) return status;
+  unsigned char *page = sqlite3_malloc(size);
+  if (page == NULL) return SQLITE_NOMEM;
+  /* SQLite always writes the first page. */
+  for (at = at == 0 ? size : (at + size - 1) / size * size; at < end && status == SQLITE_OK; at += size) {
+    __builtin_memset(page, 0, size);
+    mark_blank(page, size, at / size + 1);
+    status = database->wrapped->xWrite(database->file, page, size, at);
+  }
+  sqlite3_free(page);
+  return status;
+}
+
+static int truncate_checked(sqlite3_file *file, sqlite3_int64 size) {
+  CheckedFile *checked = checked_of(file);
+  const int status = checked == checked->database ? fill_gap(checked, size) : SQLITE_OK;
+  return status == SQLITE_OK ? checked->wrapped->xTruncate(file, size) : status;
+}
+
 /*
  * SQLite ignores some errors, such as those from reading the planner's statistics. After one damaged
  * page, the connection therefore cannot read or write any other.
@@ -227,6 +265,7 @@ static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int6
   CheckedFile *checked = checked_of(file), *database = checked->database;
   const int status = read_plain(checked, data, length, offset), is_wal = checked != database;
   if (!is_page_size(length) || database->is_checkpointing || database->change == REMOVING) return status;
+  database->page_size = length;
   if (status != SQLITE_OK && status != SQLITE_IOERR_SHORT_READ) return status;
   if (is_wal ? is_first(data) : offset == 0) {
     if (database->change == RESUMING) resume(data, length);
@@ -240,6 +279,8 @@ static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int6
       if (number == 1) database->page_count = big_endian((unsigned char *)data + PAGE_COUNT_OFFSET);
       return SQLITE_OK;
     }
+    /* See fill_gap(). Until a checkpoint, such a page is behind the end of the file. */
+    if (!is_wal && number > 1 && status == SQLITE_IOERR_SHORT_READ && is_zero(data, length)) return status;
     /* After an incremental vacuum, SQLite reads the pages that it appends, and ignores their content. */
     if (!is_wal && number > 1 && number > database->page_count && trailer_of(data, length).checksum == 0) return status;
     database->damaged = is_wal ? number_in_wal(checked, offset) : number;
@@ -274,6 +315,11 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
       const int suspends = number == 1 && database->change == SUSPENDING;
       replace_trailer(page, length, suspends ? suspended_trailer(page, length) : trailer_for(page, length, number, frame), is_wal);
     }
+  }
+  if (!is_wal && is_page_size(length)) {
+    database->page_size = length;
+    const int status = fill_gap(database, offset);
+    if (status != SQLITE_OK) return status;
   }
   return checked->wrapped->xWrite(file, data, length, offset);
 }
@@ -373,6 +419,7 @@ static int open_checked(sqlite3_vfs *vfs, const char *name, sqlite3_file *file, 
   checked->methods.xClose = close_checked;
   checked->methods.xRead = read_checked;
   checked->methods.xWrite = write_checked;
+  checked->methods.xTruncate = truncate_checked;
   checked->methods.xFileControl = control_checked;
   checked->methods.xDeviceCharacteristics = characteristics_checked;
   checked->methods.xFetch = fetch_checked;
@@ -394,8 +441,9 @@ static void take_damage(sqlite3_context *context, int count, sqlite3_value **arg
 }
 
 /*
- * balsa_verify_pages(pages, size, number, path) checks consecutive pages that were read without
- * SQLite, and returns them as a read through SQLite would. The page with the lock bytes is unused.
+ * balsa_verify_pages(pages, size, number, path, stored) checks consecutive pages that were read
+ * without SQLite, and returns them as a read through SQLite would. The page with the lock bytes is
+ * unused, and those behind the `stored` pages of the file may never have been written.
  */
 static void verify_pages(sqlite3_context *context, int count, sqlite3_value **args) {
   const int length = sqlite3_value_bytes(args[0]), size = sqlite3_value_int(args[1]);
@@ -403,6 +451,7 @@ static void verify_pages(sqlite3_context *context, int count, sqlite3_value **ar
   if (pages == NULL) return sqlite3_result_error_code(context, SQLITE_MISUSE);
   __builtin_memcpy(pages, sqlite3_value_blob(args[0]), length);
   for (uint32_t at = 0, number = sqlite3_value_int64(args[2]); at < (uint32_t)length; at += size, number++) {
+    if (number > 1 && number > sqlite3_value_int64(args[4]) && is_zero(pages + at, size)) mark_blank(pages + at, size, number);
     if (number == (1u << 30) / size + 1 || verify(pages + at, size, number)) continue;
     sqlite3_free(pages);
     return sqlite3_result_error_code(context, report_damage((const char *)sqlite3_value_text(args[3]), number));
@@ -452,7 +501,7 @@ int balsa_checksums_init(sqlite3 *db, char **error, const sqlite3_api_routines *
   sqlite3_mutex_leave(mutex);
   sqlite3_create_function(db, "balsa_mark_new_files", 1, SQLITE_UTF8, NULL, mark_new_files, NULL, NULL);
   sqlite3_create_function(db, "balsa_take_damage", 0, SQLITE_UTF8, NULL, take_damage, NULL, NULL);
-  sqlite3_create_function(db, "balsa_verify_pages", 4, SQLITE_UTF8, NULL, verify_pages, NULL, NULL);
+  sqlite3_create_function(db, "balsa_verify_pages", 5, SQLITE_UTF8, NULL, verify_pages, NULL, NULL);
   sqlite3_create_function(db, "balsa_is_marked", 1, SQLITE_UTF8, NULL, is_file_marked, NULL, NULL);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }

@@ -24,7 +24,9 @@ function loadFunctions() {
   return {
     markNewFiles: prepare<[number], null>("mark_new_files(?)"),
     takeDamage: prepare<[], string | null>("take_damage()"),
-    verifyPages: prepare<[Buffer, number, number, string], Buffer>("verify_pages(?, ?, ?, ?)"),
+    verifyPages: prepare<[Buffer, number, number, string, number], Buffer>(
+      "verify_pages(?, ?, ?, ?, ?)",
+    ),
     isMarked: prepare<[string], number | null>("is_marked(?)"),
   };
 }
@@ -106,10 +108,17 @@ export function hasLaterFrames(database: Database.Database, frames: bigint): boo
  * Checks pages that were read from a file with checksums without SQLite, and gives them the bytes
  * that they have in a copy.
  * @param first the number of the first page, counted from 1
+ * @param stored the number of pages that the file had before the read, without its WAL
  * @throws SqliteError SQLITE_CORRUPT
  */
-export function verifyPages(path: string, pages: Buffer, pageBytes: number, first: number): void {
-  loaded().verifyPages.get(pages, pageBytes, first, path)?.copy(pages);
+export function verifyPages(
+  path: string,
+  pages: Buffer,
+  pageBytes: number,
+  first: number,
+  stored: number,
+): void {
+  loaded().verifyPages.get(pages, pageBytes, first, path, stored)?.copy(pages);
 }
 
 /** This thread's last failed check. SQLite's error does not say which page it was. */

@@ -25,6 +25,7 @@ import {
   isMarked,
   openConnection,
   pageDamage,
+  verifyPages,
 } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
 import { WalState } from "../../../../src/engine/writer/database/wal-state.ts";
 import { flipByte } from "../../../support/faults/damage.ts";
@@ -153,6 +154,21 @@ test("a damaged page in the WAL is found there, and still after a checkpoint has
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
   writer.pragma("wal_checkpoint(TRUNCATE)");
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
+});
+
+test("a page that SQLite has freed without writing it is not damage", () => {
+  const database = createWithChecksums(path);
+  open.push(database);
+  database.exec(`PRAGMA auto_vacuum = INCREMENTAL; PRAGMA journal_mode = WAL;
+      CREATE TABLE a (n); INSERT INTO a VALUES (1); CREATE TABLE b (n)`);
+  const rebuild = `CREATE TABLE c (n); CREATE TABLE d (n); INSERT INTO c SELECT * FROM a;
+      DROP TABLE a; ALTER TABLE c RENAME TO a; DROP TABLE d`;
+  for (const between of ["", "PRAGMA wal_checkpoint(TRUNCATE)", ""])
+    database.exec(`BEGIN; ${rebuild}; COMMIT; ${between}`);
+  database.exec("PRAGMA wal_checkpoint(TRUNCATE)");
+  const bytes = readFileSync(path);
+  verifyPages(path, bytes, PAGE, 1, bytes.length / PAGE);
+  expect(database.prepare("SELECT n FROM a").pluck().all()).toEqual([1]);
 });
 
 test("a connection that has met a damaged page writes nothing more", () => {
