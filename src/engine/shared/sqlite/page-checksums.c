@@ -34,6 +34,8 @@ typedef struct {
 #define RESERVED_BYTES_OFFSET 20
 #define PAGE_SIZE_OFFSET 16
 #define PAGE_COUNT_OFFSET 28
+#define FREE_PAGES_OFFSET 36
+#define AUTO_VACUUM_OFFSET 52
 #define WAL_HEADER_BYTES 32
 #define WAL_SALT_OFFSET 20
 #define FRAME_HEADER_BYTES 24
@@ -59,8 +61,11 @@ typedef struct CheckedFile {
   Change change;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
-  /* The size of the database at its last commit. */
+  /* As of the last commit: the size of the database, and whether fill_gap() may have work to do. */
   uint32_t page_count;
+  int may_have_gaps;
+  /* The file is known to be at least this long. */
+  sqlite3_int64 known_bytes;
 
   /* Of a WAL: the page that follows the header that was written last, and the WAL's salt. */
   sqlite3_int64 next_offset;
@@ -222,6 +227,11 @@ static uint32_t number_in_wal(CheckedFile *wal, sqlite3_int64 page_offset) {
   return read_plain(wal, number, 4, page_offset - FRAME_HEADER_BYTES) == SQLITE_OK ? big_endian(number) : 0;
 }
 
+static void read_header(CheckedFile *database, const unsigned char *first) {
+  database->page_count = big_endian(first + PAGE_COUNT_OFFSET);
+  database->may_have_gaps = big_endian(first + AUTO_VACUUM_OFFSET) != 0 && big_endian(first + FREE_PAGES_OFFSET) != 0;
+}
+
 static int is_zero(const unsigned char *page, int size) {
   for (int at = 0; at < size; at += 8) if (word_at(page + at) != 0) return 0;
   return 1;
@@ -233,10 +243,12 @@ static int is_zero(const unsigned char *page, int size) {
  */
 static int fill_gap(CheckedFile *database, sqlite3_int64 end) {
   const int size = database->page_size;
-  if (!database->has_checksums || database->change == REMOVING || size == 0) return SQLITE_OK;
+  if (!database->has_checksums || database->change == REMOVING || size == 0 || end <= database->known_bytes) return SQLITE_OK;
   sqlite3_int64 at;
   int status = database->wrapped->xFileSize(database->file, &at);
-  if (status != SQLITE_OK || at >= end) return status;
+  if (status != SQLITE_OK) return status;
+  database->known_bytes = at;
+  if (at >= end) return SQLITE_OK;
   unsigned char *page = sqlite3_malloc(size);
   if (page == NULL) return SQLITE_NOMEM;
   /* SQLite always writes the first page. */
@@ -252,6 +264,7 @@ static int fill_gap(CheckedFile *database, sqlite3_int64 end) {
 static int truncate_checked(sqlite3_file *file, sqlite3_int64 size) {
   CheckedFile *checked = checked_of(file);
   const int status = checked == checked->database ? fill_gap(checked, size) : SQLITE_OK;
+  checked->known_bytes = 0;
   return status == SQLITE_OK ? checked->wrapped->xTruncate(file, size) : status;
 }
 
@@ -276,13 +289,18 @@ static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int6
     const uint32_t claimed = trailer_of(data, length).number;
     const uint32_t number = !is_wal ? offset / length + 1 : claimed == MARK ? 1 : claimed;
     if (verify(data, length, number)) {
-      if (number == 1) database->page_count = big_endian((unsigned char *)data + PAGE_COUNT_OFFSET);
+      if (number == 1) read_header(database, data);
       return SQLITE_OK;
     }
-    /* See fill_gap(). Until a checkpoint, such a page is behind the end of the file. */
-    if (!is_wal && number > 1 && status == SQLITE_IOERR_SHORT_READ && is_zero(data, length)) return status;
-    /* After an incremental vacuum, SQLite reads the pages that it appends, and ignores their content. */
-    if (!is_wal && number > 1 && number > database->page_count && trailer_of(data, length).checksum == 0) return status;
+    /*
+     * With auto_vacuum, SQLite reads pages that it has never written, and ignores their content: new
+     * ones of the open transaction, and those of fill_gap() until a checkpoint.
+     */
+    const int may_be_unwritten = number > database->page_count || (database->may_have_gaps && status == SQLITE_IOERR_SHORT_READ);
+    if (!is_wal && number > 1 && may_be_unwritten && is_zero(data, length)) {
+      mark_blank(data, length, number);
+      return SQLITE_OK;
+    }
     database->damaged = is_wal ? number_in_wal(checked, offset) : number;
     if (database->damaged == 0) database->damaged = 1;
   }
@@ -310,7 +328,7 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
       const uint32_t number = !is_wal ? offset / length + 1
         : offset == checked->next_offset ? checked->next_number : number_in_wal(checked, offset);
       if (number == 0 || (is_first_page && !has_room(page))) return SQLITE_IOERR_WRITE;
-      if (number == 1) database->page_count = big_endian(page + PAGE_COUNT_OFFSET);
+      if (number == 1) read_header(database, page);
       const uint32_t frame = is_wal ? frame_id(checked->salt, offset) : 0;
       const int suspends = number == 1 && database->change == SUSPENDING;
       replace_trailer(page, length, suspends ? suspended_trailer(page, length) : trailer_for(page, length, number, frame), is_wal);
@@ -318,8 +336,10 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
   }
   if (!is_wal && is_page_size(length)) {
     database->page_size = length;
-    const int status = fill_gap(database, offset);
-    if (status != SQLITE_OK) return status;
+    int status = fill_gap(database, offset);
+    if (status == SQLITE_OK) status = checked->wrapped->xWrite(file, data, length, offset);
+    if (status == SQLITE_OK && database->known_bytes < offset + length) database->known_bytes = offset + length;
+    return status;
   }
   return checked->wrapped->xWrite(file, data, length, offset);
 }
@@ -390,7 +410,11 @@ static int control_checked(sqlite3_file *file, int code, void *argument) {
     *(CheckedFile **)argument = checked;
     return SQLITE_OK;
   }
-  if (code == SQLITE_FCNTL_CKPT_START || code == SQLITE_FCNTL_CKPT_DONE) checked->is_checkpointing = code == SQLITE_FCNTL_CKPT_START;
+  if (code == SQLITE_FCNTL_CKPT_START || code == SQLITE_FCNTL_CKPT_DONE) {
+    checked->is_checkpointing = code == SQLITE_FCNTL_CKPT_START;
+    /* Another connection's checkpoint may have truncated the file. */
+    checked->known_bytes = 0;
+  }
   const int status = code == SQLITE_FCNTL_PRAGMA ? run_pragma(checked, argument) : SQLITE_NOTFOUND;
   return status == SQLITE_NOTFOUND ? checked->wrapped->xFileControl(file, code, argument) : status;
 }

@@ -108,7 +108,7 @@ export function hasLaterFrames(database: Database.Database, frames: bigint): boo
  * Checks pages that were read from a file with checksums without SQLite, and gives them the bytes
  * that they have in a copy.
  * @param first the number of the first page, counted from 1
- * @param stored the number of pages that the file had before the read, without its WAL
+ * @param stored the pages after this one may never have been written
  * @throws SqliteError SQLITE_CORRUPT
  */
 export function verifyPages(

@@ -5,6 +5,7 @@ import {
   readFileSync,
   realpathSync,
   rmSync,
+  truncateSync,
   writeFileSync,
 } from "node:fs";
 import { tmpdir } from "node:os";
@@ -169,6 +170,63 @@ test("a page that SQLite has freed without writing it is not damage", () => {
   const bytes = readFileSync(path);
   verifyPages(path, bytes, PAGE, 1, bytes.length / PAGE);
   expect(database.prepare("SELECT n FROM a").pluck().all()).toEqual([1]);
+});
+
+test("a truncated file is damaged, even if its WAL hides that from SQLite", () => {
+  const writer = create();
+  writer.exec(
+    "INSERT INTO t VALUES (999, 'last', randomblob(300000)); PRAGMA wal_checkpoint(TRUNCATE)",
+  );
+  writer.exec("PRAGMA user_version = 1");
+  truncateSync(path, readFileSync(path).length - PAGE);
+  expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
+});
+
+test("no sequence of statements makes an intact file or its copy look damaged", async () => {
+  const random = randomOf(seed);
+  const pick = <T>(...choices: T[]) => choices[Math.floor(random() * choices.length)] as T;
+  const table = () => pick("a", "b", "c", "d");
+  const statement = () =>
+    pick(
+      `CREATE TABLE IF NOT EXISTS ${table()} (n UNIQUE, v)`,
+      `CREATE INDEX IF NOT EXISTS i${table()} ON ${table()} (v)`,
+      `DROP TABLE IF EXISTS ${table()}`,
+      `DROP INDEX IF EXISTS i${table()}`,
+      `INSERT INTO ${table()} VALUES (random(), zeroblob(${pick(1, 900, 5_000, 90_000)}))`,
+      `DELETE FROM ${table()} ${pick("", "WHERE rowid % 2")}`,
+      `PRAGMA incremental_vacuum(${pick(1, 100)})`,
+      pick("SAVEPOINT s", "ROLLBACK TO s", "RELEASE s"),
+    );
+  for (let run = 0; run < cases(1_000, 60); run += 1) {
+    const [file, copy] = [join(dir, `${run}.db`), join(dir, `${run}-copy.db`)];
+    const writer = createWithChecksums(file).exec(`PRAGMA page_size = ${pick(512, 4096)};
+      PRAGMA auto_vacuum = ${pick("NONE", "FULL", "INCREMENTAL", "INCREMENTAL")}; PRAGMA synchronous = OFF;
+      PRAGMA journal_mode = WAL; PRAGMA cache_size = ${pick(1, 2_000)}`);
+    const reader = openConnection(file, { readonly: true });
+    for (let transaction = 0; transaction < 25; transaction += 1) {
+      writer.exec("BEGIN");
+      for (let left = pick(1, 4, 12); left > 0; left -= 1) {
+        try {
+          writer.exec(statement());
+        } catch (error) {
+          expect(`${error}`, `run ${run}`).toContain("no such");
+        }
+      }
+      writer.exec(pick("COMMIT", "COMMIT", "ROLLBACK"));
+      // A reader makes a checkpoint partial.
+      if (random() < 0.3)
+        reader.exec(reader.inTransaction ? "END" : "BEGIN; PRAGMA schema_version");
+      if (random() < 0.3) writer.pragma("wal_checkpoint(PASSIVE)");
+      withDatabaseFile(file, { readonly: true }, (database) => database.serialize());
+      expect(pageDamage.take(), `run ${run}`).toBeNull();
+    }
+    reader.close();
+    await writer.backup(copy);
+    writer.close();
+    for (const each of [file, copy])
+      verifyPages(each, readFileSync(each), readFileSync(each).readUInt16BE(16), 1, 2 ** 32);
+    for (const each of [file, copy]) rmSync(each);
+  }
 });
 
 test("a connection that has met a damaged page writes nothing more", () => {
