@@ -132,6 +132,49 @@ test("the chunks of a stream wait for the confirmation, and keep their order", a
   expect(await nextProbed(iterate)).toEqual(["round"]);
 });
 
+/** Starts a read that the leader runs until told otherwise, and makes a quick read fall back. */
+async function outlastFallback<T>(run: () => Promise<T>) {
+  for (;;) {
+    for (const node of followers) node.script = () => false;
+    answerProbed = (id, stream) => stream.send(id, chunkOf("probed"));
+    await untilProbed();
+    const unanswered: (() => void)[] = [];
+    for (const node of followers)
+      node.script = (request, stream) =>
+        request.body.kind === "term" && unanswered.push(() => cluster.serve(request, stream)) > 0;
+    const running: { id: number; stream: FakeStream }[] = [];
+    answerProbed = (id, stream) => {
+      if (running.push({ id, stream }) > 1) stream.send(id, chunkOf("probed"));
+    };
+    const result = run();
+    expect(await read()).toBe("round");
+    const startedAt = performance.now();
+    await expect.poll(() => performance.now() - startedAt).toBeGreaterThan(300);
+    // On a busy machine, the client may have fallen back already.
+    if (running[0] !== undefined) return { ...running[0], result, unanswered };
+  }
+}
+
+test("a late response to its probe confirms a slow read", async () => {
+  const { id, stream, result, unanswered } = await outlastFallback(read);
+  for (const answer of unanswered) answer();
+  stream.send(id, chunkOf("slow"));
+  expect(await result).toBe("slow");
+});
+
+test("a slow read whose probe was lost gets another, and its chunks keep their order", async () => {
+  const { id, stream, result } = await outlastFallback(() => select().all());
+  for (const node of followers) node.script = () => false;
+  for (const at of [1, 2]) stream.send(id, chunkOf(`chunk ${at}`, at === 2, at === 1));
+  expect(await result).toEqual([{ how: "chunk 1" }, { how: "chunk 2" }]);
+});
+
+test.each(["CANCELLED", "DEADLINE_EXCEEDED"] as const)("%s needs no confirmation", async (code) => {
+  const { id, stream, result } = await outlastFallback(() => read().catch((error) => error.code));
+  stream.fail(id, code);
+  expect(await result).toBe(code);
+});
+
 const FAULTS = Object.entries({
   "is killed": (node: FakeNode) => node.kill(),
   "is frozen": (node: FakeNode) => Object.assign(node, { isFrozen: true }),
@@ -153,6 +196,13 @@ test.each(FAULTS)("if each follower %s, the leader's round serves the reads", as
   const before = probedReads();
   for (let at = 0; at < 50; at += 1) expect(await read()).toBe("round");
   expect(probedReads() - before).toBeLessThan(10);
+});
+
+test.each(FAULTS)("a slow read is repeated if every follower %s", async (_, strike) => {
+  const { id, stream, result } = await outlastFallback(read);
+  followers.forEach(strike);
+  stream.send(id, chunkOf("slow"));
+  expect(await result).toBe("round");
 });
 
 test("a client resumes probing after a fallback, and in the leader's next term", async () => {

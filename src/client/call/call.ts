@@ -73,6 +73,8 @@ export interface Carried {
   readonly clientAddress?: string | undefined;
   /** What must be confirmed before a response to the current attempt is used. `body` sets it. */
   ticket?: ProbeTicket | null;
+  /** When the attempt with that ticket was sent. */
+  readonly sentAt?: number;
   readonly owner: {
     answered(request: Carried): void;
     refused(request: Carried, failure: Failure, from: string): void;

@@ -46,7 +46,7 @@ export abstract class ReadCall extends Call {
   /** Whether a node has returned an earlier attempt. */
   wasReturned = false;
   ticket: ProbeTicket | null = null;
-  #sentAt = 0;
+  sentAt = 0;
   #columns: readonly string[] | null = null;
   #firstChunk: Uint8Array | null = null;
   #types: readonly (string | null)[] | null = null;
@@ -94,7 +94,7 @@ export abstract class ReadCall extends Call {
     const prober = carrier?.prober?.isActive(now) === true ? carrier.prober : null;
     this.ticket = prober?.ticket() ?? null;
     const quorum = this.ticket?.confirmations.quorum;
-    this.#sentAt = now;
+    this.sentAt = now;
     return {
       ...this.terms.request,
       consistency,
@@ -110,7 +110,7 @@ export abstract class ReadCall extends Call {
   receive(response: ResponseBody): Receipt {
     if (response.kind !== "query") throw unexpected(response.kind);
     this.saw(response.index);
-    if (response.lease !== undefined) this.connection?.lease?.granted(response.lease, this.#sentAt);
+    if (response.lease !== undefined) this.connection?.lease?.granted(response.lease, this.sentAt);
     this.served ??= servedOf(response);
     return this.take(response);
   }

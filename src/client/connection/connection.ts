@@ -70,6 +70,9 @@ const WRITES_MIN = 128;
 /** How much longer an overdue connection attempt may take. */
 const OVERDUE_MS_MAX = 20_000;
 
+/** Failures that reveal no data, and so need no confirmation. */
+const DATALESS_CODES = new Set<string>(["CANCELLED", "DEADLINE_EXCEEDED", "OVERLOADED"]);
+
 const CHANNEL_OPTIONS = { ...STREAM_OPTIONS, "grpc-node.flow_control_window": 1024 * 1024 };
 
 export interface ConnectionOwner {
@@ -266,6 +269,10 @@ export class Connection {
       this.prober = new ReadProber({
         targets: () => this.#owner.connections?.().filter(({ prober }) => prober) ?? [],
         redeliver: (responses) => this.#redeliver(responses),
+        holdAgain: (responses) => {
+          for (const response of responses) this.#onResponse(response);
+        },
+        resend: (id) => this.#resend(id),
       });
     }
     this.#state = "ready";
@@ -558,10 +565,16 @@ export class Connection {
     }
     const { ticket = null } = call;
     if (ticket === null || ticket.confirmations.isConfirmed(ticket.probe)) return true;
-    if (this.prober?.hold(ticket, response) === true) return false;
+    if (body.kind === "failure" && DATALESS_CODES.has(body.failure.code)) return true;
+    this.prober?.hold(ticket, response, call.sentAt ?? 0);
+    return false;
+  }
+
+  #resend(id: number): void {
+    const call = this.#pending.get(id);
+    if (call === null) return;
     this.drop(call);
     this.send(call);
-    return false;
   }
 
   /** Delivers responses received before the connection ended. */

@@ -6,15 +6,16 @@
 
 import { clearTimeout, performance, setTimeout } from "../../std/timers.ts";
 import type { ReadQuorum, TermResponse } from "../../wire/generated/messages.ts";
-import type { RequestBody, ResponseBody, ServerResponse } from "../../wire/sql-codec.ts";
-import { type Carried, type Carrier, type Receipt, unexpected } from "../call/call.ts";
+import type { ServerResponse } from "../../wire/sql-codec.ts";
 import { Confirmations, type ProbeTicket } from "../call/confirmations.ts";
+import { SlowReads, type SlowReadsOwner } from "./slow-reads.ts";
+import { canConfirm, type ProbeTarget, TermProbe, toVoters } from "./term-probe.ts";
 
 /** How often a probe goes to all voters. Those that confirm it first get the following probes. */
 const RACE_INTERVAL_MS = 1_000;
 /**
- * After a response has been held for one tick, all voters are asked, and after `TICKS_MAX` its read
- * is sent again. Ticks are counted so that a stalled event loop does not make a probe overdue.
+ * After a response has been held for one tick, all voters are asked, and after `TICKS_MAX` the prober
+ * falls back. Ticks are counted so that a stalled event loop does not make a probe overdue.
  */
 const TICK_MS = 10;
 const TICKS_MAX = 4;
@@ -24,24 +25,15 @@ const PAUSE_MS_MAX = 30_000;
 /** How often the connections are checked while they reach too few voters. */
 const UNREACHABLE_MS = 100;
 
-const TERM_REQUEST: RequestBody = { kind: "term" };
-
-/** A connection that can carry probes. */
-export interface ProbeTarget {
-  readonly node: number;
-  send(request: Carried): void;
-  flushNow(): void;
-}
-
-export interface ProberOwner {
-  /** Returns the open connections whose nodes can report their term. */
-  targets(): readonly ProbeTarget[];
-  /** Processes responses again that have been held. */
-  redeliver(responses: ServerResponse[]): void;
+export interface ProberOwner extends SlowReadsOwner {
+  /** Passes responses to `hold` again before it returns, so that no later chunk overtakes them. */
+  holdAgain(responses: readonly ServerResponse[]): void;
 }
 
 export class ReadProber {
   readonly #owner: ProberOwner;
+  /** Takes over the tickets of replaced confirmations. */
+  readonly #slowReads: SlowReads;
   /** Null until the leader has described its quorum, and after a fallback. */
   #confirmations: Confirmations | null = null;
   /** The voters that get the next probe, each of them once. */
@@ -59,6 +51,7 @@ export class ReadProber {
 
   constructor(owner: ProberOwner) {
     this.#owner = owner;
+    this.#slowReads = new SlowReads(owner);
   }
 
   /** Whether reads that are sent now should try to do without the leader's round. */
@@ -87,29 +80,28 @@ export class ReadProber {
       this.#replace(new Confirmations(quorum));
   }
 
-  /**
-   * Holds a response whose ticket is not confirmed yet.
-   * @returns false if it never will be, so that the read must be sent again
-   */
-  hold({ confirmations, probe }: ProbeTicket, response: ServerResponse): boolean {
-    if (confirmations !== this.#confirmations) return false;
+  /** Holds a response whose ticket is not confirmed yet, or sends its read again. */
+  hold(ticket: ProbeTicket, response: ServerResponse, sentAt: number): void {
+    if (ticket.confirmations !== this.#confirmations)
+      return this.#slowReads.hold(ticket, response, sentAt);
     this.#held.push(response);
-    if (this.#timer !== null) return true;
-    this.#awaited = probe;
+    if (this.#timer !== null) return;
+    this.#awaited = ticket.probe;
     this.#ticks = 0;
     this.#timer = setTimeout(this.#tick, TICK_MS);
-    return true;
   }
 
   /** Discards the held responses, because the leader's connection has ended. */
   close(): void {
     this.#held = [];
+    this.#slowReads.close();
     this.#replace(null);
   }
 
   /** Called by a `TermProbe`, with null if its node has not responded. */
-  responded({ confirmations, number, target }: TermProbe, response: TermResponse | null): void {
-    if (confirmations !== this.#confirmations) return;
+  responded(probe: TermProbe, response: TermResponse | null): void {
+    const { confirmations, number, target } = probe;
+    if (confirmations !== this.#confirmations) return this.#slowReads.responded(probe, response);
     if (response === null || !confirmations.count(number, response))
       return this.#exclude(confirmations, target);
     if (!confirmations.isConfirmed(number)) return;
@@ -133,10 +125,9 @@ export class ReadProber {
 
   /** Directs the next probes to all voters. @returns false if too few of them are connected */
   #startRace(confirmations: Confirmations, now: number, except?: ProbeTarget): boolean {
-    const { leader, voters, outgoing } = confirmations.quorum;
-    const others = new Set([...voters, ...outgoing].filter((node) => node !== leader));
-    const connected = others.size === 0 ? [] : this.#owner.targets();
-    const targets = connected.filter((target) => target !== except && others.delete(target.node));
+    const connected = canConfirm(confirmations, []) ? [] : this.#owner.targets();
+    const usable = connected.filter((target) => target !== except);
+    const targets = toVoters(confirmations, usable);
     if (!canConfirm(confirmations, targets)) return false;
     this.#targets = targets;
     this.#race = confirmations.started + 1;
@@ -171,7 +162,7 @@ export class ReadProber {
     this.#timer = setTimeout(this.#tick, TICK_MS);
   };
 
-  /** Leaves the unconfirmed reads, and those of the next while, to the leader's own round. */
+  /** Leaves the unconfirmed quick reads, and those of the next while, to the leader's own round. */
   #fallBack(): void {
     this.#pausedUntil = performance.now() + this.#pauseMs;
     this.#pauseMs = Math.min(2 * this.#pauseMs, PAUSE_MS_MAX);
@@ -185,7 +176,7 @@ export class ReadProber {
     this.#nextRaceAt = 0;
     if (this.#timer !== null) clearTimeout(this.#timer);
     this.#timer = null;
-    this.#release();
+    this.#owner.holdAgain(this.#held.splice(0));
   }
 
   #release(): void {
@@ -193,53 +184,5 @@ export class ReadProber {
     if (held.length === 0) return;
     this.#held = [];
     this.#owner.redeliver(held);
-  }
-}
-
-function canConfirm(confirmations: Confirmations, targets: readonly ProbeTarget[]): boolean {
-  return confirmations.isMajority((id) => targets.some(({ node }) => node === id));
-}
-
-/** One probe on one connection. */
-class TermProbe implements Carried {
-  id = 0;
-  connection: Carrier | null = null;
-  isSent = false;
-  readonly owner = this;
-  readonly confirmations: Confirmations;
-  readonly number: number;
-  readonly target: ProbeTarget;
-  readonly #prober: ReadProber;
-
-  constructor(
-    prober: ReadProber,
-    confirmations: Confirmations,
-    number: number,
-    target: ProbeTarget,
-  ) {
-    this.#prober = prober;
-    this.confirmations = confirmations;
-    this.number = number;
-    this.target = target;
-  }
-
-  body(): RequestBody {
-    return TERM_REQUEST;
-  }
-
-  receive(response: ResponseBody): Receipt {
-    if (response.kind !== "term") throw unexpected(response.kind);
-    this.#prober.responded(this, response);
-    return "last";
-  }
-
-  answered(): void {}
-
-  refused(): void {
-    this.#prober.responded(this, null);
-  }
-
-  lost(): void {
-    this.#prober.responded(this, null);
   }
 }

@@ -95,6 +95,18 @@ const MUTANTS: readonly Omit<Mutant, "guards">[] = [
     killedBy: [`${CLIENT}: each follower`],
   },
   {
+    effect: "a slow read is delivered although its second probe has failed",
+    function: "SlowReads.#giveUp",
+    change: { begin: "ticket.probe = 0; return this.#owner.redeliver(this.#take(ticket));" },
+    killedBy: [`${CLIENT}: a slow read is repeated`],
+  },
+  {
+    effect: "a late response to a probe is ignored",
+    function: "ReadProber.responded",
+    change: { begin: "if (probe.confirmations !== this.#confirmations) return;" },
+    killedBy: [`${CLIENT}: a late response`],
+  },
+  {
     effect: "a token for one database cannot ask for the term",
     function: "ConnectStream.#admitToDatabase",
     change: { call: "includes", becomes: '["step", "fetch", "cancel"].includes(body.kind)' },
