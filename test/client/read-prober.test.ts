@@ -28,7 +28,7 @@ function lead({ id, body }: Request, stream: FakeStream): boolean {
   const { term } = cluster;
   const quorum = {
     cluster: cluster.id,
-    leader: 1,
+    leader: stream.node.id,
     term,
     index: 0,
     voters: [1, 2, 3],
@@ -215,6 +215,31 @@ test("a client resumes probing after a fallback, and in the leader's next term",
   expect(await read()).toBe("round");
   await untilProbed();
 });
+
+test.each([
+  ["a probe", true],
+  ["a status", false],
+])(
+  "a client that only reads follows a transfer that %s reveals",
+  { timeout: 30_000 },
+  async (_, hasProbes) => {
+    for (const node of followers) node.reportsTerms = hasProbes;
+    await db.close();
+    db = connect({ endpoints: cluster.endpoints, discover: false });
+    await findLeader();
+    if (hasProbes) await untilProbed();
+    const next = cluster.node(1);
+    cluster.lead(next);
+    next.script = lead;
+    leader.script = ({ id, body }, stream) => {
+      if (body.kind === "query") stream.send(id, chunkOf("former"));
+      return body.kind === "query";
+    };
+    await expect
+      .poll(read, { timeout: hasProbes ? 4_000 : 20_000 })
+      .toBe(hasProbes ? "probed" : "round");
+  },
+);
 
 test("a client that reaches only the leader leaves the confirmation to it", async () => {
   const alone = connect({ endpoints: [leader.address], discover: false });

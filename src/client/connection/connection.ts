@@ -86,6 +86,8 @@ export interface ConnectionOwner {
   connectionOverdue?(connection: Connection, error: BalsaError): boolean;
   /** Returns the ready connections to all nodes, and reopens any that are missing. */
   connections?(): Connection[];
+  /** Called when a voter responds to a probe with a later term than the leader's. */
+  termReported?(term: number): void;
 }
 
 type Answer<T> = (error: BalsaError | null, response: T | null) => void;
@@ -273,6 +275,7 @@ export class Connection {
           for (const response of responses) this.#onResponse(response);
         },
         resend: (id) => this.#resend(id),
+        termReported: (term) => this.#owner.termReported?.(term),
       });
     }
     this.#state = "ready";

@@ -14,8 +14,8 @@ import { canConfirm, type ProbeTarget, TermProbe, toVoters } from "./term-probe.
 /** How often a probe goes to all voters. Those that confirm it first get the following probes. */
 const RACE_INTERVAL_MS = 1_000;
 /**
- * After a response has been held for one tick, all voters are asked, and after `TICKS_MAX` the prober
- * falls back. Ticks are counted so that a stalled event loop does not make a probe overdue.
+ * After a response has been held for one tick, all voters are asked, and after `TICKS_MAX` the
+ * prober falls back. Ticks are counted so that a stalled event loop does not make a probe overdue.
  */
 const TICK_MS = 10;
 const TICKS_MAX = 4;
@@ -28,6 +28,8 @@ const UNREACHABLE_MS = 100;
 export interface ProberOwner extends SlowReadsOwner {
   /** Passes responses to `hold` again before it returns, so that no later chunk overtakes them. */
   holdAgain(responses: readonly ServerResponse[]): void;
+  /** A voter has left the leader's term for this one. */
+  termReported(term: number): void;
 }
 
 export class ReadProber {
@@ -101,6 +103,11 @@ export class ReadProber {
   /** Called by a `TermProbe`, with null if its node has not responded. */
   responded(probe: TermProbe, response: TermResponse | null): void {
     const { confirmations, number, target } = probe;
+    if (
+      response?.cluster === confirmations.quorum.cluster &&
+      response.term > confirmations.quorum.term
+    )
+      this.#owner.termReported(response.term);
     if (confirmations !== this.#confirmations) return this.#slowReads.responded(probe, response);
     if (response === null || !confirmations.count(number, response))
       return this.#exclude(confirmations, target);

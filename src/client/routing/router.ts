@@ -72,7 +72,7 @@ const RECONNECT_MS_HIDDEN = 30_000;
  */
 const GREETINGS_MS_MAX = 100;
 
-/** How often a client that is making calls asks for the members, to find those added since. */
+/** How often a client that is making calls asks for a status, to find new members and leaders. */
 const MEMBERS_REFRESH_MS = 5_000;
 
 /** Maximum number of known nodes. A cluster has far fewer, so a longer list indicates a bug. */
@@ -414,6 +414,8 @@ export class Router implements ConnectionOwner {
     }
     const { leader, leaderAddress } = status;
     member.namedLeader = leader === 0 ? null : { leader, leaderAddress };
+    if (member === this.#leader && leader !== 0 && status.term > this.#leaderTerm)
+      this.#forgetLeader();
     if (this.#leader !== null) return;
     if (leader === 0) this.redial(member.address);
     const now = performance.now();
@@ -459,7 +461,7 @@ export class Router implements ConnectionOwner {
     if (id !== undefined && this.#isForeign({ id, address: status.address })) return;
     this.#leaderChanges.note(status.leaderAddress, status.term);
     for (const { address } of status.members) if (this.#mayUse(address)) this.#memberAt(address);
-    if (!this.#options.discover || this.#closed) return;
+    if (this.#closed) return;
     this.#membersTimer ??= setTimeout(() => {
       this.#areMembersOld = true;
     }, MEMBERS_REFRESH_MS).unref();
@@ -469,8 +471,16 @@ export class Router implements ConnectionOwner {
     this.#areMembersOld = false;
     this.#membersTimer?.refresh();
     leastBusyOfTwo(this.#ready)?.status(MEMBERS_REFRESH_MS, (_error, status) => {
-      if (status !== null) this.learn(status);
+      if (status === null) return;
+      this.learn(status);
+      this.termReported(status.term);
     });
+  }
+
+  /** Looks for a later leader, since the former one serves reads instead of refusing them. */
+  termReported(term: number): void {
+    if (this.#leader === null || term <= this.#leaderTerm) return;
+    for (const member of [this.#leader, ...this.#ready]) this.#probe(member, performance.now());
   }
 
   #adopt(found: Member, term: number): void {
