@@ -5,6 +5,7 @@ import type { Consistency } from "../../src/model/statement.ts";
 import { ReadGate, type Waiter } from "../../src/node/read/read-gate.ts";
 import type { RaftStatus } from "../../src/raft/effect.ts";
 import type { QueryRequest } from "../../src/wire/generated/messages.ts";
+import type { SimEnvironment } from "../sim/environment.ts";
 import { Clock } from "./fakes.ts";
 
 interface TestWaiter extends Waiter {
@@ -232,6 +233,25 @@ describe("the read gate", () => {
     const third = waiter();
     gate.admit(read("stale", { maxStalenessMs: 500 }), third);
     expect(third.lagMs).toBeNull();
+  });
+
+  it.each([
+    ["the monotonic clock stops", (clocks: SimEnvironment) => clocks.freeze()],
+    [
+      "the wall clock is set back",
+      (clocks: SimEnvironment) => Object.assign(clocks, { wallOffsetMs: -60_000 }),
+    ],
+  ])("a staleness bound holds if %s", (_, disturb) => {
+    gate.confirm();
+    gate.readStates([{ context: contexts[0] ?? 0, index: 5 }]);
+    clock.advance(100);
+    disturb(clock.environment as SimEnvironment);
+    clock.advance(6_000);
+    const [tight, loose] = [waiter(), waiter()];
+    gate.admit(read("stale", { maxStalenessMs: 2_000 }), tight);
+    gate.admit(read("stale", { maxStalenessMs: 7_000 }), loose);
+    expect(tight.lagMs).toBeNull();
+    expect(loose.lagMs).toBeGreaterThan(6_000);
   });
 
   it("a node can serve bounded stale reads after losing its leader, even if it has never served a read", () => {

@@ -62,7 +62,19 @@ export interface Waiter {
   cancelled: boolean;
 }
 
-interface Round extends LeaseRound {
+/** When a round began, by both clocks. */
+interface Start {
+  readonly startedAtMs: number;
+  readonly startedAtWallMs: number;
+}
+
+/** For reads that prove nothing about the age of the data. */
+const NEVER: Start = {
+  startedAtMs: Number.NEGATIVE_INFINITY,
+  startedAtWallMs: Number.NEGATIVE_INFINITY,
+};
+
+interface Round extends LeaseRound, Start {
   readonly context: number;
   waiters: Waiter[];
 }
@@ -70,7 +82,7 @@ interface Round extends LeaseRound {
 /** Reads that are waiting for an index to be applied. */
 interface IndexGroup {
   readonly index: LogIndex;
-  readonly startedAtMs: number;
+  readonly start: Start;
   /** Whether the next sweep admits the reads even if the index has not been applied. */
   readonly isOptional?: true;
   waiters: Waiter[];
@@ -108,7 +120,7 @@ export class ReadGate {
   #sweeping = false;
   #confirmTimer: Timer | null = null;
   /** The start time of the last round whose index has been applied. */
-  #confirmedAtMs = Number.NEGATIVE_INFINITY;
+  #confirmed = NEVER;
   #leaderlessSinceMs: number | null = null;
   #pausedWhy: Failure | null = null;
 
@@ -130,7 +142,7 @@ export class ReadGate {
         return this.barrier(waiter);
       case "session":
         // The session's index says nothing about how up to date the node is.
-        return this.#awaitIndex(call.atLeast, Number.NEGATIVE_INFINITY, [waiter]);
+        return this.#awaitIndex(call.atLeast, NEVER, [waiter]);
       case "stale":
         return this.#admitStale(call.maxStalenessMs, overdue, waiter);
     }
@@ -162,15 +174,14 @@ export class ReadGate {
     if (driver.revealed > status.commitIndex) return false;
     driver.recordRead(false);
     // Only rounds bound the age of the data, because this node may have been deposed.
-    this.#awaitIndex(status.commitIndex, Number.NEGATIVE_INFINITY, [waiter]);
+    this.#awaitIndex(status.commitIndex, NEVER, [waiter]);
     return true;
   }
 
   #admitStale(maxStalenessMs: number, overdue: LogIndex, waiter: Waiter): void {
     const ageMs = this.ageMs();
     if (maxStalenessMs === 0 && overdue > this.#parts.driver.readable) {
-      const startedAtMs = Number.NEGATIVE_INFINITY;
-      this.#applying.push({ index: overdue, startedAtMs, isOptional: true, waiters: [waiter] });
+      this.#applying.push({ index: overdue, start: NEVER, isOptional: true, waiters: [waiter] });
       this.#sweepLater();
     } else if (maxStalenessMs === 0) waiter.admit(lagOf(ageMs));
     else if (ageMs <= maxStalenessMs) waiter.admit(ageMs);
@@ -195,10 +206,14 @@ export class ReadGate {
 
   /**
    * Returns the time since this node was last confirmed to be up to date, or Infinity if it never
-   * was.
+   * was. The monotonic clock can stop during a suspend, and the wall clock can be set back.
    */
   ageMs(): number {
-    return this.#parts.environment.monotonicMs() - this.#confirmedAtMs;
+    const { environment } = this.#parts;
+    const { startedAtMs, startedAtWallMs } = this.#confirmed;
+    // The wall clock has whole milliseconds, so it can be one ahead.
+    const wallAgeMs = environment.wallMs() - startedAtWallMs - 1;
+    return Math.max(environment.monotonicMs() - startedAtMs, wallAgeMs);
   }
 
   /**
@@ -255,8 +270,8 @@ export class ReadGate {
     const context = this.#contexts;
     if (raft.readIndex(context) === "refused") return false;
     driver.demandCommitted();
-    const startedAtMs = environment.monotonicMs();
-    this.#rounds.set(context, { context, status: raft.status(), startedAtMs, waiters });
+    const start = { startedAtMs: environment.monotonicMs(), startedAtWallMs: environment.wallMs() };
+    this.#rounds.set(context, { context, status: raft.status(), ...start, waiters });
     if (waiters.length > 0) this.#sweepLater();
     return true;
   }
@@ -270,7 +285,7 @@ export class ReadGate {
       this.#expectRoundOf(this.#parts.environment.monotonicMs() - round.startedAtMs);
       if (this.#parts.config.readLease) this.#renewLease(round, index);
       else this.#offerQuorum(round);
-      this.#awaitIndex(index, round.startedAtMs, round.waiters);
+      this.#awaitIndex(index, round, round.waiters);
     }
     if (this.#gathering.length > 0) this.#schedule();
   }
@@ -306,14 +321,14 @@ export class ReadGate {
 
   // --- waiting for an index ----------------------------------------------------------------------
 
-  #awaitIndex(index: LogIndex, startedAtMs: number, waiters: Waiter[]): void {
+  #awaitIndex(index: LogIndex, start: Start, waiters: Waiter[]): void {
     const { environment, driver } = this.#parts;
-    if (driver.readable >= index) return this.#release(startedAtMs, waiters);
+    if (driver.readable >= index) return this.#release(start, waiters);
     const why = this.#pausedWhy;
     if (why !== null) {
       return environment.defer(() => refuseEach(waiters, cannotApply(index, why)));
     }
-    this.#applying.push({ index, startedAtMs, waiters });
+    this.#applying.push({ index, start, waiters });
     driver.demand(index);
     this.#sweepLater();
   }
@@ -323,7 +338,7 @@ export class ReadGate {
     const ready = this.#applying.filter((group) => group.index <= index);
     if (ready.length === 0) return;
     this.#applying = this.#applying.filter((group) => group.index > index);
-    for (const group of ready) this.#release(group.startedAtMs, group.waiters);
+    for (const group of ready) this.#release(group.start, group.waiters);
   }
 
   /**
@@ -338,8 +353,8 @@ export class ReadGate {
     for (const { index, waiters } of groups) refuseEach(waiters, cannotApply(index, why));
   }
 
-  #release(startedAtMs: number, waiters: readonly Waiter[]): void {
-    this.#confirmedAtMs = Math.max(this.#confirmedAtMs, startedAtMs);
+  #release(start: Start, waiters: readonly Waiter[]): void {
+    if (start.startedAtMs > this.#confirmed.startedAtMs) this.#confirmed = start;
     const lagMs = lagOf(this.ageMs());
     for (const waiter of waiters) if (!waiter.cancelled) waiter.admit(lagMs);
   }
@@ -369,7 +384,7 @@ export class ReadGate {
       this.#retry(round.context);
     }
     for (const group of this.#applying) {
-      if (group.isOptional) this.#release(group.startedAtMs, group.waiters.splice(0));
+      if (group.isOptional) this.#release(group.start, group.waiters.splice(0));
       // Forward the reads to the leader, which has already executed the write.
       if (driver.isApplyingLongWrite) {
         for (const waiter of group.waiters) if (!waiter.cancelled) waiter.forward?.();

@@ -195,7 +195,7 @@ const READS: readonly Mutant[] = [
     guards: ["B6", "P4"],
     effect: "a read is served before the database has reached its index",
     function: "ReadGate.#awaitIndex",
-    change: { begin: "return this.#release(startedAtMs, waiters);" },
+    change: { begin: "return this.#release(start, waiters);" },
     killedBy: ["node/read-gate"],
   },
   {
