@@ -21,6 +21,7 @@ import type { Transport } from "../ports/transport.ts";
 import type { NodeId } from "../raft/entry.ts";
 import type { FoundingRequest } from "./membership/formation.ts";
 import type { PeerVersions } from "./membership/peer-directory.ts";
+import type { ConfirmedCopies } from "./repair/findings.ts";
 import type { CompactionLimits } from "./snapshot/compaction.ts";
 
 /** The options that `openNode` accepts, as the table declares them. @hidden */
@@ -142,6 +143,8 @@ export interface NodeParts {
   readonly founding: FoundingRequest;
   /** If omitted, a restart forgets which versions the peers run. */
   readonly peerVersions?: PeerVersions;
+  /** If omitted, a restart forgets which fetched files a content check has confirmed. */
+  readonly confirmedCopies?: ConfirmedCopies;
   /** If omitted, free space is not checked. */
   readonly disk?: DataDisk;
   /** If omitted, the database cannot be compacted. */

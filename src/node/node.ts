@@ -381,17 +381,9 @@ export class Node implements NodeService {
     const { id, electionMs, contentCheckMs } = this.#config;
     const runsClusterVersion = (voter: NodeId) => this.#versions.runsClusterVersion(voter);
     return new IntegrityMonitor({
-      ...{
-        id,
-        electionMs,
-        contentCheckMs,
-        environment,
-        logger,
-        transport,
-        fetcher,
-        checker,
-        contentReader,
-      },
+      ...{ id, electionMs, contentCheckMs, environment, logger },
+      ...{ transport, fetcher, checker, contentReader },
+      confirmedCopies: this.#parts.confirmedCopies,
       engine,
       peers: this.#peers,
       raft: this.#raft,

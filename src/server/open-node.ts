@@ -51,7 +51,7 @@ import { isBlank } from "./founding.ts";
 import { FoundingMark } from "./founding-mark.ts";
 import { demandLocalDisk } from "./local-disk.ts";
 import { LogTimeCheck } from "./log-time-check.ts";
-import { PeerVersionFile } from "./peer-version-file.ts";
+import { NumberMapFile } from "./number-map-file.ts";
 import { ProcedureFile } from "./procedure-file.ts";
 
 /** An idle writer process uses about 90 MiB. */
@@ -217,7 +217,9 @@ function createNode(
     ...{ log, engine, compactor: engine, environment, fetcher: snapshots, ...network },
     ...{ contentReader: files, checker: files, disk: reserve, ...hooksOf(archiver) },
     founding,
-    peerVersions: new PeerVersionFile(join(config.dir, "peers.json")),
+    peerVersions: new NumberMapFile(join(config.dir, "peers.json")),
+    // A node that starts over with a new log may fetch other files at the same index.
+    confirmedCopies: new NumberMapFile(join(config.dir, "confirmed"), log.identity.incarnation),
     proceduresVersion: () => procedures?.version ?? null,
     problems: () => [
       ...(archiver?.problems() ?? []),

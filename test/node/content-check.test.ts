@@ -33,6 +33,8 @@ let events: string[];
 let scopes: DigestScope[];
 let applied: number;
 let fetchedIndex: number;
+/** Each version of the confirmed copies that the node has stored. */
+let stored: ReadonlyMap<number, number>[];
 let proposed: Uint8Array[];
 let sent: { readonly to: number; readonly report: ContentReport }[];
 let reading: DigestEvents | null;
@@ -46,7 +48,7 @@ beforeEach(() => {
   [events, proposed, sent] = [[], [], []];
   [reading, transaction] = [null, null];
   role = "follower";
-  [scopes, applied, fetchedIndex] = [[], 0, 0];
+  [scopes, applied, fetchedIndex, stored] = [[], 0, 0, []];
   begin([1, 2, 3]);
 });
 
@@ -75,6 +77,7 @@ function begin(voters: number[], clusterId = "80000000"): void {
     contentCheckMs: DAY_MS,
     clusterId: () => clusterId,
     fetchedIndex: () => fetchedIndex,
+    confirmedCopies: { entries: stored.at(-1) ?? new Map(), replace: (all) => stored.push(all) },
     refuseCheck: () => (role === "leader" ? null : failure("NOT_LEADER", "ask the leader")),
     driver: {
       get applied() {
@@ -596,11 +599,56 @@ describe("a file that was copied from another node", () => {
     expect(differences()).toEqual(["1 differs at 6, take one of 2,3"]);
   });
 
+  function isCopy(index: number): boolean | undefined {
+    vote(index, "same", ["same"], ["same"]);
+    return sent.at(-1)?.report.digests[0]?.isCopy;
+  }
+
+  it("a confirmed copy is still a witness after a restart", () => {
+    fetchedIndex = 3;
+    isCopy(4);
+    begin([1, 2, 3]);
+    vote(6, "right", ["wrong"], ["right"]);
+    expect(differences()).toEqual([]);
+  });
+
+  it.each([2, 5, 9])("a stored confirmation does not cover a later fetch at index %i", (index) => {
+    fetchedIndex = 3;
+    isCopy(6);
+    begin([1, 2, 3]);
+    fetchedIndex = index;
+    expect(isCopy(10)).toBe(true);
+  });
+
+  it("replacing all files ends their confirmations", () => {
+    fetchedIndex = 3;
+    isCopy(6);
+    check.replaced();
+    begin([1, 2, 3]);
+    expect(isCopy(10)).toBe(true);
+  });
+
+  it("a round does not confirm a file that was fetched after it began", () => {
+    fetchedIndex = 6;
+    expect([isCopy(6), isCopy(8)]).toEqual([true, true]);
+  });
+
+  it("confirmations are stored once for a round, and only if they are new", () => {
+    const digests = [1, 2, 3].map((database) => ({ database, digest: "same" }));
+    for (const index of [4, 6, 8]) {
+      check.admit([beginning(index)]);
+      reading?.opened({ index: index - 1, term: 1 });
+      for (const { database: id } of digests)
+        reading?.database({ id, digests: { content: "", all: "same" }, tables: [] });
+      reading?.ended(null, undefined);
+      for (const node of [2, 3])
+        check.received(node, { index, term: 1, isInitiator: false, digests, asks: false });
+      fetchedIndex = 5;
+    }
+    expect(stored).toEqual([new Map([1, 2, 3].map((id) => [id, 5]))]);
+  });
+
   it("a copy is a witness once all voters have agreed with it, and until the next fetch", () => {
-    const isCopy = (index: number) => {
-      vote(index, "same", ["same"], ["same"]);
-      return sent.at(-1)?.report.digests[0]?.isCopy;
-    };
     fetchedIndex = 3;
     expect([isCopy(6), isCopy(8)]).toEqual([true, undefined]);
     fetchedIndex = 8;

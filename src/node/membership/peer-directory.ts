@@ -24,7 +24,10 @@ export interface PeerDirectoryOptions {
   readonly peers: ReadonlyMap<NodeId, string>;
 }
 
-/** The highest `Command.version` that each peer has reported. */
+/**
+ * The highest `Command.version` that each peer has reported. If a restart forgot it, a member that
+ * is down would count as not upgraded, and keep the cluster from using newer features.
+ */
 export interface PeerVersions {
   get(id: NodeId): number | undefined;
   set(id: NodeId, version: number): void;

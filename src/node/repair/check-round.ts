@@ -55,8 +55,8 @@ export interface RoundScope extends DigestScope {
 export interface RoundEvents {
   /** Whether this node's file may come from another node, and no check has confirmed it since. */
   isCopy(id: number): boolean;
-  /** All voters have this node's content. */
-  unanimous(id: number): void;
+  /** All voters have this node's content of these databases. */
+  unanimous(ids: readonly number[]): void;
   /** The snapshots can be taken with `open`. */
   ready(): void;
   /** The snapshots have been taken, or never will be. This is called once. */
@@ -267,6 +267,7 @@ export class CheckRound {
     const isComplete = voters.every((voter) => reports.some(({ node }) => node === voter));
     // The round's own voters may have outvoted a node, which has been repaired since it reported.
     const hasOtherMembers = configuration.index > this.at.index;
+    const unanimous: number[] = [];
     for (const [id, { all, generation }] of this.#digests) {
       if (this.#confirmed.has(id) && !this.#provisional.delete(id)) continue;
       const digests = new Map(
@@ -288,7 +289,7 @@ export class CheckRound {
         : vote.key;
       this.#confirmed.set(id, !isDisputed && chosen === all);
       if (!isComplete && chosen === all) this.#provisional.add(id);
-      if (voters.every((voter) => digests.get(voter) === all)) this.#events.unanimous(id);
+      if (voters.every((voter) => digests.get(voter) === all)) unanimous.push(id);
       if (
         chosen === all ||
         [...digests.values()].every((other) => other === all || other === UNKNOWN)
@@ -306,6 +307,7 @@ export class CheckRound {
       const sources = [...digests].filter(([, digest]) => digest === chosen).map(([node]) => node);
       differs({ at: this.at, id, generation, sources, isDisputed });
     }
+    this.#events.unanimous(unanimous);
     const isClean = this.#damage.length + this.unchecked.size === 0;
     if (!wasDecided && this.isDecided && isClean && [...this.#confirmed.values()].every(Boolean))
       logger.info({ ...this.at }, "the content check found no damage");

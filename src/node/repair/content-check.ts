@@ -34,8 +34,10 @@ import {
   type RoundEvents,
   type RoundScope,
 } from "./check-round.ts";
+import type { ConfirmedCopies } from "./findings.ts";
 
 export interface ContentCheckParts extends CheckRoundParts {
+  readonly confirmedCopies?: ConfirmedCopies | undefined;
   readonly contents: ContentCodec;
   /** Interval between the checks that this node begins as leader, or 0 to disable them. */
   readonly contentCheckMs: number;
@@ -102,17 +104,19 @@ export class ContentCheck {
   #logged: LogIndex = 0;
   /** For each database that its latest round has skipped, a line with the reason. */
   readonly #unchecked = new Map<number, string>();
-  /** For each database, the latest round since the start in which all voters agreed. */
-  readonly #unanimousAt = new Map<number, LogIndex>();
+  /** See `ConfirmedCopies`. */
+  #confirmedCopies: ReadonlyMap<number, LogIndex>;
 
   constructor(parts: ContentCheckParts) {
     this.#parts = parts;
+    this.#confirmedCopies = parts.confirmedCopies?.entries ?? new Map();
   }
 
   /** Ends the votes on the old files after they have been replaced with another node's. */
   replaced(): void {
     for (const round of this.#rounds)
       if (!round.isDecided) round.skip("its files have been replaced");
+    if (this.#confirmedCopies.size > 0) this.#storeConfirmed(new Map());
   }
 
   problems(): Problem[] {
@@ -282,18 +286,35 @@ export class ContentCheck {
     const unused = kept.at(-ROUNDS_KEPT[scope.isRequested ? "requested" : "daily"]);
     if (unused !== undefined) this.#rounds.splice(this.#rounds.indexOf(unused), 1);
     const read = (next: number | undefined) => this.#read(round, scope, next);
-    // The catalog is left out, because a tie would halt all nodes.
-    const isCopy = (id: number) =>
-      id !== CATALOG_ID && this.#parts.fetchedIndex() >= (this.#unanimousAt.get(id) ?? 1);
-    const unanimous = (id: number) => this.#unanimousAt.set(id, round.at.index);
     const round: CheckRound = new CheckRound(this.#parts, scope, {
       ...events,
       read,
-      isCopy,
-      unanimous,
+      isCopy: (id) => this.#isCopy(id),
+      unanimous: (ids) => this.#confirm(ids, round.at.index),
     });
     this.#rounds.push(round);
     return round;
+  }
+
+  #isCopy(id: number): boolean {
+    const fetched = this.#parts.fetchedIndex();
+    // The catalog is left out, because a tie would halt all nodes.
+    return id !== CATALOG_ID && fetched > 0 && this.#confirmedCopies.get(id) !== fetched;
+  }
+
+  /** Confirms the copies among these databases, unless a file was fetched after the round began. */
+  #confirm(ids: readonly number[], roundIndex: LogIndex): void {
+    const fetched = this.#parts.fetchedIndex();
+    const copies = ids.filter((id) => this.#isCopy(id));
+    if (copies.length === 0 || fetched >= roundIndex) return;
+    const confirmed = new Map([...this.#confirmedCopies].filter(([, index]) => index === fetched));
+    for (const id of copies) confirmed.set(id, fetched);
+    this.#storeConfirmed(confirmed);
+  }
+
+  #storeConfirmed(confirmed: ReadonlyMap<number, LogIndex>): void {
+    this.#confirmedCopies = confirmed;
+    this.#parts.confirmedCopies?.replace(confirmed);
   }
 
   #began(round: CheckRound, { index, term }: EntryId, { from, isRequested }: RoundScope): void {

@@ -163,3 +163,12 @@ export function countVotes(
   }
   return { kind: isOpen ? "open" : "none" };
 }
+
+/**
+ * For each database on which all voters have agreed, this node's `fetchedIndex` at that time. A
+ * later fetch changes that index, and so ends the confirmation.
+ */
+export interface ConfirmedCopies {
+  readonly entries: ReadonlyMap<number, LogIndex>;
+  replace(entries: ReadonlyMap<number, LogIndex>): void;
+}
