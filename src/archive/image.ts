@@ -9,7 +9,7 @@
 import { createHash, hash } from "node:crypto";
 import { existsSync } from "node:fs";
 import { mkdir, open, readFile, rm, writeFile } from "node:fs/promises";
-import { join } from "node:path";
+import { dirname, join } from "node:path";
 import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { Environment } from "../ports/environment.ts";
@@ -159,6 +159,7 @@ async function download(
     ranges: rangesIn(await decompressPiece(stored)),
   });
   if (kept !== null) await mkdir(kept, { recursive: true, mode: PRIVATE_DIRECTORY });
+  await mkdir(dirname(path), { recursive: true, mode: PRIVATE_DIRECTORY });
   removeDatabaseFiles(path);
   const file = await open(path, "wx", PRIVATE_FILE);
   try {

@@ -469,6 +469,17 @@ test("rows that cannot be identified are refused, and virtual tables with their 
   expect(await rows("SELECT * FROM boxes")).toEqual([[3, 0.5, 2]]);
 });
 
+test("a write is undone in a large database that was forked after the base copy", async () => {
+  const { db } = await afterMistake(SHOP, "CREATE TABLE big AS SELECT randomblob(6000000) AS b");
+  await root.databases.create("large-fork", { from: db.databaseName });
+  const fork = root.database("large-fork");
+  const { index } = await fork.exec("DELETE FROM order_items");
+  const flags = ["--yes", "--endpoints", cluster.endpoints.join()];
+  const undone = await balsa("database", "undo", "large-fork", `${index}`, "order_items", ...flags);
+  expect(undone.err).not.toContain("ENOENT");
+  expect(await fork.prepare("SELECT count(*) AS n FROM order_items").get()).toEqual({ n: 4 });
+});
+
 test("rows do not go into another database that has taken the name", async () => {
   const { db, undo } = await afterMistake(SHOP, "DELETE FROM order_items");
   await root.databases.drop(db.databaseName);
