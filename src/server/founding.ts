@@ -54,9 +54,15 @@ export function foundCluster(dir: string, { ignoreArchive = false }: FoundOption
  *
  * @param dirs the data directories, starting with that of the lowest id
  * @param record a file outside them, which shows that the cluster has been founded
+ * @returns a function that writes the record. Call it once the cluster exists, because the first
+ *   node may still refuse to found it
  * @throws BalsaError REFUSED if all directories have lost their data since
  */
-export function foundOnce(dirs: readonly string[], record: string, options?: FoundOptions): void {
+export function foundOnce(
+  dirs: readonly string[],
+  record: string,
+  options?: FoundOptions,
+): () => void {
   const [first = ""] = dirs;
   const isNew = dirs.every(isBlank) && !existsSync(join(first, MARK));
   if (isNew && existsSync(record)) {
@@ -66,7 +72,9 @@ export function foundOnce(dirs: readonly string[], record: string, options?: Fou
     throw new OperatorError("REFUSED", message);
   }
   if (isNew) foundCluster(first, options);
-  if (!existsSync(record)) writeFileSync(record, "", { mode: PRIVATE_FILE });
+  return () => {
+    if (!existsSync(record)) writeFileSync(record, "", { mode: PRIVATE_FILE });
+  };
 }
 
 /** Whether the directory has neither data for a new cluster, nor any trace of a former one. */

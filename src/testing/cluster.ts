@@ -135,7 +135,7 @@ export class TestCluster {
     const peers = new Map(ids.map((id) => [id, `127.0.0.1:${port + id - 1}`]));
     const dirs = ids.map((id) => dataDirOf(dir, id));
     // Tests may share an archive, or start without one that works.
-    foundOnce(dirs, join(dir, "founded"), { ignoreArchive: true });
+    const recordFounding = foundOnce(dirs, join(dir, "founded"), { ignoreArchive: true });
     const network = directConnections ? null : new Network();
     for (const id of ids) await network?.add(id, port + id - 1);
     const setup = { dir, isTemporary: options.dir === undefined, args, env, tls, network };
@@ -145,6 +145,7 @@ export class TestCluster {
     for (const node of nodes) node.start();
     try {
       await cluster.#formed();
+      recordFounding();
     } catch (error) {
       await cluster.stop();
       throw error;

@@ -17,6 +17,7 @@ import { foundOnce } from "../../server/founding.ts";
 import { formatLogRecord, parseLogRecord, toNodeEvent } from "../../server/logging/log-line.ts";
 import { type NodeProcess, serveCommand } from "../../server/node-process.ts";
 import { checkFree, isInUse, prepareDirectory } from "../../server/start-checks.ts";
+import { messageOf } from "../../std/error-message.ts";
 import { shellCommand } from "../../std/shell-command.ts";
 import { LinkedNode } from "../../testing/linked-node.ts";
 import { Network } from "../../testing/network.ts";
@@ -131,7 +132,7 @@ async function runCluster(options: ClusterOptions, output: Output): Promise<Exit
   const consolePort = options.console ? await chooseConsolePort(options, ports) : null;
   const dirs = ports.map((_, at) => join(options.dir, `${at + 1}`));
   for (const dir of dirs) prepareDirectory(dir);
-  foundOnce(dirs, options.foundedFile || join(options.dir, "founded"));
+  const recordFounding = foundOnce(dirs, options.foundedFile || join(options.dir, "founded"));
   if (options.tls === true) {
     const nodes = new Map(ports.map((_, at) => [at + 1, []]));
     const dir = certificatesOf(options);
@@ -140,7 +141,7 @@ async function runCluster(options: ClusterOptions, output: Output): Promise<Exit
   const network = consolePort === null ? null : new Network();
   try {
     for (const [at, port] of ports.entries()) await network?.add(at + 1, port);
-    const cluster = new Cluster(options, ports, network, output);
+    const cluster = new Cluster({ ...options, recordFounding }, ports, network, output);
     if (network !== null && consolePort !== null)
       await cluster.openConsole(network, { host, port: consolePort });
     return await cluster.run();
@@ -196,6 +197,7 @@ class Cluster {
   #faults: NodeFaults | null = null;
   #console: DevelopmentConsole | null = null;
   readonly #logLevel: string;
+  readonly #recordFounding: () => void;
   readonly #endpoints: readonly string[];
   readonly #listening = new Set<number>();
   /** The version of the procedures that each node has loaded. */
@@ -210,13 +212,14 @@ class Cluster {
   #stopTimer: NodeJS.Timeout | undefined;
 
   constructor(
-    options: ClusterOptions,
+    options: ClusterOptions & { readonly recordFounding: () => void },
     ports: readonly number[],
     network: Network | null,
     output: Output,
   ) {
     this.#output = output;
     this.#logLevel = options.logLevel;
+    this.#recordFounding = options.recordFounding;
     this.#certificates = options.tls === true ? certificatesOf(options) : null;
     this.#endpoints = ports.map((port) => formatAddress({ host: HOST, port }));
     const peers = new Map(this.#endpoints.map((endpoint, at) => [at + 1, endpoint]));
@@ -322,7 +325,13 @@ class Cluster {
   #reportReady(): void {
     if (this.#ready || !this.#announced || this.#newestTerm === 0) return;
     this.#ready = true;
-    this.#report("the cluster is ready");
+    try {
+      this.#recordFounding();
+      this.#report("the cluster is ready");
+    } catch (error) {
+      this.#status = EXIT.failed;
+      void this.#stop(`cannot record that the cluster was founded: ${messageOf(error)}`);
+    }
   }
 
   async #onExit({ id, options }: NodeProcess, how: string): Promise<void> {

@@ -10,6 +10,7 @@ import { noteNodeInProcess } from "../../client/call/lease-witness.ts";
 import { LogMissingError } from "../../log/errors.ts";
 import { NODE_OPTIONS, type NodeOption, OPTION_LIST } from "../../model/node-options.ts";
 import { failLocally } from "../../model/operator.ts";
+import { foundOnce } from "../../server/founding.ts";
 import { LogWriter } from "../../server/logging/log-writer.ts";
 import { openLogger } from "../../server/logging/logger.ts";
 import { checkNetwork } from "../../server/network-config.ts";
@@ -32,11 +33,17 @@ export function define(command: Command, output: Output, finish: Finish): void {
 }
 
 const DEVELOPMENT = { id: 1, dir: join("balsa-data", "single"), listen: "127.0.0.1:4001" };
+/** Shows that the development node has founded its cluster, even if its directory is lost. */
+const FOUNDED_FILE = `${DEVELOPMENT.dir}.founded`;
+
+interface CompleteOptions extends ServeOptions {
+  readonly isDevelopment?: true;
+}
 
 const HELP_END = `
 Without any configuration, it starts a single development node on ${DEVELOPMENT.listen}, with its data in ${DEVELOPMENT.dir}.
 If any option other than those for logging and procedures is set, it requires --id, --dir, --listen, and --peers or --join.
-A node with an empty directory only joins its peers. For a new cluster, run balsa found once.`;
+Such a node only joins its peers if its directory is empty. For a new cluster, run balsa found once.`;
 
 /**
  * Fills in the development defaults, but only if the node has no configuration at all. A node that
@@ -44,7 +51,7 @@ A node with an empty directory only joins its peers. For a new cluster, run bals
  *
  * @throws CliError that lists all missing options
  */
-export function completeOptions(command: Command, output: Pick<Output, "err">): ServeOptions {
+export function completeOptions(command: Command, output: Pick<Output, "err">): CompleteOptions {
   const values = FLAGS.map((option) => ({ option, ...readOption(command, option) }));
   const set = values.filter(({ value }) => value !== undefined);
   const options = Object.fromEntries(
@@ -57,7 +64,7 @@ export function completeOptions(command: Command, output: Pick<Output, "err">): 
       `starting a single development node, without replication or TLS; its data is in ${resolve(dir)}\n`,
       `connect to balsa://${listen}, or run: ${PROGRAM} shell\n`,
     ]);
-    return { ...options, ...DEVELOPMENT, peers: new Map([[id, listen]]) };
+    return { ...options, ...DEVELOPMENT, peers: new Map([[id, listen]]), isDevelopment: true };
   }
   const { id, dir, listen, peers } = options;
   const needed = { "--id": id, "--dir": dir, "--listen": listen, "--peers": peers ?? options.join };
@@ -93,7 +100,10 @@ const FLUSH_MS_MAX = 1_000;
  * Runs the node until a signal or a fatal error stops it.
  * @throws BalsaError or CliError if it cannot start
  */
-async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
+async function serve(
+  { isDevelopment, ...options }: CompleteOptions,
+  output: Output,
+): Promise<ExitCode> {
   const { listen, advertise, allowedHosts, insecure = false } = options;
   const listed = options.peers?.get(options.id);
   if (options.peers !== undefined && listed === undefined && options.join !== true) {
@@ -110,6 +120,7 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   });
   const node = toNodeOptions(options);
   prepareDirectory(options.dir);
+  const recordFounding = isDevelopment && foundOnce([options.dir], FOUNDED_FILE);
   const writer = new LogWriter(2);
   const {
     logLevel: level = NODE_OPTIONS.logLevel.default,
@@ -123,6 +134,11 @@ async function serve(options: ServeOptions, output: Output): Promise<ExitCode> {
   const forgetNode = noteNodeInProcess();
   try {
     const served = await serveNode(node, network, logger).catch(failLocally);
+    try {
+      recordFounding?.();
+    } catch (error) {
+      shutdown.resolve(error as Error);
+    }
     // Not earlier, because Node cannot use its precompiled built-in modules once a flag has
     // changed.
     keepHeapSmall();

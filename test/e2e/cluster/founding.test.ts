@@ -1,6 +1,14 @@
 /** A cluster is founded by one deliberate step, and never because a directory is empty. */
 
-import { existsSync, mkdirSync, mkdtempSync, readdirSync, renameSync, rmSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterEach, beforeEach, expect, onTestFinished, test } from "vitest";
@@ -153,6 +161,53 @@ test("balsa cluster founds no second cluster when its volume is lost", async () 
   rmSync(record);
   await start().prints(/the cluster is ready/);
   expect(existsSync(record)).toBe(true);
+});
+
+test("balsa cluster records no founding that its archive has prevented", async () => {
+  const start = (dir: string, archive: string) => {
+    mkdirSync(join(home, archive), { recursive: true });
+    const places = ["--dir", join(home, dir), "--archive", `file://${join(home, archive)}`];
+    return new RunningCommand([
+      "cluster",
+      "--nodes",
+      "1",
+      "--port",
+      `${port}`,
+      "--no-console",
+      ...places,
+    ]);
+  };
+  const first = start("first", "used");
+  await first.prints(/the cluster is ready/);
+  const db = client(1);
+  await db.archived((await db.exec("CREATE TABLE t (a)")).index);
+  await stop(first);
+  await expectRefusal(start("second", "used"), "already has the backup of one");
+  await start("second", "unused").prints(/the cluster is ready/);
+});
+
+test("the development node of balsa serve founds its cluster once, and refuses a lost directory", async () => {
+  // Its address is fixed, so a preload moves its listener to a free port.
+  const preload = join(home, "preload.mjs");
+  writeFileSync(
+    preload,
+    `import { Server } from "node:net";
+    process.chdir(${JSON.stringify(home)});
+    const { listen } = Server.prototype;
+    Server.prototype.listen = function (at, ...rest) {
+      const moved = at === 4001 ? ${port} : at?.port === 4001 ? { ...at, port: ${port} } : at;
+      return listen.call(this, moved, ...rest);
+    };`,
+  );
+  const start = () =>
+    new RunningCommand(["serve"], "ignore", undefined, { NODE_OPTIONS: `--import ${preload}` });
+  for (let run = 0; run < 2; run += 1) {
+    const node = start();
+    await expect.poll(() => node.err, { timeout: WAIT_MS }).toMatch(/event\W+leader/);
+    await stop(node);
+  }
+  removeDirectory(join(home, "balsa-data", "single"));
+  await expectRefusal(start(), "To start a new, empty cluster, remove balsa-data/single.founded");
 });
 
 test("a test cluster founds no second cluster when its nodes have lost their directories", async () => {
