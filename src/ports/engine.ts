@@ -150,7 +150,13 @@ export type FileCheck =
   | { readonly kind: "unreadable"; readonly why: string }
   | { readonly kind: "intact" }
   /** The file was changed. `state` is its state before the change, or null if that is unknown. */
-  | { readonly kind: "changed"; readonly what: string; readonly state: EngineState | null };
+  | {
+      readonly kind: "changed";
+      readonly what: string;
+      readonly state: EngineState | null;
+      /** Set if a writer has found the file too damaged to read the state from it. */
+      readonly isUnusable?: true;
+    };
 
 /** The effects of a log entry: either their digest, or 0 with the reason in `detail`. */
 export interface EntryEffect {

@@ -8,6 +8,7 @@ import { KnownArchives } from "../archive/archiver/known-archives.ts";
 import { type EngineIdentity, encodeEngine, ownEngine } from "../archive/engine-identity.ts";
 import { openStore } from "../archive/open-store.ts";
 import type { ArchiveCredentials } from "../archive/s3-store.ts";
+import { FileSeal } from "../engine/shared/data-dir/clean-shutdown-seal.ts";
 import { DirectoryLock } from "../engine/shared/data-dir/directory-lock.ts";
 import { DiskReserve } from "../engine/shared/data-dir/disk-reserve.ts";
 import { ownEngineVersion } from "../engine/shared/tables/cluster-settings.ts";
@@ -15,7 +16,7 @@ import { checkExtensions } from "../engine/supervisor/children/extension-check.t
 import { EngineSupervisor } from "../engine/supervisor/engine-supervisor.ts";
 import { LogUntrustedError } from "../log/errors.ts";
 import { FsDisk, makeDirectoryDurably } from "../log/fs-disk.ts";
-import { checkDirectoryVersion } from "../log/identity-store.ts";
+import { checkDirectoryVersion, storedIdentity } from "../log/identity-store.ts";
 import { openLog } from "../log/open-log.ts";
 import {
   hasLoneDatabase,
@@ -115,6 +116,8 @@ export async function openNode(
     await procedures?.load();
     await reserve.withSpace(() => convertDirectory(config.dir));
     const disk = new FsDisk();
+    if (options.acceptChangedFile !== true)
+      await reserve.withSpace(async () => abandonUnusableCatalog(config, parts.logger));
     const log = await reserve.withSpace(() => openTrustedLog(config, disk, parts.logger));
     const build = { ...ownEngine(extensions), engineVersion: config.engineVersion };
     const engine = createEngine(config, { extensions, procedures }, build, parts.logger);
@@ -309,6 +312,22 @@ function createArchiver(
 ): Archiver {
   const known = new KnownArchives(join(dir, "archives.json"));
   return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs }, url);
+}
+
+/**
+ * Sets the log aside if the last run could not open the catalog, and the node has peers.
+ * `openTrustedLog` then moves the databases next to it.
+ */
+function abandonUnusableCatalog({ dir, id, members }: NodeConfig, logger: Logger): void {
+  const found = new FileSeal(join(dir, "main.db")).check();
+  if (found.kind !== "changed" || found.isUnusable !== true || members.length === 1) return;
+  // A blank log is the new one of a start that was interrupted.
+  const identity = storedIdentity(dir);
+  if (identity?.nodeId !== id || identity.phase === "blank") return;
+  logger.error(
+    { aside: setLogAside(dir), error: found.what },
+    "catalog.db is unusable: all files were set aside, and this node is waiting for the leader to readmit it",
+  );
 }
 
 /**

@@ -65,6 +65,8 @@ const STOP_MS_MAX = 4_000;
 /** The calls that take as long as the earlier writes were large. */
 const COMMITS = new Set<number>([TO_WRITER.commit, TO_WRITER.checkpoint, TO_WRITER.checkFile]);
 
+const CORRUPT = /^SQLITE_(CORRUPT|NOTADB)/;
+
 interface Call {
   readonly type: number;
   readonly id: number;
@@ -88,6 +90,7 @@ export interface WriterParts {
 }
 
 export async function runWriter(given: ChildArguments, parts: WriterParts): Promise<never> {
+  const mainPath = join(given.dir, "main.db");
   const calls: Call[] = [];
   const channel = new ChildChannel((type, id, payload) => calls.push({ type, id, payload }));
   const takeCalls = (): Call[] => {
@@ -103,7 +106,7 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
     lock = parts.takeLock(() => channel.startWatchdog());
     const found = parts.seal.break();
     if (found.kind === "changed") {
-      channel.send(FROM_WRITER.ready, 0, encodeJson(changedState(found, parts)));
+      channel.send(FROM_WRITER.ready, 0, encodeJson(changedState(found, parts, mainPath)));
       channel.startWatchdog();
       return awaitClose(channel, takeCalls, lock);
     }
@@ -134,7 +137,7 @@ export async function runWriter(given: ChildArguments, parts: WriterParts): Prom
       invariant(lock !== null, "the writer's lock is held");
     }
   } catch (thrown) {
-    const damage = catalogDamage(join(given.dir, "main.db"));
+    const damage = catalogDamage(mainPath);
     const error = damage === null ? thrown : new CatalogDamaged(damage);
     // The next writer then reports the damage, with the state that the seal had.
     if (error instanceof CatalogDamaged && engine === null) parts.seal.note(error.message, null);
@@ -171,7 +174,11 @@ function callsProcedure({ type, id, payload }: Call): boolean {
 }
 
 /** Reads the state from the seal if possible, to avoid opening the modified database. */
-function changedState({ what, state }: FileCheck & { kind: "changed" }, parts: WriterParts) {
+function changedState(
+  { what, state }: FileCheck & { kind: "changed" },
+  parts: WriterParts,
+  mainPath: string,
+) {
   if (state !== null) return { ...state, changed: what };
   try {
     const engine = parts.open();
@@ -179,9 +186,15 @@ function changedState({ what, state }: FileCheck & { kind: "changed" }, parts: W
     engine.close();
     return found;
   } catch (error) {
-    const advice =
-      "If a majority of the nodes is serving, start this node with an empty directory. Otherwise, restore a backup";
+    // A shortage of space or memory must not make the node give up its files.
+    const isDamaged =
+      catalogDamage(mainPath) !== null ||
+      error instanceof CatalogDamaged ||
+      CORRUPT.test(describe(error));
     pageDamage.take();
+    if (isDamaged) parts.seal.note(what, null, true);
+    const advice =
+      "Start this node again: if it has peers, it sets its damaged files aside, and rejoins. Otherwise, restore a backup";
     throw new Error(`catalog.db is unusable: ${what}. ${advice}`, { cause: error });
   }
 }

@@ -73,9 +73,15 @@ export class FileSeal {
     if (changed !== null) {
       // The marker counts even if it is empty, because there may have been no space to write its
       // content.
-      const { what, state } = parse(changed) ?? {};
+      const { what, state, isUnusable } = parse(changed) ?? {};
       const words = typeof what === "string" ? what : "the change was detected earlier";
-      return { kind: "changed", what: words, state: toState(state) ?? toState(seal?.["state"]) };
+      const known = toState(state) ?? toState(seal?.["state"]);
+      return {
+        kind: "changed",
+        what: words,
+        state: known,
+        ...(isUnusable === true && { isUnusable }),
+      };
     }
     if (text === null) return { kind: "unsealed" };
     const { version, state } = seal ?? {};
@@ -157,11 +163,17 @@ export class FileSeal {
   /**
    * Records that the file was changed.
    * @param known the state before the change. By default, it is that of the last shutdown
+   * @param isUnusable see `FileCheck`
    */
-  note(what: string, known: EngineState | null): void {
+  note(what: string, known: EngineState | null, isUnusable?: true): void {
     const state = known ?? this.#sealedState;
     try {
-      const note = { version: VERSION, what, state: state === null ? null : toJson(state) };
+      const note = {
+        version: VERSION,
+        what,
+        state: state === null ? null : toJson(state),
+        isUnusable,
+      };
       this.#write(CHANGED_SUFFIX, JSON.stringify(note));
     } catch {
       this.#noteWithoutRoom();
