@@ -128,7 +128,7 @@ export class BaseUploader {
       if (databases.every((one) => one.check.kind === "damaged"))
         throw new Error(findings[0]?.text);
       for (const { database, text } of findings)
-        logger.warn({ database }, `${text}; it is archived as it is`);
+        logger.warn({ database }, `${text}; the base copy records that`);
       // A very early copy may predate the entry that records the cluster's engine version.
       const engineVersion = check.engineVersion ?? engine.engineVersion;
       const facts = { ...own, ...engine, engineVersion, entryChecksum: checksum };

@@ -69,10 +69,17 @@ export function define(databases: Command, output: Output): void {
       "rebuild the indexes of a database that is broken on all nodes, and apply its saved writes",
     )
     .argument("<name>", "database to repair")
+    .option(
+      "--ignore-checksums",
+      "accept pages that the disk or another program has changed; their values may be wrong",
+    )
     .action(async (name, options) => {
       if (isStagingName(name))
         await withDatabase(options, (db) => Databases.changeHidden(db.databases, "repair", name));
-      else await withDatabases(options, (db) => Databases.repair(db.databases, name));
+      else
+        await withDatabases(options, (db) =>
+          Databases.repair(db.databases, name, options.ignoreChecksums),
+        );
       output.out(
         `database ${name} is in service on the leader; other nodes repair their copies from there\n`,
       );

@@ -195,9 +195,9 @@ export class Databases {
    * Returns the leader's quarantined copy of a database to service; see `balsa database repair`.
    * @internal
    */
-  static repair(databases: Databases, name: string): Promise<void> {
+  static repair(databases: Databases, name: string, ignoresChecksums?: true): Promise<void> {
     return databases.#run("onOwner", name, {}, async (client, steps) => {
-      await client.write(encodeCatalogChange({ verb: "repair", name }), steps);
+      await client.write(encodeCatalogChange({ verb: "repair", name, ignoresChecksums }), steps);
     });
   }
 

@@ -32,6 +32,7 @@ import { statementMeter } from "../shared/statement/statement-meter.ts";
 import { SEND_AS_WRITE } from "../shared/statement/statement-policy.ts";
 import { tablesOf } from "../shared/statement/statement-tables.ts";
 import { Catalog, type ServedRow } from "../shared/tables/catalog.ts";
+import { requireChecksums } from "../shared/tables/meta-table.ts";
 import { MoveTable } from "../shared/tables/move-table.ts";
 import { TokenReader } from "../shared/tables/token-table.ts";
 import { ConnectionFunctions } from "./connection-functions.ts";
@@ -127,6 +128,7 @@ export class ReadExecutor {
     this.#chunkBytes = options.chunkBytes ?? CHUNK_BYTES;
     this.#database = database;
     loadExtensions(this.#database, options.extensions ?? []);
+    requireChecksums(this.#database);
     this.#database.defaultSafeIntegers(true);
     this.#functions = new ConnectionFunctions(this.#database);
     this.#callback = new RowCallback(this.#database, (values) => this.#add(values));

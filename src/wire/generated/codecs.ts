@@ -3621,6 +3621,8 @@ function CatalogChange$encode(m,w,q){
     w.uint32(144).bool(m.readOnly)
   if(m.image!==undefined)
     Image$encode(m.image,w.uint32(154).fork(),q+1).ldelim()
+  if(m.ignoresChecksums!==undefined)
+    w.uint32(160).bool(m.ignoresChecksums)
   return w
 }
 function CatalogChange$decode(r,l,e,n){
@@ -3637,7 +3639,7 @@ function CatalogChange$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={verb:"create",name:"",staging:undefined,image:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined,readOnly:undefined}
+  m={verb:"create",name:"",staging:undefined,image:undefined,sha256:undefined,bytes:undefined,move:undefined,placed:undefined,identity:undefined,limits:undefined,untrusted:undefined,readOnly:undefined,ignoresChecksums:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -3687,6 +3689,10 @@ function CatalogChange$decode(r,l,e,n){
       }
       case 144:{
         m.readOnly=r.bool()
+        break
+      }
+      case 160:{
+        m.ignoresChecksums=r.bool()
         break
       }
       default:

@@ -609,6 +609,8 @@ export interface CatalogChange {
   readonly untrusted?: boolean | undefined;
   /** with create: the database gets this limit from the start */
   readonly readOnly?: boolean | undefined;
+  /** with repair: accepts pages that fail their checksums, and removes all checksums */
+  readonly ignoresChecksums?: boolean | undefined;
 }
 
 /** A file that has been sent to the nodes beside the log (docs/decisions/databases.md#copies). */

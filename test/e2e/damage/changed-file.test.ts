@@ -20,6 +20,7 @@ import { setTimeout as pause } from "node:timers/promises";
 import Database from "better-sqlite3";
 import { afterAll, beforeAll, beforeEach, describe, expect, it } from "vitest";
 import type { Database as Client, NodeStatus } from "../../../src/client/index.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import type { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
@@ -60,9 +61,14 @@ const fileOf = (node: NodeProcess): string => realpathSync(join(node.dir, "main.
 
 /** Modifies the file as another program would. */
 function change(node: NodeProcess, sql = "UPDATE t SET n = 99 WHERE id = 2"): void {
-  const file = new Database(fileOf(node), { timeout: 5_000 });
-  file.exec(sql);
-  file.close();
+  // This process may have loaded the checksums, and would then update them.
+  const code = 'require("better-sqlite3")(process.argv[1]).exec(process.argv[2]).close()';
+  execFileSync(process.execPath, ["-e", code, fileOf(node), sql]);
+}
+
+/** Modifies a file in a way that its checksums do not reveal. */
+function changeWithChecksums(path: string, sql: string): void {
+  withDatabaseFile(path, {}, (file) => file.exec(sql));
 }
 
 /** Does nothing if this machine has no sqlite3 shell. */
@@ -195,15 +201,14 @@ describe("a cluster of three nodes", () => {
     await db.databases.drop("moved");
   });
 
-  it("a killed node accepts its main.db after a VACUUM by another program", async () => {
+  it("a killed node repairs its main.db after a VACUUM by another program has removed the checksums", async () => {
     const node = await follower();
     await node.kill();
     change(node, "VACUUM");
-    expect(await minds(node)).toBe(false);
+    node.start();
+    await healed(node);
     const raised = "UPDATE t SET n = n + 1 WHERE id = 2 RETURNING n";
     expect(await db.prepare(raised).get()).toEqual({ n: 11 });
-    await cluster.caughtUp();
-    expect(newLogOf(node)).not.toMatch(NOTICED);
     await expectEqualFiles(11);
   });
 
@@ -223,8 +228,10 @@ describe("a cluster of three nodes", () => {
   async function damageCatalog(node: NodeProcess): Promise<void> {
     await node.stop();
     rmSync(join(node.dir, "catalog.db.seal"));
-    const file = new Database(join(node.dir, "catalog.db"));
-    file.exec("UPDATE balsa_meta SET next_session = next_session + 5").close();
+    changeWithChecksums(
+      join(node.dir, "catalog.db"),
+      "UPDATE balsa_meta SET next_session = next_session + 5",
+    );
     node.start();
     await cluster.ready();
   }
@@ -292,7 +299,8 @@ describe("a single node", () => {
         code: "DATABASE_BROKEN",
         message: expect.stringMatching(`another program has changed its file.*${advice}`),
       });
-      expect(await run("database", "repair", "main")).toMatchObject({ code: 0 });
+      const repaired = await run("database", "repair", "main", "--ignore-checksums");
+      expect(repaired).toMatchObject({ code: 0 });
       await db.exec("UPDATE t SET n = n + 1");
       expect(await stands()).toEqual({ n: n + 1 });
     }

@@ -1,6 +1,14 @@
 /** Tests which files have page checksums, and what each kind of reader gets from a damaged page. */
 
-import { existsSync, mkdirSync, mkdtempSync, readFileSync, realpathSync, rmSync } from "node:fs";
+import {
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readFileSync,
+  realpathSync,
+  rmSync,
+  utimesSync,
+} from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import Sqlite from "better-sqlite3";
@@ -89,7 +97,7 @@ test("new, imported, forked, rewound and restored databases have checksums, and 
     expect(await db.database(name).prepare(SELECT).get()).toEqual({ note: NOTE });
 });
 
-test("a single node refuses to read, export or accept a damaged page, and says what to do", async () => {
+test("a single node refuses to read, export or accept a damaged page, unless its checksums are ignored", async () => {
   const { cluster, db, at } = await start({ nodes: 1 });
   const node = cluster.node(1);
   await node.stop();
@@ -108,9 +116,15 @@ test("a single node refuses to read, export or accept a damaged page, and says w
   });
   expect((await balsa("export", file, ...at)).code).not.toBe(0);
   expect(existsSync(file)).toBe(false);
-  expect((await balsa("database", "repair", "main", ...at)).err).toContain(
-    "does not match its checksum",
-  );
+  await node.stop();
+  utimesSync(mainOf(node), 1, 1);
+  node.start(["--accept-changed-file"]);
+  await expect(db.prepare(SELECT).get()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+  const repair = (...flags: string[]) => balsa("database", "repair", "main", ...flags, ...at);
+  expect((await repair()).err).toMatch(/does not match its checksum.*--ignore-checksums/);
+  expect(await repair("--ignore-checksums")).toMatchObject({ code: 0 });
+  expect(await db.prepare(SELECT).get()).toEqual({ note: "qay 1000 EUR" });
+  await expect.poll(() => codesOf(cluster)).toEqual(["NO_CHECKSUMS"]);
 });
 
 test("a damaged catalog is fetched from another node at the start", async () => {

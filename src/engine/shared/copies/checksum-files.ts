@@ -11,8 +11,6 @@ import {
   hasChecksums,
   isMarked,
   openForChange,
-  pageDamage,
-  scrub,
 } from "../sqlite/page-checksums.ts";
 import { recordFormat } from "../tables/meta-table.ts";
 
@@ -39,6 +37,11 @@ export function addChecksums(path: string, extensions: readonly Extension[] = []
 /** Lets other programs and earlier releases write to a file. */
 export function removeChecksums(path: string): void {
   if (isMarked(path) === true) changeMark(path, "remove");
+}
+
+/** Like `removeChecksums`, but also for a file whose mark is damaged. */
+export function ignoreChecksums(path: string): void {
+  changeMark(path, "remove");
 }
 
 /**
@@ -68,15 +71,5 @@ function changeMark(path: string, change: ChecksumChange): void {
     database.pragma("wal_checkpoint(TRUNCATE)");
   } finally {
     database.close();
-  }
-}
-
-/** Makes a file readable that another program has written to without updating its checksums. */
-export function acceptForeignWrites(path: string): void {
-  if (isMarked(path) !== true) return;
-  try {
-    withDatabaseFile(path, {}, scrub);
-  } catch {
-    if (pageDamage.take() !== null) removeChecksums(path);
   }
 }

@@ -17,7 +17,6 @@ import { decodeConfiguration } from "../../../wire/configuration-codec.ts";
 import { readCommitTime } from "../../../wire/log-codec.ts";
 import { SNAPSHOT_CHUNK_BYTES } from "../../../wire/snapshot-sizes.ts";
 import { findDamage } from "../content/find-damage.ts";
-import { FileSeal } from "../data-dir/clean-shutdown-seal.ts";
 import { copyBytes, requireSpace } from "../data-dir/copy-space.ts";
 import {
   chunksOf,
@@ -31,7 +30,8 @@ import { openDatabaseFile, withDatabaseFile } from "../sqlite/database-file.ts";
 import { ForeignFile, isDamage } from "../sqlite/engine-fault.ts";
 import { openConnection, pageDamage } from "../sqlite/page-checksums.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../tables/catalog.ts";
-import { acceptForeignWrites, removeChecksums, suspendChecksums } from "./checksum-files.ts";
+import { requireChecksums } from "../tables/meta-table.ts";
+import { removeChecksums, suspendChecksums } from "./checksum-files.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
@@ -183,6 +183,7 @@ async function copyListed(
   Pick<PackedDatabase, "index" | "problem"> &
     Partial<Pick<CopiedState, "term" | "timeMs">> & { readonly isWithheld?: boolean }
 > {
+  pageDamage.take();
   let problem = row.fault && `it is quarantined: ${row.fault.reason}`;
   try {
     if (problem === null) {
@@ -196,15 +197,16 @@ async function copyListed(
     problem = fileSize(path) > 0 ? messageOf(error) : "its file is missing or empty";
   }
   removeDatabaseFiles(to);
-  try {
-    await copyPages(path, to);
-  } catch {
-    removeDatabaseFiles(to);
-    const damage = pageDamage.take();
-    createPrivateFile(to);
-    if (damage !== null) return { index: 0, problem: damage.reason, isWithheld: true };
-    await copyFile(path, to).catch(() => createPrivateFile(to));
-  }
+  const isCopied = await copyPages(path, to).then(
+    () => true,
+    () => false,
+  );
+  const damage = pageDamage.take();
+  if (isCopied && damage === null) return { index: 0, problem };
+  removeDatabaseFiles(to);
+  createPrivateFile(to);
+  if (damage !== null) return { index: 0, problem: damage.reason, isWithheld: true };
+  await copyFile(path, to).catch(() => createPrivateFile(to));
   return { index: 0, problem };
 }
 
@@ -307,6 +309,7 @@ export async function copyDatabase(
 ): Promise<CopiedState> {
   try {
     const at = readState(database.inTransaction ? database : database.exec("BEGIN"));
+    requireChecksums(database);
     await backUp(database, to);
     return at;
   } finally {
@@ -331,10 +334,10 @@ export function describe(at: CopiedState, path: string): SnapshotManifest {
 
 /** Checks a changed catalog. @returns the last applied entry @throws Error if it is damaged */
 export function inspectCatalog(mainPath: string): EntryId {
-  acceptForeignWrites(catalogPath(mainPath));
   return withDatabaseFile(catalogPath(mainPath), {}, (database) => {
     const [damage] = findDamage(database, "quick_check");
-    if (damage !== undefined) throw new Error(`the catalog is damaged: ${damage}`);
+    if (damage !== undefined)
+      throw new Error(`the catalog is damaged: ${pageDamage.take()?.reason ?? damage}`);
     database.prepare("SELECT count(*) FROM main.balsa_session").get();
     const { index, term } = readState(database);
     return { index, term };
@@ -343,7 +346,6 @@ export function inspectCatalog(mainPath: string): EntryId {
 
 /** Accepts the files as they are. A new origin makes the archive start over from a copy. */
 export function acceptFiles(mainPath: string): void {
-  for (const path of new FileSeal(mainPath).changedFiles()) acceptForeignWrites(path);
   withDatabaseFile(catalogPath(mainPath), {}, (catalog) => {
     catalog.pragma("synchronous = FULL");
     catalog.exec("UPDATE main.balsa_meta SET origin_index = max(origin_index, applied_index)");

@@ -49,6 +49,17 @@ export class DatabaseFault extends EngineFault {
   }
 }
 
+/** No check can tell whether such a file is usable, so it counts as changed, and is not retried. */
+export class WalDamaged extends DatabaseFault {
+  constructor() {
+    super({
+      cause: "changed",
+      reason:
+        "its WAL is damaged, and has lost commits that are partly in the file, so only another copy or a backup can replace it",
+    });
+  }
+}
+
 /** Errors that mean that the host is short of disk space, memory or file descriptors. */
 const SHORTAGE = /^(SQLITE_(NOMEM|IOERR_NOMEM)|ENOSPC|EDQUOT|EMFILE|ENFILE)$/;
 /**

@@ -59,6 +59,8 @@ typedef struct CheckedFile {
   const char *path;
   int has_checksums, is_checkpointing, page_size;
   Change change;
+  /* Whether check_wal() has failed, so that no checkpoint may change the file. */
+  int keeps_file;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
   /* As of the last commit: the size of the database, and whether fill_gap() may have work to do. */
@@ -312,6 +314,7 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
   CheckedFile *checked = checked_of(file), *database = checked->database;
   unsigned char *page = (unsigned char *)data;
   const int is_wal = checked != database;
+  if (database->keeps_file) return SQLITE_CORRUPT;
   if (is_wal && length == FRAME_HEADER_BYTES) {
     checked->next_offset = offset + length;
     checked->next_number = big_endian(page);
@@ -356,48 +359,89 @@ static int fetch_checked(sqlite3_file *file, sqlite3_int64 offset, int length, v
   return checked->database->has_checksums ? SQLITE_OK : checked->wrapped->xFetch(file, offset, length, page);
 }
 
-/* --- pragmas ---------------------------------------------------------------------------------- */
+/* --- the WAL after a crash -------------------------------------------------------------------- */
+
+/* The start of the WAL index, which has two copies of this. See https://sqlite.org/walformat.html. */
+typedef struct {
+  uint32_t unused[4], frames, more[4];
+  unsigned char salt[4];
+  uint32_t checksum[2];
+} IndexHeader;
+
+/* The search for more frames ends after this many that belong to an earlier use of the file. */
+#define STALE_FRAMES_MAX 64
+
+typedef struct {
+  /* Zero if the frame has another salt. */
+  uint32_t number;
+  /* The size of the database if the frame ends a commit, and otherwise zero. */
+  uint32_t page_count;
+  /* The number of the frame of this WAL that the file has for that page, or zero. */
+  sqlite3_int64 copied;
+} Frame;
+
+/* Reads the header of a frame, which is counted from 1. Returns 0 at the end of the WAL. */
+static int read_frame(CheckedFile *database, uint32_t salt, sqlite3_int64 index, Frame *frame) {
+  const sqlite3_int64 size = database->page_size, step = FRAME_HEADER_BYTES + size;
+  unsigned char header[FRAME_HEADER_BYTES];
+  Trailer trailer;
+  if (read_plain(database->wal, header, sizeof header, WAL_HEADER_BYTES + (index - 1) * step) != SQLITE_OK) return 0;
+  *frame = (Frame){big_endian(header + FRAME_SALT_OFFSET) == salt ? big_endian(header) : 0, big_endian(header + 4), 0};
+  if (frame->number == 0 || read_plain(database, &trailer, sizeof trailer, frame->number * size - sizeof trailer) != SQLITE_OK) return 1;
+  const sqlite3_int64 offset = (sqlite3_int64)((trailer.frame - salt) & ~(1u << 31)) * 8 - WAL_HEADER_BYTES - FRAME_HEADER_BYTES;
+  if (trailer.frame == 0 || offset < 0 || offset % step != 0) return 1;
+  /* The id of a frame of an earlier WAL can match by chance, but not together with its page. */
+  if (number_in_wal(database->wal, offset + WAL_HEADER_BYTES + FRAME_HEADER_BYTES) == frame->number) frame->copied = offset / step + 1;
+  return 1;
+}
 
 /*
- * SQLite takes a damaged frame for the end of the WAL, as after a power cut. That is only safe if
- * none of the later frames is in the database file already.
+ * SQLite takes a damaged frame for the end of the WAL, as after a power cut. If a checkpoint has
+ * copied later frames already, the earlier ones would overwrite parts of those commits. This then
+ * discards the WAL if the file alone is the result of one commit, and otherwise returns 0.
  */
-static int has_later_frames(CheckedFile *database, sqlite3_int64 frames) {
+static int check_wal(CheckedFile *database) {
   unsigned char header[WAL_HEADER_BYTES];
-  if (database->wal == NULL || read_plain(database, header, sizeof header, 0) != SQLITE_OK) return 0;
-  /* The size 65,536 is stored as 1. */
-  const sqlite3_int64 size = header[PAGE_SIZE_OFFSET] << 8 | header[PAGE_SIZE_OFFSET + 1] << 16;
-  if (read_plain(database->wal, header, sizeof header, 0) != SQLITE_OK) return 0;
-  const uint32_t salt = big_endian(header + WAL_SALT_OFFSET);
-  for (sqlite3_int64 at = WAL_HEADER_BYTES + frames * (FRAME_HEADER_BYTES + size);; at += FRAME_HEADER_BYTES + size) {
-    if (read_plain(database->wal, header, FRAME_HEADER_BYTES, at) != SQLITE_OK) return 0;
-    const uint32_t number = big_endian(header);
-    Trailer trailer;
-    if (number == 0 || big_endian(header + FRAME_SALT_OFFSET) != salt) continue;
-    if (read_plain(database, &trailer, sizeof trailer, number * size - sizeof trailer) != SQLITE_OK) continue;
-    if (trailer.frame == frame_id(salt, at + FRAME_HEADER_BYTES)) return 1;
+  volatile void *memory = NULL;
+  if (!database->has_checksums || database->wal == NULL || read_plain(database->wal, header, sizeof header, 0) != SQLITE_OK) return 1;
+  if (database->wrapped->xShmMap(database->file, 0, 32768, 0, &memory) != SQLITE_OK || memory == NULL) return 1;
+  IndexHeader *index = (IndexHeader *)memory;
+  /* SQLite has not read the salt of a header that it does not recognize. */
+  const uint32_t salt = big_endian(index->salt) != 0 ? big_endian(index->salt) : big_endian(header + WAL_SALT_OFFSET);
+  Frame frame, last = {0};
+  for (sqlite3_int64 at = index->frames + 1LL, stale = 0; stale < STALE_FRAMES_MAX && read_frame(database, salt, at, &frame); at++) {
+    stale = frame.number == 0 ? stale + 1 : 0;
+    if (frame.copied == at) last = frame;
   }
+  if (last.copied == 0) return 1;
+  int is_complete = last.page_count != 0;
+  for (sqlite3_int64 at = 1; is_complete && at < last.copied; at++)
+    is_complete = read_frame(database, salt, at, &frame) && (frame.number > last.page_count || frame.copied >= at);
+  sqlite3_file *wal = database->wal->file;
+  if (is_complete && wal->pMethods->xTruncate(wal, 0) == SQLITE_OK && wal->pMethods->xSync(wal, SQLITE_SYNC_NORMAL) == SQLITE_OK) {
+    /* The next reader finds the index invalid, and rebuilds it. */
+    __builtin_memset(index, 0, 2 * sizeof *index);
+    return 1;
+  }
+  database->keeps_file = 1;
+  return 0;
 }
 
-static sqlite3_int64 parse_count(const char *digits) {
-  sqlite3_int64 count = 0;
-  for (; *digits >= '0' && *digits <= '9'; digits++) count = count * 10 + (*digits - '0');
-  return count;
-}
+/* --- pragmas ---------------------------------------------------------------------------------- */
 
 /*
  * PRAGMA balsa_checksums returns 1 if the last snapshot of the connection has checksums.
  * PRAGMA balsa_change_checksums(change) must precede the connection's first read.
- * PRAGMA balsa_has_later_frames(frames) returns the result of that function.
+ * PRAGMA balsa_check_wal needs a connection that has read, and that no other writes beside.
  */
 static int run_pragma(CheckedFile *database, char **args) {
   const char *name = args[1], *value = args[2];
   if (sqlite3_stricmp(name, "balsa_checksums") == 0) {
     args[0] = sqlite3_mprintf("%d", database->has_checksums);
   } else if (sqlite3_stricmp(name, "balsa_change_checksums") == 0 && value != NULL) {
-    database->change = parse_count(value);
-  } else if (sqlite3_stricmp(name, "balsa_has_later_frames") == 0 && value != NULL) {
-    args[0] = sqlite3_mprintf("%d", database->has_checksums && has_later_frames(database, parse_count(value)));
+    database->change = value[0] - '0';
+  } else if (sqlite3_stricmp(name, "balsa_check_wal") == 0) {
+    args[0] = sqlite3_mprintf("%d", check_wal(database));
   } else {
     return SQLITE_NOTFOUND;
   }

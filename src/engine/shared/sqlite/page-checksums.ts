@@ -3,6 +3,7 @@
  * (docs/decisions/repair.md#page-checksums). A page that fails its check is SQLITE_CORRUPT.
  */
 
+import { realpathSync } from "node:fs";
 import Database from "better-sqlite3";
 import { hooksBinary } from "./hooks-binary.ts";
 
@@ -99,9 +100,18 @@ export function openForChange(path: string, change: ChecksumChange): Database.Da
   return database;
 }
 
-/** Whether a checkpoint has copied a frame into the file that follows the first `frames` ones. */
-export function hasLaterFrames(database: Database.Database, frames: bigint): boolean {
-  return database.pragma(`main.balsa_has_later_frames(${frames})`, { simple: true }) === "1";
+/**
+ * Makes a file consistent with a WAL that was damaged before a crash, by discarding a WAL that the
+ * file does not need. Only the writer may call this, and before any other use of the connection.
+ * @returns false if that is impossible. The connection then leaves the files as they are
+ */
+export function checkWal(database: Database.Database): boolean {
+  try {
+    database.pragma("main.schema_version");
+  } catch {
+    // The WAL may be the cause. Otherwise the next statement fails in the same way.
+  }
+  return database.pragma("main.balsa_check_wal", { simple: true }) === "1";
 }
 
 /**
@@ -130,6 +140,15 @@ class LastDamage {
   peek(): PageDamage | null {
     const [, page, path] = /^(\d+) (.*)$/s.exec(functions?.takeDamage.get() ?? "") ?? [];
     if (path === undefined) return this.#damage;
+    return this.#found(path, Number(page));
+  }
+
+  /** Records a file that has lost the mark of its checksums. @returns the error to throw */
+  reportLostMark(path: string): Error {
+    return new Database.SqliteError(this.#found(realpathSync(path), 1).reason, "SQLITE_CORRUPT");
+  }
+
+  #found(path: string, page: number): PageDamage {
     this.#damage = { path, reason: `page ${page} of ${path} does not match its checksum` };
     this.onFound(this.#damage);
     return this.#damage;

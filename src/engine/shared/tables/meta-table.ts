@@ -11,7 +11,7 @@ import type { Verdict } from "../../../ports/engine.ts";
 import type { EntryId } from "../../../raft/entry.ts";
 import { versionAdvice } from "../../../std/upgrade-advice.ts";
 import { EngineFault, FileChanged, ForeignFile, isSqliteError } from "../sqlite/engine-fault.ts";
-import { hasChecksums } from "../sqlite/page-checksums.ts";
+import { hasChecksums, pageDamage } from "../sqlite/page-checksums.ts";
 
 /** The format version of Balsa's internal tables. A file with an unknown version is rejected. */
 const FORMAT_VERSION = 10;
@@ -232,6 +232,16 @@ function checkFormat(database: Database): void {
   throw new EngineFault(`cannot open the database: ${why}`);
 }
 
+/**
+ * Checks that damage to the first page has not turned a file's checksums off.
+ * @throws SqliteError SQLITE_CORRUPT
+ */
+export function requireChecksums(database: Database): void {
+  if (hasChecksums(database)) return;
+  const format = database.prepare("SELECT format_version FROM main.balsa_meta").pluck(true).get();
+  if (Number(format) === FORMAT_VERSION) throw pageDamage.reportLostMark(database.name);
+}
+
 /** Records that a file has gained or lost its page checksums, unless it is a plain file. */
 export function recordFormat(database: Database, withChecksums: boolean): void {
   const find = database.prepare("SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_meta'");
@@ -273,6 +283,6 @@ export function prepareFile(database: Database): void {
       "the database was not created by Balsa; to start a cluster with it, use balsa import",
     );
   }
-  if (own > 0n) checkFormat(database);
+  if (own > 0n) for (const check of [checkFormat, requireChecksums]) check(database);
   addOwnTables(database, { index: 0, term: 0 });
 }

@@ -6,7 +6,6 @@
 import { statSync, truncateSync } from "node:fs";
 import type { Database, Statement } from "better-sqlite3";
 import { FileChanged, isSqliteError } from "../../shared/sqlite/engine-fault.ts";
-import { hasLaterFrames } from "../../shared/sqlite/page-checksums.ts";
 
 export interface Checkpoint {
   /**
@@ -62,15 +61,6 @@ export class WalState {
     const [, log, checkpointed] = this.#size.get() ?? [0n, 0n, 0n];
     const uncopied = Math.max(0, Number(log - checkpointed)) * WAL_FRAME_BYTES;
     return { all: Math.max(0, Number(log)) * WAL_FRAME_BYTES, uncopied };
-  }
-
-  /**
-   * Whether the file is consistent with the part of the WAL that has survived a crash. Call this
-   * before the first write.
-   */
-  isRecoveredWhole(): boolean {
-    const [, frames] = this.#size.get() ?? [0n, 0n, 0n];
-    return frames < 0n || !hasLaterFrames(this.#database, frames);
   }
 
   /** Copies the WAL into the database file as far as readers allow, without waiting for them. */

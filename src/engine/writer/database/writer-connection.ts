@@ -12,10 +12,14 @@ import type { AutoVacuum } from "../../../model/settings.ts";
 import type { SpaceLimit } from "../../../ports/engine.ts";
 import { fileSize } from "../../../std/files.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
-import { EngineFault } from "../../shared/sqlite/engine-fault.ts";
+import { EngineFault, WalDamaged } from "../../shared/sqlite/engine-fault.ts";
 import { loadExtensions } from "../../shared/sqlite/extension-files.ts";
 import { CACHE_KIB } from "../../shared/sqlite/open-files.ts";
-import { createWithChecksums, openConnection } from "../../shared/sqlite/page-checksums.ts";
+import {
+  checkWal,
+  createWithChecksums,
+  openConnection,
+} from "../../shared/sqlite/page-checksums.ts";
 import {
   checkSchemaDeclared,
   undeclaredNames,
@@ -173,8 +177,13 @@ export function openWriterConnection(
 ): Database.Database {
   const { autoVacuum = "none", addsChecksums = true, extensions = [] } = options;
   try {
-    const open = addsChecksums && !existsSync(path) ? createWithChecksums : openConnection;
+    const exists = existsSync(path) && fileSize(path) > 0;
+    const open = addsChecksums && !exists ? createWithChecksums : openConnection;
     const database = open(path, { timeout: BUSY_TIMEOUT_MS });
+    if (exists && !checkWal(database)) {
+      database.close();
+      throw new WalDamaged();
+    }
     loadExtensions(database, extensions);
     const undeclared = undeclaredNames(extensions);
     if (undeclared !== null) checkSchemaDeclared(database, undeclared);
@@ -186,6 +195,7 @@ export function openWriterConnection(
     prepareFile(database);
     return database;
   } catch (error) {
+    if (error instanceof WalDamaged) throw error;
     const reason = error instanceof Error ? error.message : String(error);
     // Include the code, which the node uses to recognize a full disk.
     const code = error instanceof Database.SqliteError ? ` (${error.code})` : "";

@@ -15,12 +15,6 @@ export const CHANGED: Fault = {
   reason: "another program wrote to its file after the node had closed it",
 };
 
-/** No check can tell whether such a file is usable, so it counts as changed. */
-export const WAL_DAMAGED: Fault = {
-  cause: "changed",
-  reason: "its WAL is damaged, and has lost commits that are partly in the file",
-};
-
 export const AHEAD: Fault = {
   cause: "changed",
   reason: "its file has entries that are not in the log",

@@ -9,8 +9,9 @@ import { fileSize } from "../../../std/files.ts";
 import { stampOf } from "../../shared/data-dir/file-stamps.ts";
 import type { NamedUsage } from "../../shared/ipc/child-engines.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
-import { DatabaseFault, isDamage } from "../../shared/sqlite/engine-fault.ts";
+import { DatabaseFault, isDamage, WalDamaged } from "../../shared/sqlite/engine-fault.ts";
 import { IDLE_OPEN_MAX } from "../../shared/sqlite/open-files.ts";
+import { checkWal } from "../../shared/sqlite/page-checksums.ts";
 import { type Catalog, type CatalogRow, databaseFileName } from "../../shared/tables/catalog.ts";
 import { CHANGED, indexOf, MISSING, requireIndex } from "./file-faults.ts";
 import type { OpenDatabase, OpenDatabases } from "./open-databases.ts";
@@ -106,6 +107,7 @@ export class FileMonitor {
       if (fileSize(path) === 0) throw new DatabaseFault(MISSING);
       try {
         withDatabaseFile(path, { timeout: 0 }, (database) => {
+          if (!checkWal(database)) throw new WalDamaged();
           requireIndex(indexOf(database), row.syncedIndex);
           database.pragma("wal_checkpoint(TRUNCATE)");
         });

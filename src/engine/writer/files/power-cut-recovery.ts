@@ -6,10 +6,9 @@
 import type { Entry, EntryId, LogIndex } from "../../../raft/entry.ts";
 import type { Command } from "../../../wire/generated/messages.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
-import { DatabaseFault } from "../../shared/sqlite/engine-fault.ts";
 import type { Catalog, CatalogRow } from "../../shared/tables/catalog.ts";
 import { ChainJoiner, type WholeEntry } from "../database/chain-joiner.ts";
-import { diverged, storedIndex, WAL_DAMAGED } from "./file-faults.ts";
+import { diverged, storedIndex } from "./file-faults.ts";
 import type { OpenDatabases } from "./open-databases.ts";
 
 export interface PowerCutRecoveryParts {
@@ -121,11 +120,7 @@ export class PowerCutRecovery {
     let index = 0;
     databases.use(id, () => {
       index = databases.all.has(id) ? 0 : storedIndex(databases.pathOf(id));
-      if (index >= appliedIndex) return;
-      const { applied, connection } = databases.open(row, syncedIndex);
-      index = applied.index;
-      if (index < appliedIndex && !connection.wal.isRecoveredWhole())
-        throw new DatabaseFault(WAL_DAMAGED);
+      if (index < appliedIndex) index = databases.open(row, syncedIndex).applied.index;
     });
     return index < appliedIndex;
   }

@@ -19,12 +19,12 @@ import type { EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { decodeCommand } from "../../../wire/log-codec.ts";
 import { findDamage } from "../../shared/content/find-damage.ts";
-import { acceptForeignWrites } from "../../shared/copies/checksum-files.ts";
+import { ignoreChecksums } from "../../shared/copies/checksum-files.ts";
 import { setFileAside } from "../../shared/data-dir/aside-files.ts";
 import { removeDatabaseFiles } from "../../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../shared/sqlite/database-file.ts";
-import { DatabaseFault } from "../../shared/sqlite/engine-fault.ts";
-import { pageDamage } from "../../shared/sqlite/page-checksums.ts";
+import { corruption, DatabaseFault, WalDamaged } from "../../shared/sqlite/engine-fault.ts";
+import { checkWal } from "../../shared/sqlite/page-checksums.ts";
 import {
   asidePath,
   type Catalog,
@@ -152,22 +152,26 @@ export class Reinstatement {
    * Accepts a quarantined file as it is, apart from its indexes. It is called like `run`.
    * @throws BalsaError REFUSED
    */
-  rebuild(row: CatalogRow, at: EntryId): void {
+  rebuild(row: CatalogRow, at: EntryId, ignoresChecksums: boolean): void {
     const { databases, mainPath, extensions } = this.#parts;
     if (!databases.quarantines.has(row.id)) return;
     const fault = this.#repair(row, at, true, () => {
       const path = databasePath(mainPath, row.id);
-      if (databases.quarantines.get(row.id)?.cause === "changed") acceptForeignWrites(path);
+      if (!withDatabaseFile(path, {}, checkWal)) throw new WalDamaged();
+      if (ignoresChecksums) ignoreChecksums(path);
       withDatabaseFile(path, { extensions }, (database) => {
         database.exec("REINDEX");
         const [damage] = findDamage(database, "integrity_check");
-        if (damage !== undefined) throw new Error(pageDamage.take()?.reason ?? damage);
+        if (damage !== undefined) throw new DatabaseFault(corruption(damage));
       });
       return row.appliedIndex;
     });
     if (fault === null) return;
     const advice =
       "try another node's copy after balsa transfer --to ID, " +
+      (fault.isPageDamage === true
+        ? "accept the values that are in the file with --ignore-checksums, "
+        : "") +
       `or restore the database (${runbookOf("DATABASE_BROKEN")})`;
     throw new BalsaError(
       "REFUSED",

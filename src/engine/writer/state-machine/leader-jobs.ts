@@ -12,6 +12,7 @@ import { aborted } from "../../../model/transaction-ends.ts";
 import { isStep } from "../../../model/write-action.ts";
 import type { ExecuteJob, ExecuteOutcome } from "../../../ports/engine.ts";
 import { catalogChangeOf, isCatalogChange } from "../../../wire/catalog-codec.ts";
+import type { CatalogChange } from "../../../wire/generated/messages.ts";
 import { EngineFault, isSqliteError } from "../../shared/sqlite/engine-fault.ts";
 import { statementMeter } from "../../shared/statement/statement-meter.ts";
 import { activatesOwnDatabase, denialOf } from "../database/permission.ts";
@@ -46,7 +47,7 @@ export interface LeaderJobsParts extends Pick<StateMachineOptions, "engineVersio
   /** Called when a job's log entry is discarded before it was proposed. */
   entryDiscarded(): void;
   /** Repairs a database on request. @returns null if the request must be logged */
-  rebuild(name: string): ExecuteOutcome | null;
+  rebuild(change: CatalogChange): ExecuteOutcome | null;
 }
 
 export class LeaderJobs {
@@ -99,7 +100,7 @@ export class LeaderJobs {
         job.action.kind === "batch" && database === this.#files.catalog
           ? catalogChangeOf(job.action.batch)
           : null;
-      const unlogged = change?.verb === "repair" ? this.#parts.rebuild(change.name) : null;
+      const unlogged = change?.verb === "repair" ? this.#parts.rebuild(change) : null;
       if (unlogged !== null) return unlogged;
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;

@@ -30,7 +30,7 @@ import { messageOf } from "../../../std/error-message.ts";
 import { fileSize } from "../../../std/files.ts";
 import { invariant } from "../../../std/invariant.ts";
 import { decodeConfiguration, encodeConfiguration } from "../../../wire/configuration-codec.ts";
-import type { Command } from "../../../wire/generated/messages.ts";
+import type { CatalogChange, Command } from "../../../wire/generated/messages.ts";
 import { commitTimeOf, decodeCommand } from "../../../wire/log-codec.ts";
 import { SETTING_DONE } from "../../../wire/result-codec.ts";
 import type { EngineSpace, NamedUsage } from "../../shared/ipc/child-engines.ts";
@@ -217,14 +217,14 @@ export class StateMachine {
    * @returns null if the request must be logged. A repeated one is too, because the first entry may
    *   have been lost
    */
-  #rebuild(name: string): ExecuteOutcome | null {
+  #rebuild({ name, ignoresChecksums = false }: CatalogChange): ExecuteOutcome | null {
     if (this.#phase.kind !== "idle") return { kind: "needsOwnTransaction" };
     const catalog = new Catalog(this.#files.catalog.connection.database);
     const row = catalog.byName(name);
     if (row === undefined) throw noSuchDatabase(name);
     this.#phase = { kind: "rebuilding" };
     try {
-      this.#files.reinstatement.rebuild(row, this.#files.catalog.applied);
+      this.#files.reinstatement.rebuild(row, this.#files.catalog.applied, ignoresChecksums);
     } finally {
       this.#phase = IDLE;
     }
@@ -548,7 +548,7 @@ export class StateMachine {
       entryDiscarded: () => {
         this.#isEngineLogged = false;
       },
-      rebuild: (name) => this.#rebuild(name),
+      rebuild: (change) => this.#rebuild(change),
     });
     return [files, jobs];
   }

@@ -10,7 +10,7 @@ import type { Configuration, EntryId } from "../../../raft/entry.ts";
 import { PRIVATE_DIRECTORY, syncPathNow } from "../../../std/files.ts";
 import { changedSince } from "../../shared/data-dir/file-stamps.ts";
 import { linkMain } from "../../shared/data-dir/main-link.ts";
-import { CatalogDamaged } from "../../shared/sqlite/engine-fault.ts";
+import { CatalogDamaged, WalDamaged } from "../../shared/sqlite/engine-fault.ts";
 import {
   Catalog,
   catalogPath,
@@ -27,7 +27,6 @@ import {
 import { DEFAULT_SESSION_LIMITS } from "../database/sessions.ts";
 import type { WriterConnectionOptions } from "../database/writer-connection.ts";
 import { DatabaseCommits } from "../files/database-commits.ts";
-import { WAL_DAMAGED } from "../files/file-faults.ts";
 import { FileMonitor } from "../files/file-monitor.ts";
 import { FileRemover } from "../files/file-remover.ts";
 import { OpenDatabases, type OpenDatabasesParts } from "../files/open-databases.ts";
@@ -72,8 +71,7 @@ export class WriterFiles {
     this.#parts = parts;
     this.catalog = this.#connectCatalog();
     this.stored = this.catalog.load();
-    const { meta, database, space, wal } = this.catalog.connection;
-    if (!wal.isRecoveredWhole()) throw new CatalogDamaged(WAL_DAMAGED.reason);
+    const { meta, database, space } = this.catalog.connection;
     meta.claim(database);
     const { path: mainPath, openLimit, mainClosed, extensions = [] } = options;
     const { lastIndexAtStart, trace } = parts;
@@ -217,10 +215,15 @@ export class WriterFiles {
       extensions: [],
       autoVacuum: "none",
     } as const;
-    const file = new ReplicatedDatabase(options, {
-      leader: this.#parts.leader,
-      named: () => this.ownership,
-    });
+    let file: ReplicatedDatabase;
+    try {
+      file = new ReplicatedDatabase(options, {
+        leader: this.#parts.leader,
+        named: () => this.ownership,
+      });
+    } catch (error) {
+      throw error instanceof WalDamaged ? new CatalogDamaged(error.message) : error;
+    }
     const catalog = new Catalog(file.connection.database);
     if (catalog.exists) return file;
     mkdirSync(databasesDirectory(mainPath), { recursive: true, mode: PRIVATE_DIRECTORY });

@@ -13,14 +13,15 @@ import { join } from "node:path";
 import type Database from "better-sqlite3";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import {
-  acceptForeignWrites,
   addChecksums,
+  ignoreChecksums,
   removeChecksums,
   resumeChecksums,
   suspendChecksums,
 } from "../../../../src/engine/shared/copies/checksum-files.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import {
+  checkWal,
   createWithChecksums,
   hasChecksums,
   isMarked,
@@ -28,13 +29,11 @@ import {
   pageDamage,
   verifyPages,
 } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
-import { WalState } from "../../../../src/engine/writer/database/wal-state.ts";
 import { flipByte } from "../../../support/faults/damage.ts";
 import { cases, seed } from "../../../support/runner/cases.ts";
 import { randomOf } from "../../../support/runner/random.ts";
 
 const PAGE = 4096;
-const FRAME = 24 + PAGE;
 /** Rows in leaves and overflow pages, an index, and free pages. */
 const FILL = `
   CREATE TABLE t (id INTEGER PRIMARY KEY, name TEXT UNIQUE, body BLOB);
@@ -250,23 +249,27 @@ test.each([512, 4096, 65536])(
   },
 );
 
-test("a WAL whose lost frames are in the file already is told from one that a power cut has shortened", () => {
+test.each([
+  ["is cut at the damage if no later frame is in the file", "NOOP", "before"],
+  ["is discarded if the file has all of its commits", "PASSIVE", "after"],
+  ["changes nothing if the file has only parts of later commits", "partial", "refused"],
+])("after a crash, a damaged WAL %s", (_, checkpoint, outcome) => {
   const writer = create();
-  const at = readFileSync(`${path}-wal`).length + 100;
+  const [before, at] = [content(writer), readFileSync(`${path}-wal`).length + 100];
   writer.exec(
     "UPDATE t SET name = name || 'a' WHERE id = 1; UPDATE t SET body = NULL WHERE id = 100",
   );
-  const isWhole = () => {
-    const copy = crashed();
-    flipByte(`${copy}-wal`, at);
-    return withDatabaseFile(copy, {}, (database) =>
-      new WalState(database.defaultSafeIntegers(true), copy).isRecoveredWhole(),
-    );
-  };
-  expect((at - 32) % FRAME).toBe(100);
-  expect(isWhole()).toBe(true);
-  writer.pragma("wal_checkpoint(PASSIVE)");
-  expect(isWhole()).toBe(false);
+  if (checkpoint === "partial") {
+    open.push(openConnection(path).exec("BEGIN; PRAGMA schema_version"));
+    writer.exec("UPDATE t SET name = name || 'b' WHERE id < 60");
+  }
+  writer.pragma(`wal_checkpoint(${checkpoint === "NOOP" ? checkpoint : "PASSIVE"})`);
+  const copy = crashed();
+  flipByte(`${copy}-wal`, at);
+  const bytes = readFileSync(copy);
+  const found = withDatabaseFile(copy, {}, (file) => (checkWal(file) ? content(file) : "refused"));
+  expect(found).toBe({ before, after: content(writer) }[outcome] ?? outcome);
+  expect(readFileSync(copy).equals(bytes)).toBe(outcome !== "before");
 });
 
 test("copies have checksums, and the same bytes whichever frames their pages were in", async () => {
@@ -307,14 +310,12 @@ test("a file gains checksums and keeps its rowids, and other programs may write 
   expect([isMarked(path), contentOf(path)]).toEqual([false, expected]);
 });
 
-test("accepting a file removes its checksums only if another program has invalidated them", () => {
+test("a write by another program is damage, unless the checksums are ignored", () => {
   const expected = content(create());
   open.pop()?.close();
-  acceptForeignWrites(path);
-  expect(isMarked(path)).toBe(true);
   inPlainSqlite("CREATE TABLE added (a); UPDATE t SET name = name");
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
-  acceptForeignWrites(path);
+  ignoreChecksums(path);
   expect([isMarked(path), contentOf(path)]).toEqual([false, expected]);
 });
 

@@ -1,15 +1,13 @@
 /** Tests what the writer, the readers and the copies do with a page that fails its checksum. */
 
 import { readFileSync, writeFileSync } from "node:fs";
-import { expect, onTestFinished, test } from "vitest";
+import { expect, test } from "vitest";
 import { copyOne, packDatabases } from "../../../../src/engine/shared/copies/copy-databases.ts";
 import { readContents } from "../../../../src/engine/shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-file.ts";
 import { CatalogDamaged } from "../../../../src/engine/shared/sqlite/engine-fault.ts";
 import { isMarked } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
 import { catalogPath } from "../../../../src/engine/shared/tables/catalog.ts";
-import { WAL_DAMAGED } from "../../../../src/engine/writer/files/file-faults.ts";
-import { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import { CATALOG_ID } from "../../../../src/model/databases.ts";
 import { fileSize } from "../../../../src/std/files.ts";
 import { flipByte, rotText } from "../../../support/faults/damage.ts";
@@ -95,27 +93,39 @@ test("a damaged file is left out of a pack, and is not copied alone", async () =
   );
 });
 
-test.each([
-  ["is completed from the log", "NOOP", ""],
-  ["is quarantined if a checkpoint has copied some of them", "PASSIVE", `a: ${WAL_DAMAGED.reason}`],
-])("after a crash, a file whose damaged WAL hides later commits %s", (_, mode, faults) => {
-  const leader = leaderWith("a");
-  const file = filesOf(leader.path).get("a") as string;
-  leader.run("CREATE TABLE other (n)", [], on("a"));
-  leader.commit();
-  const at = fileSize(`${file}-wal`) + 100;
-  leader.run("INSERT INTO t VALUES (1)", [], on("a"));
-  leader.commit();
-  withDatabaseFile(file, {}, (database) => database.pragma(`wal_checkpoint(${mode})`));
-  const crashed = [file, `${file}-wal`].map((path) => [path, readFileSync(path)] as const);
+test.each(["NOOP", "PASSIVE"])(
+  "a file has all commits after a crash that follows a %s checkpoint and damage to its WAL",
+  (mode) => {
+    const leader = leaderWith("a");
+    const file = filesOf(leader.path).get("a") as string;
+    leader.run("CREATE TABLE other (n)", [], on("a"));
+    leader.commit();
+    const at = fileSize(`${file}-wal`) + 100;
+    leader.run("INSERT INTO t VALUES (1)", [], on("a"));
+    leader.commit();
+    withDatabaseFile(file, {}, (database) => database.pragma(`wal_checkpoint(${mode})`));
+    // The log no longer completes a file that is synced.
+    if (mode === "PASSIVE") leader.core.checkpoint();
+    const crashed = [file, `${file}-wal`].map((path) => [path, readFileSync(path)] as const);
+    leader.core.close();
+    for (const [path, bytes] of crashed) writeFileSync(path, bytes);
+    flipByte(`${file}-wal`, at);
+    leader.reopen();
+    recover(leader.core, leader.log);
+    expect(faultsOf(leader.core)).toBe("");
+    expect(readersOf(leader.path).read("a")).toEqual([1]);
+  },
+);
+
+test("a file whose first page has lost its trailer is damaged, and is not read unchecked", async () => {
+  const { leader, file } = damaged();
+  writeFileSync(file, readFileSync(file).fill(0, 4096 - 24, 4096));
+  expect(() => readersOf(leader.path).read("a")).toThrow("out of service");
+  await expect(copyOne(leader.path, "a", freshPath())).rejects.toThrow("page 1 of");
   leader.core.close();
-  for (const [path, bytes] of crashed) writeFileSync(path, bytes);
-  flipByte(`${file}-wal`, at);
-  leader.reopen((options) => new StateMachine(options));
-  onTestFinished(() => leader.core.close());
-  recover(leader.core, leader.log);
-  expect(faultsOf(leader.core)).toBe(faults);
-  if (faults === "") expect(readersOf(leader.path).read("a")).toEqual([1]);
+  leader.reopen();
+  expect(leader.fail("INSERT INTO t VALUES (1)", [], on("a")).code).toBe("DATABASE_REPAIRING");
+  expect(faultsOf(leader.core)).toContain("a: page 1 of");
 });
 
 test("while a member is too old for checksums, new files get none, and files with them are refused", async () => {
