@@ -8,6 +8,7 @@ import { COPY_PAGES } from "../shared/copies/copy-databases.ts";
 import { removeDatabaseFiles } from "../shared/data-dir/pack.ts";
 import { withDatabaseFile } from "../shared/sqlite/database-file.ts";
 import { hasChecksums, openConnection } from "../shared/sqlite/page-checksums.ts";
+import { requireChecksums } from "../shared/tables/meta-table.ts";
 
 /**
  * The free space that must remain after making a copy. It is small, because such copies are made
@@ -39,6 +40,7 @@ export function compactFile(
     const number = (pragma: string) => Number(database.pragma(pragma, { simple: true }));
     const freePages = number("freelist_count");
     const usedBytes = (number("page_count") - freePages) * number("page_size");
+    requireChecksums(database);
     const hadChecksums = hasChecksums(database);
     const isConverted = addsChecksums && !hadChecksums;
     if (!isConverted && freePages === 0 && usedBytes < FRAGMENTED_BYTES_MIN) return false;

@@ -8,6 +8,7 @@ import { withDatabaseFile } from "../../../../src/engine/shared/sqlite/database-
 import { CatalogDamaged } from "../../../../src/engine/shared/sqlite/engine-fault.ts";
 import { isMarked } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
 import { catalogPath } from "../../../../src/engine/shared/tables/catalog.ts";
+import { compactFile } from "../../../../src/engine/worker/vacuum-jobs.ts";
 import { CATALOG_ID } from "../../../../src/model/databases.ts";
 import { fileSize } from "../../../../src/std/files.ts";
 import { flipByte, rotText } from "../../../support/faults/damage.ts";
@@ -122,6 +123,9 @@ test("a file whose first page has lost its trailer is damaged, and is not read u
   writeFileSync(file, readFileSync(file).fill(0, 4096 - 24, 4096));
   expect(() => readersOf(leader.path).read("a")).toThrow("out of service");
   await expect(copyOne(leader.path, "a", freshPath())).rejects.toThrow("page 1 of");
+  expect(() => compactFile({ path: file, to: freshPath(), addsChecksums: true })).toThrow(
+    "page 1 of",
+  );
   leader.core.close();
   leader.reopen();
   expect(leader.fail("INSERT INTO t VALUES (1)", [], on("a")).code).toBe("DATABASE_REPAIRING");
