@@ -93,7 +93,10 @@ export function databaseBroken(broken: BrokenDatabase): BalsaError {
 
 export function remedyOf({ name, cause, isPageDamage }: BrokenDatabase): string {
   if (isPageDamage === true)
-    return `restore the database from a backup, or run balsa database repair ${name} --ignore-checksums to accept values that may be wrong`;
+    return (
+      `restore the database from a backup, or run balsa database repair ${name} --ignore-checksums ` +
+      "to accept values that may be wrong"
+    );
   const effect = cause === "changed" ? " to accept the file as it is" : "";
   const repair = `run balsa database repair ${name}${effect}`;
   if (name === DIRECTORY || name === SHARD_MARK)

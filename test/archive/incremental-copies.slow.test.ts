@@ -1,7 +1,6 @@
 /** Tests what incremental base copies upload, when they are taken, and what their loss affects. */
 
 import { randomBytes } from "node:crypto";
-import { readFileSync, writeFileSync } from "node:fs";
 import { afterEach, beforeEach, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
 import { canExtend, debtAfter, isEarlyCopyDue } from "../../src/archive/archiver/copy-policy.ts";
@@ -13,6 +12,7 @@ import { hasProblems } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import type { CheckedPart, OutgoingSnapshot } from "../../src/ports/snapshot.ts";
 import { change, filesOf, on } from "../engine/support/named-harness.ts";
+import { divergeIn } from "../support/faults/damage.ts";
 import { cases, seed } from "../support/runner/cases.ts";
 import { randomOf } from "../support/runner/random.ts";
 import { useGzipCopies } from "./gzip-copies.ts";
@@ -282,11 +282,7 @@ test("a parent whose pieces were replaced along with its manifest fails a restor
 
 test("a diverged node's copies of its last day are avoided, and do not affect a copy that builds on them", async () => {
   const good = await nextDay("INSERT INTO t (a) VALUES ('balance=1')");
-  cluster.alterCopy = (path) => {
-    const bytes = readFileSync(path);
-    bytes.write("9", bytes.indexOf("balance=1") + 8);
-    writeFileSync(path, bytes);
-  };
+  cluster.alterCopy = (path) => divergeIn(path, "balance=1", "balance=9");
   const wrong = [await nextDay(), await nextDay()] as const;
   await cluster.archive.putManifest({ ...wrong[0], madeAtMs: wrong[1].madeAtMs - HOUR_MS });
   cluster.alterCopy = () => {};

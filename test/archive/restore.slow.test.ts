@@ -1,7 +1,7 @@
 /** Tests that a restore either produces exactly the requested state or fails. */
 
 import { createHash } from "node:crypto";
-import { existsSync, readFileSync, writeFileSync } from "node:fs";
+import { existsSync } from "node:fs";
 import { readdir, readFile, rm, truncate, writeFile } from "node:fs/promises";
 import { join } from "node:path";
 import { afterEach, beforeEach, describe, expect, test } from "vitest";
@@ -26,6 +26,7 @@ import type { Command } from "../../src/wire/generated/messages.ts";
 import { decodeCommand, encodeCommand } from "../../src/wire/log-codec.ts";
 import { TestLeader } from "../engine/support/engine-harness.ts";
 import { abandoningWorker } from "../engine/support/inline-worker.ts";
+import { divergeIn } from "../support/faults/damage.ts";
 import { ArchivingCluster, CLUSTER, FaultyStore } from "./harness.ts";
 
 /** After this time, the next copy is a full one. */
@@ -620,11 +621,7 @@ describe("a base copy from a diverged node", () => {
   let copied: number;
 
   beforeEach(async () => {
-    cluster.alterCopy = (path) => {
-      const bytes = readFileSync(path);
-      bytes.write("9", bytes.indexOf("balance=1") + 8);
-      writeFileSync(path, bytes);
-    };
+    cluster.alterCopy = (path) => divergeIn(path, "balance=1", "balance=9");
     copied = insert("balance=1");
     cluster.wallOffsetMs = WEEK_MS;
     await cluster.pass(3_000);

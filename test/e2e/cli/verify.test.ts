@@ -3,6 +3,7 @@
 import { join } from "node:path";
 import Database from "better-sqlite3";
 import { afterEach, expect, test } from "vitest";
+import { openConnection } from "../../../src/engine/shared/sqlite/page-checksums.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { until } from "../../cli/command.ts";
 import { balsa } from "../../cli/in-process.ts";
@@ -53,9 +54,9 @@ test("balsa verify passes during writes, and reports and repairs a table with on
   const running = cluster;
   const change = async (sql: string) => {
     await running.caughtUp();
-    // A killed node leaves no clean-shutdown seal, so it does not notice the change.
+    // A killed node leaves no seal, and the checksums are updated, so it notices nothing.
     await running.node(diverged).kill();
-    const file = new Database(join(running.dir, `node${diverged}`, "main.db"));
+    const file = openConnection(join(running.dir, `node${diverged}`, "main.db"));
     file.exec(sql);
     file.close();
     running.node(diverged).start();
@@ -75,7 +76,6 @@ test("balsa verify passes during writes, and reports and repairs a table with on
   const isRepaired = async () => (await balsa("verify", ...endpoints)).code === 0;
   await expect.poll(isRepaired, { timeout: 60_000 }).toBe(true);
 
-  // The other two could have copied a wrong file from one another.
   const status = await balsa("status", ...endpoints);
   const path = /has set aside (\S+),/.exec(status.out + status.err)?.[1];
   const aside = new Database(path ?? expect.unreachable("no file was set aside"));

@@ -363,7 +363,7 @@ describe("a single node", () => {
   // This test comes last, because it leaves the node unusable.
   it("recover, export and openNode accept a modified main.db on request, but a corrupt catalog is refused", async () => {
     await node.stop();
-    change(node);
+    changeWithChecksums(fileOf(node), "UPDATE t SET n = 99 WHERE id = 2");
     const { id, dir, endpoint: listen } = { ...node.options };
     const options = { id, dir, listen, peers: { [id]: listen } };
     const copy = join(cluster.dir, "copy.db");
@@ -376,7 +376,7 @@ describe("a single node", () => {
     const embedded = await openNode(options);
     expect(await embedded.db.prepare("SELECT n FROM t WHERE id = 2").get()).toEqual({ n: 99 });
     await embedded.close();
-    change(node, "UPDATE t SET n = 98 WHERE id = 2");
+    changeWithChecksums(fileOf(node), "UPDATE t SET n = 98 WHERE id = 2");
     const accepting = await openNode({ ...options, acceptChangedFile: true });
     expect(await accepting.db.prepare("SELECT n FROM t WHERE id = 2").get()).toEqual({ n: 98 });
     await accepting.close();

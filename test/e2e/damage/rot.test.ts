@@ -106,7 +106,7 @@ describe("the content check", () => {
   });
 });
 
-test("balsa verify names the corrupt table and its node, and --deep also finds corrupt indexes", async () => {
+test("balsa verify names the damaged page of a table or an index, and its node", async () => {
   const running = await start(0);
   onTestFinished(() => running.stop());
   const damaged = await followerOf(running);
@@ -119,13 +119,12 @@ test("balsa verify names the corrupt table and its node, and --deep also finds c
   await rot(damaged, NEEDLE);
   expect(await balsa("verify", ...endpoints)).toMatchObject({
     code: 1,
-    out: expect.stringMatching(`^calm differs on node ${damaged.id}: node 1: 1 rows[^\n]*\n$`),
+    out: expect.stringMatching(`node ${damaged.id} is damaged: database "main": page \\d+ of`),
   });
   await expect.poll(() => balsa("verify", ...endpoints)).toMatchObject({ code: 0 });
   // The text is in the table and, on a later page, in its index.
   await rot(damaged, INDEXED, "last");
-  const deep = await balsa("verify", "--deep", ...endpoints);
-  expect(deep).toMatchObject({
+  expect(await balsa("verify", ...endpoints)).toMatchObject({
     code: 1,
     out: expect.stringContaining(`node ${damaged.id} is damaged:`),
   });

@@ -8,10 +8,16 @@ import {
   readFileSync,
   readSync,
   statSync,
+  writeFileSync,
   writeSync,
 } from "node:fs";
 import { join } from "node:path";
-import { catalogOf } from "../../../src/engine/shared/data-dir/pack.ts";
+import { ignoreChecksums } from "../../../src/engine/shared/copies/checksum-files.ts";
+import {
+  catalogOf,
+  readContents,
+  removeDatabaseFiles,
+} from "../../../src/engine/shared/data-dir/pack.ts";
 import { isMarked, openConnection } from "../../../src/engine/shared/sqlite/page-checksums.ts";
 import { catalogPath, databasePath } from "../../../src/engine/shared/tables/catalog.ts";
 
@@ -74,4 +80,17 @@ export function checksumsIn(dir: string): { with: string[]; lacking: string[] } 
   const names = (marked: boolean) =>
     files.filter(({ path }) => isMarked(path) === marked).map(({ name }) => name);
   return { with: names(true), lacking: names(false) };
+}
+
+/** Replaces a text in the first database of a pack, which then has no checksums to reveal it. */
+export function divergeIn(pack: string, text: string, other: string): void {
+  const bytes = readFileSync(pack);
+  bytes.write(other, bytes.indexOf(text));
+  const file = `${pack}.diverged`;
+  const size = readContents(pack).databases[0]?.bytes;
+  writeFileSync(file, bytes.subarray(0, size));
+  ignoreChecksums(file);
+  readFileSync(file).copy(bytes);
+  removeDatabaseFiles(file);
+  writeFileSync(pack, bytes);
 }

@@ -18,6 +18,7 @@ import { CACHE_KIB } from "../../shared/sqlite/open-files.ts";
 import {
   checkWal,
   createWithChecksums,
+  hasChecksums,
   openConnection,
 } from "../../shared/sqlite/page-checksums.ts";
 import {
@@ -88,6 +89,7 @@ export interface WriterConnectionOptions {
 
 export class WriterConnection {
   readonly database: Database.Database;
+  readonly hasChecksums: boolean;
   readonly meta: MetaTable;
   readonly settings: ActiveSettings;
   readonly sessions: Sessions;
@@ -108,6 +110,7 @@ export class WriterConnection {
   constructor(options: WriterConnectionOptions) {
     this.database = openWriterConnection(options.path, options);
     if (!options.isResident) for (const pragma of NAMED_PRAGMAS) this.database.pragma(pragma);
+    this.hasChecksums = hasChecksums(this.database);
     this.meta = new MetaTable(this.database);
     this.settings = new ActiveSettings(this.database);
     this.sessions = new Sessions(this.database, options.sessionLimits);

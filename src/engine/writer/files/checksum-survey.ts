@@ -13,10 +13,13 @@ export class ChecksumSurvey {
   lacking: { readonly names: readonly string[]; readonly count: number } | undefined;
   readonly #mainPath: string;
   readonly #catalog: Catalog;
+  readonly #ofOpen: (id: number) => boolean | undefined;
   readonly #unread: Set<number>;
   readonly #lacking = new Set<number>();
 
-  constructor(mainPath: string, catalog: Catalog) {
+  /** @param ofOpen whether an open database has checksums, or undefined if it is closed */
+  constructor(mainPath: string, catalog: Catalog, ofOpen: (id: number) => boolean | undefined) {
+    this.#ofOpen = ofOpen;
     this.#mainPath = mainPath;
     this.#catalog = catalog;
     this.#unread = new Set([CATALOG_ID, ...catalog.ids()]);
@@ -44,7 +47,8 @@ export class ChecksumSurvey {
 
   #lacks(id: number): boolean {
     const path = id === CATALOG_ID ? catalogPath(this.#mainPath) : databasePath(this.#mainPath, id);
-    return isMarked(path) === false && this.#nameOf(id) !== undefined;
+    // Reading a file that is open would keep another descriptor until it is closed.
+    return (this.#ofOpen(id) ?? isMarked(path)) === false && this.#nameOf(id) !== undefined;
   }
 
   #nameOf(id: number): string | undefined {

@@ -109,7 +109,11 @@ export class OpenDatabases {
     this.#parts = parts;
     this.budget = new OpenFiles("writer", openLimit);
     this.quarantines = new Quarantines(catalog, mainPath);
-    this.checksums = new ChecksumSurvey(mainPath, catalog);
+    this.checksums = new ChecksumSurvey(
+      mainPath,
+      catalog,
+      (id) => this.#open.get(id)?.database.connection.hasChecksums,
+    );
     this.mainId = catalog.main().id;
     this.kept = new KeptWals(openLimit?.keptWals ?? 0);
     this.closed = new ClosedFiles(databasesDirectory(mainPath), catalog.ids(), sealed, this.kept);
