@@ -180,7 +180,7 @@ export class SqliteStore implements Store {
       isComplete &&= index < 0 || fault !== null || index >= appliedIndex;
       if (existsSync(path)) named.set(basename(path), contentOf(path));
     }
-    const catalog = modified(data, (copy) => {
+    const catalog = modified(data, `${this.#catalogPath}.copy`, (copy) => {
       markOrigin(copy, lastIndex);
       // Only an operator copies a node before it has recovered, and then together with its log.
       if (isComplete) new Catalog(copy).syncedAll();
@@ -321,14 +321,15 @@ function blobsIn(database: Database.Database): BlobsContent | null {
   return { rows, lost: database.prepare(LOST_CONTENTS).all().length };
 }
 
-function modified(data: Buffer, change: (copy: Database.Database) => void): Buffer {
-  // An in-memory database cannot use a WAL, so reset the two header bytes that enable it.
-  data.fill(1, 18, 20);
-  const copy = new Database(data);
-  change(copy);
-  const marked = copy.serialize();
-  copy.close();
-  return marked.fill(2, 18, 20);
+/** Changes a copy in a file at `path`, because a database in memory maintains no page checksums. */
+function modified(data: Buffer, path: string, change: (copy: Database.Database) => void): Buffer {
+  writeFileSync(path, data);
+  try {
+    withDatabaseFile(path, {}, change);
+    return readFileSync(path);
+  } finally {
+    removeDatabaseFiles(path);
+  }
 }
 
 function readMark(database: Database.Database): Omit<SimSnapshot, "data"> {
