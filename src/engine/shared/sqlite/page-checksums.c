@@ -34,6 +34,7 @@ typedef struct {
 #define RESERVED_BYTES_OFFSET 20
 #define PAGE_SIZE_OFFSET 16
 #define PAGE_COUNT_OFFSET 28
+#define FIRST_TRUNK_OFFSET 32
 #define FREE_PAGES_OFFSET 36
 #define AUTO_VACUUM_OFFSET 52
 #define WAL_HEADER_BYTES 32
@@ -63,9 +64,9 @@ typedef struct CheckedFile {
   int keeps_file;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
-  /* As of the last commit: the size of the database, and whether fill_gap() may have work to do. */
+  /* As of the last commit: the size of the database, and what else its header says. */
   uint32_t page_count;
-  int may_have_gaps;
+  int lacks_auto_vacuum, may_have_gaps;
   /* The file is known to be at least this long. */
   sqlite3_int64 known_bytes;
 
@@ -135,6 +136,11 @@ static uint32_t big_endian(const unsigned char *bytes) {
 /* SQLite's other reads and writes are headers, and whole frames of the WAL. */
 static int is_page_size(int length) {
   return length >= 512 && length <= 65536 && (length & (length - 1)) == 0;
+}
+
+/* The page with the bytes that SQLite locks is never used. */
+static uint32_t lock_page(int size) {
+  return (1u << 30) / size + 1;
 }
 
 static int is_first(const unsigned char *page) {
@@ -231,7 +237,8 @@ static uint32_t number_in_wal(CheckedFile *wal, sqlite3_int64 page_offset) {
 
 static void read_header(CheckedFile *database, const unsigned char *first) {
   database->page_count = big_endian(first + PAGE_COUNT_OFFSET);
-  database->may_have_gaps = big_endian(first + AUTO_VACUUM_OFFSET) != 0 && big_endian(first + FREE_PAGES_OFFSET) != 0;
+  database->lacks_auto_vacuum = big_endian(first + AUTO_VACUUM_OFFSET) == 0;
+  database->may_have_gaps = !database->lacks_auto_vacuum && big_endian(first + FREE_PAGES_OFFSET) != 0;
 }
 
 static int is_zero(const unsigned char *page, int size) {
@@ -246,6 +253,8 @@ static int is_zero(const unsigned char *page, int size) {
 static int fill_gap(CheckedFile *database, sqlite3_int64 end) {
   const int size = database->page_size;
   if (!database->has_checksums || database->change == REMOVING || size == 0 || end <= database->known_bytes) return SQLITE_OK;
+  /* Such a WAL has every new page, so the file has lost the others. */
+  if (database->wal != NULL && database->lacks_auto_vacuum) return SQLITE_OK;
   sqlite3_int64 at;
   int status = database->wrapped->xFileSize(database->file, &at);
   if (status != SQLITE_OK) return status;
@@ -265,6 +274,7 @@ static int fill_gap(CheckedFile *database, sqlite3_int64 end) {
 
 static int truncate_checked(sqlite3_file *file, sqlite3_int64 size) {
   CheckedFile *checked = checked_of(file);
+  if (checked->database->keeps_file) return SQLITE_CORRUPT;
   const int status = checked == checked->database ? fill_gap(checked, size) : SQLITE_OK;
   checked->known_bytes = 0;
   return status == SQLITE_OK ? checked->wrapped->xTruncate(file, size) : status;
@@ -363,7 +373,7 @@ static int fetch_checked(sqlite3_file *file, sqlite3_int64 offset, int length, v
 
 /* The start of the WAL index, which has two copies of this. See https://sqlite.org/walformat.html. */
 typedef struct {
-  uint32_t unused[4], frames, more[4];
+  uint32_t unused[4], frames, page_count, more[3];
   unsigned char salt[4];
   uint32_t checksum[2];
 } IndexHeader;
@@ -395,6 +405,53 @@ static int read_frame(CheckedFile *database, uint32_t salt, sqlite3_int64 index,
   return 1;
 }
 
+static sqlite3_int64 offset_in_wal(const CheckedFile *database, uint32_t frame) {
+  return WAL_HEADER_BYTES + (sqlite3_int64)frame * (FRAME_HEADER_BYTES + database->page_size) - database->page_size;
+}
+
+/* In place of the frame of a page that is free, and not in the WAL. */
+#define FREE_LEAF UINT32_MAX
+
+/* Marks the leaves of the free list in `frames`, which has the last frame of each of `count` pages. */
+static void mark_free_leaves(CheckedFile *database, uint32_t *frames, uint32_t count, unsigned char *page) {
+  const sqlite3_int64 size = database->page_size;
+  /* The first page leads to the first trunk, and each trunk to the next. */
+  for (uint32_t number = 1, steps = 0; number != 0 && number <= count && frames[number] != FREE_LEAF && steps < count; steps++) {
+    const int status = frames[number] == 0 ? read_plain(database, page, size, (number - 1) * size)
+                                           : read_plain(database->wal, page, size, offset_in_wal(database, frames[number]));
+    if (status != SQLITE_OK) return;
+    for (uint32_t at = 0; number != 1 && at < big_endian(page + 4) && at < size / 4 - 2; at++) {
+      const uint32_t leaf = big_endian(page + 8 + 4 * at);
+      if (leaf <= count && frames[leaf] == 0) frames[leaf] = FREE_LEAF;
+    }
+    number = big_endian(page + (number == 1 ? FIRST_TRUNK_OFFSET : 0));
+  }
+}
+
+/*
+ * A file may have lost its end in a crash, which would then pass for a gap (see fill_gap). If a page
+ * behind the end is neither in the WAL nor free, this extends the file with zeros, so that the page
+ * fails its check on every connection. Returns 0 if that is impossible.
+ */
+static int expose_lost_pages(CheckedFile *database, const IndexHeader *index) {
+  const sqlite3_int64 size = database->page_size, count = index->page_count;
+  sqlite3_int64 bytes;
+  /* Without frames, SQLite compares the sizes itself. */
+  if (index->frames == 0 || size == 0 || database->wrapped->xFileSize(database->file, &bytes) != SQLITE_OK || bytes >= count * size) return 1;
+  uint32_t *frames = sqlite3_malloc64((count + 1) * sizeof *frames + size);
+  if (frames == NULL) return 1;
+  __builtin_memset(frames, 0, (count + 1) * sizeof *frames);
+  for (uint32_t frame = 1; frame <= index->frames; frame++) {
+    const uint32_t number = number_in_wal(database->wal, offset_in_wal(database, frame));
+    if (number <= count) frames[number] = frame;
+  }
+  mark_free_leaves(database, frames, count, (unsigned char *)(frames + count + 1));
+  sqlite3_int64 lost = bytes / size + 1;
+  while (lost <= count && (frames[lost] != 0 || lost == lock_page(size))) lost++;
+  sqlite3_free(frames);
+  return lost > count || database->wrapped->xTruncate(database->file, count * size) == SQLITE_OK;
+}
+
 /*
  * SQLite takes a damaged frame for the end of the WAL, as after a power cut. If a checkpoint has
  * copied later frames already, the earlier ones would overwrite parts of those commits. This then
@@ -413,7 +470,7 @@ static int check_wal(CheckedFile *database) {
     stale = frame.number == 0 ? stale + 1 : 0;
     if (frame.copied == at) last = frame;
   }
-  if (last.copied == 0) return 1;
+  if (last.copied == 0) return expose_lost_pages(database, index);
   int is_complete = last.page_count != 0;
   for (sqlite3_int64 at = 1; is_complete && at < last.copied; at++)
     is_complete = read_frame(database, salt, at, &frame) && (frame.number > last.page_count || frame.copied >= at);
@@ -424,6 +481,7 @@ static int check_wal(CheckedFile *database) {
     return 1;
   }
   database->keeps_file = 1;
+  database->wrapped->xFileControl(database->file, SQLITE_FCNTL_PERSIST_WAL, &(int){1});
   return 0;
 }
 
@@ -510,8 +568,8 @@ static void take_damage(sqlite3_context *context, int count, sqlite3_value **arg
 
 /*
  * balsa_verify_pages(pages, size, number, path, stored) checks consecutive pages that were read
- * without SQLite, and returns them as a read through SQLite would. The page with the lock bytes is
- * unused, and those behind the `stored` pages of the file may never have been written.
+ * without SQLite, and returns them as a read through SQLite would. Those behind the `stored` pages
+ * of the file may never have been written.
  */
 static void verify_pages(sqlite3_context *context, int count, sqlite3_value **args) {
   const int length = sqlite3_value_bytes(args[0]), size = sqlite3_value_int(args[1]);
@@ -520,7 +578,7 @@ static void verify_pages(sqlite3_context *context, int count, sqlite3_value **ar
   __builtin_memcpy(pages, sqlite3_value_blob(args[0]), length);
   for (uint32_t at = 0, number = sqlite3_value_int64(args[2]); at < (uint32_t)length; at += size, number++) {
     if (number > 1 && number > sqlite3_value_int64(args[4]) && is_zero(pages + at, size)) mark_blank(pages + at, size, number);
-    if (number == (1u << 30) / size + 1 || verify(pages + at, size, number)) continue;
+    if (number == lock_page(size) || verify(pages + at, size, number)) continue;
     sqlite3_free(pages);
     return sqlite3_result_error_code(context, report_damage((const char *)sqlite3_value_text(args[3]), number));
   }

@@ -181,6 +181,24 @@ test("a truncated file is damaged, even if its WAL hides that from SQLite", () =
   expect(outcomeOf(path)).toBe("SQLITE_CORRUPT");
 });
 
+test.each([
+  ["NONE", "checked"],
+  ["NONE", "checkpointed"],
+  ["INCREMENTAL", "checked"],
+  ["INCREMENTAL", "checked and checkpointed"],
+])("the lost end of a file with auto_vacuum %s stays damage once it is %s", (mode, steps) => {
+  create(`PRAGMA auto_vacuum = ${mode}`).exec(`
+    INSERT INTO t VALUES (999, 'last', randomblob(300000)); DELETE FROM t WHERE id = 100;
+    PRAGMA wal_checkpoint(TRUNCATE); PRAGMA user_version = 1`);
+  const copy = crashed();
+  truncateSync(copy, readFileSync(copy).length - PAGE);
+  const writer = openConnection(copy);
+  open.push(writer);
+  if (steps.includes("checked")) expect(checkWal(writer)).toBe(true);
+  if (steps.includes("checkpointed")) writer.pragma("wal_checkpoint");
+  expect(outcomeOf(copy)).toBe("SQLITE_CORRUPT");
+});
+
 test("no sequence of statements makes an intact file or its copy look damaged", async () => {
   const random = randomOf(seed);
   const pick = <T>(...choices: T[]) => choices[Math.floor(random() * choices.length)] as T;
@@ -216,6 +234,7 @@ test("no sequence of statements makes an intact file or its copy look damaged", 
       if (random() < 0.3)
         reader.exec(reader.inTransaction ? "END" : "BEGIN; PRAGMA schema_version");
       if (random() < 0.3) writer.pragma("wal_checkpoint(PASSIVE)");
+      expect(checkWal(writer), `run ${run}`).toBe(true);
       withDatabaseFile(file, { readonly: true }, (database) => database.serialize());
       expect(pageDamage.take(), `run ${run}`).toBeNull();
     }
@@ -270,6 +289,17 @@ test.each([
   const found = withDatabaseFile(copy, {}, (file) => (checkWal(file) ? content(file) : "refused"));
   expect(found).toBe({ before, after: content(writer) }[outcome] ?? outcome);
   expect(readFileSync(copy).equals(bytes)).toBe(outcome !== "before");
+});
+
+test("a WAL that is refused is kept, even if SQLite finds no commit in it", () => {
+  const writer = create().exec("PRAGMA wal_checkpoint(TRUNCATE); DELETE FROM t WHERE id < 60");
+  open.push(openConnection(path).exec("BEGIN; PRAGMA schema_version"));
+  writer.exec("DELETE FROM t; PRAGMA wal_checkpoint(PASSIVE)");
+  const copy = crashed();
+  flipByte(`${copy}-wal`, 100);
+  const wal = readFileSync(`${copy}-wal`);
+  expect([1, 2].map(() => withDatabaseFile(copy, {}, checkWal))).toEqual([false, false]);
+  expect(readFileSync(`${copy}-wal`).equals(wal)).toBe(true);
 });
 
 test("copies have checksums, and the same bytes whichever frames their pages were in", async () => {
