@@ -22,6 +22,8 @@ export interface Fault {
   readonly reason: string;
   /** With `corrupt`: whether a page fails its checksum, which no statement can cause. */
   readonly isPageDamage?: boolean | undefined;
+  /** With `changed`: whether the change is a damaged WAL, after which the file cannot be accepted. */
+  readonly isWalDamage?: boolean | undefined;
   /** With `diverged`: the entry, and its effects on this node. */
   readonly mismatch?:
     | { readonly index: number; readonly digest: number; readonly detail: string }
@@ -48,7 +50,7 @@ export interface Quarantine extends QuarantineRequest {
   readonly generation: number;
 }
 
-type BrokenDatabase = Pick<Quarantine, "name" | "cause" | "isPageDamage">;
+type BrokenDatabase = Pick<Quarantine, "name" | "cause" | "isPageDamage" | "isWalDamage">;
 
 /** Why a copied database is quarantined on a node that has missed the transfer of its image. */
 export const NOT_RECEIVED = "this node has not received its file";
@@ -76,9 +78,9 @@ export function databaseDamaged(name: string, reason: string): BalsaError {
  * quote another user's SQL.
  */
 export function databaseBroken(broken: BrokenDatabase): BalsaError {
-  const { name, cause } = broken;
+  const { name, cause, isWalDamage } = broken;
   const why =
-    cause === "changed"
+    cause === "changed" && isWalDamage !== true
       ? "another program has changed its file and no node has an unchanged copy"
       : "no node has a usable copy";
   const others =
@@ -91,7 +93,8 @@ export function databaseBroken(broken: BrokenDatabase): BalsaError {
   return new BalsaError("DATABASE_BROKEN", message, { facts: { database: name } });
 }
 
-export function remedyOf({ name, cause, isPageDamage }: BrokenDatabase): string {
+export function remedyOf({ name, cause, isPageDamage, isWalDamage }: BrokenDatabase): string {
+  if (isWalDamage === true) return "restore the database from a backup";
   if (isPageDamage === true)
     return (
       `restore the database from a backup, or run balsa database repair ${name} --ignore-checksums ` +

@@ -21,7 +21,7 @@ import { TestCluster } from "../../../src/testing/cluster.ts";
 import type { TestClusterOptions } from "../../../src/testing/index.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { untilDropped } from "../../support/clusters/log-compaction.ts";
-import { checksumsIn, rotText } from "../../support/faults/damage.ts";
+import { checksumsIn, flipByte, rotText } from "../../support/faults/damage.ts";
 
 const BUILT = new URL("../../../dist/embedded/index.js", import.meta.url);
 const { openNode } = (await import(BUILT.href)) as typeof import("../../../src/embedded/index.ts");
@@ -125,6 +125,21 @@ test("a single node refuses to read, export or accept a damaged page, unless its
   expect(await repair("--ignore-checksums")).toMatchObject({ code: 0 });
   expect(await db.prepare(SELECT).get()).toEqual({ note: "qay 1000 EUR" });
   await expect.poll(() => codesOf(cluster)).toEqual(["NO_CHECKSUMS"]);
+});
+
+test("a file that is refused even without its checksums keeps them", async () => {
+  const { cluster, db, at } = await start({ nodes: 1 });
+  const node = cluster.node(1);
+  await node.stop();
+  const text = readFileSync(mainOf(node)).indexOf(NOTE);
+  // The first byte of a page is its type.
+  flipByte(mainOf(node), text - (text % 4096), 0x40);
+  node.start(["--accept-changed-file"]);
+  await expect(db.prepare(SELECT).get()).rejects.toMatchObject({ code: "DATABASE_BROKEN" });
+  const repair = await balsa("database", "repair", "main", "--ignore-checksums", ...at);
+  expect(repair.err).toContain("cannot be repaired");
+  await node.stop();
+  expect(isMarked(mainOf(node))).toBe(true);
 });
 
 test("a damaged catalog is fetched from another node at the start", async () => {

@@ -286,7 +286,8 @@ function lackingText(
     return "The file cannot be read, so any write may be missing";
   }
   const saved = quarantine.savedRange(id, index);
-  if (index < appliedIndex) return `The file lacks all writes after log entry ${index}`;
+  if (index < appliedIndex)
+    return `The file lacks writes after log entry ${index}, and may have parts of later transactions`;
   if (saved === null) return "The file has all acknowledged writes";
   let sinceMs = 0;
   // The parts of a transaction have no time.

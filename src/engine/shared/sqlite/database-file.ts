@@ -4,12 +4,14 @@ import type Database from "better-sqlite3";
 import type { Extension } from "../../../model/extension.ts";
 import { messageOf } from "../../../std/error-message.ts";
 import { loadExtensions } from "./extension-files.ts";
-import { openConnection } from "./page-checksums.ts";
+import { openConnection, openForChange } from "./page-checksums.ts";
 
 export interface FileOptions {
   /** Only a connection that evaluates the user's expressions needs them. */
   readonly extensions?: readonly Extension[];
   readonly readonly?: boolean;
+  /** Reads damaged pages too. Such a connection must not commit. */
+  readonly ignoresChecksums?: boolean;
   /** How long to wait for a lock, in milliseconds. Defaults to 5,000. */
   readonly timeout?: number;
 }
@@ -17,9 +19,11 @@ export interface FileOptions {
 /** Opens an existing database file. */
 export function openDatabaseFile(
   path: string,
-  { extensions = [], ...options }: FileOptions = {},
+  { extensions = [], ignoresChecksums = false, ...options }: FileOptions = {},
 ): Database.Database {
-  const database = openConnection(path, { ...options, fileMustExist: true });
+  const database = ignoresChecksums
+    ? openForChange(path, "remove")
+    : openConnection(path, { ...options, fileMustExist: true });
   try {
     // Otherwise SQLite would not write a page that it frees, which would then lack its checksum.
     database.pragma("secure_delete = ON");

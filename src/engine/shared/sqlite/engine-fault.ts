@@ -54,6 +54,7 @@ export class WalDamaged extends DatabaseFault {
   constructor() {
     super({
       cause: "changed",
+      isWalDamage: true,
       reason:
         "its WAL is damaged, and has lost commits that are partly in the file, so only another copy or a backup can replace it",
     });

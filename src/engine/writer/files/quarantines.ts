@@ -56,11 +56,12 @@ export class Quarantines {
     if (row === undefined) return void this.early.set(id, request);
     const { name, generation } = row;
     if (generation !== (request.generation ?? generation)) return;
-    const { cause, isPageDamage, mismatch, sources, isDisputed } = request;
+    const { cause, isPageDamage, isWalDamage, mismatch, sources, isDisputed } = request;
     const fault = {
       cause,
       reason: request.reason.slice(0, REASON_LENGTH_MAX),
       isPageDamage,
+      isWalDamage,
       mismatch,
       sources,
       isDisputed,

@@ -10,6 +10,7 @@
 
 import { existsSync, mkdirSync, renameSync, rmSync } from "node:fs";
 import { dirname } from "node:path";
+import type { Database } from "better-sqlite3";
 import { BalsaError } from "../../../model/errors.ts";
 import type { Extension } from "../../../model/extension.ts";
 import { runbookOf } from "../../../model/problems.ts";
@@ -158,12 +159,14 @@ export class Reinstatement {
     const fault = this.#repair(row, at, true, () => {
       const path = databasePath(mainPath, row.id);
       if (!withDatabaseFile(path, {}, checkWal)) throw new WalDamaged();
-      if (ignoresChecksums) ignoreChecksums(path);
-      withDatabaseFile(path, { extensions }, (database) => {
-        database.exec("REINDEX");
-        const [damage] = findDamage(database, "integrity_check");
-        if (damage !== undefined) throw new DatabaseFault(corruption(damage));
-      });
+      if (ignoresChecksums) {
+        // A trial that is never committed, so that a file that is refused keeps its checksums.
+        withDatabaseFile(path, { extensions, ignoresChecksums }, (trial) =>
+          reindex(trial.exec("BEGIN")),
+        );
+        ignoreChecksums(path);
+      }
+      withDatabaseFile(path, { extensions }, reindex);
       return row.appliedIndex;
     });
     if (fault === null) return;
@@ -291,4 +294,11 @@ function outvoted({ index }: Verdict): Fault {
     cause: "outvoted",
     reason: `a majority of the nodes found other effects for log entry ${index}`,
   };
+}
+
+/** @throws DatabaseFault if the file is corrupt even with new indexes */
+function reindex(database: Database): void {
+  database.exec("REINDEX");
+  const [damage] = findDamage(database, "integrity_check");
+  if (damage !== undefined) throw new DatabaseFault(corruption(damage));
 }
