@@ -7,11 +7,9 @@
 import { closeSync, fstatSync, openSync, readSync, realpathSync, statSync } from "node:fs";
 import type { Database } from "better-sqlite3";
 import { openDatabaseFile } from "../shared/sqlite/database-file.ts";
-import { hasChecksums, verifyPages } from "../shared/sqlite/page-checksums.ts";
+import { hasChecksums, hasLostEnd, verifyPages } from "../shared/sqlite/page-checksums.ts";
 
 const PAGE_COUNT_OFFSET = 28;
-const FREE_PAGES_OFFSET = 36;
-const AUTO_VACUUM_OFFSET = 52;
 const WAL_HEADER_BYTES = 32;
 const FRAME_HEADER_BYTES = 24;
 /** The WAL index begins with two copies of this header, and the number of checkpointed frames. */
@@ -64,7 +62,10 @@ export class PinnedFile {
     const inWal = this.#pagesInWal();
     const path = hasChecksums(this.#connection) ? realpathSync(this.#connection.name) : null;
     const fileBytes = fstatSync(this.#file).size;
-    let stored = Number.MAX_SAFE_INTEGER;
+    // A free page behind the end of the file may never have been written.
+    const stored = hasLostEnd(this.#connection)
+      ? Number.MAX_SAFE_INTEGER
+      : Math.ceil(fileBytes / pageBytes);
     const read = (first: number, target: Buffer) => {
       readPadded(this.#file, target, first * pageBytes);
       for (let at = 0; at < target.length; at += pageBytes) {
@@ -77,9 +78,6 @@ export class PinnedFile {
     };
     const header = Buffer.alloc(pageBytes);
     read(0, header);
-    // Only a free page of a file with auto-vacuum may never have been written.
-    if (header.readUInt32BE(AUTO_VACUUM_OFFSET) > 0 && header.readUInt32BE(FREE_PAGES_OFFSET) > 0)
-      stored = Math.ceil(fileBytes / pageBytes);
     return { pageCount: header.readUInt32BE(PAGE_COUNT_OFFSET), recent: inWal.keys(), read };
   }
 

@@ -246,6 +246,79 @@ static int is_zero(const unsigned char *page, int size) {
   return 1;
 }
 
+/* The start of the WAL index, which has two copies of this. See https://sqlite.org/walformat.html. */
+typedef struct {
+  uint32_t unused[4], frames, page_count, more[3];
+  unsigned char salt[4];
+  uint32_t checksum[2];
+} IndexHeader;
+
+/* Returns NULL if the database has no WAL. */
+static IndexHeader *index_of(CheckedFile *database) {
+  volatile void *memory = NULL;
+  if (database->wal != NULL) database->wrapped->xShmMap(database->file, 0, 32768, 0, &memory);
+  return (IndexHeader *)memory;
+}
+
+static sqlite3_int64 offset_in_wal(const CheckedFile *database, uint32_t frame) {
+  return WAL_HEADER_BYTES + (sqlite3_int64)frame * (FRAME_HEADER_BYTES + database->page_size) - database->page_size;
+}
+
+/* In place of the frame of a page that is free, and not in the WAL. */
+#define FREE_LEAF UINT32_MAX
+
+/* Marks the leaves of the free list in `frames`, which has the last frame of each of `count` pages. */
+static void mark_free_leaves(CheckedFile *database, uint32_t *frames, uint32_t count, unsigned char *page) {
+  const sqlite3_int64 size = database->page_size;
+  /* The first page leads to the first trunk, and each trunk to the next. */
+  for (uint32_t number = 1, steps = 0; number != 0 && number <= count && frames[number] != FREE_LEAF && steps < count; steps++) {
+    const int status = frames[number] == 0 ? read_plain(database, page, size, (number - 1) * size)
+                                           : read_plain(database->wal, page, size, offset_in_wal(database, frames[number]));
+    if (status != SQLITE_OK) return;
+    for (uint32_t at = 0; number != 1 && at < big_endian(page + 4) && at < size / 4 - 2; at++) {
+      const uint32_t leaf = big_endian(page + 8 + 4 * at);
+      if (leaf <= count && frames[leaf] == 0) frames[leaf] = FREE_LEAF;
+    }
+    number = big_endian(page + (number == 1 ? FIRST_TRUNK_OFFSET : 0));
+  }
+}
+
+/* Copies the header, which a writer changes without a lock. Returns 0 if it keeps changing. */
+static int copy_index(CheckedFile *database, const IndexHeader *shared, IndexHeader *copy) {
+  for (int attempt = 0; attempt < 1000; attempt++) {
+    *copy = shared[0];
+    database->wrapped->xShmBarrier(database->file);
+    if (__builtin_memcmp(copy, shared + 1, sizeof *copy) == 0) return 1;
+  }
+  return 0;
+}
+
+/*
+ * Whether a page behind the end of the file is in use at the last commit, but not in the WAL either.
+ * No connection may restart the WAL meanwhile, which a read transaction ensures.
+ */
+static int has_lost_end(CheckedFile *database) {
+  const IndexHeader *shared = index_of(database);
+  IndexHeader index;
+  /* Without frames, SQLite compares the sizes itself. */
+  if (shared == NULL || !copy_index(database, shared, &index) || index.frames == 0) return 0;
+  const sqlite3_int64 size = database->page_size, count = index.page_count;
+  sqlite3_int64 bytes;
+  if (size == 0 || database->wrapped->xFileSize(database->file, &bytes) != SQLITE_OK || bytes >= count * size) return 0;
+  uint32_t *frames = sqlite3_malloc64((count + 1) * sizeof *frames + size);
+  if (frames == NULL) return 0;
+  __builtin_memset(frames, 0, (count + 1) * sizeof *frames);
+  for (uint32_t frame = 1; frame <= index.frames; frame++) {
+    const uint32_t number = number_in_wal(database->wal, offset_in_wal(database, frame));
+    if (number <= count) frames[number] = frame;
+  }
+  mark_free_leaves(database, frames, count, (unsigned char *)(frames + count + 1));
+  sqlite3_int64 lost = bytes / size + 1;
+  while (lost <= count && (frames[lost] != 0 || lost == lock_page(size))) lost++;
+  sqlite3_free(frames);
+  return lost <= count;
+}
+
 /*
  * SQLite never writes a page that it appends and frees in one transaction, as DROP TABLE does with
  * auto_vacuum, but may read it later. This writes such pages before the file grows past them.
@@ -308,7 +381,8 @@ static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int6
      * With auto_vacuum, SQLite reads pages that it has never written, and ignores their content: new
      * ones of the open transaction, and those of fill_gap() until a checkpoint.
      */
-    const int may_be_unwritten = number > database->page_count || (database->may_have_gaps && status == SQLITE_IOERR_SHORT_READ);
+    const int may_be_unwritten = number > database->page_count ||
+                                 (database->may_have_gaps && status == SQLITE_IOERR_SHORT_READ && !has_lost_end(database));
     if (!is_wal && number > 1 && may_be_unwritten && is_zero(data, length)) {
       mark_blank(data, length, number);
       return SQLITE_OK;
@@ -371,13 +445,6 @@ static int fetch_checked(sqlite3_file *file, sqlite3_int64 offset, int length, v
 
 /* --- the WAL after a crash -------------------------------------------------------------------- */
 
-/* The start of the WAL index, which has two copies of this. See https://sqlite.org/walformat.html. */
-typedef struct {
-  uint32_t unused[4], frames, page_count, more[3];
-  unsigned char salt[4];
-  uint32_t checksum[2];
-} IndexHeader;
-
 /* The search for more frames ends after this many that belong to an earlier use of the file. */
 #define STALE_FRAMES_MAX 64
 
@@ -405,51 +472,13 @@ static int read_frame(CheckedFile *database, uint32_t salt, sqlite3_int64 index,
   return 1;
 }
 
-static sqlite3_int64 offset_in_wal(const CheckedFile *database, uint32_t frame) {
-  return WAL_HEADER_BYTES + (sqlite3_int64)frame * (FRAME_HEADER_BYTES + database->page_size) - database->page_size;
-}
-
-/* In place of the frame of a page that is free, and not in the WAL. */
-#define FREE_LEAF UINT32_MAX
-
-/* Marks the leaves of the free list in `frames`, which has the last frame of each of `count` pages. */
-static void mark_free_leaves(CheckedFile *database, uint32_t *frames, uint32_t count, unsigned char *page) {
-  const sqlite3_int64 size = database->page_size;
-  /* The first page leads to the first trunk, and each trunk to the next. */
-  for (uint32_t number = 1, steps = 0; number != 0 && number <= count && frames[number] != FREE_LEAF && steps < count; steps++) {
-    const int status = frames[number] == 0 ? read_plain(database, page, size, (number - 1) * size)
-                                           : read_plain(database->wal, page, size, offset_in_wal(database, frames[number]));
-    if (status != SQLITE_OK) return;
-    for (uint32_t at = 0; number != 1 && at < big_endian(page + 4) && at < size / 4 - 2; at++) {
-      const uint32_t leaf = big_endian(page + 8 + 4 * at);
-      if (leaf <= count && frames[leaf] == 0) frames[leaf] = FREE_LEAF;
-    }
-    number = big_endian(page + (number == 1 ? FIRST_TRUNK_OFFSET : 0));
-  }
-}
-
 /*
- * A file may have lost its end in a crash, which would then pass for a gap (see fill_gap). If a page
- * behind the end is neither in the WAL nor free, this extends the file with zeros, so that the page
- * fails its check on every connection. Returns 0 if that is impossible.
+ * Extends a file that has lost its end with zeros, which fail their checks, so that fill_gap() does
+ * not give them checksums. Returns 0 if that is impossible.
  */
 static int expose_lost_pages(CheckedFile *database, const IndexHeader *index) {
-  const sqlite3_int64 size = database->page_size, count = index->page_count;
-  sqlite3_int64 bytes;
-  /* Without frames, SQLite compares the sizes itself. */
-  if (index->frames == 0 || size == 0 || database->wrapped->xFileSize(database->file, &bytes) != SQLITE_OK || bytes >= count * size) return 1;
-  uint32_t *frames = sqlite3_malloc64((count + 1) * sizeof *frames + size);
-  if (frames == NULL) return 1;
-  __builtin_memset(frames, 0, (count + 1) * sizeof *frames);
-  for (uint32_t frame = 1; frame <= index->frames; frame++) {
-    const uint32_t number = number_in_wal(database->wal, offset_in_wal(database, frame));
-    if (number <= count) frames[number] = frame;
-  }
-  mark_free_leaves(database, frames, count, (unsigned char *)(frames + count + 1));
-  sqlite3_int64 lost = bytes / size + 1;
-  while (lost <= count && (frames[lost] != 0 || lost == lock_page(size))) lost++;
-  sqlite3_free(frames);
-  return lost > count || database->wrapped->xTruncate(database->file, count * size) == SQLITE_OK;
+  return !has_lost_end(database) ||
+         database->wrapped->xTruncate(database->file, (sqlite3_int64)index->page_count * database->page_size) == SQLITE_OK;
 }
 
 /*
@@ -459,10 +488,9 @@ static int expose_lost_pages(CheckedFile *database, const IndexHeader *index) {
  */
 static int check_wal(CheckedFile *database) {
   unsigned char header[WAL_HEADER_BYTES];
-  volatile void *memory = NULL;
   if (!database->has_checksums || database->wal == NULL || read_plain(database->wal, header, sizeof header, 0) != SQLITE_OK) return 1;
-  if (database->wrapped->xShmMap(database->file, 0, 32768, 0, &memory) != SQLITE_OK || memory == NULL) return 1;
-  IndexHeader *index = (IndexHeader *)memory;
+  IndexHeader *index = index_of(database);
+  if (index == NULL) return 1;
   /* SQLite has not read the salt of a header that it does not recognize. */
   const uint32_t salt = big_endian(index->salt) != 0 ? big_endian(index->salt) : big_endian(header + WAL_SALT_OFFSET);
   Frame frame, last = {0};
@@ -491,6 +519,7 @@ static int check_wal(CheckedFile *database) {
  * PRAGMA balsa_checksums returns 1 if the last snapshot of the connection has checksums.
  * PRAGMA balsa_change_checksums(change) must precede the connection's first read.
  * PRAGMA balsa_check_wal needs a connection that has read, and that no other writes beside.
+ * PRAGMA balsa_lost_end needs a read transaction.
  */
 static int run_pragma(CheckedFile *database, char **args) {
   const char *name = args[1], *value = args[2];
@@ -500,6 +529,8 @@ static int run_pragma(CheckedFile *database, char **args) {
     database->change = value[0] - '0';
   } else if (sqlite3_stricmp(name, "balsa_check_wal") == 0) {
     args[0] = sqlite3_mprintf("%d", check_wal(database));
+  } else if (sqlite3_stricmp(name, "balsa_lost_end") == 0) {
+    args[0] = sqlite3_mprintf("%d", has_lost_end(database));
   } else {
     return SQLITE_NOTFOUND;
   }

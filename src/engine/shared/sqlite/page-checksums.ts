@@ -114,6 +114,11 @@ export function checkWal(database: Database.Database): boolean {
   return database.pragma("main.balsa_check_wal", { simple: true }) === "1";
 }
 
+/** Whether the file ends before a page that is in use. The connection must be in a transaction. */
+export function hasLostEnd(database: Database.Database): boolean {
+  return database.pragma("main.balsa_lost_end", { simple: true }) === "1";
+}
+
 /**
  * Checks pages that were read from a file with checksums without SQLite, and gives them the bytes
  * that they have in a copy.

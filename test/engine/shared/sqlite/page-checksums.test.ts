@@ -29,6 +29,7 @@ import {
   pageDamage,
   verifyPages,
 } from "../../../../src/engine/shared/sqlite/page-checksums.ts";
+import { PinnedFile } from "../../../../src/engine/worker/page-snapshot.ts";
 import { flipByte } from "../../../support/faults/damage.ts";
 import { cases, seed } from "../../../support/runner/cases.ts";
 import { randomOf } from "../../../support/runner/random.ts";
@@ -184,6 +185,7 @@ test("a truncated file is damaged, even if its WAL hides that from SQLite", () =
 test.each([
   ["NONE", "checked"],
   ["NONE", "checkpointed"],
+  ["INCREMENTAL", "opened"],
   ["INCREMENTAL", "checked"],
   ["INCREMENTAL", "checked and checkpointed"],
 ])("the lost end of a file with auto_vacuum %s stays damage once it is %s", (mode, steps) => {
@@ -192,6 +194,10 @@ test.each([
     PRAGMA wal_checkpoint(TRUNCATE); PRAGMA user_version = 1`);
   const copy = crashed();
   truncateSync(copy, readFileSync(copy).length - PAGE);
+  const pinned = new PinnedFile(copy);
+  const snapshot = pinned.snapshot();
+  expect(() => snapshot.read(0, Buffer.alloc(snapshot.pageCount * PAGE))).toThrow("malformed");
+  pinned.close();
   const writer = openConnection(copy);
   open.push(writer);
   if (steps.includes("checked")) expect(checkWal(writer)).toBe(true);
