@@ -5,9 +5,9 @@ import { once } from "node:events";
 import { mkdtempSync, readdirSync, readFileSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
-import DatabaseFile from "better-sqlite3";
 import { afterAll, expect, onTestFinished, test, vi } from "vitest";
 import type { Transaction } from "../../../src/client/index.ts";
+import { withDatabaseFile } from "../../../src/engine/shared/sqlite/database-file.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
 import { assertNoStaleReads, record, TestCluster } from "../../../src/testing/index.ts";
 import { isSoak } from "../../support/runner/cases.ts";
@@ -224,9 +224,10 @@ test("assertIdentical() passes during writes, and names the table that differs o
   const node = cluster.node(2);
   await node.stop();
   await expect(cluster.assertIdentical()).rejects.toThrow("node 2 cannot be compared");
-  const file = new DatabaseFile(join(node.dir, "main.db"));
-  file.exec("UPDATE t SET a = 3 WHERE rowid = 1");
-  file.close();
+  // Unlike another program, this keeps the checksums valid.
+  withDatabaseFile(join(node.dir, "main.db"), {}, (file) =>
+    file.exec("UPDATE t SET a = 3 WHERE rowid = 1"),
+  );
   node.start(["--accept-changed-file"]);
   await expect(cluster.assertIdentical()).rejects.toThrow(/the nodes differ\nt differs on node 2/);
 });
