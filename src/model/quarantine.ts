@@ -22,7 +22,7 @@ export interface Fault {
   readonly reason: string;
   /** With `corrupt`: whether a page fails its checksum, which no statement can cause. */
   readonly isPageDamage?: boolean | undefined;
-  /** With `changed`: whether the change is a damaged WAL, after which the file cannot be accepted. */
+  /** With `changed`: whether its WAL is damaged, so that the file cannot be accepted. */
   readonly isWalDamage?: boolean | undefined;
   /** With `diverged`: the entry, and its effects on this node. */
   readonly mismatch?:

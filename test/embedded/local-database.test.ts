@@ -24,12 +24,12 @@ describe("local reads of a node's database file", () => {
     const database = new Database(at);
     database.pragma("journal_mode = WAL");
     database.exec(`CREATE TABLE t (id INTEGER PRIMARY KEY, n); INSERT INTO t VALUES (1, ${n})`);
-    database.exec("CREATE TABLE balsa_meta (applied_index, settings)");
-    database.prepare("INSERT INTO balsa_meta VALUES (?, ?)").run(n, '{"foreignKeys":0}');
+    database.exec("CREATE TABLE balsa_meta (applied_index, settings, format_version)");
+    database.prepare("INSERT INTO balsa_meta VALUES (?, ?, 1)").run(n, '{"foreignKeys":0}');
     inCatalog((catalog) => {
       if (new Catalog(catalog).exists) return;
       new Catalog(catalog).create();
-      catalog.exec(`CREATE TABLE balsa_meta AS SELECT ${n} AS applied_index`);
+      catalog.exec(`CREATE TABLE balsa_meta AS SELECT ${n} AS applied_index, 1 AS format_version`);
     });
     return database;
   }

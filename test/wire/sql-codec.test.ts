@@ -529,7 +529,7 @@ test("a command is encoded as the documented bytes", () => {
 });
 
 test("a command with an unsupported format version is rejected", () => {
-  expect(() => decodeCommand(Buffer.from([0x08, 0x0a]))).toThrow(/version 10.*upgrade Balsa/);
+  expect(() => decodeCommand(Buffer.from([0x08, 0x0b]))).toThrow(/version 11.*upgrade Balsa/);
   expect(() => decodeCommand(Buffer.from([0x08, 0x05]))).toThrow(/format version 5/);
 });
 
