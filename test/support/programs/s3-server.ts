@@ -53,7 +53,7 @@ export class S3Server {
         ({ status }) => status === 403,
         () => false,
       );
-    await until(answers, () => `the S3 server does not start: ${existsSync(program)}`);
+    await until(answers, () => `the S3 server does not start: ${existsSync(program)}`, 120_000);
     return server;
   }
 
