@@ -295,7 +295,7 @@ static int copy_index(CheckedFile *database, const IndexHeader *shared, IndexHea
 
 /*
  * Whether a page behind the end of the file is in use at the last commit, but not in the WAL either.
- * No connection may restart the WAL meanwhile, which a read transaction ensures.
+ * The caller must hold a read transaction or be the only writer, so that the WAL is not restarted.
  */
 static int has_lost_end(CheckedFile *database) {
   const IndexHeader *shared = index_of(database);
