@@ -19,13 +19,24 @@ SQLITE_EXTENSION_INIT3
 typedef struct {
   /* The number of the page, or MARK for the first. */
   uint32_t number;
-  /* Identifies the WAL frame that the page was written to, or is zero. */
-  uint32_t frame;
+  /* Zero, except for a Checkpoint's. */
+  uint32_t witness;
   /* XXH64 of all bytes before the trailer, with the number of the page as its seed. */
   uint64_t checksum;
-  /* See replace_trailer(). */
+  /* See replace_trailer(), and Checkpoint for the first page of a file. */
   uint32_t balance[2];
 } Trailer;
+
+/* The record of a file's last checkpoint, in the trailer of its first page. */
+typedef struct {
+  /*
+   * Zero if the checkpoint has copied the whole WAL. Otherwise, this page has yet to be copied, and
+   * has the salt in its trailer until then, because other programs do not update the record.
+   */
+  uint32_t witness;
+  /* The file may have pages from this many frames of the WAL with this salt. */
+  uint32_t salt, frames;
+} Checkpoint;
 
 /* These bytes cannot occur in UTF-8, with which the first page of other files usually ends. */
 #define MARK 0xc1a5fbc0u
@@ -38,9 +49,9 @@ typedef struct {
 #define FREE_PAGES_OFFSET 36
 #define AUTO_VACUUM_OFFSET 52
 #define WAL_HEADER_BYTES 32
-#define WAL_SALT_OFFSET 20
 #define FRAME_HEADER_BYTES 24
-#define FRAME_SALT_OFFSET 12
+/* Of nBackfillAttempted in the WAL index, in words. */
+#define ATTEMPTED_FRAMES_OFFSET 32
 /* Stores the CheckedFile of a database in its argument. Other layers pass unknown codes on. */
 #define FCNTL_CHECKED_FILE 0x42616c73
 
@@ -60,7 +71,11 @@ typedef struct CheckedFile {
   const char *path;
   int has_checksums, is_checkpointing, page_size;
   Change change;
-  /* Whether check_wal() has failed, so that no checkpoint may change the file. */
+  /* The checkpoint in progress. Its frames are zero if the file does not record it. */
+  Checkpoint checkpoint;
+  /* Whether the WAL was found to have all the frames that the file needs. */
+  int has_checked_wal;
+  /* Whether the WAL lacks some, so that no checkpoint may change the file. */
   int keeps_file;
   /* The first page that has failed its check, or zero. */
   uint32_t damaged;
@@ -70,9 +85,9 @@ typedef struct CheckedFile {
   /* The file is known to be at least this long. */
   sqlite3_int64 known_bytes;
 
-  /* Of a WAL: the page that follows the header that was written last, and the WAL's salt. */
+  /* Of a WAL: the page that follows the header that was written last. */
   sqlite3_int64 next_offset;
-  uint32_t next_number, salt;
+  uint32_t next_number;
 } CheckedFile;
 
 static sqlite3_vfs *plain_vfs;
@@ -157,8 +172,8 @@ static Trailer trailer_of(const unsigned char *page, int size) {
   return trailer;
 }
 
-static Trailer trailer_for(const unsigned char *page, int size, uint32_t number, uint32_t frame) {
-  return (Trailer){.number = number == 1 ? MARK : number, .frame = frame, .checksum = checksum_of(page, size, number)};
+static Trailer trailer_for(const unsigned char *page, int size, uint32_t number) {
+  return (Trailer){.number = number == 1 ? MARK : number, .checksum = checksum_of(page, size, number)};
 }
 
 /* Either sign suffices, so that damage to one of them does not turn the checks off. */
@@ -173,7 +188,7 @@ static Trailer suspended_trailer(const unsigned char *first, int size) {
 
 /* Gives a suspended first page its mark again, in memory, unless a program has rewritten the page. */
 static void resume(unsigned char *first, int size) {
-  const Trailer found = trailer_of(first, size), marked = trailer_for(first, size, 1, 0);
+  const Trailer found = trailer_of(first, size), marked = trailer_for(first, size, 1);
   if (found.number == SUSPENDED_MARK && found.checksum == suspended_trailer(first, size).checksum)
     __builtin_memcpy(first + size - sizeof marked, &marked, sizeof marked);
 }
@@ -184,7 +199,7 @@ static void resume(unsigned char *first, int size) {
  */
 static int verify(unsigned char *page, int size, uint32_t number) {
   const Trailer found = trailer_of(page, size);
-  const Trailer expected = trailer_for(page, size, number, 0);
+  const Trailer expected = trailer_for(page, size, number);
   if (found.number != expected.number || found.checksum != expected.checksum) return 0;
   __builtin_memcpy(page + size - sizeof expected, &expected, sizeof expected);
   return 1;
@@ -211,11 +226,7 @@ static void replace_trailer(unsigned char *page, int size, Trailer trailer, int 
 
 /* Gives a page of zeros its trailer. */
 static void mark_blank(unsigned char *page, int size, uint32_t number) {
-  replace_trailer(page, size, trailer_for(page, size, number, 0), 0);
-}
-
-static uint32_t frame_id(uint32_t salt, sqlite3_int64 page_offset) {
-  return (salt + (uint32_t)(page_offset / 8)) | 1u << 31;
+  replace_trailer(page, size, trailer_for(page, size, number), 0);
 }
 
 static int report_damage(const char *path, uint32_t number) {
@@ -223,7 +234,7 @@ static int report_damage(const char *path, uint32_t number) {
   return SQLITE_CORRUPT;
 }
 
-/* --- reads and writes ------------------------------------------------------------------------- */
+/* --- the end of a file ------------------------------------------------------------------------ */
 
 static int read_plain(CheckedFile *checked, void *data, int length, sqlite3_int64 offset) {
   return checked->wrapped->xRead(checked->file, data, length, offset);
@@ -248,9 +259,7 @@ static int is_zero(const unsigned char *page, int size) {
 
 /* The start of the WAL index, which has two copies of this. See https://sqlite.org/walformat.html. */
 typedef struct {
-  uint32_t unused[4], frames, page_count, more[3];
-  unsigned char salt[4];
-  uint32_t checksum[2];
+  uint32_t unused[4], frames, page_count, more[3], salt, checksum[2];
 } IndexHeader;
 
 /* Returns NULL if the database has no WAL. */
@@ -345,10 +354,119 @@ static int fill_gap(CheckedFile *database, sqlite3_int64 end) {
   return status;
 }
 
+/*
+ * Extends a file that has lost its end with zeros, which fail their checks, so that fill_gap() does
+ * not give them checksums. Returns 0 if that is impossible.
+ */
+static int expose_lost_pages(CheckedFile *database) {
+  return !has_lost_end(database) ||
+         database->wrapped->xTruncate(database->file, (sqlite3_int64)index_of(database)->page_count * database->page_size) == SQLITE_OK;
+}
+
+/* --- checkpoints ------------------------------------------------------------------------------ */
+
+static sqlite3_int64 trailer_offset(const CheckedFile *database, uint32_t number) {
+  return (sqlite3_int64)number * database->page_size - sizeof(Trailer);
+}
+
+/* Reads a trailer from the file, regardless of the WAL. Returns 0 if the file lacks that page. */
+static int read_trailer(CheckedFile *database, uint32_t number, Trailer *trailer) {
+  return number != 0 && database->page_size != 0 &&
+         read_plain(database, trailer, sizeof *trailer, trailer_offset(database, number)) == SQLITE_OK;
+}
+
+/* Returns 0 if the file has no checksums, and therefore no record. */
+static int read_checkpoint(CheckedFile *database, Checkpoint *checkpoint) {
+  Trailer first, witness;
+  if (database->wal == NULL || !read_trailer(database, 1, &first) || first.number != MARK) return 0;
+  const int is_partial = first.witness == 1 ||
+                         (read_trailer(database, first.witness, &witness) && witness.witness == (first.balance[0] | 1));
+  *checkpoint = (Checkpoint){is_partial ? first.witness : 0, first.balance[0], first.balance[1]};
+  return 1;
+}
+
+/* Adds its part of the record to a trailer. Returns 0 if that page has none. */
+static int add_checkpoint(Trailer *trailer, uint32_t number, Checkpoint checkpoint) {
+  if (number == 1 && trailer->number == MARK)
+    *trailer = (Trailer){MARK, checkpoint.witness, trailer->checksum, {checkpoint.salt, checkpoint.frames}};
+  else if (number != 1 && number == checkpoint.witness) trailer->witness = checkpoint.salt | 1;
+  else return 0;
+  return 1;
+}
+
+static int write_checkpoint(CheckedFile *database, Checkpoint checkpoint) {
+  const uint32_t numbers[] = {checkpoint.witness, 1};
+  int status = SQLITE_OK;
+  for (int at = checkpoint.witness <= 1; at < 2 && status == SQLITE_OK; at++) {
+    Trailer trailer;
+    if (read_trailer(database, numbers[at], &trailer) && add_checkpoint(&trailer, numbers[at], checkpoint))
+      status = database->wrapped->xWrite(database->file, &trailer, sizeof trailer, trailer_offset(database, numbers[at]));
+  }
+  return status;
+}
+
+/*
+ * SQLite takes a damaged frame for the end of the WAL, as after a power cut. Returns whether the
+ * file has pages of later frames, so that the two together are the result of no commit.
+ */
+static int has_lost_frames(CheckedFile *database, Checkpoint *last) {
+  IndexHeader index;
+  if (!read_checkpoint(database, last) || index_of(database) == NULL || !copy_index(database, index_of(database), &index)) return 0;
+  return index.salt == last->salt ? index.frames < last->frames : last->witness != 0;
+}
+
+/* Prevents checkpoints, and the deletion of the WAL. */
+static void keep_files(CheckedFile *database) {
+  database->keeps_file = 1;
+  database->wrapped->xFileControl(database->file, SQLITE_FCNTL_PERSIST_WAL, &(int){1});
+}
+
+/*
+ * Records the checkpoint that is about to copy its first page, or has copied its last. SQLite has
+ * synced the frames that it copies.
+ */
+static void record_checkpoint(CheckedFile *database) {
+  Checkpoint last = {0}, *checkpoint = &database->checkpoint;
+  IndexHeader *shared, index;
+  Trailer trailer;
+  *checkpoint = last;
+  if (has_lost_frames(database, &last)) return keep_files(database);
+  if (!read_checkpoint(database, &last) || (shared = index_of(database)) == NULL || !copy_index(database, shared, &index)) return;
+  *checkpoint = (Checkpoint){1, index.salt, ((uint32_t *)shared)[ATTEMPTED_FRAMES_OFFSET]};
+  for (uint32_t frame = index.frames; frame > 0; frame--) {
+    checkpoint->witness = number_in_wal(database->wal, offset_in_wal(database, frame));
+    if (read_trailer(database, checkpoint->witness, &trailer)) break;
+  }
+  if (__builtin_memcmp(checkpoint, &last, sizeof last) != 0) write_checkpoint(database, *checkpoint);
+}
+
+/*
+ * Discards a WAL that has lost frames if the file has all of them. Returns 0 if the file has only
+ * some.
+ */
+static int check_wal(CheckedFile *database) {
+  Checkpoint last;
+  if (!has_lost_frames(database, &last)) return !database->has_checksums || expose_lost_pages(database);
+  thread.damage[0] = 0;
+  sqlite3_file *wal = database->wal->file;
+  if (last.witness == 0 && wal->pMethods->xTruncate(wal, 0) == SQLITE_OK && wal->pMethods->xSync(wal, SQLITE_SYNC_NORMAL) == SQLITE_OK) {
+    /* The next reader finds the index invalid, and rebuilds it. */
+    __builtin_memset(index_of(database), 0, 2 * sizeof(IndexHeader));
+    return write_checkpoint(database, (Checkpoint){0}) == SQLITE_OK;
+  }
+  keep_files(database);
+  return 0;
+}
+
+/* --- reads and writes ------------------------------------------------------------------------- */
+
 static int truncate_checked(sqlite3_file *file, sqlite3_int64 size) {
   CheckedFile *checked = checked_of(file);
   if (checked->database->keeps_file) return SQLITE_CORRUPT;
-  const int status = checked == checked->database ? fill_gap(checked, size) : SQLITE_OK;
+  int status = checked == checked->database ? fill_gap(checked, size) : SQLITE_OK;
+  /* A checkpoint has copied the whole WAL. SQLite syncs the file before it reuses the WAL. */
+  Checkpoint last;
+  if (status == SQLITE_OK && read_checkpoint(checked, &last)) status = write_checkpoint(checked, (Checkpoint){0, last.salt, last.frames});
   checked->known_bytes = 0;
   return status == SQLITE_OK ? checked->wrapped->xTruncate(file, size) : status;
 }
@@ -362,14 +480,19 @@ static int truncate_checked(sqlite3_file *file, sqlite3_int64 size) {
 static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int64 offset) {
   CheckedFile *checked = checked_of(file), *database = checked->database;
   const int status = read_plain(checked, data, length, offset), is_wal = checked != database;
-  if (!is_page_size(length) || database->is_checkpointing || database->change == REMOVING) return status;
+  if (!is_page_size(length)) return status;
   database->page_size = length;
+  if (database->is_checkpointing || database->change == REMOVING) return status;
   if (status != SQLITE_OK && status != SQLITE_IOERR_SHORT_READ) return status;
   if (is_wal ? is_first(data) : offset == 0) {
     if (database->change == RESUMING) resume(data, length);
     if (!database->has_checksums) database->has_checksums = is_marked(data, length);
   }
   if (!database->has_checksums) return status;
+  if (!database->has_checked_wal && database->wal != NULL) {
+    if (has_lost_frames(database, &(Checkpoint){0})) return report_damage(database->path, 1);
+    database->has_checked_wal = 1;
+  }
   if (database->damaged == 0) {
     const uint32_t claimed = trailer_of(data, length).number;
     const uint32_t number = !is_wal ? offset / length + 1 : claimed == MARK ? 1 : claimed;
@@ -402,9 +525,11 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
   if (is_wal && length == FRAME_HEADER_BYTES) {
     checked->next_offset = offset + length;
     checked->next_number = big_endian(page);
-    /* The salt is zero in frames whose checksums SQLite will write later. */
-    if (big_endian(page + FRAME_SALT_OFFSET) != 0) checked->salt = big_endian(page + FRAME_SALT_OFFSET);
-  } else if (is_page_size(length) && !database->is_checkpointing) {
+  } else if (is_page_size(length) && database->is_checkpointing) {
+    Trailer trailer = trailer_of(page, length);
+    if (database->checkpoint.frames != 0 && add_checkpoint(&trailer, offset / length + 1, database->checkpoint))
+      replace_trailer(page, length, trailer, 0);
+  } else if (is_page_size(length)) {
     const int is_first_page = is_wal ? is_first(page) : offset == 0;
     /* The copy of a file with checksums has them too. */
     if (is_first_page && !database->has_checksums) database->has_checksums = trailer_of(page, length).number == MARK;
@@ -416,9 +541,8 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
         : offset == checked->next_offset ? checked->next_number : number_in_wal(checked, offset);
       if (number == 0 || (is_first_page && !has_room(page))) return SQLITE_IOERR_WRITE;
       if (number == 1) read_header(database, page);
-      const uint32_t frame = is_wal ? frame_id(checked->salt, offset) : 0;
       const int suspends = number == 1 && database->change == SUSPENDING;
-      replace_trailer(page, length, suspends ? suspended_trailer(page, length) : trailer_for(page, length, number, frame), is_wal);
+      replace_trailer(page, length, suspends ? suspended_trailer(page, length) : trailer_for(page, length, number), is_wal);
     }
   }
   if (!is_wal && is_page_size(length)) {
@@ -441,76 +565,6 @@ static int fetch_checked(sqlite3_file *file, sqlite3_int64 offset, int length, v
   const CheckedFile *checked = checked_of(file);
   *page = NULL;
   return checked->database->has_checksums ? SQLITE_OK : checked->wrapped->xFetch(file, offset, length, page);
-}
-
-/* --- the WAL after a crash -------------------------------------------------------------------- */
-
-/* The search for more frames ends after this many that belong to an earlier use of the file. */
-#define STALE_FRAMES_MAX 64
-
-typedef struct {
-  /* Zero if the frame has another salt. */
-  uint32_t number;
-  /* The size of the database if the frame ends a commit, and otherwise zero. */
-  uint32_t page_count;
-  /* The number of the frame of this WAL that the file has for that page, or zero. */
-  sqlite3_int64 copied;
-} Frame;
-
-/* Reads the header of a frame, which is counted from 1. Returns 0 at the end of the WAL. */
-static int read_frame(CheckedFile *database, uint32_t salt, sqlite3_int64 index, Frame *frame) {
-  const sqlite3_int64 size = database->page_size, step = FRAME_HEADER_BYTES + size;
-  unsigned char header[FRAME_HEADER_BYTES];
-  Trailer trailer;
-  if (read_plain(database->wal, header, sizeof header, WAL_HEADER_BYTES + (index - 1) * step) != SQLITE_OK) return 0;
-  *frame = (Frame){big_endian(header + FRAME_SALT_OFFSET) == salt ? big_endian(header) : 0, big_endian(header + 4), 0};
-  if (frame->number == 0 || read_plain(database, &trailer, sizeof trailer, frame->number * size - sizeof trailer) != SQLITE_OK) return 1;
-  const sqlite3_int64 offset = (sqlite3_int64)((trailer.frame - salt) & ~(1u << 31)) * 8 - WAL_HEADER_BYTES - FRAME_HEADER_BYTES;
-  if (trailer.frame == 0 || offset < 0 || offset % step != 0) return 1;
-  /* The id of a frame of an earlier WAL can match by chance, but not together with its page. */
-  if (number_in_wal(database->wal, offset + WAL_HEADER_BYTES + FRAME_HEADER_BYTES) == frame->number) frame->copied = offset / step + 1;
-  return 1;
-}
-
-/*
- * Extends a file that has lost its end with zeros, which fail their checks, so that fill_gap() does
- * not give them checksums. Returns 0 if that is impossible.
- */
-static int expose_lost_pages(CheckedFile *database, const IndexHeader *index) {
-  return !has_lost_end(database) ||
-         database->wrapped->xTruncate(database->file, (sqlite3_int64)index->page_count * database->page_size) == SQLITE_OK;
-}
-
-/*
- * SQLite takes a damaged frame for the end of the WAL, as after a power cut. If a checkpoint has
- * copied later frames already, the earlier ones would overwrite parts of those commits. This then
- * discards the WAL if the file alone is the result of one commit, and otherwise returns 0.
- */
-static int check_wal(CheckedFile *database) {
-  unsigned char header[WAL_HEADER_BYTES];
-  if (!database->has_checksums || database->wal == NULL || read_plain(database->wal, header, sizeof header, 0) != SQLITE_OK) return 1;
-  IndexHeader *index = index_of(database);
-  if (index == NULL) return 1;
-  /* SQLite has not read the salt of a header that it does not recognize. */
-  const uint32_t salt = big_endian(index->salt) != 0 ? big_endian(index->salt) : big_endian(header + WAL_SALT_OFFSET);
-  Frame frame, last = {0};
-  for (sqlite3_int64 at = index->frames + 1LL, stale = 0; stale < STALE_FRAMES_MAX && read_frame(database, salt, at, &frame); at++) {
-    stale = frame.number == 0 ? stale + 1 : 0;
-    if (frame.copied == at) last = frame;
-  }
-  if (last.copied == 0) return expose_lost_pages(database, index);
-  int is_complete = last.page_count != 0;
-  for (sqlite3_int64 at = 1; is_complete && at < last.copied; at++)
-    is_complete = read_frame(database, salt, at, &frame) && (frame.number > last.page_count || frame.copied >= at);
-  sqlite3_file *wal = database->wal->file;
-  if (is_complete && wal->pMethods->xTruncate(wal, 0) == SQLITE_OK && wal->pMethods->xSync(wal, SQLITE_SYNC_NORMAL) == SQLITE_OK) {
-    /* The next reader finds the index invalid, and rebuilds it. */
-    __builtin_memset(index, 0, 2 * sizeof *index);
-    return 1;
-  }
-  database->keeps_file = 1;
-  database->wrapped->xFileControl(database->file, SQLITE_FCNTL_PERSIST_WAL, &(int){1});
-  return 0;
 }
 
 /* --- pragmas ---------------------------------------------------------------------------------- */
@@ -547,6 +601,7 @@ static int control_checked(sqlite3_file *file, int code, void *argument) {
     checked->is_checkpointing = code == SQLITE_FCNTL_CKPT_START;
     /* Another connection's checkpoint may have truncated the file. */
     checked->known_bytes = 0;
+    record_checkpoint(checked);
   }
   const int status = code == SQLITE_FCNTL_PRAGMA ? run_pragma(checked, argument) : SQLITE_NOTFOUND;
   return status == SQLITE_NOTFOUND ? checked->wrapped->xFileControl(file, code, argument) : status;

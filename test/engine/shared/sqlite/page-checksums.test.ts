@@ -276,13 +276,20 @@ test.each([512, 4096, 65536])(
   },
 );
 
-test.each([
-  ["is cut at the damage if no later frame is in the file", "NOOP", "before"],
-  ["is discarded if the file has all of its commits", "PASSIVE", "after"],
-  ["changes nothing if the file has only parts of later commits", "partial", "refused"],
-])("after a crash, a damaged WAL %s", (_, checkpoint, outcome) => {
-  const writer = create();
-  const [before, at] = [content(writer), readFileSync(`${path}-wal`).length + 100];
+/** Ways in which a WAL loses the frames after its first `at` bytes. */
+const LOSSES: Record<string, (wal: string, at: number) => void> = {
+  "a flipped byte": (wal, at) => flipByte(wal, at + 100),
+  "a lost end": (wal, at) => truncateSync(wal, at),
+  "a zeroed end": (wal, at) => writeFileSync(wal, readFileSync(wal).fill(0, at)),
+};
+const TOTAL_LOSSES: typeof LOSSES = {
+  "a damaged header": (wal) => flipByte(wal, 1),
+  "a damaged salt": (wal) => flipByte(wal, 21),
+  "a deleted file": (wal) => rmSync(wal),
+};
+
+/** Makes two commits, and a third that a reader keeps the checkpoint from copying. */
+function commitAndCheckpoint(writer: Database.Database, checkpoint: string): void {
   writer.exec(
     "UPDATE t SET name = name || 'a' WHERE id = 1; UPDATE t SET body = NULL WHERE id = 100",
   );
@@ -290,14 +297,52 @@ test.each([
     open.push(openConnection(path).exec("BEGIN; PRAGMA schema_version"));
     writer.exec("UPDATE t SET name = name || 'b' WHERE id < 60");
   }
-  writer.pragma(`wal_checkpoint(${checkpoint === "NOOP" ? checkpoint : "PASSIVE"})`);
+  if (checkpoint !== "no") writer.pragma("wal_checkpoint(PASSIVE)");
+}
+
+test.each([
+  ...Object.keys(LOSSES).map((loss) => [loss, "no", "before"]),
+  ...Object.keys({ ...LOSSES, ...TOTAL_LOSSES }).flatMap((loss) => [
+    [loss, "a complete", "after"],
+    [loss, "partial", "refused"],
+  ]),
+])("a WAL with %s after %s checkpoint and a crash gives: %s", (loss, checkpoint, outcome) => {
+  const writer = create();
+  const [before, at] = [content(writer), readFileSync(`${path}-wal`).length];
+  commitAndCheckpoint(writer, checkpoint);
   const copy = crashed();
-  flipByte(`${copy}-wal`, at);
+  ({ ...LOSSES, ...TOTAL_LOSSES })[loss]?.(`${copy}-wal`, at);
+  const expected = { before, after: content(writer) }[outcome] ?? outcome;
+  // Any connection may be the first to open the file, and the last to close it.
   const bytes = readFileSync(copy);
-  const found = withDatabaseFile(copy, {}, (file) => (checkWal(file) ? content(file) : "refused"));
-  expect(found).toBe({ before, after: content(writer) }[outcome] ?? outcome);
+  for (const readonly of [true, false]) {
+    const read = () => withDatabaseFile(copy, { readonly }, content);
+    if (outcome === "before" || (outcome === "after" && loss in TOTAL_LOSSES))
+      expect(read()).toBe(expected);
+    else expect(read).toThrow("malformed");
+  }
   expect(readFileSync(copy).equals(bytes)).toBe(outcome !== "before");
+  const found = withDatabaseFile(copy, {}, (file) => (checkWal(file) ? content(file) : "refused"));
+  expect(found).toBe(expected);
 });
+
+test.each(["after a crash", "beside the writer"])(
+  "another program may complete a partial checkpoint %s",
+  (when) => {
+    const writer = create().exec("PRAGMA wal_checkpoint(TRUNCATE)");
+    // The first page is not among the changed ones.
+    const change = (id: number) => `UPDATE t SET body = randomblob(length(body)) WHERE id = ${id}`;
+    writer.exec(change(1));
+    const reader = openConnection(path).exec("BEGIN; PRAGMA schema_version");
+    writer.exec(`${change(30)}; PRAGMA wal_checkpoint(PASSIVE)`);
+    reader.close();
+    const file = when === "after a crash" ? crashed() : path;
+    const program = `require("better-sqlite3")(process.argv[1]).pragma("wal_checkpoint(TRUNCATE)")`;
+    execFileSync(process.execPath, ["-e", program, file]);
+    expect(contentOf(file)).toBe(content(writer));
+    expect(withDatabaseFile(file, {}, checkWal)).toBe(true);
+  },
+);
 
 test("a WAL that is refused is kept, even if SQLite finds no commit in it", () => {
   const writer = create().exec("PRAGMA wal_checkpoint(TRUNCATE); DELETE FROM t WHERE id < 60");
