@@ -147,6 +147,17 @@ test("a transaction fails at its first deadline if the cluster has no majority",
   await expect(failing).rejects.toMatchObject({ facts: { last: "NO_LEADER" } });
 });
 
+test("a write that gets no session until its deadline reports why", async () => {
+  for (const node of cluster.nodes) {
+    node.script = ({ id, body }, stream) => {
+      if (body.kind === "openSession") stream.fail(id, "OVERLOADED");
+      return true;
+    };
+  }
+  const failing = db.with({ deadlineMs: 1_500 }).exec("INSERT INTO t VALUES (1)");
+  await expect(failing).rejects.toMatchObject({ facts: { last: "OVERLOADED" } });
+});
+
 test("using a statement from an earlier attempt fails with INVALID_ARGUMENT instead of a conflict", async () => {
   cluster.abortAt("run");
   let runs = 0;

@@ -11,6 +11,9 @@ import type { ObservedCall } from "../tracking/diagnostics.ts";
 import type { ProbeTicket } from "./confirmations.ts";
 import type { LeaseWitness } from "./lease-witness.ts";
 
+/** Estimated memory use of a request, excluding its payload. */
+export const CALL_BYTES = 256;
+
 /** The interface that calls and connections need from the client. */
 export interface CallOwner {
   /** The call has received its last response. */

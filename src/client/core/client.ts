@@ -24,7 +24,13 @@ import type { Rowid } from "../../wire/result-codec.ts";
 import { encodeScript, encodeStatement, fromOutsideUtc } from "../../wire/statement-codec.ts";
 import { type ClusterStatus, type EndpointStatus, summarize } from "../admin/status.ts";
 import { NodeCalls, type NodeRoute, Pools, survey } from "../admin/survey.ts";
-import type { Call, CallerTerms, CallOwner, CallTerms } from "../call/call.ts";
+import {
+  CALL_BYTES,
+  type Call,
+  type CallerTerms,
+  type CallOwner,
+  type CallTerms,
+} from "../call/call.ts";
 import { Deadlines, type DeadlinesOwner } from "../call/deadlines.ts";
 import { cancelledError, closedError, deadlineError } from "../call/outcome.ts";
 import { AllRowsCall, FirstRowCall, type ReadTerms, RowStream } from "../call/read-call.ts";
@@ -38,7 +44,7 @@ import {
   TransactionStepCall,
 } from "../call/transaction-call.ts";
 import { ChangeCall } from "../call/watch-call.ts";
-import { NumberedCall, OpenSessionCall, WriteCall } from "../call/write-call.ts";
+import { NumberedCall, WriteCall } from "../call/write-call.ts";
 import { Connection } from "../connection/connection.ts";
 import {
   CALL_DEFAULTS,
@@ -58,11 +64,8 @@ import {
   outsideScopes,
   refuseInside,
 } from "../tracking/transaction-scope.ts";
-import {
-  type SessionQueue,
-  type WriteQueueOwner,
-  WriteQueues,
-} from "../write-order/write-queue.ts";
+import { SessionOpener } from "../write-order/session-opener.ts";
+import { WriteQueues } from "../write-order/write-queue.ts";
 import { awaitArchived } from "./await-archived.ts";
 import { BLOB_TABLES } from "./blob-tables.ts";
 import type { LocalNode } from "./local-node.ts";
@@ -80,8 +83,6 @@ const CANCEL_MS_MAX = 1_000;
 const PROBE_MS = 5_000;
 
 const NOTHING = new Uint8Array(0);
-/** Estimated memory use of a request, excluding its payload. */
-const CALL_BYTES = 256;
 
 /** How many connect timeouts `status` spends while no node answers. */
 const STATUS_TIMEOUTS_MAX = 5;
@@ -106,7 +107,7 @@ export interface DatabasePlacer {
   onOwner(name: string, options: ResolvedCallOptions, run: OnCluster): Promise<void>;
 }
 
-export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
+export class Client implements CallOwner, DeadlinesOwner {
   /**
    * Callbacks invoked for each new client. A test cluster uses them to find the clients of the
    * service under test.
@@ -130,7 +131,20 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
   /** The router for the client's own endpoints. */
   readonly #router: Router;
   readonly #deadlines: Deadlines;
-  readonly #writes = new WriteQueues(this);
+  readonly #sessions = new SessionOpener({
+    owner: this,
+    start: (call) => {
+      call.link = this.routes.linkOf(call);
+      this.#deadlines.add(call);
+      this.#dispatch(call);
+    },
+    settle: (call) => this.#settle(call),
+    isClosed: () => this.#closed,
+  });
+  readonly #writes = new WriteQueues({
+    openSession: (queue, deadline, first) => this.#sessions.openSession(queue, deadline, first),
+    send: (call) => this.send(call),
+  });
   /** A function for each live query that ends it. */
   readonly watches = new Set<() => void>();
   readonly #attempts = new FailedAttempts({
@@ -584,23 +598,11 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.createBlobTables(call).then(() => this.#dispatch(call), refuse);
   }
 
-  // --- events from the write queue and the deadline timer ----------------------------------------
-
-  openSession(queue: SessionQueue, deadline: number, first: NumberedCall): void {
-    this.#openSession(deadline - performance.now(), first, {
-      opened: (id) => queue.opened(id),
-      failed: (error) => {
-        if (performance.now() >= deadline && !this.#closed) queue.openOverdue();
-        else this.#failUnnumbered(queue, error);
-      },
-    });
-  }
+  // --- sessions, and events from the deadline timer ----------------------------------------------
 
   /** Opens a session for `adoptSession` in the same database. This client does not use it. */
   reserveSession({ deadlineMs, writeOptions }: ResolvedCallOptions): Promise<number> {
-    return new Promise((opened, failed) =>
-      this.#openSession(deadlineMs, { writeOptions }, { opened, failed }),
-    );
+    return this.#sessions.reserve(deadlineMs, { writeOptions });
   }
 
   /**
@@ -611,35 +613,9 @@ export class Client implements CallOwner, DeadlinesOwner, WriteQueueOwner {
     this.#writes.ordered(options).adopt(id);
   }
 
-  #openSession(
-    deadlineMs: number,
-    { clientAddress, writeOptions }: Pick<CallTerms, "clientAddress" | "writeOptions">,
-    settle: ConstructorParameters<typeof OpenSessionCall>[2],
-  ): void {
-    const now = performance.now();
-    const terms = {
-      now,
-      deadlineMs,
-      signal: undefined,
-      clientAddress,
-      writeOptions,
-      bytes: CALL_BYTES,
-    };
-    const call = new OpenSessionCall(this, terms, settle);
-    call.link = this.routes.linkOf(call);
-    this.#deadlines.add(call);
-    this.#dispatch(call);
-  }
-
-  #failUnnumbered(queue: SessionQueue, error: Parameters<Call["fail"]>[0]): void {
-    queue.openFailed((call) => {
-      if (call.settled) return;
-      this.#settle(call);
-      call.fail(error);
-    });
-  }
-
   expired(call: Call): void {
+    if (call instanceof NumberedCall && call.session === null)
+      call.lastFailure ??= this.#sessions.lastFailure(this.#writes.of(call));
     const error = this.#withdraw(call, () =>
       deadlineError(call, currentLink(call).router.unavailableError()),
     );
