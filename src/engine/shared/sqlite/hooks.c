@@ -193,20 +193,28 @@ static void take_disk_full(sqlite3_context *context, int count, sqlite3_value **
   files.was_disk_full = 0;
 }
 
+/* Puts a layer on top of the default VFS, once. Its state for a file follows the wrapped file. */
+void balsa_wrap_vfs(sqlite3_vfs *layer, sqlite3_vfs **wrapped, const char *name, int file_bytes, __typeof__(layer->xOpen) open) {
+  sqlite3_mutex *mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_VFS2);
+  sqlite3_mutex_enter(mutex);
+  if (*wrapped == NULL) {
+    *wrapped = sqlite3_vfs_find(NULL);
+    *layer = **wrapped;
+    layer->zName = name;
+    layer->szOsFile = (layer->szOsFile + 7) / 8 * 8 + file_bytes;
+    layer->xOpen = open;
+    sqlite3_vfs_register(layer, 1);
+  }
+  sqlite3_mutex_leave(mutex);
+}
+
 /*
  * The entry point that wraps the default VFS for later connections. Its own connection never runs a
  * client's SQL.
  */
 int balsa_files_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
-  if (wrapped_vfs == NULL) {
-    wrapped_vfs = sqlite3_vfs_find(NULL);
-    limited_vfs = *wrapped_vfs;
-    limited_vfs.zName = "balsa";
-    limited_vfs.szOsFile = (wrapped_vfs->szOsFile + 7) / 8 * 8 + sizeof(LimitedFile);
-    limited_vfs.xOpen = open_limited;
-    sqlite3_vfs_register(&limited_vfs, 1);
-  }
+  balsa_wrap_vfs(&limited_vfs, &wrapped_vfs, "balsa", sizeof(LimitedFile), open_limited);
   sqlite3_create_function(db, "balsa_limit_files", 2, SQLITE_UTF8, NULL, limit_files, NULL, NULL);
   sqlite3_create_function(db, "balsa_take_disk_full", 0, SQLITE_UTF8, NULL, take_disk_full, NULL, NULL);
   return SQLITE_OK_LOAD_PERMANENTLY;

@@ -90,6 +90,9 @@ typedef struct CheckedFile {
   uint32_t next_number;
 } CheckedFile;
 
+/* From hooks.c. */
+void balsa_wrap_vfs(sqlite3_vfs *layer, sqlite3_vfs **wrapped, const char *name, int file_bytes, __typeof__(layer->xOpen) open);
+
 static sqlite3_vfs *plain_vfs;
 static sqlite3_vfs checked_vfs;
 
@@ -700,17 +703,7 @@ static void is_file_marked(sqlite3_context *context, int count, sqlite3_value **
  */
 int balsa_checksums_init(sqlite3 *db, char **error, const sqlite3_api_routines *api) {
   SQLITE_EXTENSION_INIT2(api);
-  sqlite3_mutex *mutex = sqlite3_mutex_alloc(SQLITE_MUTEX_STATIC_VFS2);
-  sqlite3_mutex_enter(mutex);
-  if (plain_vfs == NULL) {
-    plain_vfs = sqlite3_vfs_find(NULL);
-    checked_vfs = *plain_vfs;
-    checked_vfs.zName = "balsa-checksums";
-    checked_vfs.szOsFile = (plain_vfs->szOsFile + 7) / 8 * 8 + sizeof(CheckedFile);
-    checked_vfs.xOpen = open_checked;
-    sqlite3_vfs_register(&checked_vfs, 1);
-  }
-  sqlite3_mutex_leave(mutex);
+  balsa_wrap_vfs(&checked_vfs, &plain_vfs, "balsa-checksums", sizeof(CheckedFile), open_checked);
   sqlite3_create_function(db, "balsa_mark_new_files", 1, SQLITE_UTF8, NULL, mark_new_files, NULL, NULL);
   sqlite3_create_function(db, "balsa_take_damage", 0, SQLITE_UTF8, NULL, take_damage, NULL, NULL);
   sqlite3_create_function(db, "balsa_verify_pages", 5, SQLITE_UTF8, NULL, verify_pages, NULL, NULL);
