@@ -4,6 +4,7 @@ import { type Command, InvalidArgumentError } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
 import { DROPPED_SQL, searchPage } from "../../archive/search.ts";
 import { failLocally } from "../../model/operator.ts";
+import { tokenize, wordOf } from "../../model/tokenizer.ts";
 import { EARLIER_CLUSTERS } from "../../recovery/select-archive.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import type {
@@ -120,13 +121,27 @@ async function showWrites(
   output.out(formatTable(COLUMNS, writes.flatMap(rowsOf)));
   if (before !== undefined)
     output.err("older writes may match too; see --min-rows, --until and --limit\n");
+  const suspects = writes.filter(({ sql }) => mayLoseData(sql));
+  if (suspects.length === 0) return;
   // An app's own writes often match too, and are newer than the mistake.
-  const largest = writes.reduce((one, other) =>
+  const largest = suspects.reduce((one, other) =>
     (other.changes ?? 0) > (one.changes ?? 0) ? other : one,
   );
   const which = writes.length > 1 ? "If the mistake is write" : "To undo write";
   output.err(`${which} ${largest.index}, run:\n`);
   output.err(`  ${undoCommand(largest, command)}\n`);
+}
+
+/** Whether a statement can itself delete or overwrite data. Triggers are not considered. */
+export function mayLoseData(sql: string): boolean {
+  const words = tokenize(sql).flatMap((token) => wordOf(sql, token) ?? []);
+  // The search shows a comment for a database that was dropped or replaced.
+  if (words.length === 0) return true;
+  if (words[0] === "create") return false;
+  // The words DELETE and UPDATE also occur in the actions of a new column's foreign key.
+  const phrases =
+    words[0] === "alter" ? /\bdrop\b/ : /^(drop table|replace)\b|\b(delete|update|replace into)\b/;
+  return phrases.test(words.join(" "));
 }
 
 function rowsOf(write: ArchivedWrite): string[][] {
