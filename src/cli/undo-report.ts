@@ -1,13 +1,9 @@
 /** The lines that `balsa database undo` prints. */
 
+import type { ColumnId } from "../engine/shared/history/lineage.ts";
 import type { StoredValue } from "../engine/shared/sqlite/table-reader.ts";
 import { foldCase, quoteText } from "../model/tokenizer.ts";
-import {
-  boundValue,
-  type ColumnId,
-  type StoredRow,
-  type TableSchema,
-} from "../recovery/undo/database-state.ts";
+import { boundValue, type StoredRow, type TableSchema } from "../recovery/undo/database-state.ts";
 import type { PastRow } from "../recovery/undo/lost-rows.ts";
 import type { TableChange } from "../recovery/undo/mistake.ts";
 import type { Conflict, ParentProblem, UndoPlan } from "../recovery/undo/plan.ts";
@@ -56,10 +52,6 @@ function keyText({ table: { now }, key }: PastRow): string {
   return rowText(now, now.key, key);
 }
 
-function earlierText({ columns, before }: PastRow, column: ColumnId): string {
-  return valueText(before[columns.indexOf(column)]);
-}
-
 /** Returns text such as `orders: deleted 3 rows, changed note in 1 row`. */
 export function changeText(change: TableChange): string {
   const { before, after, deleted, changed, inserted, columns, obstacle } = change;
@@ -80,7 +72,7 @@ export function changeText(change: TableChange): string {
 /** Returns a line for each table, such as `orders: 3 deleted rows, and note in 1 row`. */
 export function planLines({ writes }: UndoPlan): string[] {
   return [...groupsOf(writes.keys(), (row) => row.table)].map(([{ now }, rows]) => {
-    const updated = rows.filter(({ after }) => after !== null);
+    const updated = rows.filter(({ isDeleted }) => !isDeleted);
     const columns = new Set(updated.flatMap((row) => writes.get(row) ?? []));
     const parts = [
       rows.length > updated.length && countText(rows.length - updated.length, "deleted row"),
@@ -94,10 +86,7 @@ export function conflictText({ row, cause }: Conflict): string {
   const start = `${keyText(row)}:`;
   switch (cause.kind) {
     case "written": {
-      const [name, was] = [
-        namesText(row.table.now, [cause.column]),
-        earlierText(row, cause.column),
-      ];
+      const [name, was] = [namesText(row.table.now, [cause.column]), valueText(cause.was)];
       return `${start} ${name} was ${was}, and has since been set to ${valueText(cause.now)}`;
     }
     case "deleted":
@@ -128,8 +117,8 @@ export function effectText(effect: SideEffect): string {
       ? `${cellText(table.name)}: a trigger replaces rows that have the same unique values`
       : `${rowText(table, table.key, key)}: a trigger deletes the row`;
   }
-  const { row, column, value } = effect;
-  const values = `from ${earlierText(row, column)} to ${valueText(value)}`;
+  const { row, column, was, value } = effect;
+  const values = `from ${valueText(was)} to ${valueText(value)}`;
   return `${keyText(row)}: a trigger changes ${namesText(row.table.now, [column])} ${values}`;
 }
 
@@ -142,7 +131,7 @@ export function triggerLines(changes: readonly TriggerChange[]): string[] {
     const name = `${cellText(row.table.now.name)}.${namesText(row.table.now, [column])}`;
     const result = isSetBack ? "it was set back" : "THE TRIGGER'S VALUE REMAINS";
     const examples = group.slice(0, EXAMPLES_MAX).map((one) => {
-      return `  ${keyText(one.row)}: from ${earlierText(one.row, column)} to ${valueText(one.value)}`;
+      return `  ${keyText(one.row)}: from ${valueText(one.was)} to ${valueText(one.value)}`;
     });
     const rows = countText(group.length, "row");
     return [`A trigger changed ${name} in ${rows}, and ${result}:`, ...examples];

@@ -17,13 +17,28 @@ export function rowsIn(path: string, sql: string): unknown[] {
   }
 }
 
-/** Implements the part of the client that an undo uses, with `integers: "bigint"`. */
-export function asDatabase(file: Sqlite.Database): Database {
+export interface LoggedStatement {
+  readonly sql: string;
+  readonly args: readonly unknown[];
+}
+
+/**
+ * Implements the part of the client that an undo uses, with `integers: "bigint"`.
+ * @param onCommit receives the writes of each transaction
+ */
+export function asDatabase(
+  file: Sqlite.Database,
+  onCommit: (writes: LoggedStatement[]) => void,
+): Database {
+  let writes: LoggedStatement[] = [];
   const execute = async (sql: string, args: readonly unknown[] = [], isRaw = false) => {
     const values = args.map((one) => (one instanceof Real ? one.value : one));
     try {
       const statement = file.prepare(sql).safeIntegers();
-      return statement.reader ? statement.raw(isRaw).all(values) : statement.run(values);
+      if (statement.reader) return statement.raw(isRaw).all(values);
+      const result = statement.run(values);
+      writes.push({ sql, args: values });
+      return result;
     } catch (error) {
       if (!(error instanceof Sqlite.SqliteError)) throw error;
       throw new SqlError(error.code, error.message);
@@ -40,10 +55,12 @@ export function asDatabase(file: Sqlite.Database): Database {
     },
   };
   const transaction = async (run: (inside: typeof tx) => Promise<unknown>) => {
+    writes = [];
     file.exec("BEGIN");
     try {
       const result = await run(tx);
       file.exec("COMMIT");
+      onCommit(writes);
       return result;
     } finally {
       if (file.inTransaction) file.exec("ROLLBACK");

@@ -1,17 +1,13 @@
 /** Tests the comparison, the plan, the triggers and the repair of an undo on plain SQLite files. */
 
-import { join } from "node:path";
-import Sqlite from "better-sqlite3";
 import { expect, onTestFinished, test } from "vitest";
 import { BalsaError } from "../../src/model/errors.ts";
 import { OperatorError } from "../../src/model/operator.ts";
-import { LaterWrites } from "../../src/recovery/undo/later-writes.ts";
-import { Mistake } from "../../src/recovery/undo/mistake.ts";
-import { previewUndo, type UndoChoices } from "../../src/recovery/undo/preview.ts";
-import { type RepairOptions, repair, stateIn } from "../../src/recovery/undo/repair.ts";
-import { Undo, type UndoTarget } from "../../src/recovery/undo/undo.ts";
-import { asDatabase, writeFile } from "./plain-files.ts";
+import { repair } from "../../src/recovery/undo/repair.ts";
+import type { UndoTarget } from "../../src/recovery/undo/replay.ts";
+import { Undo } from "../../src/recovery/undo/undo.ts";
 import { recorder, temporaryDirectory } from "./recorder.ts";
+import { mistakeOnFiles } from "./undo-on-files.ts";
 
 const SHOP = `
   CREATE TABLE orders (id INTEGER PRIMARY KEY, state, items DEFAULT 0);
@@ -26,27 +22,10 @@ const COUNTER = `${SHOP};
 
 /** Creates the database before the mistake, after it, and now. */
 async function prepare(schema: string, wrong: string, since = "") {
-  const dir = temporaryDirectory();
-  const write = (name: string, ...scripts: string[]) =>
-    writeFile(join(dir, name), scripts.join(";"));
-  const paths = { before: write("before.db", schema), after: write("after.db", schema, wrong) };
-  const mistake = new Mistake(paths, []);
-  const now = new Sqlite(write("now.db", schema, wrong, since));
-  onTestFinished(() => {
-    mistake.close();
-    now.close();
-  });
-  const db = asDatabase(now);
-  const changes = await mistake.changes(async () => {});
-  const later = new LaterWrites("main", { first: 2, last: 2 }, "balsa");
-  const preview = (tables: string[], choices: Partial<UndoChoices> = {}) => {
-    const all = { tables, trustsIds: false, withoutTriggers: [], ...choices };
-    return previewUndo({ mistake, changes, later }, all, stateIn(db));
-  };
-  const undo = async (tables: string[], options: RepairOptions & Partial<UndoChoices> = {}) =>
-    repair(db, (await preview(tables, options)).inputs, options);
-  const values = (sql: string) => now.prepare(sql).pluck().all();
-  return { db, now, changes, preview, undo, values };
+  const files = await mistakeOnFiles(temporaryDirectory(), schema, wrong);
+  onTestFinished(files.close);
+  files.write(since);
+  return files;
 }
 
 test("the comparison counts the deleted, changed and inserted rows, including cascades", async () => {
@@ -128,12 +107,105 @@ test("a trigger that would delete a row blocks the repair, unless it is kept fro
   expect(values("SELECT name FROM sqlite_schema WHERE type = 'trigger'")).toEqual(["purge"]);
 });
 
-test("the repair plans again, and so sees a write that has arrived since the preview", async () => {
-  const { db, now, preview } = await prepare(SHOP, "UPDATE orders SET state = 'x' WHERE id = 1");
-  const { inputs, plan } = await preview(["orders"]);
+/** Runs a write just before the next transaction takes the lock. */
+function beforeLock({ db, write }: Awaited<ReturnType<typeof prepare>>, sql: string) {
+  const transaction = (run: never) => {
+    write(sql);
+    return db.transaction(run);
+  };
+  return Object.assign(Object.create(db), { transaction });
+}
+
+test("a write of the same value just before the lock is a conflict", async () => {
+  const files = await prepare(SHOP, "UPDATE orders SET state = 'x'");
+  const { planner, plan } = await files.preview(["orders"]);
   expect(plan.conflicts).toEqual([]);
-  now.exec("UPDATE orders SET state = 'sent' WHERE id = 1");
-  expect((await repair(db, inputs, {})).plan.conflicts).toHaveLength(1);
+  const db = beforeLock(files, "UPDATE orders SET state = 'x' WHERE id = 2");
+  await repair(db, planner, { skipConflicts: true });
+  expect(files.values("SELECT state FROM orders")).toEqual(["paid", "x", "open"]);
+});
+
+test("columns that swap their places just before the lock stop the repair", async () => {
+  const schema = "CREATE TABLE t (id INTEGER PRIMARY KEY, a, b); INSERT INTO t VALUES (1, 1, 2)";
+  const files = await prepare(schema, "DELETE FROM t");
+  const { planner } = await files.preview(["t"]);
+  const swap = `ALTER TABLE t DROP a; ALTER TABLE t RENAME b TO a; ALTER TABLE t ADD b`;
+  await expect(repair(beforeLock(files, swap), planner, {})).rejects.toThrow("just altered");
+});
+
+test("a schema change that is rolled back leaves the columns their identity", async () => {
+  const since = `SAVEPOINT s; ALTER TABLE orders DROP state; ROLLBACK TO s; RELEASE s;
+    UPDATE orders SET state = 'x' WHERE id = 2`;
+  const { undo, values } = await prepare(SHOP, "UPDATE orders SET state = 'x'", since);
+  await undo(["orders"], { skipConflicts: true });
+  expect(values("SELECT state FROM orders")).toEqual(["paid", "x", "open"]);
+});
+
+test("a later write is seen under any spelling of a key that ignores case", async () => {
+  const schema =
+    "CREATE TABLE t (k TEXT PRIMARY KEY COLLATE NOCASE, a); INSERT INTO t VALUES ('ann', 1)";
+  const { undo } = await prepare(schema, "UPDATE t SET a = 0", "REPLACE INTO t VALUES ('ANN', 0)");
+  expect((await undo(["t"])).plan.conflicts).toHaveLength(1);
+});
+
+test("a column that was dropped and added again gets the old values only on request", async () => {
+  const since = "ALTER TABLE orders DROP state; ALTER TABLE orders ADD state";
+  const { undo, values } = await prepare(SHOP, "DELETE FROM orders WHERE id = 3", since);
+  await expect(undo(["orders"])).rejects.toThrow(/dropped the columns state.*--trust-ids/);
+  await undo(["orders"], { trustsIds: true });
+  expect(values("SELECT state FROM orders WHERE id = 3")).toEqual(["open"]);
+});
+
+test("an undo across a gap in the history is refused, unless keys and values are trusted", async () => {
+  const { undo, source } = await prepare(SHOP, "UPDATE orders SET state = 'x'");
+  source.gap = { reason: "the archive lacks entry 3", isReplaced: false };
+  await expect(undo(["orders"])).rejects.toThrow(/lacks entry 3.*--trust-ids/);
+  expect((await undo(["orders"], { trustsIds: true })).kind).toBe("committed");
+});
+
+test.each([
+  ["an integer key", "c0 INTEGER PRIMARY KEY"],
+  ["no key", "c0"],
+])(
+  "a table of 2,000 columns with %s gets its rows and values back",
+  async (_, first) => {
+    const names = Array.from({ length: 1_999 }, (_, at) => `c${at + 1}`);
+    const schema = `CREATE TABLE t (${first}, ${names}); INSERT INTO t VALUES
+    ${[1, 2].map((key) => `(${key}, ${names.map((_, at) => at)})`)}`;
+    const wrong = `DELETE FROM t WHERE c0 = 1; UPDATE t SET ${names.map((name) => `${name} = -1`)}`;
+    const { undo, rows } = await prepare(schema, wrong);
+    await undo(["t"]);
+    expect(rows("SELECT * FROM t")).toEqual([1, 2].map((key) => [key, ...names.keys()]));
+  },
+  60_000,
+);
+
+const NOTES = `CREATE TABLE note (id INTEGER PRIMARY KEY, body);
+  CREATE TRIGGER added AFTER INSERT ON note
+    BEGIN INSERT INTO search (rowid, body) VALUES (new.id, new.body); END;`;
+const REMOVED = `CREATE TRIGGER removed AFTER DELETE ON note
+  BEGIN INSERT INTO search (search, rowid, body) VALUES ('delete', old.id, old.body); END;`;
+
+test.each([
+  ["its triggers maintain", REMOVED, "DELETE FROM note", "", [], []],
+  ["has missed a DELETE", "", "DELETE FROM note", "", [], ["search"]],
+  ["has missed a DROP", REMOVED, "DROP TABLE note", NOTES, [], ["search"]],
+  ["has its trigger turned off", REMOVED, "DELETE FROM note", "", ["added"], ["search"]],
+])("a full-text index that %s is right afterwards", async (_, more, wrong, since, off, rebuilt) => {
+  const schema = `CREATE VIRTUAL TABLE search USING fts5 (body, content = note, content_rowid = id);
+    ${NOTES} ${more} INSERT INTO note VALUES (1, 'red apple'), (2, 'green pear')`;
+  const { preview, undo, write, values } = await prepare(schema, wrong, since);
+  expect((await preview(["note"], { withoutTriggers: off })).indexes).toEqual(rebuilt);
+  await undo(["note"], { withoutTriggers: off });
+  write("INSERT INTO search (search, rank) VALUES ('integrity-check', 1)");
+  expect(values("SELECT rowid FROM search('pear')")).toEqual([2]);
+});
+
+test("a trigger may not add a dropped table's rows again to an index that cannot be rebuilt", async () => {
+  const schema = `CREATE VIRTUAL TABLE search USING fts5 (body, content = ''); ${NOTES}
+    INSERT INTO note VALUES (1, 'red apple')`;
+  const { undo } = await prepare(schema, "DROP TABLE note", NOTES);
+  await expect(undo(["note"])).rejects.toThrow("Add --without-trigger added");
 });
 
 test.each([

@@ -1,15 +1,17 @@
 /**
  * `balsa database undo`: brings back the rows and values that a mistake has deleted or overwritten,
- * and keeps the later writes (docs/decisions/operations.md#undoing-a-mistake).
+ * and keeps the later writes (docs/decisions/undo.md).
  */
 
 import { type Command, InvalidArgumentError, Option } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
+import type { Database } from "../../client/index.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
 import { foldCase } from "../../model/tokenizer.ts";
-import type { WriteRange } from "../../recovery/undo/later-writes.ts";
+import type { WriteRange } from "../../recovery/undo/history.ts";
+import type { Comparison } from "../../recovery/undo/lost-rows.ts";
 import type { Conflict } from "../../recovery/undo/plan.ts";
 import type { UndoPreview } from "../../recovery/undo/preview.ts";
 import type { RepairOptions, RepairOutcome } from "../../recovery/undo/repair.ts";
@@ -71,7 +73,7 @@ export function defineUndo(command: Command, output: Output): void {
       "tables to restore; without any, it lists those that the write changed",
     )
     .option("--skip-conflicts", "leave out what conflicts with later writes, and restore the rest")
-    .option("--trust-ids", 'treat a row that "may be a new one" as the row that had its key')
+    .option("--trust-ids", "identify rows and columns by their keys and names where the log cannot")
     .option(
       "--without-trigger <name>",
       "do not fire this trigger; can be repeated",
@@ -98,41 +100,56 @@ function parseRange(text: string): WriteRange {
 }
 
 async function undo(request: UndoRequest): Promise<void> {
-  const { name, range, tables, options, output } = request;
+  const { name, range, options, output } = request;
   checkDatabaseName(name);
   const past = await choosePastArchive(name, options, output);
   const [target, onEvent] = [{ past, name, range, program: PROGRAM }, showEvents(output)];
   const found = await findMistake(target, onEvent);
   if (found !== null) printMistake(found.oldest, found.count, request);
   const steps = new Undo(target, onEvent);
-  await steps.readLater();
-  await withDatabases(options, async (cluster) => {
-    const db = cluster
-      .database(name)
-      .with({ integers: "bigint", idleMs: options.deadlineMs, totalMs: options.deadlineMs });
-    await db.ready();
-    const preview = await withInterrupt(UNCHANGED, async (signal) => {
-      const extensions = readExtensions(options.extension ?? []).map(learnNames);
-      const comparison = await steps.compare({ ...options, extensions }, signal);
-      printList(output, "It changed:", comparison.changes.map(changeText));
-      const { withoutTrigger: withoutTriggers = [], trustIds: trustsIds = false } = options;
-      return steps.preview(db, comparison, { tables, trustsIds, withoutTriggers }, signal);
-    });
-    printPreview(preview, output);
-    const { writes, conflicts } = preview.plan;
-    if (writes.size === 0 && conflicts.length === 0) return;
-    if (options.skipConflicts !== true) refuseConflicts(conflicts, options);
-    const question = `this writes ${countText(writes.size, "row")} to the database ${name}`;
-    if (options.yes !== true && writes.size > 0)
-      await withInterrupt(UNCHANGED, (signal) =>
-        untilInterrupt(signal, confirm(question, name, output)),
-      );
-    await steps.readLater();
-    const outcome = await withInterrupt(OUTCOME_UNKNOWN, (signal) =>
-      steps.write(db, preview, options, signal),
+  try {
+    const extensions = readExtensions(options.extension ?? []).map(learnNames);
+    const comparison = await withInterrupt(UNCHANGED, (signal) =>
+      steps.compare({ ...options, extensions }, signal),
     );
-    await printOutcome(outcome, preview, request);
-  }).finally(() => steps.close());
+    printList(output, "It changed:", comparison.changes.map(changeText));
+    await withDatabases(options, (cluster) => {
+      const { deadlineMs } = options;
+      const db = cluster
+        .database(name)
+        .with({ integers: "bigint", idleMs: deadlineMs, totalMs: deadlineMs });
+      return confirmAndRepair(db, steps, comparison, request);
+    });
+  } finally {
+    await steps.close();
+  }
+}
+
+async function confirmAndRepair(
+  db: Database,
+  steps: Undo,
+  comparison: Comparison,
+  request: UndoRequest,
+): Promise<void> {
+  const { name, tables, options, output } = request;
+  const { withoutTrigger: withoutTriggers = [], trustIds: trustsIds = false } = options;
+  await db.ready();
+  const preview = await withInterrupt(UNCHANGED, (signal) =>
+    steps.preview(db, comparison, { tables, trustsIds, withoutTriggers }, signal),
+  );
+  printPreview(preview, output);
+  const { writes, conflicts } = preview.plan;
+  if (writes.size === 0 && conflicts.length === 0) return;
+  if (options.skipConflicts !== true) refuseConflicts(conflicts, options);
+  const question = `this writes ${countText(writes.size, "row")} to the database ${name}`;
+  if (options.yes !== true && writes.size > 0)
+    await withInterrupt(UNCHANGED, (signal) =>
+      untilInterrupt(signal, confirm(question, name, output)),
+    );
+  const outcome = await withInterrupt(OUTCOME_UNKNOWN, (signal) =>
+    steps.write(db, preview, options, signal),
+  );
+  await printOutcome(outcome, preview, request);
 }
 
 function printMistake(
@@ -149,13 +166,18 @@ function printMistake(
   output.err(`warning: this range has ${writes}, and all count as the mistake, even the app's\n`);
 }
 
-function printPreview({ plan, triggers, others, warnings }: UndoPreview, output: Output): void {
+function printPreview(
+  { plan, triggers, indexes, others, warnings }: UndoPreview,
+  output: Output,
+): void {
   printList(output, "Conflicts with later writes:", plan.conflicts.map(conflictText));
   printList(output, "To be restored:", planLines(plan));
   if (triggers.length > 0)
     output.out(
       `Triggers that will fire: ${triggers.map(({ name }) => cellText(name)).join(", ")}\n`,
     );
+  if (indexes.length > 0)
+    output.out(`Full-text indexes that will be rebuilt: ${indexes.map(cellText).join(", ")}\n`);
   const left = others.map(
     ({ name, isWritten }) => cellText(name) + (isWritten ? " (triggers write to it)" : ""),
   );
@@ -186,7 +208,7 @@ function refuseConflicts(conflicts: readonly Conflict[], { trustIds }: UndoOptio
     kinds.has("rejected") &&
       "If a trigger has violated the constraint, for example by raising a counter, add --without-trigger.",
     conflicts.some(isFilled) &&
-      "If a migration has filled the new column, first set it to its default, or to NULL if that is an expression.",
+      "If a migration has filled the new column, drop it, and add it again with a constant default.",
   ].filter((line) => line !== false);
   throw new CliError(EXIT.failed, linesOf(lines.join("\n")));
 }
@@ -228,7 +250,7 @@ async function printOutcome(
       outcome.effects.map(effectText),
     );
     for (const line of triggerLines(outcome.changes)) output.out(`${line}\n`);
-    for (const table of await tablesToRecount(preview.inputs.mistake, outcome.plan))
+    for (const table of await tablesToRecount(preview.planner.inputs.mistake, outcome.plan))
       output.err(`warning: if ${table} has a counter, it may include skipped rows; recount it\n`);
     printList(output, "Restored:", planLines(outcome.plan));
   } else output.out("Nothing was restored.\n");

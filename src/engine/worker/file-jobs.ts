@@ -23,7 +23,13 @@ import { readCatalogState } from "./catalog-file.ts";
 import { digestFile, openRound, prepareRound } from "./digest-jobs.ts";
 import { finishReceiving, useOwnFile, verifyAndUnpack } from "./receive-pack.ts";
 import { refreshCopy } from "./refresh-copy.ts";
-import { describeRollForward, endRollForward, rollForward } from "./roll-forward-jobs.ts";
+import {
+  describeRollForward,
+  endRollForward,
+  readTracked,
+  rollForward,
+  trackRollForward,
+} from "./roll-forward-jobs.ts";
 import { compactFile, writeBack } from "./vacuum-jobs.ts";
 
 const JOBS = {
@@ -56,6 +62,8 @@ const JOBS = {
   stripForSeed,
   rollForward,
   describeRollForward,
+  trackRollForward,
+  readTracked,
   endRollForward,
 };
 

@@ -4,6 +4,12 @@ import type { KnownExtension } from "../../model/extension.ts";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
+import type { ColumnId, Layout } from "../shared/history/lineage.ts";
+import {
+  type TrackedState,
+  type TrackedTable,
+  WriteTracker,
+} from "../shared/history/write-tracker.ts";
 import { EngineFault } from "../shared/sqlite/engine-fault.ts";
 import { RollForward } from "./roll-forward.ts";
 
@@ -79,6 +85,35 @@ export function describeRollForward({
     checkedIndex: run.checkedIndex(database),
     databases: run.catalog(),
   };
+}
+
+/** Begins a roll-forward that records the writes to one database in the `RowLog` at `logPath`. */
+export function trackRollForward(
+  job: {
+    path: string;
+    id: number;
+    logPath: string;
+    tables: readonly TrackedTable[];
+    layout: Layout;
+  },
+  extensions: readonly KnownExtension[],
+): void {
+  const tracker = new WriteTracker(job.logPath, job.tables, job.layout);
+  rollForwards.set(job.path, new RollForward(job.path, extensions, { id: job.id, tracker }));
+}
+
+/**
+ * Makes the recorded writes readable.
+ * @param watched ends the mistake; see `WriteTracker.endMistake`
+ * @returns null if the process that recorded them has crashed
+ */
+export function readTracked(job: {
+  path: string;
+  watched?: ReadonlyMap<string, readonly ColumnId[]>;
+}): TrackedState | null {
+  const tracker = rollForwards.get(job.path)?.tracked?.tracker;
+  if (job.watched !== undefined) tracker?.endMistake(job.watched);
+  return tracker?.flush() ?? null;
 }
 
 export function endRollForward(path: string): void {

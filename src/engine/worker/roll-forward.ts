@@ -18,6 +18,7 @@ import { contentCodec } from "../shared/ipc/node-actions.ts";
 import { unknownEntryError } from "../shared/ipc/roll-forward-errors.ts";
 import type { CatalogRow } from "../shared/tables/catalog.ts";
 import { StateMachine } from "../writer/state-machine/state-machine.ts";
+import type { StateMachineOptions } from "../writer/state-machine/state-machine-options.ts";
 import { ContentSnapshot } from "./content-snapshot.ts";
 
 /** The WAL size that triggers a checkpoint. */
@@ -27,6 +28,7 @@ export class RollForward {
   readonly #path: string;
   readonly #extensions: readonly KnownExtension[];
   readonly #engine: StateMachine;
+  readonly tracked: StateMachineOptions["tracked"];
   /**
    * A snapshot of the content at the start of a content check, held until the log provides the
    * expected digest.
@@ -39,10 +41,17 @@ export class RollForward {
   #taken: EntryId | null = null;
 
   /** @throws EngineFault if the file is not a node's database */
-  constructor(path: string, extensions: readonly KnownExtension[] = []) {
+  constructor(
+    path: string,
+    extensions: readonly KnownExtension[] = [],
+    tracked?: StateMachineOptions["tracked"],
+  ) {
     this.#path = path;
     this.#extensions = extensions;
-    this.#engine = new StateMachine({ path, extensions, isSkipped: (id) => this.#skipped.has(id) });
+    this.tracked = tracked;
+    const isSkipped = (id: number) => this.#skipped.has(id);
+    const applying = tracked && ((index: number) => tracked.tracker.applying(index));
+    this.#engine = new StateMachine({ path, extensions, isSkipped, tracked, applying });
   }
 
   /**
@@ -143,6 +152,7 @@ export class RollForward {
     this.#endSnapshot();
     // A database may already have later entries.
     if (index <= this.#engine.state.originIndex) return;
+    if (this.tracked?.tracker.changesDigests === true) return;
     const snapshot = new ContentSnapshot(this.#path, this.#extensions, from);
     this.#check = { index, snapshot };
     snapshot.open();
@@ -174,6 +184,7 @@ export class RollForward {
   close(): void {
     this.#endSnapshot();
     this.#engine.close();
+    this.tracked?.tracker.close();
   }
 }
 

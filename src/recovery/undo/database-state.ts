@@ -3,18 +3,25 @@
  * database in the cluster.
  */
 
-import { ROWID_NAMES, type StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import { type ColumnId, type Lineage, ROWID } from "../../engine/shared/history/lineage.ts";
+import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
+import {
+  moduleOf,
+  ROWID_NAMES,
+  type StoredValue,
+} from "../../engine/shared/sqlite/table-reader.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { PARAMETERS_MAX } from "../../model/limits.ts";
-import { foldCase, quoteName } from "../../model/tokenizer.ts";
+import {
+  foldCase,
+  isOperator,
+  nameAt,
+  quoteName,
+  tokenize,
+  wordOf,
+} from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { groupsOf } from "../../std/groups.ts";
-
-/** A column's name in lower case, or `ROWID`. */
-export type ColumnId = string;
-
-/** The implicit rowid, whatever its name is. No column's name contains NUL. */
-export const ROWID: ColumnId = "\0rowid";
 
 export interface TableColumn {
   readonly name: string;
@@ -28,13 +35,17 @@ export interface TableColumn {
 export interface DeclaredForeignKey {
   readonly columns: readonly ColumnId[];
   readonly parent: string;
+  /** The parent's `origin`. */
+  readonly parentOrigin: string | null;
   /** Null if the key references the parent's primary key without naming it. */
   readonly parentColumns: readonly ColumnId[] | null;
-  readonly cascades: boolean;
 }
 
+/** A table in one state. A column has the same id in all states, even if it has been renamed. */
 export interface TableSchema {
   readonly name: string;
+  /** Its name before the mistake in lower case, or null if it did not exist then. */
+  readonly origin: string | null;
   readonly sql: string;
   /** The columns, including the implicit rowid if it can be read. */
   readonly columns: ReadonlyMap<ColumnId, TableColumn>;
@@ -62,18 +73,47 @@ export type RunQuery = (sql: string, args: readonly Value[]) => Promise<Value[][
 type IndexPart = [index: string, origin: string, column: string | null, collation: string];
 
 /** The most rows and bytes in one statement. */
-const CHUNK = { rows: 2_000, bytes: 1024 * 1024 };
+export const CHUNK = { rows: 2_000, bytes: 1024 * 1024 };
 const CHUNKS_IN_FLIGHT = 4;
+/** `select` needs two of SQLite's 2,000 result columns for each value. */
+const SELECTED_MAX = 999;
 /** The size of a parameter in a request, apart from its text or blob. */
 const VALUE_BYTES = 8;
 
 export class DatabaseState {
   readonly query: RunQuery;
   readonly #tables = new Map<string, TableSchema | null>();
+  readonly #lineage: Lineage | null;
+  readonly #isLocal: boolean;
   #encoding: string | null = null;
 
-  constructor(query: RunQuery) {
+  /**
+   * @param lineage null if tables and columns have the names that they had before the mistake
+   * @param isLocal whether `query` replaces invalid text with U+FFFD, as better-sqlite3 does
+   */
+  constructor(query: RunQuery, lineage: Lineage | null, isLocal = false) {
     this.query = query;
+    this.#lineage = lineage;
+    this.#isLocal = isLocal;
+  }
+
+  /** Returns what has become of a table from before the mistake, or null if it is gone. */
+  async successorOf(before: TableSchema): Promise<TableSchema | null> {
+    const known = this.#lineage?.find(({ origin }) => origin === before.origin);
+    const table = known?.exists === false ? null : await this.table(known?.name ?? before.name);
+    // The rowid remains the key of a table that has since got a unique index.
+    if (table === null || !before.key.includes(ROWID) || !table.columns.has(ROWID)) return table;
+    return { ...table, key: [ROWID], isKeyRowid: true };
+  }
+
+  /** Returns a table's origin, and a function that maps the names of its columns to their ids. */
+  #identify(table: string): [origin: string | null, idOf: (name: string) => ColumnId] {
+    if (this.#lineage === null) return [foldCase(table), foldCase];
+    const known = this.#lineage.find(({ name, exists }) => exists && name === foldCase(table));
+    if (known === undefined) return [null, foldCase];
+    const columns = [...known.columns].filter(([, { exists }]) => exists);
+    const ids = new Map(columns.map(([id, { name }]) => [name, id]));
+    return [known.origin, (name) => ids.get(foldCase(name)) ?? `\0new ${foldCase(name)}`];
   }
 
   /** Returns null if there is no such table. */
@@ -106,29 +146,28 @@ export class DatabaseState {
       ),
       // This pragma accepts the name of a table only if that has no rowid.
       ask("SELECT 1 FROM pragma_index_info(?)"),
-      ask<[id: bigint, parent: string, from: string, to: string | null, onDelete: string]>(
-        `SELECT id, "table", "from", "to", on_delete FROM pragma_foreign_key_list(?) ORDER BY id, seq`,
+      ask<[id: bigint, parent: string, from: string, to: string | null]>(
+        `SELECT id, "table", "from", "to" FROM pragma_foreign_key_list(?) ORDER BY id, seq`,
       ),
     ]);
     if (found === undefined) return null;
+    const [origin, idOf] = this.#identify(wanted);
     const columns = new Map<ColumnId, TableColumn>();
     for (const [name, type, defaultSql, , hidden] of declared)
       if (hidden !== 1n)
-        columns.set(foldCase(name), { name, type, defaultSql, isGenerated: hidden > 1n });
+        columns.set(idOf(name), { name, type, defaultSql, isGenerated: hidden > 1n });
     const primary = declared
       .filter(([, , , pk]) => pk > 0n)
       .sort((one, other) => Number(one[3] - other[3]))
-      .map(([name]) => foldCase(name));
+      .map(([name]) => idOf(name));
     const required = declared.flatMap(([name, , , , hidden, notNull]) =>
       notNull === 1n && hidden === 0n ? [name] : [],
     );
     const index =
       primary.length > 0
-        ? indexed.filter(([, origin]) => origin === "pk")
+        ? indexed.filter(([, source]) => source === "pk")
         : identifyingIndex(indexed, required, declared.length);
-    const collations = new Map(
-      index.map(([, , name, collation]) => [foldCase(name ?? ""), collation]),
-    );
+    const collations = new Map(index.map(([, , name, collation]) => [idOf(name ?? ""), collation]));
     const key = primary.length > 0 ? primary : [...collations.keys()];
     const isKeyRowid = index.length === 0 && withoutRowid.length === 0;
     const rowid = ROWID_NAMES.find((one) => declared.every(([name]) => foldCase(name) !== one));
@@ -136,16 +175,18 @@ export class DatabaseState {
       columns.set(ROWID, { name: rowid, type: "", defaultSql: null, isGenerated: false });
     const foreignKeys = [...new Set(references.map(([id]) => id))].map((id): DeclaredForeignKey => {
       const parts = references.filter((part) => part[0] === id);
-      const [, parent = "", , to, onDelete] = parts[0] ?? [];
+      const [, parent = "", , to] = parts[0] ?? [];
+      const [parentOrigin, parentIdOf] = this.#identify(parent);
       return {
-        columns: parts.map((part) => foldCase(part[2])),
+        columns: parts.map((part) => idOf(part[2])),
         parent,
-        parentColumns: to === null ? null : parts.map((part) => foldCase(part[3] ?? "")),
-        cascades: onDelete === "CASCADE",
+        parentOrigin,
+        parentColumns: to === null ? null : parts.map((part) => parentIdOf(part[3] ?? "")),
       };
     });
     return {
       name: found[0],
+      origin,
       sql: found[1],
       columns,
       key: key.length > 0 || rowid === undefined ? key : [ROWID],
@@ -166,6 +207,11 @@ export class DatabaseState {
   ): Promise<StoredRow[]> {
     this.#encoding ??= `${(await this.query("PRAGMA encoding", []))[0]?.[0]}`;
     const encoding = this.#encoding;
+    if (this.#isLocal && encoding === "UTF-8") {
+      const plain = await this.query(`SELECT ${expressions.join(", ")} ${rest}`, args);
+      const isLossy = (value: Value) => typeof value === "string" && value.includes("\uFFFD");
+      if (!plain.some((row) => row.some(isLossy))) return plain;
+    }
     // A string would lose the bytes of invalid text.
     const results = expressions.map(
       (one) =>
@@ -206,6 +252,11 @@ export class DatabaseState {
     columns: readonly ColumnId[],
     by = table.key,
   ): Promise<(StoredRow | null)[]> {
+    if (columns.length > SELECTED_MAX) {
+      const left = await this.find(table, keys, columns.slice(0, SELECTED_MAX), by);
+      const right = await this.find(table, keys, columns.slice(SELECTED_MAX), by);
+      return left.map((row, at) => (row && right[at] ? [...row, ...right[at]] : null));
+    }
     const found: (StoredRow | null)[] = keys.map(() => null);
     const expressions = ["v.column1", ...columns.map((id) => columnSql(table, id, "t"))];
     const match = matchSql(table, by, "t", (_, at) => `v.column${at + 2}`);
@@ -248,14 +299,24 @@ function identifyingIndex(
   return indexes.sort((one, other) => textOf(one).localeCompare(textOf(other)))[0] ?? [];
 }
 
-/** Keeps the rowid as the key of a table that has since got a unique index. */
-export function withKeyOf(earlier: TableSchema, table: TableSchema | null): TableSchema | null {
-  if (table === null || !earlier.key.includes(ROWID) || !table.columns.has(ROWID)) return table;
-  return { ...table, key: [ROWID], isKeyRowid: true };
+/** Returns the collation of each column of the key, in lower case. */
+export function keyCollations({ key, collations }: TableSchema): string[] {
+  return key.map((id) => foldCase(collations.get(id) ?? "binary"));
 }
 
-export function isVirtual({ sql }: Pick<TableSchema, "sql">): boolean {
-  return /^CREATE VIRTUAL/i.test(sql);
+/** Returns the `content` option of a full-text table that does not store its own text, or null. */
+export function contentOf(sql: string): string | null {
+  if (!isVirtual({ sql }) || !/^fts[45]$/i.test(moduleOf(sql) ?? "")) return null;
+  const tokens = tokenize(sql);
+  const option = tokens.findIndex(
+    (token, at) => nameAt(sql, token) === "content" && isOperator(sql, tokens[at + 1], "="),
+  );
+  return option < 0 ? null : (nameAt(sql, tokens[option + 2]) ?? "");
+}
+
+export function hasWords({ sql }: TableSchema, ...wanted: readonly string[]): boolean {
+  const words = tokenize(sql).map((token) => wordOf(sql, token));
+  return words.some((_, start) => wanted.every((word, at) => words[start + at] === word));
 }
 
 /** Returns the columns that a write can set. */
@@ -355,9 +416,12 @@ export function* chunksOf<T>(items: Iterable<T>, valuesOf: (item: T) => StoredRo
 }
 
 /** Sends the next chunks while the node works on one, which shortens the time under the lock. */
-export async function inParallel<T>(chunks: Generator<T>, send: (chunk: T) => Promise<void>) {
+export async function inParallel<T>(
+  chunks: Generator<T> | AsyncGenerator<T>,
+  send: (chunk: T) => Promise<void>,
+) {
   const work = async () => {
-    for (const chunk of chunks) await send(chunk);
+    for await (const chunk of chunks) await send(chunk);
   };
   await Promise.all(Array.from({ length: CHUNKS_IN_FLIGHT }, work));
 }

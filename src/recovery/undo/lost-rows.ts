@@ -1,52 +1,61 @@
 /**
- * Reads the rows that a mistake has deleted or changed in the named tables, and the parents that
- * they referenced. None of this depends on later writes, so it is read once, without a lock.
+ * Lists the rows that a mistake has deleted or changed in the named tables, and the parents that
+ * they referenced. Only their keys stay in memory, and their values are read a page at a time.
  */
 
 import { getHeapStatistics } from "node:v8";
+import { type ColumnId, ROWID, type TableLineage } from "../../engine/shared/history/lineage.ts";
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { DEFAULT_LIMITS } from "../../model/limits.ts";
-import { OperatorError } from "../../model/operator.ts";
-import { foldCase } from "../../model/tokenizer.ts";
 import { formatBytes } from "../../std/format-bytes.ts";
+import { groupsOf } from "../../std/groups.ts";
 import {
   bytesOf,
-  type ColumnId,
-  chunksOf,
+  CHUNK,
   type DatabaseState,
   type DeclaredForeignKey,
   fingerprintOf,
-  ROWID,
   type StoredRow,
   storedColumns,
   type TableSchema,
-  withKeyOf,
 } from "./database-state.ts";
-import type { LaterWrites } from "./later-writes.ts";
+import type { WriteHistory } from "./history.ts";
 import type { Mistake, TableChange } from "./mistake.ts";
+import { OTHERWISE, refusal, tooLarge } from "./refusals.ts";
 
 /** A table in the three states. */
 export interface UndoTable {
   readonly before: TableSchema;
   readonly after: TableSchema | null;
   readonly now: TableSchema;
+  /** How `now` descends from `before`, if that is known. */
+  readonly lineage: TableLineage | undefined;
   /** The stored columns that it had before the mistake and still has. */
   readonly columns: readonly ColumnId[];
+  /** Those that the mistake has changed in any row. */
+  readonly changed: readonly ColumnId[];
   /** The rows to restore, and the parents of such rows, by the fingerprint of their key. */
   readonly rows: Map<string, PastRow>;
+  /** Returns the values of rows that have the same `columns`. */
+  read(state: "before" | "after", rows: readonly PastRow[]): Promise<StoredRow[]>;
 }
 
 /** A row from before the mistake. */
 export interface PastRow {
   readonly table: UndoTable;
   readonly key: StoredRow;
-  /** The columns of `before` and `after`. Many rows share one array. */
+  /** The table's `columns` if the mistake has deleted the row, and otherwise its `changed`. */
   readonly columns: readonly ColumnId[];
-  readonly before: StoredRow;
-  /** Null if the mistake has deleted the row. */
-  readonly after: StoredRow | null;
+  readonly isDeleted: boolean;
   /** False for a row that is only read as a parent. */
   readonly isWanted: boolean;
+}
+
+/** Rows of one table, with the values that these columns had before the mistake. */
+export interface RowPage {
+  readonly rows: readonly PastRow[];
+  readonly columns: readonly ColumnId[];
+  readonly values: readonly StoredRow[];
 }
 
 /** The rows that referenced one parent before the mistake, and have lost that reference. */
@@ -66,64 +75,66 @@ export interface LostRows {
   readonly references: readonly Reference[];
 }
 
-/** A low estimate of the heap that a row needs until the end, apart from its text and blobs. */
-const HEAP_BYTES = { row: 1_000, value: 100 };
-const OTHERWISE = "get a copy with balsa database rewind, and repair the table with SQL";
+/** What is known about a mistake and the time since. */
+export interface Comparison {
+  readonly mistake: Mistake;
+  readonly changes: readonly TableChange[];
+  readonly history: WriteHistory;
+}
+
+/** A low estimate of the heap that a row needs until the end. */
+const ROW_HEAP_BYTES = 300;
+const FIRST_PAGE_ROWS = 8;
 
 /** @throws BalsaError if the rows cannot be restored exactly, or in one transaction */
 export function readLostRows(
-  mistake: Mistake,
-  changes: { readonly all: readonly TableChange[]; readonly named: readonly TableChange[] },
+  comparison: Comparison,
+  named: readonly TableChange[],
   now: DatabaseState,
-  later: LaterWrites,
+  trustsIds: boolean,
 ): Promise<LostRows> {
-  return new LostRowReader(mistake, changes.all, now, later).read(changes.named);
+  return new LostRowReader(comparison, now, trustsIds).read(named);
 }
 
-export function tooLarge(what: string): OperatorError {
-  const advice =
-    "Name fewer tables at a time, parents first, or raise the nodes' --max-transaction-bytes, " +
-    "or use balsa database rewind --replace";
-  return new OperatorError("REFUSED", `${what}; nothing was changed. ${advice}`);
-}
-
-/** @param schema the statements that defined the table before the mistake */
-export function refusal(table: string, why: string, schema: readonly string[] = []): OperatorError {
-  const message = `nothing was changed, because ${table} cannot be restored: ${why}`;
-  if (schema.length === 0) return new OperatorError("REFUSED", message);
-  const lines = schema.flatMap((sql) => `${sql};`.split("\n")).map((line) => `  ${line}\n`);
-  return new OperatorError("REFUSED", [`${message}. It was:\n`, lines]);
+/** Reads the earlier values of rows, in pages that grow as long as the values are small. */
+export async function* pagesOf(all: Iterable<PastRow>): AsyncGenerator<RowPage> {
+  for (const [columns, group] of groupsOf(all, (row) => row.columns))
+    for (let [start, size] = [0, FIRST_PAGE_ROWS]; start < group.length; ) {
+      const rows = group.slice(start, start + size);
+      const values = await (rows[0] as PastRow).table.read("before", rows);
+      const bytes = values.reduce((sum, row) => sum + bytesOf(row), 1);
+      start += size;
+      size = Math.min(4 * size, CHUNK.rows, Math.ceil((size * CHUNK.bytes) / bytes));
+      yield { rows, columns, values };
+    }
 }
 
 class LostRowReader {
   readonly #mistake: Mistake;
   readonly #changes: readonly TableChange[];
+  readonly #history: WriteHistory;
   readonly #now: DatabaseState;
-  readonly #later: LaterWrites;
-  readonly #tables = new Map<string, UndoTable>();
-  readonly #heapBytesMax = getHeapStatistics().heap_size_limit;
-  #heapBytes = 0;
+  readonly #trustsIds: boolean;
+  /** By their origins. */
+  readonly #tables = new Map<string | null, UndoTable>();
 
-  constructor(
-    mistake: Mistake,
-    changes: readonly TableChange[],
-    now: DatabaseState,
-    later: LaterWrites,
-  ) {
+  constructor({ mistake, changes, history }: Comparison, now: DatabaseState, trustsIds: boolean) {
     this.#mistake = mistake;
     this.#changes = changes;
+    this.#history = history;
     this.#now = now;
-    this.#later = later;
+    this.#trustsIds = trustsIds;
   }
 
   async read(changes: readonly TableChange[]): Promise<LostRows> {
     const named: [TableChange, UndoTable][] = [];
     for (const change of changes) named.push([change, await this.#check(change)]);
+    requireHeap(changes.reduce((sum, { deleted, changed }) => sum + deleted + changed, 0));
     for (const [change, table] of named) {
       if (change.deleted > 0)
-        await this.#add(table, await this.#mistake.keys(change, "deleted"), null, true);
+        addRows(table, await this.#mistake.keys(change, "deleted"), true, true);
       if (change.changed > 0)
-        await this.#add(table, await this.#mistake.keys(change, "changed"), change.columns, true);
+        addRows(table, await this.#mistake.keys(change, "changed"), false, true);
     }
     let references: Reference[] = [];
     for (const [, table] of named)
@@ -134,41 +145,36 @@ class LostRowReader {
 
   /** Checks that the table can take the rows as they were. */
   async #check(change: TableChange): Promise<UndoTable> {
-    const { before, after, deleted, changed, obstacle } = change;
+    const { before, deleted, obstacle } = change;
     if (obstacle !== null) throw refusal(before.name, `${obstacle}. Leave it out, or ${OTHERWISE}`);
     const table = await this.#table(before);
     const needed = (deleted > 0 ? storedColumns(before) : change.columns).filter(
       (id) => id !== ROWID,
     );
+    const listOf = (ids: ColumnId[]) => ids.map((id) => before.columns.get(id)?.name).join(", ");
     const missing = needed.filter((id) => !table.columns.includes(id));
     if (missing.length > 0) {
-      const list = missing.map((id) => before.columns.get(id)?.name).join(", ");
-      const advice = "Add them again, or rename them back, and repeat the command";
-      throw refusal(before.name, `it no longer has the columns ${list}. ${advice}`, [before.sql]);
+      const why = `it no longer has the columns ${listOf(missing)}`;
+      throw refusal(before.name, `${why}. Add them again, and repeat the command`, [before.sql]);
     }
-    if (after !== null && before.key.includes(ROWID) && this.#later.mayHaveRebuilt(before.name)) {
-      const why = "it has no primary key, and its rowids may have changed since";
-      throw refusal(before.name, `${why}. Leave it out, or ${OTHERWISE}`);
+    const doubtful = needed.filter((id) => table.lineage?.columns.get(id)?.isDoubtful);
+    if (doubtful.length > 0 && !this.#trustsIds) {
+      const why = `a later write has dropped the columns ${listOf(doubtful)}, and others have their names now`;
+      throw refusal(before.name, `${why}. If they mean the same, add --trust-ids`, [before.sql]);
     }
-    const values = deleted * needed.length + 2 * changed * change.columns.length;
-    this.#useHeap((deleted + changed) * HEAP_BYTES.row + values * HEAP_BYTES.value);
     return table;
   }
 
   async #table(before: TableSchema): Promise<UndoTable> {
-    const { name } = before;
-    const known = this.#tables.get(foldCase(name));
+    const { name, origin } = before;
+    const known = this.#tables.get(origin);
     if (known !== undefined) return known;
-    const after = withKeyOf(before, await this.#mistake.after.table(name));
-    const now = withKeyOf(before, await this.#now.table(name));
+    const after = await this.#mistake.after.successorOf(before);
+    const now = await this.#now.successorOf(before);
     if (now === null) {
-      const advice =
-        "Rename it back, or stop the app so that new rows do not take the old ids, and create it again";
-      throw refusal(
-        name,
-        `it does not exist now. ${advice}`,
-        await this.#mistake.definitionOf(name),
-      );
+      const advice = "Stop the app so that new rows do not take the old ids, and create it again";
+      const definition = await this.#mistake.definitionOf(name);
+      throw refusal(name, `it does not exist now. ${advice}`, definition);
     }
     const isSameKey = ({ key }: TableSchema) => key.length > 0 && `${key}` === `${before.key}`;
     if (!isSameKey(now) || !isSameKey(after ?? now))
@@ -177,51 +183,47 @@ class LostRowReader {
         `its primary key or unique index is no longer the same. Change that back, or ${OTHERWISE}`,
         [before.sql],
       );
-    const columns = storedColumns(before).filter((id) => storedColumns(now).includes(id));
-    const table = { before, after, now, columns, rows: new Map() };
-    this.#tables.set(foldCase(name), table);
+    const lineage = this.#history.lineage?.find((one) => one.origin === origin);
+    const mayBeRebuilt = lineage?.isDoubtful === true || !this.#history.isComplete;
+    if (mayBeRebuilt && after !== null && before.key.includes(ROWID)) {
+      const why = "it has no primary key, and its rowids may have changed since";
+      throw refusal(name, `${why}. Leave it out, or ${OTHERWISE}`);
+    }
+    if (mayBeRebuilt && !this.#trustsIds) {
+      const why = "a later write has put a table with other keys in its place";
+      throw refusal(name, `${why}. If a key still means the same row, add --trust-ids`);
+    }
+    const stored = new Set(storedColumns(now));
+    const columns = storedColumns(before).filter((id) => stored.has(id));
+    const change = this.#changes.find((one) => one.before === before);
+    const changed = change?.columns.filter((id) => stored.has(id)) ?? [];
+    const table: UndoTable = {
+      ...{ before, after, now, lineage, columns, changed, rows: new Map() },
+      read: (state, rows) => this.#read(table, state, rows),
+    };
+    this.#tables.set(origin, table);
     return table;
   }
 
-  /** @param changed the columns to read of rows that have survived, or null for deleted rows */
-  async #add(
-    table: UndoTable,
-    keys: readonly StoredRow[],
-    changed: readonly ColumnId[] | null,
-    isWanted: boolean,
-  ): Promise<void> {
-    const columns = changed ?? table.columns;
+  async #read(
+    { before, after, now }: UndoTable,
+    state: "before" | "after",
+    rows: readonly PastRow[],
+  ): Promise<StoredRow[]> {
+    const [keys, columns] = [rows.map(({ key }) => key), rows[0]?.columns ?? []];
+    if (state === "before" || after === null)
+      return (await this.#mistake.before.find(before, keys, columns)) as StoredRow[];
+    // A column that was dropped and added again has its default until it is written.
     const defaults = new Map<ColumnId, StoredValue>();
-    for (const [id, column] of table.now.columns)
-      if (changed?.includes(id) === true && table.after?.columns.has(id) !== true)
+    for (const [id, column] of now.columns)
+      if (!after.columns.has(id) && columns.includes(id))
         defaults.set(id, await this.#mistake.defaultOf(column));
     const kept = columns.filter((id) => !defaults.has(id));
-    // A column that was dropped and added again has its default until it is written.
-    const complete = (row: StoredRow) =>
-      columns.map((id) => (defaults.has(id) ? defaults.get(id) : row[kept.indexOf(id)]) ?? null);
-    for (const chunk of chunksOf(keys, (key) => key)) {
-      const earlier = await this.#mistake.before.find(table.before, chunk, columns);
-      const later =
-        changed === null || table.after === null
-          ? []
-          : await this.#mistake.after.find(table.after, chunk, kept);
-      for (const [at, key] of chunk.entries()) {
-        const [before, found] = [earlier[at] ?? [], later[at] ?? null];
-        const after = found === null || defaults.size === 0 ? found : complete(found);
-        table.rows.set(fingerprintOf(key), { table, key, columns, before, after, isWanted });
-        // The present values, and those that are read back, need as much again.
-        this.#useHeap(3 * bytesOf(before) + bytesOf(after ?? []));
-      }
-    }
-  }
-
-  #useHeap(bytes: number): void {
-    this.#heapBytes += bytes;
-    const limit = this.#heapBytesMax;
-    if (this.#heapBytes <= limit) return;
-    const sizes = `${formatBytes(limit)} of memory (NODE_OPTIONS=--max-old-space-size=MiB)`;
-    const transaction = `by default, a transaction carries ${formatBytes(DEFAULT_LIMITS.transactionBytes)}`;
-    throw tooLarge(`the rows need more than this command's ${sizes}, and ${transaction}`);
+    const found = (await this.#mistake.after.find(after, keys, kept)) as StoredRow[];
+    if (defaults.size === 0) return found;
+    return found.map((row) =>
+      columns.map((id) => (defaults.has(id) ? defaults.get(id) : row[kept.indexOf(id)]) ?? null),
+    );
   }
 
   /** Finds the parents that the table's lost rows had through one foreign key. */
@@ -230,8 +232,7 @@ class LostRowReader {
     const { columns } = foreignKey;
     if (!columns.every((id) => table.before.columns.has(id))) return [];
     const children = [...table.rows.values()].filter(
-      (row) =>
-        row.isWanted && (row.after === null || row.columns.some((id) => columns.includes(id))),
+      (row) => row.isWanted && (row.isDeleted || row.columns.some((id) => columns.includes(id))),
     );
     const keys = children.map(({ key }) => key);
     const groups = new Map<string, { values: StoredRow; children: PastRow[] }>();
@@ -242,11 +243,12 @@ class LostRowReader {
       group.children.push(children[at] as PastRow);
     }
     if (groups.size === 0) return [];
-    const schema = await past.table(foreignKey.parent);
+    const { parentOrigin } = foreignKey;
+    const schema = parentOrigin === null ? null : await past.table(parentOrigin);
     const parentColumns = foreignKey.parentColumns ?? schema?.key ?? [];
     if (schema === null || !parentColumns.every((id) => schema.columns.has(id))) {
       const why = `it references ${foreignKey.parent} by a key that did not exist before the mistake`;
-      throw refusal(table.now.name, `${why}. Rename that back, or ${OTHERWISE}`);
+      throw refusal(table.now.name, `${why}. Change that back, or ${OTHERWISE}`);
     }
     const parents = await this.#table(schema);
     const values = [...groups.values()].map((group) => group.values);
@@ -267,19 +269,36 @@ class LostRowReader {
     const found = table.after === null ? [] : await this.#mistake.after.find(table.after, keys, []);
     const deleted = keys.filter((_, at) => found[at] == null);
     const survivors = keys.filter((_, at) => found[at] != null);
-    await this.#add(table, deleted, null, false);
-    const changed = this.#changes.find(({ before }) => before === table.before)?.columns ?? [];
-    const columns = changed.filter((id) => table.columns.includes(id));
-    await this.#add(table, survivors, columns, false);
+    addRows(table, deleted, true, false);
+    addRows(table, survivors, false, false);
   }
 }
 
-function parentsFirst(tables: ReadonlyMap<string, UndoTable>): UndoTable[] {
+function addRows(
+  table: UndoTable,
+  keys: readonly StoredRow[],
+  isDeleted: boolean,
+  isWanted: boolean,
+) {
+  const columns = isDeleted ? table.columns : table.changed;
+  for (const key of keys)
+    table.rows.set(fingerprintOf(key), { table, key, columns, isDeleted, isWanted });
+}
+
+function requireHeap(rows: number): void {
+  const limit = getHeapStatistics().heap_size_limit;
+  if (rows * ROW_HEAP_BYTES <= limit) return;
+  const sizes = `${formatBytes(limit)} of memory (NODE_OPTIONS=--max-old-space-size=MiB)`;
+  const transaction = `by default, a transaction carries ${formatBytes(DEFAULT_LIMITS.transactionBytes)}`;
+  throw tooLarge(`the rows need more than this command's ${sizes}, and ${transaction}`);
+}
+
+function parentsFirst(tables: ReadonlyMap<string | null, UndoTable>): UndoTable[] {
   const [seen, sorted] = [new Set<UndoTable>(), [] as UndoTable[]];
   const visit = (table: UndoTable | undefined): void => {
     if (table === undefined || seen.has(table)) return;
     seen.add(table);
-    for (const { parent } of table.now.foreignKeys) visit(tables.get(foldCase(parent)));
+    for (const { parentOrigin } of table.now.foreignKeys) visit(tables.get(parentOrigin));
     sorted.push(table);
   };
   for (const table of tables.values()) visit(table);

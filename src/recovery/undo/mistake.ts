@@ -1,23 +1,30 @@
 /** Finds what a mistake has changed, by comparing the database before it with the one after it. */
 
-import { openDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
-import { FILE_TABLES } from "../../engine/shared/sqlite/own-tables.ts";
-import { moduleOf, type StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
-import type { Extension } from "../../model/extension.ts";
-import { foldCase, isOperator, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
-import type { Value } from "../../model/value.ts";
 import {
   type ColumnId,
-  columnSql,
-  DatabaseState,
-  isVirtual,
-  matchSql,
+  type Layout,
+  type Lineage,
   ROWID,
+  readLayout,
+} from "../../engine/shared/history/lineage.ts";
+import type { TrackedTable } from "../../engine/shared/history/write-tracker.ts";
+import { openDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
+import { FILE_TABLES } from "../../engine/shared/sqlite/own-tables.ts";
+import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import type { Extension } from "../../model/extension.ts";
+import { foldCase, isOperator, quoteName, tokenize } from "../../model/tokenizer.ts";
+import type { Value } from "../../model/value.ts";
+import {
+  columnSql,
+  contentOf,
+  DatabaseState,
+  keyCollations,
+  matchSql,
+  type RunQuery,
   type StoredRow,
   storedColumns,
   type TableColumn,
   type TableSchema,
-  withKeyOf,
 } from "./database-state.ts";
 
 /** What a mistake has done to one table. */
@@ -38,6 +45,34 @@ type File = ReturnType<typeof openDatabaseFile>;
 
 const NO_ROWS = { deleted: 0, changed: 0, inserted: 0, columns: [], obstacle: null };
 
+/** The widest table needs two queries, because SQLite limits the aggregates in one. */
+const COUNTED_MAX = 1_000;
+
+const TABLES = `SELECT name, type FROM pragma_table_list
+  WHERE schema = 'main' AND type <> 'view' AND name NOT GLOB 'sqlite_*' ORDER BY name`;
+
+type ListedTable = [name: string, type: "table" | "virtual" | "shadow"];
+
+/** Describes the tables of the database before a mistake, for the replay that follows them. */
+export async function readTables(
+  path: string,
+  extensions: readonly Extension[],
+): Promise<{ tables: TrackedTable[]; layout: Layout }> {
+  const file = openDatabaseFile(path, { extensions });
+  try {
+    const [state, tables] = [stateOf(file, null), [] as TrackedTable[]];
+    for (const [name, type] of (await state.query(TABLES, [])) as ListedTable[]) {
+      const table =
+        type === "shadow" || FILE_TABLES.includes(name) ? null : await state.table(name);
+      if (table !== null)
+        tables.push({ name: foldCase(name), key: table.key, collations: keyCollations(table) });
+    }
+    return { tables, layout: readLayout(file) };
+  } finally {
+    file.close();
+  }
+}
+
 export class Mistake {
   readonly before: DatabaseState;
   readonly after: DatabaseState;
@@ -45,12 +80,17 @@ export class Mistake {
   readonly #both: File;
   readonly #later: File;
 
-  constructor(paths: { before: string; after: string }, extensions: readonly Extension[]) {
+  /** @param lineage as of the end of the mistake */
+  constructor(
+    paths: { before: string; after: string },
+    lineage: Lineage | null,
+    extensions: readonly Extension[],
+  ) {
     this.#both = openDatabaseFile(paths.before, { extensions });
     this.#later = openDatabaseFile(paths.after, { extensions });
     this.#both.prepare("ATTACH ? AS later").run(paths.after);
-    this.before = stateOf(this.#both);
-    this.after = stateOf(this.#later);
+    this.before = stateOf(this.#both, null);
+    this.after = stateOf(this.#later, lineage);
   }
 
   close(): void {
@@ -60,11 +100,7 @@ export class Mistake {
 
   /** Compares all tables, and returns those that differ. */
   async changes(onTable: (done: number, total: number) => Promise<void>): Promise<TableChange[]> {
-    const tables = (await this.before.query(
-      `SELECT name, type FROM pragma_table_list
-       WHERE schema = 'main' AND type <> 'view' AND name NOT GLOB 'sqlite_*' ORDER BY name`,
-      [],
-    )) as [name: string, type: "table" | "virtual" | "shadow"][];
+    const tables = (await this.before.query(TABLES, [])) as ListedTable[];
     const changes: TableChange[] = [];
     for (const [at, [name, type]] of tables.entries()) {
       await onTable(at, tables.length);
@@ -85,40 +121,47 @@ export class Mistake {
   readonly #compare = async ([name = ""]: readonly string[]): Promise<TableChange | null> => {
     const before = await this.before.table(name);
     if (before === null) return null;
-    const after = withKeyOf(before, await this.after.table(name));
+    const after = await this.after.successorOf(before);
     const refused = (obstacle: string) => ({ before, after, ...NO_ROWS, obstacle });
     if (contentOf(before.sql) !== null)
       return refused("it is a full-text index, which follows from the table that it indexes");
     if (before.key.length === 0 || (after !== null && `${after.key}` !== `${before.key}`)) {
       const why = before.key.length === 0 ? "it has no key" : "its primary key was changed";
-      return this.#differs(before, after, "1") ? refused(why) : null;
+      return this.#differs(before, after, () => "1") ? refused(why) : null;
     }
-    const hasNull = before.key.map((id) => `${columnSql(before, id)} IS NULL`).join(" OR ");
+    const hasNull = (table: TableSchema) =>
+      before.key.map((id) => `${columnSql(table, id)} IS NULL`).join(" OR ");
     if (!before.isKeyRowid && this.#differs(before, after, hasNull))
       return refused("some of the changed rows have NULL in their primary key");
-    const count = (schema: string) =>
-      Number(this.#get(`SELECT count(*) FROM ${schema}.${quoteName(name)}`)[0]);
-    if (after === null) return { before, after, ...NO_ROWS, deleted: count("main") };
+    const count = (schema: string, table: TableSchema) =>
+      Number(this.#get(`SELECT count(*) FROM ${schema}.${quoteName(table.name)}`)[0]);
+    if (after === null) return { before, after, ...NO_ROWS, deleted: count("main", before) };
     const { from, isDeleted, comparisons } = joinSql(before, after);
     const flags = [...comparisons.values()].map((one) => `total(NOT ${isDeleted} AND ${one})`);
     const [deleted = 0, changed = 0, ...counts] = this.#get(
-      `SELECT ${[`total(${isDeleted})`, `total(NOT ${isDeleted})`, ...flags]} ${from}`,
+      `SELECT ${[`total(${isDeleted})`, `total(NOT ${isDeleted})`, ...flags.splice(0, COUNTED_MAX)]} ${from}`,
     ).map(Number);
-    const inserted = count("later") - count("main") + deleted;
+    if (flags.length > 0) counts.push(...this.#get(`SELECT ${flags} ${from}`).map(Number));
+    const inserted = count("later", after) - count("main", before) + deleted;
     const columns = [...comparisons.keys()].filter((_, at) => counts[at] !== 0);
     if (deleted + changed + inserted === 0) return null;
     return { before, after, deleted, changed, inserted, columns, obstacle: null };
   };
 
   /** Whether the rows that meet a condition differ, without matching them by a key. */
-  #differs(before: TableSchema, after: TableSchema | null, condition: string): boolean {
-    const rows = (schema: string) =>
-      `SELECT * FROM ${schema}.${quoteName(before.name)} WHERE ${condition}`;
+  #differs(
+    before: TableSchema,
+    after: TableSchema | null,
+    condition: (table: TableSchema) => string,
+  ): boolean {
+    const rows = (schema: string, table: TableSchema) =>
+      `SELECT * FROM ${schema}.${quoteName(table.name)} WHERE ${condition(table)}`;
     const count = (query: string) => Number(this.#get(`SELECT count(*) FROM (${query})`)[0]);
-    const earlier = count(rows("main"));
+    const earlier = count(rows("main", before));
     if (earlier === 0 || after === null) return earlier > 0;
     if (`${[...before.columns.keys()]}` !== `${[...after.columns.keys()]}`) return true;
-    return earlier !== count(rows("later")) || count(`${rows("main")} EXCEPT ${rows("later")}`) > 0;
+    const later = rows("later", after);
+    return earlier !== count(later) || count(`${rows("main", before)} EXCEPT ${later}`) > 0;
   }
 
   #get(sql: string): unknown[] {
@@ -133,13 +176,6 @@ export class Mistake {
     const { from, isDeleted } = joinSql(before, after);
     const condition = kind === "deleted" ? isDeleted : `NOT ${isDeleted}`;
     return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
-  }
-
-  /** Returns the highest rowid that the mistake has neither deleted nor changed, if any. */
-  highestUntouched(before: TableSchema, after: TableSchema): bigint | undefined {
-    const id = columnSql(before, before.key[0] ?? ROWID, "b");
-    const sql = `SELECT ${id} ${joinSql(before, after, "NOT").from} ORDER BY ${id} DESC LIMIT 1`;
-    return this.#both.prepare<[], bigint>(sql).pluck().safeIntegers().get();
   }
 
   /** Returns the statements that would create a table as it was, and keep its old ids unused. */
@@ -174,28 +210,23 @@ export class Mistake {
   }
 }
 
-function stateOf(file: File): DatabaseState {
-  return new DatabaseState(async (sql, args) =>
-    file.prepare<[readonly Value[]], Value[]>(sql).raw().safeIntegers().all(args),
-  );
-}
-
-/** Returns the `content` option of an FTS5 table that does not store its own text, or else null. */
-export function contentOf(sql: string): string | null {
-  if (!isVirtual({ sql }) || foldCase(moduleOf(sql) ?? "") !== "fts5") return null;
-  const tokens = tokenize(sql);
-  const option = tokens.findIndex(
-    (token, at) => nameAt(sql, token) === "content" && isOperator(sql, tokens[at + 1], "="),
-  );
-  return option < 0 ? null : (nameAt(sql, tokens[option + 2]) ?? "");
+function stateOf(file: File, lineage: Lineage | null): DatabaseState {
+  // Consecutive pages of rows have the same query.
+  const prepare = (sql: string) =>
+    file.prepare<[readonly Value[]], Value[]>(sql).raw().safeIntegers();
+  let last: ReturnType<typeof prepare> | null = null;
+  const query: RunQuery = async (sql, args) => {
+    if (last?.source !== sql) last = prepare(sql);
+    return last.all(args);
+  };
+  return new DatabaseState(query, lineage, true);
 }
 
 /**
  * Joins each row `b` that the mistake has deleted or changed with the row `a` that has its key
  * afterwards. `from` ends with a WHERE clause, and `comparisons` says whether each column differs.
  */
-function joinSql(before: TableSchema, after: TableSchema, negation: "" | "NOT" = "") {
-  const name = quoteName(before.name);
+function joinSql(before: TableSchema, after: TableSchema) {
   const [first = ROWID] = before.key;
   const match = matchSql(after, before.key, "a", (id) => columnSql(before, id, "b"));
   const hasKey = before.key.map((id) => `${columnSql(before, id, "b")} NOT NULL`).join(" AND ");
@@ -210,9 +241,9 @@ function joinSql(before: TableSchema, after: TableSchema, negation: "" | "NOT" =
   const isDeleted = `(${columnSql(after, first, "a")} IS NULL)`;
   // Unlike a chain of OR, this stays within SQLite's limit on the depth of an expression.
   const cases = [isDeleted, ...comparisons.values()].map((one) => `WHEN ${one} THEN 1`).join(" ");
-  const join = `main.${name} AS b LEFT JOIN later.${name} AS a ON ${match}`;
+  const join = `main.${quoteName(before.name)} AS b LEFT JOIN later.${quoteName(after.name)} AS a ON ${match}`;
   return {
-    from: `FROM ${join} WHERE ${hasKey} AND ${negation} CASE ${cases} ELSE 0 END`,
+    from: `FROM ${join} WHERE ${hasKey} AND CASE ${cases} ELSE 0 END`,
     isDeleted,
     comparisons,
   };

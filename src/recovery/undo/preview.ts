@@ -3,41 +3,37 @@
 import { OperatorError } from "../../model/operator.ts";
 import { foldCase } from "../../model/tokenizer.ts";
 import { shellWord } from "../../std/shell-command.ts";
-import type { DatabaseState } from "./database-state.ts";
-import { type LaterWrites, tablesWrittenBy } from "./later-writes.ts";
-import { readLostRows } from "./lost-rows.ts";
+import type { DatabaseState, TableSchema } from "./database-state.ts";
+import { type Comparison, readLostRows } from "./lost-rows.ts";
 import type { Mistake, TableChange } from "./mistake.ts";
-import { makePlan, type PlanInputs, type UndoPlan } from "./plan.ts";
-import { triggersOf } from "./repair.ts";
+import { Planner, type UndoPlan } from "./plan.ts";
+import { unknownWrites } from "./refusals.ts";
+import { consequencesOf } from "./repair.ts";
+import { plannedGroups } from "./row-writer.ts";
 import {
   checkTriggers,
-  indexWarnings,
   readTriggers,
   requireTriggers,
   type Trigger,
+  tablesWrittenBy,
 } from "./triggers.ts";
 
 export interface UndoChoices {
   /** The tables to restore. */
   readonly tables: readonly string[];
-  /** Whether to assume that a doubtful id still belongs to the same row. */
+  /** Whether keys and names identify rows and columns where the history cannot. */
   readonly trustsIds: boolean;
   /** The triggers that must not fire, in lower case. */
   readonly withoutTriggers: readonly string[];
 }
 
-/** What is known about a mistake and the time since. */
-export interface Comparison {
-  readonly mistake: Mistake;
-  readonly changes: readonly TableChange[];
-  readonly later: LaterWrites;
-}
-
 export interface UndoPreview {
-  readonly inputs: PlanInputs;
+  readonly planner: Planner;
   readonly plan: UndoPlan;
   /** The triggers that will fire. */
   readonly triggers: readonly Trigger[];
+  /** The full-text indexes that will be rebuilt. */
+  readonly indexes: readonly string[];
   /** The tables with losses that were not chosen, and whether those triggers write to them. */
   readonly others: readonly { readonly name: string; readonly isWritten: boolean }[];
   readonly warnings: readonly string[];
@@ -48,46 +44,57 @@ const MANY_ROWS = 50_000;
 
 /** Changes nothing. @throws BalsaError if the chosen tables cannot be restored */
 export async function previewUndo(
-  { mistake, changes, later }: Comparison,
+  comparison: Comparison,
   { tables, trustsIds, withoutTriggers }: UndoChoices,
   now: DatabaseState,
 ): Promise<UndoPreview> {
-  await checkTables(mistake, changes, tables);
-  const isNamed = ({ before }: TableChange) => tables.map(foldCase).includes(foldCase(before.name));
+  const { mistake, changes, history } = comparison;
+  const { gap, state } = history.source;
+  const nameOf = ({ origin, name }: TableSchema) =>
+    history.lineage?.find((one) => one.origin === origin)?.name ?? foldCase(name);
+  const origins = await originsOf(comparison, tables);
+  if (gap !== null && !trustsIds) throw unknownWrites(gap.reason);
+  const isNamed = ({ before }: TableChange) => origins.includes(before.origin);
   const all = await readTriggers(now);
   requireTriggers(all, withoutTriggers);
-  const chosen = { all: changes, named: changes.filter(isNamed) };
-  const lost = await readLostRows(mistake, chosen, now, later);
-  const hasInserts =
-    later.ofMistake.inserts.size > 0 || chosen.named.some(({ inserted }) => inserted > 0);
-  const inputs = { lost, mistake, later, hasInserts, trustsIds, withoutTriggers };
-  const plan = await makePlan(inputs, now);
-  const triggers = await triggersOf(now, inputs, plan);
-  const warnings = checkTriggers({ all, firing: triggers }, chosen);
+  const named = changes.filter(isNamed);
+  const lost = await readLostRows(comparison, named, now, trustsIds);
+  const hasInserts = state.hasInserts || named.some(({ inserted }) => inserted > 0);
+  const planner = new Planner({ ...comparison, lost, hasInserts, trustsIds, withoutTriggers });
+  const plan = await planner.plan(now);
+  const groups = plannedGroups(lost, plan);
+  const { triggers, indexes } = await consequencesOf(now, planner.inputs, groups);
+  const warnings = checkTriggers({ all, firing: triggers }, { all: changes, named }, nameOf);
   if (plan.writes.size >= MANY_ROWS)
     warnings.push("other writes to the database wait for the repair, and may time out");
-  if (plan.writes.size > 0) warnings.push(...(await indexWarnings(now, chosen.named)));
   warnings.push(...(await adoptionWarnings(mistake, plan)));
   const written = triggers.flatMap(({ sql }) => tablesWrittenBy(sql));
   const others = changes
     .filter((change) => !isNamed(change) && change.deleted + change.changed > 0)
-    .map(({ before: { name } }) => ({ name, isWritten: written.includes(foldCase(name)) }));
-  return { inputs, plan, triggers, others, warnings };
+    .map(({ before }) => ({ name: before.name, isWritten: written.includes(nameOf(before)) }));
+  return { planner, plan, triggers, indexes, others, warnings };
 }
 
-/** @throws BalsaError unless the user has named tables, which existed before the mistake */
-async function checkTables(
-  mistake: Mistake,
-  changes: readonly TableChange[],
+/**
+ * Finds the named tables by their names before the mistake, or else by their present ones.
+ * @throws BalsaError unless the user has named tables, which existed before the mistake
+ */
+async function originsOf(
+  { mistake, changes, history }: Comparison,
   tables: readonly string[],
-): Promise<void> {
-  for (const table of tables)
-    if ((await mistake.before.table(table)) === null)
+): Promise<(string | null)[]> {
+  const origins: string[] = [];
+  for (const table of tables) {
+    const renamed = history.lineage?.find(({ name, exists }) => exists && name === foldCase(table));
+    const origin = (await mistake.before.table(table))?.origin ?? renamed?.origin;
+    if (origin === undefined)
       throw new OperatorError(
         "INVALID_ARGUMENT",
         `there was no table ${table} before the mistake: check the name`,
       );
-  if (tables.length > 0) return;
+    origins.push(origin);
+  }
+  if (tables.length > 0) return origins;
   const names = changes.flatMap(({ before, deleted, changed }) =>
     deleted + changed > 0 ? [shellWord(before.name)] : [],
   );

@@ -1,26 +1,27 @@
 /** Writes a plan in one transaction, and checks that the values have arrived as they were. */
 
-import { type Database, Real, SqlError, type Transaction } from "../../client/index.ts";
+import type { Database, Transaction } from "../../client/index.ts";
+import { type ColumnId, ROWID } from "../../engine/shared/history/lineage.ts";
+import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { groupsOf } from "../../std/groups.ts";
+import { DatabaseState, hasWords, isLimit, isSame } from "./database-state.ts";
+import { indexesToRebuild } from "./full-text.ts";
+import type { WriteHistory } from "./history.ts";
+import { type PastRow, pagesOf, type UndoTable } from "./lost-rows.ts";
+import type { PlanInputs, Planner, UndoPlan } from "./plan.ts";
+import { refusal, tooLarge } from "./refusals.ts";
 import {
-  type ColumnId,
-  chunksOf,
-  columnSql,
-  DatabaseState,
-  inParallel,
-  isLimit,
-  isSame,
-  matchSql,
-  ROWID,
-  type StoredRow,
-  valuesSql,
-} from "./database-state.ts";
-import { undoComment } from "./later-writes.ts";
-import { type PastRow, refusal, tooLarge, type UndoTable } from "./lost-rows.ts";
-import { hasWords, makePlan, type PlanInputs, readRows, type UndoPlan } from "./plan.ts";
+  plannedGroups,
+  type Rejections,
+  RowWriter,
+  sampleOf,
+  toParameter,
+  updateGroups,
+  type WriteGroup,
+} from "./row-writer.ts";
 import { type ChangedValue, type SideEffect, SideEffects } from "./side-effects.ts";
 import { dropTriggers, readTriggers, type Trigger } from "./triggers.ts";
 
@@ -53,39 +54,21 @@ export type RepairOutcome =
   /** Nothing was changed, because of conflicts or because there was nothing to write. */
   | { readonly kind: "unchanged"; readonly plan: UndoPlan };
 
-/** The rows that one kind of statement writes. */
-interface WriteGroup {
-  readonly table: UndoTable;
-  readonly verb: "INSERT" | "UPDATE";
-  readonly columns: readonly ColumnId[];
-  readonly rows: readonly PastRow[];
-  /** Whether the rows get new rowids. */
-  readonly isDisplaced: boolean;
-}
-
-type Failure = { readonly group: WriteGroup; readonly row: PastRow; readonly message: string };
-type Writes = ReadonlyMap<PastRow, readonly ColumnId[]>;
-/** SQLite's message for each row that it has rejected. */
-type Rejections = Map<PastRow, string>;
+type Writes = UndoPlan["writes"];
 
 /** Each further attempt leaves out the rows that SQLite has rejected, and their children. */
 const ATTEMPTS_MAX = 10;
-/** A rejected write is repeated while others succeed, since one may have freed its unique value. */
-const PASSES_MAX = 10;
+/** How long other writes may wait for the archive to deliver the last ones before the lock. */
+const CATCH_UP_MS_MAX = 5_000;
 /** Setting a value back can fire triggers that change others. */
 const SET_BACKS_MAX = 3;
 
 /** Reads the database in the cluster, whose `integers` must be "bigint". */
-export function stateIn(source: Database | Transaction): DatabaseState {
+export function stateIn(source: Database | Transaction, { lineage }: WriteHistory): DatabaseState {
   return new DatabaseState(async (sql, args) => {
     const rows = await source.prepare(sql).raw().all(args.map(toParameter));
     return rows as Value[][];
-  });
-}
-
-/** The client would bind a whole number as INTEGER. */
-function toParameter(value: Value): Value | Real {
-  return typeof value === "number" ? new Real(value) : value;
+  }, lineage);
 }
 
 /** Rolls back a transaction without an error. */
@@ -100,17 +83,24 @@ class Rollback extends Error {
 }
 
 /**
- * Plans the repair again while it holds the database's lock, and writes it.
+ * Takes the database's lock, brings the plan up to date with the last writes, and writes it.
  * @throws BalsaError if it cannot be exact or is too large, or the error of the transaction
  */
 export async function repair(
   db: Database,
-  inputs: PlanInputs,
+  planner: Planner,
   { skipConflicts, prefer }: RepairOptions,
 ): Promise<RepairOutcome> {
+  const { inputs } = planner;
+  const { history } = inputs;
   const rejected: Rejections = new Map();
+  // This leaves only the writes of the next moments for the time under the lock.
+  await history.source.catchUp();
+  if (history.isComplete) await planner.plan(stateIn(db, history));
   const attempt = async (tx: Transaction): Promise<RepairOutcome> => {
-    const plan = await makePlan(inputs, stateIn(tx), rejected);
+    await catchUpUnderLock(tx, history);
+    const now = stateIn(tx, history);
+    const plan = await planner.plan(now, rejected);
     if (plan.writes.size === 0 || (plan.conflicts.length > 0 && skipConflicts !== true))
       throw new Rollback({ kind: "unchanged", plan });
     await tx.prepare("PRAGMA defer_foreign_keys = ON").run();
@@ -118,21 +108,30 @@ export async function repair(
       for (const [row, message] of rejections) rejected.set(row, message);
       if (rejections.size > 0) throw new Rollback(null);
     };
+    const groups = plannedGroups(inputs.lost, plan);
+    const { triggers, indexes } = await consequencesOf(now, inputs, groups);
     const createTriggers = await dropTriggers(tx, inputs.withoutTriggers);
-    const triggers = await triggersOf(stateIn(tx), inputs, plan);
-    const sideEffects = new SideEffects(tx, stateIn(tx), inputs, plan, triggers);
+    const sideEffects = new SideEffects(tx, now, inputs, plan, triggers);
     await sideEffects.start();
-    const { rejections, writes } = await writePlan(tx, inputs, plan, triggers.length > 0);
-    stopIfAny(rejections);
+    const writer = new RowWriter(tx, history.range.first);
+    const hasTriggers = triggers.length > 0;
+    // The values to read back. Nothing can have changed the others.
+    const writes = new Map(
+      hasTriggers || groups.some(({ table }) => mayConvert(table)) ? plan.writes : [],
+    );
+    await writeGroups(writer, groups, hasTriggers ? { now, writes } : null);
+    stopIfAny(await writer.retry());
+    if (writer.hasMissed && writes.size === 0)
+      for (const [row, ids] of plan.writes) writes.set(row, ids);
     let effects = await sideEffects.read(writes);
     for (const row of plan.displaced) writes.delete(row);
     for (const one of effects)
       if (one.kind === "repeated" || (one.kind === "conflict" && prefer === "current"))
         writes.set(one.row, [...(writes.get(one.row) ?? []), one.column]);
-    const { differences, missing } = await verify(tx, writes);
+    const { differences, missing } = await verify(now, writes);
     const ignored = "a trigger or an ON CONFLICT clause rejects the row";
     stopIfAny(new Map(missing.map((row) => [row, ignored])));
-    const changes = await setBack(tx, writes, differences);
+    const changes = await setBack(tx, now, writes, differences);
     // Setting values back fires triggers too.
     if (differences.length > 0) effects = await sideEffects.read(writes);
     for (const one of effects)
@@ -142,6 +141,8 @@ export async function repair(
       throw new Rollback({ kind: "blocked", plan, effects, triggers });
     await sideEffects.stop();
     await createTriggers();
+    for (const name of indexes.map(quoteName))
+      await tx.prepare(`INSERT INTO ${name} (${name}) VALUES ('rebuild')`).run();
     return { kind: "committed", plan, changes, effects };
   };
   for (let count = 0; count < ATTEMPTS_MAX; count += 1) {
@@ -158,176 +159,108 @@ export async function repair(
   throw new OperatorError("REFUSED", `nothing was changed, because rows keep failing: ${message}`);
 }
 
+/** Replays the writes that have preceded the transaction. */
+async function catchUpUnderLock(tx: Transaction, { source }: WriteHistory): Promise<void> {
+  // A read takes the lock, and waits until the earlier writes have committed.
+  await tx.prepare("SELECT count(*) FROM sqlite_schema").all();
+  let timer: NodeJS.Timeout | undefined;
+  const timeout = new Promise<never>((_, reject) => {
+    const why = "the archive has not delivered the latest writes in time";
+    const error = new OperatorError(
+      "REFUSED",
+      `nothing was changed, because ${why}: repeat the command`,
+    );
+    timer = setTimeout(reject, CATCH_UP_MS_MAX, error);
+  });
+  await Promise.race([source.catchUp(), timeout]).finally(() => clearTimeout(timer));
+}
+
+/** Whether the table may store other values than it is given, even without triggers. */
+function mayConvert({ before, now, columns }: UndoTable): boolean {
+  if (isVirtual(now) || hasWords(now, "on", "conflict")) return true;
+  if (hasWords(now, "strict") !== hasWords(before, "strict")) return true;
+  return columns.some((id) => before.columns.get(id)?.type !== now.columns.get(id)?.type);
+}
+
 /**
  * Inserts parents first, because their children's triggers may read them. It then updates children
  * first, and leaves out each value that a trigger has changed by then, such as a parent's counter.
+ *
+ * @param triggered null if no trigger fires. Those values are removed from its `writes`
  */
-async function writePlan(
-  tx: Transaction,
-  inputs: PlanInputs,
-  plan: UndoPlan,
-  hasTriggers: boolean,
-) {
-  const writes = new Map(plan.writes);
-  const groups = plannedGroups(inputs, plan);
-  const writer = new RowWriter(tx);
+async function writeGroups(
+  writer: RowWriter,
+  groups: readonly WriteGroup[],
+  triggered: { now: DatabaseState; writes: Map<PastRow, readonly ColumnId[]> } | null,
+): Promise<void> {
   await writer.write(groups.filter(({ verb }) => verb === "INSERT"));
   const updates = groups.filter(({ verb }) => verb === "UPDATE").reverse();
-  for (const ofTable of groupsOf(updates, ({ table }) => table).values()) {
-    const rows = ofTable.flatMap((group) => group.rows);
-    const present = hasTriggers && writer.hasWritten ? await readRows(stateIn(tx), rows) : [];
-    for (const [row, values] of present) {
-      const isUntouched = (at: number) => values === null || isSame(values[at], row.after?.[at]);
-      writes.set(row, writes.get(row)?.filter((id) => isUntouched(row.columns.indexOf(id))) ?? []);
+  for (const [table, ofTable] of groupsOf(updates, ({ table }) => table)) {
+    if (triggered === null || !writer.hasWritten) {
+      await writer.write(ofTable);
+      continue;
     }
-    await writer.write(updateGroups(rows, writes));
+    const { now, writes } = triggered;
+    const all = ofTable.flatMap((group) => group.rows);
+    for await (const { rows, columns } of pagesOf(all)) {
+      const present = await now.find(
+        table.now,
+        rows.map(({ key }) => key),
+        columns,
+      );
+      const mistaken = await table.read("after", rows);
+      for (const [at, row] of rows.entries()) {
+        const [values, after] = [present[at], mistaken[at]];
+        const changed = columns.filter((_, one) => values && !isSame(values[one], after?.[one]));
+        if (changed.length > 0)
+          writes.set(row, writes.get(row)?.filter((id) => !changed.includes(id)) ?? []);
+      }
+    }
+    await writer.write(updateGroups(all, writes));
   }
-  return { rejections: await writer.retry(), writes };
 }
 
-/** Groups the writes by statement, with parents before their children. */
-function plannedGroups({ lost }: PlanInputs, { writes, displaced }: UndoPlan): WriteGroup[] {
-  const byTable = groupsOf(writes.keys(), (row) => row.table);
-  return lost.tables.flatMap((table) => {
-    const all = byTable.get(table) ?? [];
-    // Displaced rows come last, so that they do not take the rowids of the others.
-    const inserts = [false, true].map((isDisplaced): WriteGroup => {
-      const rows = all.filter((row) => row.after === null && displaced.has(row) === isDisplaced);
-      return { table, verb: "INSERT", columns: table.columns, rows, isDisplaced };
-    });
-    const changed = all.filter(({ after }) => after !== null);
-    return [...inserts.filter(({ rows }) => rows.length > 0), ...updateGroups(changed, writes)];
-  });
-}
-
-function updateGroups(all: Iterable<PastRow>, writes: Writes): WriteGroup[] {
-  return [...groupsOf(all, (row) => row.table)].flatMap(([table, ofTable]) =>
-    [...groupsOf(ofTable, (row) => writes.get(row)?.join("\0")).values()].flatMap(
-      (rows): WriteGroup[] => {
-        const columns = writes.get(rows[0] as PastRow) ?? [];
-        return columns.length === 0
-          ? []
-          : [{ table, verb: "UPDATE", columns, rows, isDisplaced: false }];
-      },
-    ),
-  );
-}
-
-/** Returns the values that a statement binds for a row. */
-function valuesOf({ verb, columns }: WriteGroup, row: PastRow): StoredRow {
-  if (verb === "INSERT") return row.before;
-  return [...columns.map((id) => row.before[row.columns.indexOf(id)] ?? null), ...row.key];
-}
-
-function statementOf(group: WriteGroup, rows: readonly PastRow[]) {
-  const { verb, columns, table } = group;
-  const { now } = table;
-  const { sql: source, args } = valuesSql(rows.map((row) => valuesOf(group, row)));
-  const value = (at: number) => `v.column${at + 1}`;
-  const name = `${quoteName(now.name)} AS t`;
-  // The table's own clause could replace other rows, or end the transaction.
-  const hasClause = hasWords(now, "on", "conflict");
-  if (verb === "UPDATE") {
-    const assignments = columns.map((id, at) => `${columnSql(now, id)} = ${value(at)}`);
-    const match = matchSql(now, now.key, "t", (_, at) => value(columns.length + at));
-    const comment = undoComment(columns.length + now.key.length, now.key.length);
-    const update = `${comment} UPDATE ${hasClause ? "OR ABORT " : ""}${name}`;
-    return { sql: `${update} SET ${assignments} FROM ${source} AS v WHERE ${match}`, args };
-  }
-  // A full-text index may refer to the implicit rowid, so a row keeps it if it is free. The others
-  // come last, so that they do not take one of those.
-  const rowid = now.isKeyRowid && !group.isDisplaced ? -1 : columns.indexOf(ROWID);
-  const isTaken = `EXISTS (SELECT 1 FROM ${name} WHERE ${columnSql(now, ROWID, "t")} = ${value(rowid)})`;
-  const results = columns.map((_, at) =>
-    at === rowid ? `iif(${isTaken}, NULL, ${value(at)})` : value(at),
-  );
-  const into = `INSERT INTO ${quoteName(now.name)} (${columns.map((id) => columnSql(now, id))})`;
-  const select = `SELECT ${results} FROM ${source} AS v WHERE 1${rowid < 0 ? "" : ` ORDER BY ${isTaken}`}`;
-  // Unlike OR ABORT, this does not override the conflict clauses in triggers.
-  const clause = hasClause ? " ON CONFLICT DO NOTHING" : "";
-  return { sql: `${undoComment(columns.length, 0)} ${into} ${select}${clause}`, args };
-}
-
-/** Returns the triggers that a plan can fire, including those that other triggers fire. */
-export async function triggersOf(
+/**
+ * Returns the triggers that the writes can fire, including those that other triggers fire, and the
+ * full-text indexes that must be rebuilt afterwards.
+ */
+export async function consequencesOf(
   now: DatabaseState,
-  inputs: PlanInputs,
-  plan: UndoPlan,
-): Promise<Trigger[]> {
+  { withoutTriggers, changes }: PlanInputs,
+  groups: readonly WriteGroup[],
+): Promise<{ triggers: Trigger[]; indexes: string[] }> {
+  const all = await readTriggers(now);
   const names = new Set<string>();
-  for (const group of plannedGroups(inputs, plan)) {
-    const { sql, args } = statementOf(group, group.rows.slice(0, 1));
+  for (const { sql, args } of all.length === 0 ? [] : groups.map(sampleOf))
     for (const [, opcode, , , , comment] of await now.query(`EXPLAIN ${sql}`, args)) {
       const name = opcode === "Init" ? /^-- TRIGGER (.*)$/s.exec(`${comment}`)?.[1] : undefined;
-      if (name !== undefined && !inputs.withoutTriggers.includes(foldCase(name))) names.add(name);
+      if (name !== undefined) names.add(name);
     }
-  }
-  return (await readTriggers(now)).filter(({ name }) => names.has(name));
-}
-
-/** Writes many rows per statement, and finds those that violate a constraint. */
-class RowWriter {
-  hasWritten = false;
-  readonly #tx: Transaction;
-  readonly #failures: Failure[] = [];
-
-  constructor(tx: Transaction) {
-    this.#tx = tx;
-  }
-
-  async write(groups: readonly WriteGroup[]): Promise<void> {
-    for (const group of groups) {
-      this.hasWritten = true;
-      const rejected: PastRow[][] = [];
-      const chunks = chunksOf(group.rows, (row) => valuesOf(group, row));
-      await inParallel(chunks, async (rows) => {
-        if ((await this.#run(group, rows)) !== null) rejected.push(rows);
-      });
-      await this.#writeEach(rejected.flat().map((row) => ({ group, row })));
-    }
-  }
-
-  /** Repeats the rejected writes while any succeeds, and returns the rest. */
-  async retry(): Promise<Rejections> {
-    for (let pass = 1, count = 0; pass < PASSES_MAX && this.#failures.length !== count; pass += 1) {
-      count = this.#failures.length;
-      // The reverse order undoes a shift of unique values, such as `position + 1`.
-      await this.#writeEach(this.#failures.splice(0).reverse());
-    }
-    return new Map(this.#failures.map(({ row, message }) => [row, message]));
-  }
-
-  async #writeEach(all: readonly Omit<Failure, "message">[]): Promise<void> {
-    for (const chunk of chunksOf(all, ({ row }) => row.before)) {
-      const messages = await Promise.all(chunk.map(({ group, row }) => this.#run(group, [row])));
-      for (const [at, one] of chunk.entries())
-        if (messages[at] != null) this.#failures.push({ ...one, message: messages[at] });
-    }
-  }
-
-  /** Returns the message of a violated constraint, or null. */
-  async #run(group: WriteGroup, rows: readonly PastRow[]): Promise<string | null> {
-    const { sql, args } = statementOf(group, rows);
-    try {
-      await this.#tx.prepare(sql).run(args.map(toParameter));
-      return null;
-    } catch (error) {
-      if (error instanceof SqlError && error.code.startsWith("SQLITE_CONSTRAINT"))
-        return error.message;
-      throw error;
-    }
-  }
+  const reached = all.filter(({ name }) => names.has(name));
+  const suppressed = reached.filter(({ name }) => withoutTriggers.includes(foldCase(name)));
+  const firing = reached.filter((one) => !suppressed.includes(one));
+  const written = groups.map(({ table, verb, columns }) => ({
+    table,
+    hasInserts: verb === "INSERT",
+    columns: columns.map((id) => foldCase(table.now.columns.get(id)?.name ?? id)),
+  }));
+  const indexes = await indexesToRebuild(now, written, changes, { firing, suppressed });
+  return { triggers: firing, indexes };
 }
 
 /** Reads the restored values back, and returns those that are not what they were. */
-async function verify(tx: Transaction, expected: Writes) {
+async function verify(now: DatabaseState, expected: Writes) {
   const [differences, missing]: [ChangedValue[], PastRow[]] = [[], []];
-  for (const [row, values] of await readRows(stateIn(tx), expected.keys())) {
-    if (values === null) missing.push(row);
-    for (const [at, value] of values?.entries() ?? []) {
-      const column = row.columns[at] as ColumnId;
-      if (column === ROWID || isSame(value, row.before[at])) continue;
-      if (expected.get(row)?.includes(column)) differences.push({ row, column, value });
+  for await (const { rows, columns, values } of pagesOf(expected.keys())) {
+    const keys = rows.map(({ key }) => key);
+    const present = await now.find((rows[0] as PastRow).table.now, keys, columns);
+    for (const [at, row] of rows.entries()) {
+      if (present[at] === null) missing.push(row);
+      for (const [position, value] of present[at]?.entries() ?? []) {
+        const [column = ROWID, was = null] = [columns[position], values[at]?.[position]];
+        if (column === ROWID || isSame(value, was)) continue;
+        if (expected.get(row)?.includes(column)) differences.push({ row, column, was, value });
+      }
     }
   }
   return { differences, missing };
@@ -341,6 +274,7 @@ async function verify(tx: Transaction, expected: Writes) {
  */
 async function setBack(
   tx: Transaction,
+  state: DatabaseState,
   expected: Writes,
   found: readonly ChangedValue[],
 ): Promise<TriggerChange[]> {
@@ -356,8 +290,8 @@ async function setBack(
       if (changes.get(row)?.has(column) !== true) note({ ...difference, isSetBack: true });
       writes.set(row, [...(writes.get(row) ?? []), column]);
     }
-    await new RowWriter(tx).write(updateGroups(writes.keys(), writes));
-    ({ differences } = await verify(tx, expected));
+    await new RowWriter(tx, null).write(updateGroups(writes.keys(), writes));
+    ({ differences } = await verify(state, expected));
     if (round > 0 && differences.length >= length) break;
   }
   for (const difference of differences) {

@@ -1,34 +1,41 @@
 /**
  * Finds what triggers change or delete apart from the restored values, and decides for each change
- * whether it can stay (docs/decisions/operations.md#undoing-a-mistake).
+ * whether it can stay (docs/decisions/undo.md#triggers).
  */
 
 import type { Transaction } from "../../client/index.ts";
+import { type ColumnId, ROWID } from "../../engine/shared/history/lineage.ts";
+import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
-import { nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
+import { foldCase, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
 import {
-  type ColumnId,
   columnSql,
   type DatabaseState,
   fingerprintOf,
+  hasWords,
   isSame,
-  isVirtual,
   matchSql,
-  ROWID,
   type StoredRow,
   storedColumns,
   type TableSchema,
-  withKeyOf,
 } from "./database-state.ts";
-import { tablesDeletedBy, tablesWrittenBy } from "./later-writes.ts";
-import { type PastRow, refusal, type UndoTable } from "./lost-rows.ts";
-import { hasWords, type PlanInputs, type UndoPlan } from "./plan.ts";
-import { type Assignment, assignmentOf, readTriggers, type Trigger } from "./triggers.ts";
+import type { PastRow, UndoTable } from "./lost-rows.ts";
+import type { PlanInputs, UndoPlan } from "./plan.ts";
+import { refusal } from "./refusals.ts";
+import {
+  type Assignment,
+  assignmentOf,
+  readTriggers,
+  type Trigger,
+  tablesDeletedBy,
+  tablesWrittenBy,
+} from "./triggers.ts";
 
-/** A value that a trigger has changed from the one in `row.before`. */
+/** A value that a trigger has changed. */
 export interface ChangedValue {
   readonly row: PastRow;
   readonly column: ColumnId;
+  readonly was: StoredValue;
   /** The trigger's value. */
   readonly value: StoredValue;
 }
@@ -47,6 +54,11 @@ interface WatchedTable extends UndoTable {
   readonly count: number | null;
 }
 
+/** A row with the values that it had when the repair began. */
+interface WatchedRow extends PastRow {
+  readonly start: StoredRow;
+}
+
 /** One value over time. It is undefined where its row or column did not exist. */
 interface ValueHistory {
   readonly before: StoredValue | undefined;
@@ -58,6 +70,8 @@ interface ValueHistory {
   readonly isTwoWay: boolean;
   /** Whether an earlier undo has restored the value or its row. */
   readonly isRestored: boolean;
+  /** Whether a write after the mistake has assigned the value, or replaced its row. */
+  readonly isAssigned: boolean;
 }
 
 /** The relative rounding error that a sum of reals may have. */
@@ -87,7 +101,7 @@ export class SideEffects {
     this.#now = now;
     this.#inputs = inputs;
     this.#firing = firing;
-    this.#isUnbalanced = inputs.hasInserts || conflicts.some(({ row }) => row.after !== null);
+    this.#isUnbalanced = inputs.hasInserts || conflicts.some(({ row }) => !row.isDeleted);
   }
 
   /** Also covers the triggers that setting a value back can fire, and the cascades of deletes. */
@@ -114,20 +128,27 @@ export class SideEffects {
     for (const name of shrinking) for (const child of childrenOf(name)) shrinking.add(child);
     const words = new Set(texts.flatMap((sql) => tokenize(sql).map((one) => nameAt(sql, one))));
     for (const name of new Set([...texts.flatMap(tablesWrittenBy), ...shrinking])) {
-      const now = await this.#schemaIn(this.#now, name);
-      if (now === null || isVirtual(now)) continue;
+      const table = await this.#now.table(name);
+      if (table === null || isVirtual(table)) continue;
+      const before = await this.#earlier(table);
+      const now = (before && (await this.#now.successorOf(before))) ?? table;
       const mayReplace = words.has("replace") || hasWords(now, "conflict", "replace");
       const columns = storedColumns(now).filter(
         (id) =>
           id !== ROWID &&
           !now.key.includes(id) &&
-          (words.has(id) || mayReplace || shrinking.has(name)),
+          (words.has(foldCase(now.columns.get(id)?.name ?? id)) ||
+            mayReplace ||
+            shrinking.has(name)),
       );
       const log = `db_undo_${this.#tables.length}`;
       const count = mayReplace ? await this.#count(now) : null;
       const lost = this.#inputs.lost.tables.find((one) => one.now.name === now.name);
       const rows = lost?.rows ?? new Map();
-      await this.#watch({ before: now, after: now, now, columns, rows, log, count });
+      const read = async (_: string, all: readonly PastRow[]) =>
+        all.map((row) => (row as WatchedRow).start);
+      const states = { before: now, after: now, now, lineage: undefined };
+      await this.#watch({ ...states, columns, changed: columns, rows, read, log, count });
     }
   }
 
@@ -174,15 +195,15 @@ export class SideEffects {
         const page = entries.filter(([existed]) => existed === 1n || count !== null);
         const keys = page.map((entry) => entry.slice(1, 1 + now.key.length));
         const present = await this.#now.find(now, keys, table.columns);
-        const rows = new Map<PastRow, StoredRow | null>();
+        const rows = new Map<WatchedRow, StoredRow | null>();
         for (const [at, [existed, ...values]] of page.entries()) {
-          const [key, before] = [values.splice(0, now.key.length), values];
+          const [key, start] = [values.splice(0, now.key.length), values];
           const row = {
             table,
             key,
             columns: table.columns,
-            before,
-            after: before,
+            start,
+            isDeleted: false,
             isWanted: false,
           };
           growth += Number(present[at] != null) - Number(existed);
@@ -199,29 +220,34 @@ export class SideEffects {
   /** @param rows the rows as the repair found them, with their present values */
   async #classify(
     { now, columns }: WatchedTable,
-    rows: ReadonlyMap<PastRow, StoredRow | null>,
+    rows: ReadonlyMap<WatchedRow, StoredRow | null>,
     writes: UndoPlan["writes"],
   ): Promise<SideEffect[]> {
-    const { mistake, later } = this.#inputs;
+    const { mistake, history } = this.#inputs;
+    const table = await this.#earlier(now);
+    const historyOf = table && history.of(table);
     const keys = [...rows.keys()].map(({ key }) => key);
-    const earlier = await this.#pastRows(mistake.before, now, keys);
-    const mistaken = await this.#pastRows(mistake.after, now, keys);
-    const assignments = columns.map((id) => assignmentOf(this.#firing, now.name, id));
-    const opposites = columns.map((id) => assignmentOf(this.#others, now.name, id));
+    const earlier = await this.#pastRows(mistake.before, table, now, keys);
+    const mistaken = await this.#pastRows(mistake.after, table, now, keys);
+    const names = columns.map((id) => now.columns.get(id)?.name ?? id);
+    const assignments = names.map((name) => assignmentOf(this.#firing, now.name, name));
+    const opposites = names.map((name) => assignmentOf(this.#others, now.name, name));
     return [...rows].flatMap(([row, values], at): SideEffect[] => {
       const [before, after] = [earlier[at], mistaken[at]];
+      const past = historyOf?.(row.key);
       if (values === null) {
         // Such as a total that the mistake has created, and that is zero again.
         const isMistakes =
           before == null &&
           after != null &&
-          columns.every((id, position) => isSame(after.get(id), row.before[position]));
+          past?.successor === null &&
+          past.assigned.length === 0 &&
+          columns.every((id, position) => isSame(after.get(id), row.start[position]));
         return isMistakes ? [] : [{ kind: "deleted", table: now, key: row.key }];
       }
       const own = writes.get(row.table.rows.get(fingerprintOf(row.key)) as PastRow) ?? [];
-      const isRestored = (what: StoredRow) => later.restoredAt(now.name, what, true) !== null;
       return columns.flatMap((column, position) => {
-        const [start = null, value = null] = [row.before[position], values[position]];
+        const [start = null, value = null] = [row.start[position], values[position]];
         if (own.includes(column) || isSame(value, start)) return [];
         const kind = this.#kindOf(assignments[position] as Assignment, {
           before: before?.get(column),
@@ -229,12 +255,10 @@ export class SideEffects {
           start,
           value,
           isTwoWay: opposites[position] === "adds",
-          isRestored:
-            before != null &&
-            (isRestored([...before.values()]) ||
-              isRestored([column, before.get(column) ?? null, ...row.key])),
+          isRestored: past?.restored != null || past?.restoredColumns.includes(column) === true,
+          isAssigned: past?.successor != null || past?.assigned.includes(column) === true,
         });
-        return kind === null ? [] : [{ kind, row, column, value }];
+        return kind === null ? [] : [{ kind, row, column, was: start, value }];
       });
     });
   }
@@ -242,16 +266,16 @@ export class SideEffects {
   /** Returns null for a change that reverses the mistake's own. */
   #kindOf(
     assignment: Assignment,
-    { before, after, start, value, isTwoWay, isRestored }: ValueHistory,
+    { before, after, start, value, isTwoWay, isRestored, isAssigned }: ValueHistory,
   ): "repeated" | "reported" | "conflict" | null {
     if (assignment === "clock") return "reported";
-    const { isComplete } = this.#inputs.later;
+    const { isComplete } = this.#inputs.history;
     const adds = assignment === "adds";
     if (isRestored) return isSame(start, before) || (adds && isComplete) ? "repeated" : "conflict";
     if (adds && isTwoWay && this.#isUnbalanced) return "reported";
     if (before !== undefined && isSame(before, after))
       return (isSame(start, before) || adds) && !this.#isUnbalanced ? "repeated" : "conflict";
-    const isUntouched = isSame(start, after);
+    const isUntouched = isSame(start, after) && !isAssigned;
     if (isSame(value, before) && !adds) return isUntouched ? null : "conflict";
     const [lost, gained] = [minus(before, after), minus(value, start)];
     const reals = [before, start].map((one) => (typeof one === "number" ? Math.abs(one) : 0));
@@ -264,20 +288,22 @@ export class SideEffects {
   }
 
   /** Reads the columns that an undo would restore, if the table had the same key in that state. */
-  async #pastRows(state: DatabaseState, now: TableSchema, keys: readonly StoredRow[]) {
-    const table = await this.#schemaIn(state, now.name);
+  async #pastRows(
+    state: DatabaseState,
+    before: TableSchema | null,
+    now: TableSchema,
+    keys: readonly StoredRow[],
+  ) {
+    const table = before && (await state.successorOf(before));
     if (table === null || `${table.key}` !== `${now.key}`) return [];
     const columns = storedColumns(table).filter((id) => storedColumns(now).includes(id));
     const rows = await state.find(table, keys, columns);
     return rows.map((row) => row && new Map(columns.map((id, at) => [id, row[at] ?? null])));
   }
 
-  async #schemaIn(state: DatabaseState, name: string): Promise<TableSchema | null> {
-    const [before, table] = [
-      await this.#inputs.mistake.before.table(name),
-      await state.table(name),
-    ];
-    return before === null ? table : withKeyOf(before, table);
+  /** Returns a table as it was before the mistake, or null if it did not exist. */
+  async #earlier({ origin }: TableSchema): Promise<TableSchema | null> {
+    return origin === null ? null : this.#inputs.mistake.before.table(origin);
   }
 
   async #count({ name }: TableSchema): Promise<number> {

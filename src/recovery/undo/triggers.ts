@@ -2,12 +2,18 @@
 
 import type { Transaction } from "../../client/index.ts";
 import { OperatorError } from "../../model/operator.ts";
-import { foldCase, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
+import {
+  foldCase,
+  isOperator,
+  nameAt,
+  quoteName,
+  tokenize,
+  wordOf,
+} from "../../model/tokenizer.ts";
 import { shellWord } from "../../std/shell-command.ts";
-import type { ColumnId, DatabaseState } from "./database-state.ts";
-import { tablesDeletedBy, tablesInsertedBy, tablesWrittenBy } from "./later-writes.ts";
-import { refusal } from "./lost-rows.ts";
-import { contentOf, type TableChange } from "./mistake.ts";
+import type { DatabaseState, TableSchema } from "./database-state.ts";
+import type { TableChange } from "./mistake.ts";
+import { refusal } from "./refusals.ts";
 
 export interface Trigger {
   readonly name: string;
@@ -29,13 +35,51 @@ export async function readTriggers(state: DatabaseState): Promise<Trigger[]> {
   return rows.map(([name, table, sql]) => ({ name, table, sql }));
 }
 
+/** The words before the name of a table that a trigger deletes rows from, or writes. */
+const DELETES = ["delete from", "replace into", "update or replace"];
+const UPDATES = ["", " or abort", " or fail", " or ignore", " or rollback"].map(
+  (or) => `update${or}`,
+);
+const WRITES = [...DELETES, "into", ...UPDATES];
+
+/** Returns the tables, in lower case, whose names follow one of these phrases. */
+function tablesAfter(sql: string, phrases: readonly string[]): string[] {
+  const tokens = tokenize(sql);
+  const words = tokens.map((token) => wordOf(sql, token));
+  return phrases.flatMap((phrase) => {
+    const wanted = phrase.split(" ");
+    return words.flatMap((_, start) => {
+      if (!wanted.every((word, at) => words[start + at] === word)) return [];
+      const at = start + wanted.length;
+      if (words[at] === "or" && wanted.at(-1) === "update") return [];
+      const hasSchema = isOperator(sql, tokens[at + 1], ".");
+      return nameAt(sql, tokens[hasSchema ? at + 2 : at]) ?? [];
+    });
+  });
+}
+
+/** Returns the tables, in lower case, that a trigger deletes rows from. */
+export function tablesDeletedBy(sql: string): string[] {
+  return tablesAfter(sql, DELETES);
+}
+
+/** Returns the tables, in lower case, that a trigger inserts into. */
+function tablesInsertedBy(sql: string): string[] {
+  return tablesAfter(sql, ["into"]);
+}
+
+/** Returns the tables, in lower case, that a trigger writes. */
+export function tablesWrittenBy(sql: string): string[] {
+  return tablesAfter(sql, WRITES);
+}
+
 /** Recognizes only the usual spellings, and only if all of the column's assignments agree. */
 export function assignmentOf(
   triggers: readonly Trigger[],
   table: string,
-  column: ColumnId,
+  name: string,
 ): Assignment {
-  const kinds = new Set<Assignment>();
+  const [column, kinds] = [foldCase(name), new Set<Assignment>()];
   for (const { sql } of triggers) {
     const tokens = tokenize(sql);
     const words = tokens.map((one) => nameAt(sql, one) ?? sql.slice(one.start, one.end));
@@ -92,27 +136,25 @@ export function requireTriggers(all: readonly Trigger[], names: readonly string[
 
 /**
  * Returns warnings about triggers that would repeat something that the mistake has not undone.
+ * @param nameOf returns a table's present name in lower case
  * @throws BalsaError if a trigger inserts into a table whose deleted rows are restored too
  */
 export function checkTriggers(
   triggers: { readonly all: readonly Trigger[]; readonly firing: readonly Trigger[] },
   changes: { readonly all: readonly TableChange[]; readonly named: readonly TableChange[] },
+  nameOf: (before: TableSchema) => string,
 ): string[] {
   const warnings: string[] = [];
   const maintained = triggers.all.flatMap(({ sql }) => tablesDeletedBy(sql));
-  for (const { name, table, sql } of triggers.firing) {
+  for (const { name, sql } of triggers.firing) {
     const flag = `add --without-trigger ${shellWord(name)}`;
-    const changed = changes.all.map(({ before }) => foldCase(before.name));
+    const changed = changes.all.map(({ before }) => nameOf(before));
     for (const other of new Set(tablesDeletedBy(sql)))
       if (!changed.includes(other))
         warnings.push(`the trigger ${name} can delete rows of ${other}. To prevent that, ${flag}`);
     for (const change of changes.all) {
-      const { before, after, deleted } = change;
-      const id = foldCase(before.name);
-      if (id === table && after === null)
-        warnings.push(
-          `DROP TABLE fired no trigger, so if ${name} keeps a counter or an index that still includes the rows, ${flag}`,
-        );
+      const { before, deleted } = change;
+      const id = nameOf(before);
       if (deleted === 0 || !tablesInsertedBy(sql).includes(id)) continue;
       if (changes.named.includes(change))
         throw refusal(
@@ -127,20 +169,4 @@ export function checkTriggers(
     }
   }
   return warnings;
-}
-
-/** Returns a warning for each FTS5 index whose content a `DROP` has removed without triggers. */
-export async function indexWarnings(
-  now: DatabaseState,
-  named: readonly TableChange[],
-): Promise<string[]> {
-  const dropped = named
-    .filter(({ after, columns }) => after === null || columns.some((id) => !after.columns.has(id)))
-    .map(({ before }) => foldCase(before.name));
-  const tables = await now.query("SELECT name, sql FROM sqlite_schema WHERE type = 'table'", []);
-  return (tables as [name: string, sql: string][]).flatMap(([name, sql]) => {
-    if (!dropped.includes(contentOf(sql) as string)) return [];
-    const rebuild = `INSERT INTO ${quoteName(name)} (${quoteName(name)}) VALUES ('rebuild')`;
-    return `the full-text index ${name} has missed the DROP. After the undo, run: ${rebuild}`;
-  });
 }

@@ -1,50 +1,37 @@
 /**
  * Brings back the rows and values that a mistake has deleted or overwritten, and keeps the later
- * writes (docs/decisions/operations.md#undoing-a-mistake).
+ * writes (docs/decisions/undo.md).
  */
 
-import { mkdir, rm } from "node:fs/promises";
+import { rm } from "node:fs/promises";
 import { join } from "node:path";
-import type { AcceptedRisks } from "../../archive/restore.ts";
 import { findWrites } from "../../archive/search.ts";
 import type { Database } from "../../client/index.ts";
 import { copyOne } from "../../engine/shared/copies/copy-databases.ts";
-import { extractDatabase } from "../../engine/shared/copies/export-database.ts";
-import { removeDatabaseFiles } from "../../engine/shared/data-dir/pack.ts";
-import { BalsaError } from "../../model/errors.ts";
-import type { KnownExtension } from "../../model/extension.ts";
 import {
-  checkAborted,
-  describeError,
-  type OnEvent,
-  type Operation,
-  OperatorError,
-} from "../../model/operator.ts";
+  type FileWorker,
+  withFileWorker,
+} from "../../engine/supervisor/children/file-worker-client.ts";
+import { BalsaError } from "../../model/errors.ts";
+import { checkAborted, describeError, type OnEvent, OperatorError } from "../../model/operator.ts";
 import { foldCase } from "../../model/tokenizer.ts";
+import { withResolvers } from "../../std/with-resolvers.ts";
 import type { ArchivedWrite } from "../../wire/generated/messages.ts";
 import { waitForTarget } from "../archive-waits.ts";
 import { createScratchDirectory, ELSEWHERE, requireLocalSpace } from "../local-space.ts";
-import { type PastArchive, restorePast } from "../past-database.ts";
-import { LaterWrites, tablesWrittenBy, type WriteRange } from "./later-writes.ts";
-import { Mistake } from "./mistake.ts";
+import { restorePast } from "../past-database.ts";
+import { WriteHistory } from "./history.ts";
+import type { Comparison } from "./lost-rows.ts";
+import { Mistake, readTables } from "./mistake.ts";
 import type { UndoPlan } from "./plan.ts";
-import { type Comparison, previewUndo, type UndoChoices, type UndoPreview } from "./preview.ts";
+import { previewUndo, type UndoChoices, type UndoPreview } from "./preview.ts";
 import { type RepairOptions, type RepairOutcome, repair, stateIn } from "./repair.ts";
+import { type ReplayOptions, TrackedReplay, type UndoTarget } from "./replay.ts";
 import type { SideEffect } from "./side-effects.ts";
-import { readTriggers, type Trigger } from "./triggers.ts";
+import { readTriggers, type Trigger, tablesWrittenBy } from "./triggers.ts";
 
-export interface UndoTarget {
-  readonly past: PastArchive;
-  /** The database to repair. */
-  readonly name: string;
-  readonly range: WriteRange;
-  /** How a message names the command line, such as `npx balsa`. */
-  readonly program: string;
-}
-
-interface MistakeOptions extends AcceptedRisks {
-  readonly extensions: readonly KnownExtension[];
-}
+/** The database before and after the mistake, and the one in which the writes are replayed. */
+const COPIES = 3;
 
 export const OUTCOME_UNKNOWN =
   "all or none of the rows were restored: repeat the command to find out";
@@ -79,41 +66,66 @@ export async function findMistake(
 export class Undo {
   readonly #target: UndoTarget;
   readonly #onEvent: OnEvent;
-  readonly #later: LaterWrites;
-  #dir: string | null = null;
-  #mistake: Mistake | null = null;
+  /** What `close` runs, last first. */
+  readonly #cleanups: (() => unknown)[] = [];
 
   constructor(target: UndoTarget, onEvent: OnEvent) {
     this.#target = target;
     this.#onEvent = onEvent;
-    this.#later = new LaterWrites(target.name, target.range, target.program);
   }
 
   /**
-   * Reads the writes that have arrived since the previous call. Call it first, and again just
-   * before `write`.
+   * Restores the database before the mistake, replays the mistake and the later writes, and finds
+   * the tables that the mistake has changed.
+   *
    * @throws BalsaError if the database has been dropped
    */
-  async readLater(): Promise<void> {
-    const { past } = this.#target;
-    const isCurrent = (await past.flush()) !== null;
-    this.#onEvent({ kind: "progress", progress: { step: "reading the later writes" } });
-    await this.#later.read(past.archive, isCurrent);
-  }
-
-  /** Restores the database before and after the mistake, and finds the tables that differ. */
-  async compare(options: MistakeOptions, signal: AbortSignal): Promise<Comparison> {
-    const onEvent = this.#onEvent;
-    this.#dir = await createScratchDirectory();
-    const mistake = await restoreMistake(this.#target, options, this.#dir, { signal, onEvent });
-    this.#mistake = mistake;
-    await this.readLater();
+  async compare(options: ReplayOptions, signal: AbortSignal): Promise<Comparison> {
+    const [onEvent, { past, name, range }] = [this.#onEvent, this.#target];
+    const { extensions } = options;
+    const dir = await createScratchDirectory();
+    this.#cleanups.push(() => rm(dir, { recursive: true, force: true }));
+    const path = join(dir, "main.db");
+    const paths = { before: join(dir, "before.db"), after: join(dir, "after.db") };
+    const beforeFetch = (sizes: ReadonlyMap<string, number>) =>
+      requireLocalSpace(dir, COPIES * [...sizes.values()].reduce((a, b) => a + b, 0), ELSEWHERE);
+    const target = { kind: "index", index: range.first - 1 } as const;
+    const task = { ...options, archive: past.archive, target, database: name, beforeFetch };
+    const restored = await restorePast(task, path, { signal, onEvent });
+    await copyTo(path, name, paths.before, target.index);
+    const start = { path, restored, ...(await readTables(paths.before, extensions)) };
+    const worker = await this.#startWorker({ dir, extensions, signal, isScratch: true });
+    const replay = new TrackedReplay(this.#target, start, options, { worker, onEvent });
+    this.#cleanups.push(() => replay.close());
+    await replay.replayMistake();
+    await copyTo(path, name, paths.after, range.last);
+    const history = new WriteHistory(replay, range);
+    const mistake = new Mistake(paths, history.lineage, extensions);
+    this.#cleanups.push(() => mistake.close());
     const changes = await mistake.changes((done, total) => {
       const step = "comparing before and after";
       onEvent({ kind: "progress", progress: { step, done, total, unit: "tables" } });
       return checkAborted(signal);
     });
-    return { mistake, changes, later: this.#later };
+    await replay.endMistake(
+      new Map(changes.map((one) => [foldCase(one.before.name), one.columns])),
+    );
+    await replay.catchUp();
+    return { mistake, changes, history };
+  }
+
+  /** Starts a worker that runs until `close`. */
+  #startWorker(options: Parameters<typeof withFileWorker>[0]): Promise<FileWorker> {
+    const [started, closed] = [withResolvers<FileWorker>(), withResolvers<void>()];
+    const ended = withFileWorker(options, (worker) => {
+      started.resolve(worker);
+      return closed.promise;
+    }).catch(started.reject);
+    this.#cleanups.push(() => {
+      closed.resolve();
+      return ended;
+    });
+    return started.promise;
   }
 
   /** @param db the database to repair, whose `integers` must be "bigint" */
@@ -124,19 +136,19 @@ export class Undo {
     signal: AbortSignal,
   ): Promise<UndoPreview> {
     this.#onEvent({ kind: "progress", progress: { step: "comparing with the present" } });
-    return previewUndo(comparison, choices, stateIn(db.with({ signal })));
+    return previewUndo(comparison, choices, stateIn(db.with({ signal }), comparison.history));
   }
 
   /** Repairs in one transaction. @throws BalsaError that says whether anything was changed */
   async write(
     db: Database,
-    { inputs }: UndoPreview,
+    { planner }: UndoPreview,
     options: RepairOptions,
     signal: AbortSignal,
   ): Promise<RepairOutcome> {
     this.#onEvent({ kind: "progress", progress: { step: "writing" } });
     try {
-      return await repair(db.with({ signal }), inputs, options);
+      return await repair(db.with({ signal }), planner, options);
     } catch (error) {
       if (error instanceof OperatorError) throw error;
       const isKnown = !(error instanceof BalsaError) || error.outcome === "not-applied";
@@ -147,8 +159,7 @@ export class Undo {
 
   /** Removes the restored files. */
   async close(): Promise<void> {
-    this.#mistake?.close();
-    if (this.#dir !== null) await rm(this.#dir, { recursive: true, force: true });
+    for (const cleanup of this.#cleanups.splice(0).reverse()) await cleanup();
   }
 }
 
@@ -172,41 +183,10 @@ export function triggersBehind(
   return causes.length > 0 ? causes : firing;
 }
 
-/** Restores the database as it was before and after the mistake, in one pass if possible. */
-async function restoreMistake(
-  { past: { archive }, name, range }: UndoTarget,
-  options: MistakeOptions,
-  dir: string,
-  operation: Operation,
-): Promise<Mistake> {
-  const paths = { before: join(dir, "before", "main.db"), after: join(dir, "after", "main.db") };
-  for (const one of ["before", "after"]) await mkdir(join(dir, one));
-  let hasCopy = false;
-  const pause = {
-    index: range.first - 1,
-    async read() {
-      removeDatabaseFiles(paths.before);
-      const { index, problem } = await copyOne(paths.after, name, paths.before);
-      // A base copy can have later writes than its index says.
-      hasCopy = problem === undefined && index < range.first;
-    },
-  };
-  const restore = async (path: string, index: number, copies: number) => {
-    const beforeFetch = (sizes: ReadonlyMap<string, number>) =>
-      requireLocalSpace(
-        dir,
-        copies * [...sizes.values()].reduce((sum, one) => sum + one, 0),
-        ELSEWHERE,
-      );
-    const target = { kind: "index", index } as const;
-    const task = { ...options, archive, target, database: name, beforeFetch };
-    await restorePast(copies === 1 ? task : { ...task, pause }, path, operation);
-    extractDatabase(path, name);
-  };
-  await restore(paths.after, range.last, 2);
-  if (!hasCopy) {
-    removeDatabaseFiles(paths.before);
-    await restore(paths.before, pause.index, 1);
-  }
-  return new Mistake(paths, options.extensions);
+/** Copies the database, which must have exactly the writes up to an index. */
+async function copyTo(path: string, name: string, to: string, last: number): Promise<void> {
+  const { index, problem } = await copyOne(path, name, to);
+  if (problem === undefined && index <= last) return;
+  const why = problem ?? `the archive's copy already has later writes`;
+  throw new OperatorError("REFUSED", `cannot restore ${name} as of entry ${last}: ${why}`);
 }

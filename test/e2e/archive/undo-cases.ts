@@ -123,15 +123,15 @@ export const UNAIDED: readonly UndoCase[] = [
     result: "new,admin b,editor c,owner",
   },
   {
-    title: "a full-text index of a dropped column gets a warning",
+    title: "a full-text index of a dropped column is rebuilt",
     schema: `CREATE TABLE h (${ID}, body); INSERT INTO h (body) VALUES ('fox');
       CREATE VIRTUAL TABLE h_words USING fts5(body, content = 'h', content_rowid = id)`,
     mistake: "ALTER TABLE h DROP COLUMN body",
     later: "ALTER TABLE h ADD COLUMN body",
     tables: ["h"],
-    query: "SELECT body FROM h",
+    query: "SELECT body FROM h_words('fox')",
     result: "fox",
-    prints: `run: INSERT INTO "h_words" ("h_words") VALUES ('rebuild')`,
+    prints: "Full-text indexes that will be rebuilt: h_words",
   },
   {
     title: "values keep their types",
@@ -235,7 +235,7 @@ export const REUSED: readonly UndoCase[] = [
     tables: [name],
     query: `SELECT role FROM ${name} WHERE name <> 'anna' ORDER BY name`,
     result: "user editor owner",
-    prints: `${name} (name = 'ann'): the row with this key may be a new one`,
+    prints: `${name} (name = 'ann'): another row has this key now`,
   })),
   {
     title: "a new row with an old composite key and rowid does not get a dropped column's value",

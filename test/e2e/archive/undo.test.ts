@@ -11,6 +11,7 @@ import { removeDirectory } from "../../../src/std/files.ts";
 import { withResolvers } from "../../../src/std/with-resolvers.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
+import { generateScenario } from "../../recovery/undo-model.ts";
 import { BLOCKED, REUSED, SECOND_RUN, UNAIDED, UNBALANCED, type UndoCase } from "./undo-cases.ts";
 
 const home = mkdtempSync(join(tmpdir(), "balsa-undo-"));
@@ -99,9 +100,8 @@ describe("the mistakes of the runbook", () => {
     const refused = await undo("customers");
     expect(refused).toMatchObject({ code: 1, err: expect.stringContaining("--skip-conflicts") });
     expect(refused.out).toContain("customers (id = 1): the row has since been deleted");
-    expect(refused.out).toContain("(id = 3): the row with this id may be a new one");
     expect((await rows("SELECT DISTINCT plan FROM customers")).join()).toBe("free");
-    const { code, out } = await undo("customers", "--skip-conflicts", "--trust-ids");
+    const { code, out } = await undo("customers", "--skip-conflicts");
     expect(out).toContain("(id = 3): email was 'c', and has since been set to 'new'");
     expect([code, await rows("SELECT * FROM customers")]).toEqual([
       0,
@@ -464,9 +464,88 @@ test("rows that cannot be identified are refused, and virtual tables with their 
   const reasons = { nulls: "NULL in their primary", hidden: "no key", rebuilt: "rowids may have" };
   for (const [table, reason] of Object.entries(reasons))
     expect(await undo(table)).toMatchObject({ code: 1, err: expect.stringContaining(reason) });
-  expect(await undo("docs", "boxes")).toMatchObject({ code: 0 });
+  expect((await undo("docs", "boxes")).out).toContain("(rowid = 6): the row with this id may be");
+  expect(await undo("docs", "boxes", "--trust-ids")).toMatchObject({ code: 0 });
   expect(await rows("SELECT rowid FROM docs WHERE docs MATCH 'red OR tan'")).toEqual([[5], [6]]);
   expect(await rows("SELECT * FROM boxes")).toEqual([[3, 0.5, 2]]);
+});
+
+describe("the replay of the later writes", () => {
+  test.each([1, 2, 3, 4, 5, 6, 7, 8])(
+    "generated scenario %i gives the model's result, or changes nothing",
+    async (seed) => {
+      const { schema, mistake, later, query, untouched, undone, isClear } = generateScenario(seed);
+      const { db, undo, rows } = await afterMistake(schema, mistake);
+      for (const sql of later) await db.exec(sql);
+      const { code, err } = await undo("t", "--skip-conflicts");
+      expect(err).not.toContain("not all known");
+      expect(await rows(query)).toEqual(code === 0 || isClear ? undone : untouched);
+    },
+  );
+
+  test("a repeated write of the same value stays, also beside a full-text index and ALTER COLUMN", async () => {
+    const schema = `${SHOP} CREATE VIRTUAL TABLE words USING fts5(body)`;
+    const { db, undo, rows } = await afterMistake(schema, "UPDATE customers SET plan = 'x'");
+    for (const id of [9, 1, 9, 2])
+      await db.prepare("UPDATE customers SET plan = 'x' WHERE id = ?").run(id);
+    await db.exec(`INSERT INTO words VALUES ('a'); INSERT INTO customers (id) VALUES (4);
+      INSERT INTO words VALUES ('b'); ALTER TABLE customers ALTER COLUMN plan TO plan TEXT DEFAULT ''`);
+    expect((await undo("customers", "--skip-conflicts")).out).toContain("Skipped 2 conflicts.");
+    expect((await rows("SELECT plan FROM customers")).join()).toBe("x,x,team,");
+  });
+
+  test("mistakes in the same rows are undone one at a time, newest first", async () => {
+    const { db, undo, rows, argv } = await afterMistake(SHOP, "UPDATE order_items SET what = 'x'");
+    const second = await db.exec("UPDATE order_items SET what = 'y'");
+    const third = await db.exec("DELETE FROM order_items");
+    for (const { index } of [third, second]) await balsa(...argv(index), "order_items", "--yes");
+    expect(await undo("order_items")).toMatchObject({ code: 0 });
+    expect((await rows("SELECT what FROM order_items")).join()).toBe("tea,jam,egg,ham");
+  });
+
+  test("a mistake that is a large transaction is undone", async () => {
+    const { db, argv, rows } = await afterMistake(SHOP, "CREATE TABLE padding (b)");
+    await db.transaction(async (tx) => {
+      await tx.exec("UPDATE orders SET day = 0");
+      for (let step = 0; step < 6; step += 1)
+        await tx.prepare("INSERT INTO padding VALUES (?)").run(Buffer.alloc(2 ** 20));
+    });
+    const index = db.seenIndex;
+    await db.exec("UPDATE orders SET day = 0 WHERE id = 2");
+    await balsa(...argv(index), "orders", "--yes", "--skip-conflicts");
+    expect((await rows("SELECT day FROM orders")).join()).toBe("30,0,10");
+  });
+
+  test("a write that has replaced the database is undone with --trust-ids", async () => {
+    const { db, argv, rows, index } = await afterMistake(
+      SHOP,
+      "INSERT INTO orders (id) VALUES (9)",
+    );
+    const flags = ["--replace", "--yes", "--endpoints", cluster.endpoints.join()];
+    const { out } = await balsa(
+      "database",
+      "rewind",
+      db.databaseName,
+      "--before",
+      `${index}`,
+      ...flags,
+    );
+    const [, write = ""] = /To undo it: .* --before (\d+)/.exec(out) ?? [];
+    expect(await balsa(...argv(write), "orders", "--yes", "--trust-ids")).toMatchObject({
+      code: 0,
+    });
+    expect((await rows("SELECT id FROM orders")).join()).toBe("1,2,3,9");
+  });
+
+  test("it ends where the database was replaced, so only --trust-ids undoes an earlier write", async () => {
+    const { db, undo, rows } = await afterMistake(SHOP, "DELETE FROM order_items");
+    const { index } = await db.exec("UPDATE orders SET day = 0");
+    const flags = ["--replace", "--yes", "--endpoints", cluster.endpoints.join()];
+    await balsa("database", "rewind", db.databaseName, "--before", `${index}`, ...flags);
+    expect((await undo("order_items")).err).toMatch(/has replaced the database.*--trust-ids/);
+    expect(await undo("order_items", "--trust-ids")).toMatchObject({ code: 0 });
+    expect(await rows("SELECT count(*) FROM order_items")).toEqual([[4]]);
+  });
 });
 
 test("a write is undone in a large database that was forked after the base copy", async () => {

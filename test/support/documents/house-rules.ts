@@ -49,6 +49,7 @@ const FOLDER_ORDER: { readonly [module: string]: readonly string[] } = {
     "ipc",
     "data-dir",
     "content",
+    "history",
     "copies",
   ],
   "engine/writer": [
@@ -261,8 +262,10 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "client",
       "server/convert-directory.ts",
       "server/start-checks.ts",
+      "wire/catalog-codec.ts",
+      "wire/log-codec.ts",
     ],
-    types: ["raft/entry.ts", MESSAGES, "wire/statement-codec.ts"],
+    types: ["raft/entry.ts", MESSAGES],
     packages: [],
   },
   deploy: {

@@ -707,7 +707,8 @@ export class ReplicatedDatabase {
     if (typeof effect === "string") return undecodableBatch(entry, action) ?? differs(0, effect);
     const { digest: found, result, wrote } = effect;
     if (!wrote) return differs(found, "it wrote nothing", result);
-    if (found !== digest) return differs(found, "other effects", result);
+    if (found !== digest && requests.tracker?.changesDigests !== true)
+      return differs(found, "other effects", result);
     this.#keep(index, command, result);
     return null;
   }

@@ -13,6 +13,7 @@ import { CHECK_ORPHANS } from "../../../model/pragma.ts";
 import { ANONYMOUS } from "../../../model/users.ts";
 import { BatchResultWriter } from "../../../wire/result-codec.ts";
 import type { BoundBatch } from "../../../wire/statement-codec.ts";
+import type { WriteTracker } from "../../shared/history/write-tracker.ts";
 import {
   isViolation,
   toExhaustion,
@@ -148,6 +149,8 @@ export class RequestExecutor {
   readonly quota: Quota;
   readonly merges: Fts5Merges;
   readonly statistics = new StatisticsDemand();
+  /** Observes each statement, but only in the replay of an undo. */
+  tracker: WriteTracker | null = null;
   readonly #dropped: DroppedTables;
   readonly #fts5: Fts5Counter;
   readonly #database: Database;
@@ -288,6 +291,7 @@ export class RequestExecutor {
     resultBytesMax: number,
     transaction: TransactionProgress | null = null,
   ): RequestOutcome | null {
+    if (this.tracker !== null) return null;
     const { known: facts } = this.#schema;
     const prepared = this.#fastPath.find(batch, limits, resultBytesMax, facts);
     if (prepared === null || facts === null || !this.#space.isAmple()) return null;
@@ -546,7 +550,8 @@ export class RequestExecutor {
         if (isWithoutEffect(step.classified)) this.#skipStep(step, progress);
         else {
           if (!isCleanup) statementMeter.start(step.text);
-          this.#runStep(step, progress);
+          if (this.tracker === null) this.#runStep(step, progress);
+          else this.tracker.run(step.classified.shape, () => this.#runStep(step, progress));
           statementMeter.succeeded();
         }
         if (!this.#database.inTransaction) {

@@ -3,6 +3,7 @@
 import type { KnownExtension } from "../../../model/extension.ts";
 import type { Limits } from "../../../model/limits.ts";
 import type { AutoVacuum } from "../../../model/settings.ts";
+import type { WriteTracker } from "../../shared/history/write-tracker.ts";
 import type { JobWatch } from "../../shared/ipc/child-engines.ts";
 import type { OpenLimit } from "../../shared/sqlite/open-files.ts";
 import type { ReplicatedDatabaseParts } from "../database/replicated-database.ts";
@@ -48,6 +49,8 @@ export interface StateMachineOptions {
   readonly isAfterCrash?: boolean;
   /** Whether a roll-forward leaves out a database, which is then listed but gets no file. */
   readonly isSkipped?: ((id: number) => boolean) | undefined;
+  /** The database whose writes a roll-forward records for an undo. */
+  readonly tracked?: { readonly id: number; readonly tracker: WriteTracker } | undefined;
   /** `FileSeal.takeStamps`. Without it, the stamps are read from the files. */
   readonly takeStamps?: () => string | null;
   /** Called after the connection to main has been closed. */

@@ -203,7 +203,12 @@ export class WriterFiles {
   #connect(path: string, id: number): ReplicatedDatabase {
     const applying = this.#parts.applying();
     const parts = { leader: this.#parts.leader, id, applying };
-    return new ReplicatedDatabase(this.#connectionOptions(path, isMainId(id)), parts);
+    const file = new ReplicatedDatabase(this.#connectionOptions(path, isMainId(id)), parts);
+    const { tracked } = this.#options;
+    if (tracked?.id !== id) return file;
+    tracked.tracker.attach(file.connection.database);
+    file.connection.requests.tracker = tracked.tracker;
+    return file;
   }
 
   #connectCatalog(): ReplicatedDatabase {

@@ -1,0 +1,268 @@
+/**
+ * Records which rows and columns the statements of a replay write, with temporary triggers on the
+ * connection that executes them (docs/decisions/undo.md#rows-and-values).
+ */
+
+import type { Database } from "better-sqlite3";
+import { quoteName } from "../../../model/tokenizer.ts";
+import type { LogIndex } from "../../../raft/entry.ts";
+import { ROWID_NAMES, type StoredValue } from "../sqlite/table-reader.ts";
+import { DEFINING_VERBS, type StatementShape } from "../statement/statement-shape.ts";
+import {
+  awaitMissing,
+  beginLineage,
+  type ColumnId,
+  type ContentHashes,
+  followChange,
+  hashContent,
+  keyNames,
+  type Layout,
+  type Lineage,
+  readLayout,
+  type TableLineage,
+} from "./lineage.ts";
+import { keyText, type RowEvent, RowLog, readUndoComment } from "./row-log.ts";
+
+/** A table before the mistake. All names are in lower case. */
+export interface TrackedTable {
+  readonly name: string;
+  readonly key: readonly ColumnId[];
+  /** One for each column of the key. */
+  readonly collations: readonly string[];
+}
+
+export interface TrackedState {
+  readonly lineage: Lineage;
+  /** Whether the mistake has an INSERT statement. */
+  readonly hasInserts: boolean;
+}
+
+/** What follows from the schema changes so far. */
+interface SchemaState {
+  readonly layout: Layout;
+  readonly lineage: Lineage;
+  /** The content of the dropped tables, by their origins. */
+  readonly dropped: ReadonlyMap<string, ContentHashes | null>;
+}
+
+const PREFIX = "balsa_track_";
+
+export class WriteTracker {
+  #index: LogIndex = 0;
+  readonly #log: RowLog;
+  readonly #tables: ReadonlyMap<string, TrackedTable>;
+  /** `temp.user_version` selects one of these, so a rollback returns to an earlier one. */
+  readonly #states: SchemaState[] = [];
+  #current = 0;
+  #database: Database | null = null;
+  /** The columns whose assignments are recorded, by table. It is null during the mistake. */
+  #watched: ReadonlyMap<string, readonly ColumnId[]> | null = null;
+  #hasInserts = false;
+  #hasVirtual = false;
+  /** What the triggers report, by the number that they pass. */
+  readonly #sources: { table: string; kind: RowEvent["kind"]; column: ColumnId }[] = [];
+  readonly #sourceNumbers = new Map<string, number>();
+  /** The statement of an undo that is running. */
+  #undo: {
+    first: LogIndex;
+    moved: readonly bigint[];
+    table: TableLineage;
+    shape: StatementShape;
+  } | null = null;
+
+  /** @param layout the schema before the mistake */
+  constructor(logPath: string, tables: readonly TrackedTable[], layout: Layout) {
+    const lineage = tables.map(({ name, key }) => beginLineage(layout, name, key));
+    this.#enter({ layout, lineage, dropped: new Map() });
+    this.#log = new RowLog(logPath);
+    this.#tables = new Map(tables.map((table) => [table.name, table]));
+  }
+
+  /** Begins to observe a connection, which replaces any earlier one. */
+  attach(database: Database): void {
+    this.#database = database;
+    const options = { varargs: true, safeIntegers: true };
+    database.function(`${PREFIX}note`, options, (source, ...key) => {
+      const { table = "", kind = "insert", column = "" } = this.#sources[Number(source)] ?? {};
+      this.#note(table, key as StoredValue[], kind, column);
+    });
+    this.#enter(this.#states[this.#current] as SchemaState);
+  }
+
+  /**
+   * Whether the digests of entries can differ from the leader's. A trigger can make a virtual table
+   * flush earlier, and the digest counts the rows of its shadow tables.
+   */
+  get changesDigests(): boolean {
+    return this.#hasVirtual;
+  }
+
+  /** @param watched the columns that the mistake has changed, by table */
+  endMistake(watched: ReadonlyMap<string, readonly ColumnId[]>): void {
+    this.#watched = watched;
+    const state = this.#state();
+    this.#enter({ ...state, lineage: state.lineage.map(awaitMissing) });
+  }
+
+  /** Makes the events so far readable. */
+  flush(): TrackedState {
+    this.#log.commit();
+    return { lineage: this.#state().lineage, hasInserts: this.#hasInserts };
+  }
+
+  close(): void {
+    this.#log.close();
+  }
+
+  /** Names the entry that the next statements belong to. */
+  applying(index: LogIndex): void {
+    this.#index = index;
+  }
+
+  /** Executes one statement of the replay. */
+  run(shape: StatementShape, execute: () => void): void {
+    const { verb, names } = shape;
+    this.#hasInserts ||= this.#watched === null && shape.insertTarget !== null;
+    if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
+      return this.#changeSchema(shape, execute);
+    const comment = readUndoComment(shape.text);
+    const isTarget = ({ name, exists }: TableLineage) => exists && name === shape.target;
+    const table = comment === null ? undefined : this.#state().lineage.find(isTarget);
+    if (comment === null || table === undefined) return execute();
+    const { end } = this.#log;
+    this.#undo = { ...comment, table, shape };
+    try {
+      execute();
+      for (const rowid of comment.moved) this.#note(table.origin, [rowid], "move", "");
+    } catch (error) {
+      // Any other statement that is rolled back can only cause a needless conflict.
+      this.#log.truncate(end);
+      throw error;
+    } finally {
+      this.#undo = null;
+    }
+  }
+
+  #note(table: string, key: readonly StoredValue[], kind: RowEvent["kind"], column: ColumnId) {
+    const undo = this.#undo?.table.origin === table ? this.#undo : null;
+    // The writes of the triggers that an undo fires count as ordinary ones.
+    const isOwn =
+      undo?.shape.verb === "update"
+        ? undo.shape.names.has(undo.table.columns.get(column)?.name ?? "\0")
+        : kind === (undo?.moved.length === 0 ? "insert" : "move");
+    const event = { index: this.#index, kind, column, undone: isOwn ? (undo?.first ?? 0) : 0 };
+    this.#log.add(table, keyText(key, this.#tables.get(table)?.collations ?? []), event);
+  }
+
+  #changeSchema({ verb, names, strings }: StatementShape, execute: () => void): void {
+    const database = this.#database as Database;
+    const { layout: earlier, lineage, dropped: known } = this.#state();
+    const dropped = new Map(known);
+    const named = lineage.filter(
+      ({ name, exists }) => exists && (names.has(name) || strings.has(name)),
+    );
+    if (verb === "drop")
+      for (const table of named) dropped.set(table.origin, hashContent(database, table, earlier));
+    // The triggers would keep a column from being dropped.
+    if (verb === "alter")
+      this.#setTriggers(
+        lineage.filter((one) => !named.includes(one)),
+        earlier,
+      );
+    try {
+      execute();
+    } catch (error) {
+      if (database.inTransaction) this.#setTriggers(lineage, earlier);
+      throw error;
+    }
+    const layout = readLayout(database, earlier);
+    const followed = followChange(lineage, {
+      earlier,
+      layout,
+      isMistake: this.#watched === null,
+      contentAtDrop: ({ origin }) => dropped.get(origin) ?? null,
+      content: (table) => hashContent(database, table, layout),
+      refilled: (table) => this.#noteAll(table, layout),
+    });
+    this.#enter({ layout, lineage: followed, dropped });
+  }
+
+  /** Records that all rows of a table are new. */
+  #noteAll(table: TableLineage, layout: Layout): void {
+    const key = keyNames(table, layout)?.map(quoteName);
+    if (key === undefined) return;
+    const sql = `SELECT ${key} FROM main.${quoteName(table.name)}`;
+    const rows = (this.#database as Database).prepare<[], StoredValue[]>(sql).raw().safeIntegers();
+    for (const row of rows.iterate())
+      for (const kind of ["delete", "insert"] as const) this.#note(table.origin, row, kind, "");
+  }
+
+  #state(): SchemaState {
+    if (this.#database?.open === true)
+      this.#current = Number(this.#database.pragma("temp.user_version", { simple: true }));
+    return this.#states[this.#current] as SchemaState;
+  }
+
+  #enter(state: SchemaState): void {
+    this.#current = this.#states.push(state) - 1;
+    this.#hasVirtual ||= [...state.layout.values()].some(isVirtual);
+    if (this.#database?.open !== true) return;
+    this.#database.pragma(`temp.user_version = ${this.#current}`);
+    this.#setTriggers(state.lineage, state.layout);
+  }
+
+  /** Creates and drops triggers until exactly these tables have theirs. */
+  #setTriggers(tables: Lineage, layout: Layout): void {
+    const database = this.#database as Database;
+    const wanted = new Map(tables.flatMap((table) => this.#triggersOf(table, layout)));
+    const existing = database
+      .prepare<[], [string, string]>(
+        `SELECT name, sql FROM temp.sqlite_schema WHERE type = 'trigger' AND name GLOB '${PREFIX}*'`,
+      )
+      .raw()
+      .all();
+    for (const [name, sql] of existing)
+      if (sql === `CREATE ${wanted.get(name)}`) wanted.delete(name);
+      else database.exec(`DROP TRIGGER temp.${name}`);
+    for (const definition of wanted.values()) database.exec(`CREATE TEMP ${definition}`);
+  }
+
+  /** Returns the name and the definition of each trigger. */
+  #triggersOf(table: TableLineage, layout: Layout): [string, string][] {
+    const key = keyNames(table, layout)?.map(quoteName);
+    if (key === undefined || isVirtual(table)) return [];
+    const note = (kind: RowEvent["kind"], row: string, column = "") => {
+      const source = this.#sourceOf(table.origin, kind, column);
+      return `SELECT ${PREFIX}note(${source}, ${key.map((one) => `${row}.${one}`)});`;
+    };
+    const trigger = (suffix: string, event: string, body: string, when = "1"): [string, string] => {
+      const name = `${PREFIX}${this.#sourceOf(table.origin, "insert", "")}_${suffix}`;
+      const on = `main.${quoteName(table.name)}`;
+      return [name, `TRIGGER ${name} AFTER ${event} ON ${on} WHEN ${when} BEGIN ${body} END`];
+    };
+    const [inserted, deleted] = [note("insert", "new"), note("delete", "old")];
+    const isMoved = key.map((one) => `old.${one} IS NOT new.${one}`).join(" OR ");
+    const assignments = (this.#watched?.get(table.origin) ?? []).flatMap((id, at) => {
+      const { name = "", exists = false } = table.columns.get(id) ?? {};
+      const event = `UPDATE OF ${quoteName(name)}`;
+      return exists ? [trigger(`${at}`, event, note("assign", "new", id))] : [];
+    });
+    return [
+      trigger("insert", "INSERT", inserted),
+      trigger("delete", "DELETE", deleted),
+      trigger("move", `UPDATE OF ${[...key, ...ROWID_NAMES]}`, deleted + inserted, isMoved),
+      ...assignments,
+    ];
+  }
+
+  #sourceOf(table: string, kind: RowEvent["kind"], column: ColumnId): number {
+    const id = `${table}\0${kind}\0${column}`;
+    const number = this.#sourceNumbers.get(id) ?? this.#sources.push({ table, kind, column }) - 1;
+    this.#sourceNumbers.set(id, number);
+    return number;
+  }
+}
+
+export function isVirtual({ sql }: { readonly sql: string }): boolean {
+  return /^CREATE VIRTUAL/i.test(sql);
+}
