@@ -269,7 +269,23 @@ describe("Prisma's dates", () => {
       "WITH q AS (SELECT ? AS t) SELECT id FROM Coupon, q WHERE expires > t",
       at(1),
     );
-    expect(read).not.toHaveBeenCalled();
+    expect(read.mock.calls.filter(([sql]) => sql.includes("count(*)"))).toEqual([]);
+  });
+
+  test("notice at once that a new row of a large table has another format", async () => {
+    await db.exec(`${COUPON}; ${VISIT}; ${numbers(2000)} INSERT INTO Visit (at) SELECT id FROM n;
+      INSERT INTO Coupon (expires) SELECT at FROM Visit`);
+    const join = "SELECT count(*) AS id FROM Coupon c JOIN Visit v ON v.at = c.expires";
+    const indirect = "WITH q AS (SELECT ? AS t) SELECT id FROM Coupon, q WHERE expires > t";
+    const runs = [];
+    for (const [sql, ...args] of [[join], [`${SORTED} ORDER BY 2`], [indirect, at(1)]]) {
+      const prisma = await prismaClient(cluster.url);
+      runs.push(() => prisma.$queryRawUnsafe(sql, ...args).then(ids, String));
+    }
+    expect(await Promise.all(runs.map((run) => run()))).toEqual(["2000", "123456", ""]);
+    await db.exec("INSERT INTO Coupon (expires) VALUES ('1970-01-01T00:00:00.250Z')");
+    const refused = expect.stringContaining("several formats");
+    expect(await Promise.all(runs.map((run) => run()))).toEqual(["2001", refused, refused]);
   });
 
   test("can fill a list beyond the limit of parameters", async () => {
@@ -376,6 +392,56 @@ describe("Prisma's dates", () => {
     expect(message).toContain("several formats");
     await prisma.$executeRawUnsafe(/UPDATE .*;/.exec(message)?.[0] ?? "no advice");
     expect(ids(await prisma.$queryRawUnsafe(sql))).toBe(expected);
+  });
+
+  const TWO = "2026-01-05T02:00:00.000+00:00";
+
+  test.each([
+    ["expires = ?", TWO, "2"],
+    [`expires = '${TWO}'`, null, "2"],
+    ["expires >= ?", TWO, "23"],
+    ["? <= expires", TWO, "23"],
+    ["expires IN ('', ?)", TWO, "2"],
+    ["expires IS ?", TWO, "2"],
+    ["? IS NOT expires", TWO, "13"],
+    ["expires BETWEEN '2026-01-05' AND ?", TWO, "12"],
+    ["? BETWEEN date('2026-01-01') AND expires", TWO, "23"],
+    ["(expires, id) >= (?, 0)", TWO, "23"],
+    ["expires > '2026-01-05' || ?", "T01:30", "23"],
+    ["expires LIKE ?", "2026-01-05T02%", "2"],
+    ["CASE expires WHEN ? THEN 1 END", TWO, "2"],
+  ])("refuse to compare mixed formats with a string in %s", async (condition, text, expected) => {
+    const prisma = await prismaClient(cluster.url);
+    await prisma.$connect();
+    await db.exec(
+      `${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${iso(1)}), (3, ${iso(3)})`,
+    );
+    const sql = `SELECT id FROM Coupon WHERE ${condition}`;
+    const find = () => prisma.$queryRawUnsafe(sql, ...(text === null ? [] : [text]));
+    for (const other of [spaced(2), ms(2), `'${at(2).toISOString()}'`]) {
+      await db.exec(`REPLACE INTO Coupon (id, expires) VALUES (2, ${other})`);
+      const { message } = await find().catch((error: Error) => error);
+      expect(message, other).toContain("several formats");
+      await db.exec(/UPDATE .*;/.exec(message)?.[0] ?? "no advice");
+      expect(ids(await find())).toBe(expected);
+    }
+  });
+
+  test.each([
+    "expires >= '2026-01-05'",
+    "expires BETWEEN date('2026-01-05') AND '2026-02'",
+    "date('2026-01-06') > expires AND expires IS NOT NULL",
+    "expires LIKE '2026-01-05%'",
+    "substr(expires, 1, 7) IN ('2026-01')",
+  ])("compare %s on any text in UTC, but not on milliseconds too", async (condition) => {
+    await db.exec(
+      `${COUPON}; INSERT INTO Coupon (id, expires) VALUES (1, ${iso(1)}), (2, ${spaced(2)})`,
+    );
+    const prisma = await prismaClient(cluster.url);
+    const find = () => prisma.$queryRawUnsafe(`SELECT id FROM Coupon WHERE ${condition}`);
+    expect(ids(await find())).toBe("12");
+    await db.exec(`INSERT INTO Coupon (id, expires) VALUES (3, ${ms(3)})`);
+    await expect(find()).rejects.toThrow("several formats");
   });
 
   test("refuse a write or a sort that mixes columns, or a format that has just appeared", async () => {

@@ -88,7 +88,7 @@ export class DateColumns {
   readonly #db: Database;
   /** The application's `timestampFormat`. */
   readonly option: TimestampFormat | undefined;
-  /** Each column of any type that a sample has seen or looked for, as "table.column". */
+  /** What a sample has seen or looked for: "table.", and "table.column" for any type. */
   readonly #known = new Set<string>();
   readonly #scans = new Map<string, ScanState>();
   /** The format that the adapter last wrote to each column, which a scan may have missed. */
@@ -131,8 +131,8 @@ export class DateColumns {
     this.#written.set(keyOf(column), FORMAT_NAMES[this.formatFor(column)]);
   }
 
-  /** Starts a sample if the column is new, as after a migration. */
-  expect(table: string, name: string): void {
+  /** Starts a sample if the table or its column is new, as after a migration. */
+  expect(table: string, name = ""): void {
     if (this.#known.has(`${table}.${name}`)) return;
     this.#known.add(`${table}.${name}`);
     if (this.pending === null) this.hold(this.refresh());
@@ -157,22 +157,32 @@ export class DateColumns {
     return this.#scanOf(column).first;
   }
 
-  /** Repeats a column's scan now. If that fails, its formats are unknown. */
-  async rescan(column: DateColumn): Promise<void> {
-    this.#scanOf(column).result = await this.#scan(column).catch(() => null);
+  /**
+   * Repeats a column's scan now, unless its table is large and a new sample agrees with the last
+   * scan. If that fails, its formats are unknown.
+   */
+  async confirm(column: DateColumn): Promise<void> {
+    const state = this.#scanOf(column);
+    const last = state.result;
+    try {
+      const sample = last?.isLarge ? await this.read(sampleOf(column)) : null;
+      if (sample?.every(([format]) => last?.formats.includes(`${format}`))) return;
+      state.result = await this.#scan(column);
+    } catch {
+      state.result = null;
+    }
   }
 
-  /** Returns the formats of all rows. It scans them now, unless the table is large and uniform. */
+  /** Like `recentFormats`, but scans a large table too unless it is uniform. */
   async currentFormats(column: DateColumn): Promise<readonly string[]> {
     await this.firstScan(column);
-    const last = this.scanned(column);
-    return (last?.isLarge && isUniform(last.formats) ? last : await this.#scan(column)).formats;
+    const formats = this.scanned(column)?.isLarge ? await this.recentFormats(column) : [];
+    return isUniform(formats) ? formats : (await this.#scan(column)).formats;
   }
 
-  /** Returns the formats of all rows, and scans them now unless the table is large. */
+  /** Returns the formats of all rows, after `confirm`. */
   async recentFormats(column: DateColumn): Promise<readonly string[]> {
-    const first = this.firstScan(column);
-    await (first ?? (this.scanned(column)?.isLarge || this.rescan(column)));
+    await (this.firstScan(column) ?? this.confirm(column));
     return this.scanned(column)?.formats ?? column.formats;
   }
 
@@ -225,9 +235,10 @@ export class DateColumns {
     for (const row of views.flat() as Found[]) {
       const column = toColumn(row);
       if (row.at(-1) === 1) columns.push(column);
-      this.#known.add(keyOf(column));
+      this.#known.add(keyOf(column)).add(`${column.table}.`);
     }
-    for (const names of all) this.#known.add(foldCase(names.join(".")));
+    for (const [table, name] of all)
+      this.#known.add(foldCase(`${table}.${name}`)).add(foldCase(`${table}.`));
     return columns;
   }
 

@@ -58,7 +58,7 @@ const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-02"), Date.parse("9999-12-31")]
 export class DateComparisons {
   /** The columns that may be left as they are, depending on their scans. */
   readonly candidates: DateColumn[] = [];
-  /** The columns of small tables that are left as they are, which a new scan must confirm. */
+  /** The columns that are left as they are, whose formats must be confirmed first. */
   readonly unconfirmed = new Set<DateColumn>();
   /** The positions of the tokens that have been replaced. */
   readonly rewritten = new Set<number>();
@@ -257,8 +257,8 @@ export class DateComparisons {
     const scans = columns.map((column) => this.#dates.scanned(column));
     const formats = new Set(scans.flatMap((scan) => scan?.formats ?? IRREGULAR));
     if (formats.size > 1 || formats.has(IRREGULAR)) return true;
-    if (scans.some((scan) => scan?.isLarge)) return hasDate && !isUniform(formats);
-    if (hasDate || scans.every((scan) => (scan?.rows ?? 0) <= FEW_ROWS)) return true;
+    if (hasDate && !(isUniform(formats) && scans.some((scan) => scan?.isLarge))) return true;
+    if (scans.every((scan) => (scan?.rows ?? 0) <= FEW_ROWS)) return true;
     for (const column of columns) this.unconfirmed.add(column);
     return false;
   }

@@ -254,8 +254,10 @@ export class DateStatement {
     const isCommonTable = last === start && this.words.includes("with") && this.#isDefined(name);
     const table = isCommonTable ? null : name;
     this.#sources.push({ scope, qualifier: this.#aliasAfter(last) ?? name, table });
-    if (table !== null) this.#stored.add(table);
-    else
+    if (table !== null) {
+      this.#stored.add(table);
+      this.#dates.expect(table);
+    } else
       this.#hasColumnList ||= this.words.some(
         (word, at) => word === "(" && this.name(at - 1) === name,
       );

@@ -18,14 +18,14 @@ import {
 import { comparison, DateComparisons, instant } from "./date-comparisons.ts";
 import { DateStatement, type Fragment } from "./date-statement.ts";
 import { type DateTarget, targetsOf } from "./date-targets.ts";
-import { type StoredUse, storedUses } from "./stored-dates.ts";
+import { type StoredUse, storedUses, type UseKind } from "./stored-dates.ts";
 import { toValue } from "./values.ts";
 
 /** What a statement without date parameters must contain to be affected. */
 const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]|\bbetween\b/i;
 /** The same for a raw query, which `storedUses` checks too. */
 const RAW_CANDIDATE =
-  /[<>]|\b(?:distinct|union|intersect|except)\b|(?:\(\s*select|(?:date|time|epoch|day|diff)\s*\()/i;
+  /[<>=]|\b(?:distinct|union|intersect|except|in|is|like|glob|case)\b|\(\s*select|(?:date|time|epoch|day|diff|substr|substring)\s*\(/i;
 /** Prisma qualifies its own tables, and needs only what `DateComparisons` rewrites. */
 const GENERATED = "`main`.`";
 const TWO_USES =
@@ -50,7 +50,7 @@ export async function executeWithDates<T>(
     return await executeWithDates(given, dates, execute, maySortByIndex);
   }
   if (planned.unconfirmed.length > 0) {
-    const work = Promise.all(planned.unconfirmed.map((column) => dates.rescan(column)));
+    const work = Promise.all(planned.unconfirmed.map((column) => dates.confirm(column)));
     if (routeOf(given.sql) !== "read") dates.hold(work);
     await work;
     planned = plan(given, dates, maySortByIndex);
@@ -114,26 +114,31 @@ function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
 }
 
 /** @throws BalsaError REFUSED if the operation would confuse the stored formats */
-async function checkUse({ columns, isOrdered }: StoredUse, dates: DateColumns): Promise<void> {
-  const isMixed = (found: readonly (readonly string[])[]) => {
-    const formats = found.flat();
-    if (formats.includes("ms")) return formats.some((format) => format !== "ms");
-    // A day sorts like its midnight, and the first character tells the other formats apart.
-    const kinds = formats.filter((format) => format !== "10").map((format) => format[0]);
-    return isOrdered && new Set(kinds).size > 1;
-  };
-  // An index may serve any other use, which a scan would delay.
-  const known = columns.map((column) => (isOrdered ? dates.recentFormats(column) : column.formats));
-  if (!isMixed(await Promise.all(known))) return;
+async function checkUse({ columns, kind }: StoredUse, dates: DateColumns): Promise<void> {
+  const isMixed = (found: readonly (readonly string[])[]) => areConfused(found.flat(), kind);
+  if (!isMixed(await Promise.all(columns.map((column) => dates.recentFormats(column))))) return;
   const found = await Promise.all(columns.map((column) => dates.scanFormats(column)));
   // The dates have been converted since the sample.
   if (!isMixed(found)) return dates.refresh();
   throw severalFormats(
-    "this query would sort or compute with dates that are stored in several formats: " +
-      "sort by the column's own name, tell the formats apart with typeof()",
+    "this query would compare, sort or compute with dates that are stored in several formats: " +
+      "compare the column with a Date, sort by its own name, tell the formats apart with typeof()",
     columns,
     (column) => found[columns.indexOf(column)] ?? [],
   );
+}
+
+/** Whether an operation would treat the same instant differently in these formats. */
+function areConfused(formats: readonly string[], kind: UseKind): boolean {
+  const classOf = (format: string): string | null => {
+    if (format === "ms" || kind === "spelled") return format;
+    if (kind === "parsed") return "text";
+    if (kind === "day" || format === IRREGULAR) return format === IRREGULAR ? format : "text";
+    // A day sorts like its midnight, and a "Z" after the seconds sorts after any fraction.
+    if (format === "10") return formats.includes("ms") ? "text" : null;
+    return format.endsWith("20") ? format : format.slice(0, 1);
+  };
+  return new Set(formats.flatMap((format) => classOf(format) ?? [])).size > 1;
 }
 
 /** Finds the format for each target that dates meet as they are. Returns null if there is none. */

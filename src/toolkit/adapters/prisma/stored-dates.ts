@@ -9,9 +9,15 @@ import { BEFORE, type DateStatement, words } from "./date-statement.ts";
 /** An operation on stored values. */
 export interface StoredUse {
   readonly columns: readonly DateColumn[];
-  /** Whether the dates are compared with each other. If not, any kinds of text may be mixed. */
-  readonly isOrdered: boolean;
+  readonly kind: UseKind;
 }
+
+/**
+ * What an operation relies on, from least to most: that SQLite can parse each value, that each
+ * begins with its day in UTC, that they sort like their instants, or that all are spelled alike.
+ */
+const KINDS = ["parsed", "day", "sorted", "spelled"] as const;
+export type UseKind = (typeof KINDS)[number];
 
 /** The tokens from `start` up to `end`. */
 interface Span {
@@ -27,12 +33,16 @@ interface Query {
   readonly arms: readonly (readonly Span[])[];
 }
 
-const COMPARISONS = words("< <= > >= = == <> != between in");
+const COMPARISONS = words("< <= > >= = == <> != between in is like glob");
 const ARITHMETIC = words("+ - * / %");
 const ORDERING_CALLS = words("min max nullif");
-const PARSING_CALLS = words("date time datetime julianday unixepoch strftime timediff");
-const PASSING_CALLS = words("coalesce ifnull iif if lag lead first_value last_value");
+const PARSING_CALLS = words(
+  "date time datetime julianday unixepoch strftime timediff substr substring",
+);
+const PASSING_CALLS = words("cast coalesce ifnull iif if lag lead first_value last_value");
 const AFTER_KEY = words("asc desc nulls limit having order rows range groups , ) ; ");
+/** Text up to the length of a day, or a pattern that begins with such text. */
+const DAY_OR_LESS = /^.{0,10}[%*]?$/s;
 
 /** @param rewritten the positions of the tokens that the rewrite has replaced */
 export function storedUses(statement: DateStatement, rewritten: ReadonlySet<number>): StoredUse[] {
@@ -50,8 +60,6 @@ class Flow {
   readonly #places = new Map<string | null, number[]>();
   /** By the position of the operator, function or key. */
   readonly #uses = new Map<number, StoredUse>();
-  /** The position of the first operand that was found for each comparison. */
-  readonly #operands = new Map<number, number>();
   readonly #visited = new Set<string>();
   /** By the position of the parenthesis around them, or -1. */
   readonly #queries = new Map<number, Query>();
@@ -103,18 +111,20 @@ class Flow {
     const [opener, clause] = [this.#openers[start] ?? -1, this.#statement.clauses[start - 1]];
     const call = this.#word(opener - 1);
     if (this.#statement.isAssignment(start - 2) && !ARITHMETIC.has(after)) return;
-    if (ARITHMETIC.has(before) || ARITHMETIC.has(after)) this.#use(start, column, false);
-    else if (COMPARISONS.has(after)) this.#compare(verb, start, column);
-    else if (COMPARISONS.has(before)) this.#compare(start - 1, start, column);
-    else if (/^(?:is|isnull|notnull|null|like|glob|\|\|)$/.test(after) || before === "||") return;
+    const operator = this.#operatorBefore(start);
+    if (ARITHMETIC.has(before) || ARITHMETIC.has(after)) this.#use(start, column, "parsed");
+    else if (COMPARISONS.has(after)) this.#compareWithRight(verb, column);
+    else if (operator !== null) this.#compareWithLeft(operator, column);
+    else if (before === "case") this.#use(start, column, "spelled");
+    else if (/^(?:isnull|notnull|null|\|\|)$/.test(after) || before === "||") return;
     else if (before === "then" || before === "else") this.#follow(this.#caseAround(start), column);
     else if (!/^(?:select|distinct|all|by|,|\()$/.test(before)) return;
     else if (clause === "select") this.#select(start, column, false);
     else if (before === "by" || before === "distinct" || clause === "order" || clause === "group") {
-      if (AFTER_KEY.has(after)) this.#use(start, column, true);
+      if (AFTER_KEY.has(after)) this.#use(start, column, "sorted");
     } else if (clause !== "" || opener < 0) return;
-    else if (ORDERING_CALLS.has(call)) this.#use(opener, column, true);
-    else if (PARSING_CALLS.has(call)) this.#use(start, column, false);
+    else if (ORDERING_CALLS.has(call)) this.#use(opener, column, "sorted");
+    else if (PARSING_CALLS.has(call)) this.#use(start, column, "parsed");
     else if (PASSING_CALLS.has(call)) this.#follow(this.#group(opener, 1), column);
     else if (this.#statement.name(opener - 1) === null || BEFORE.has(call) || COMPARISONS.has(call))
       this.#follow(this.#group(opener, 0), column);
@@ -132,11 +142,11 @@ class Flow {
     for (const key of level) {
       const isKey = /^(?:order|group)$/.test(statement.clauses[key] ?? "");
       const isWhole = /^(?:by|,)$/.test(this.#word(key - 1)) && AFTER_KEY.has(this.#word(key + 1));
-      if (isKey && isWhole && this.#word(key) === `${place + 1}`) this.#use(key, column, true);
+      if (isKey && isWhole && this.#word(key) === `${place + 1}`) this.#use(key, column, "sorted");
     }
     if (items.length === 1 && !isStar) {
       const set = level.find((one) => this.#removesDuplicates(one));
-      if (set !== undefined) this.#use(set, column, true);
+      if (set !== undefined) this.#use(set, column, "sorted");
       if (opener >= 0) this.#follow(this.#group(opener, 0), column);
     }
     const lasts = arms.flatMap((arm) => (arm[place] ? arm[place].end - 1 : []));
@@ -211,16 +221,61 @@ class Flow {
     return { start: find(-1, "end", "case"), end: find(1, "case", "end") + 1 };
   }
 
-  /** A comparison orders dates if both of its sides have one. */
-  #compare(operator: number, operand: number, column: DateColumn): void {
-    const first = this.#operands.get(operator) ?? operand;
-    this.#operands.set(operator, first);
-    this.#use(operator, column, first !== operand);
+  /** Returns the position of the comparison whose right side begins at `start`, or null. */
+  #operatorBefore(start: number): number | null {
+    let at = start - 1;
+    if (this.#word(at) === "from" && this.#word(at - 1) === "distinct") at -= 2;
+    if (this.#word(at) === "not") at -= 1;
+    if (this.#word(at) !== "and") return COMPARISONS.has(this.#word(at)) ? at : null;
+    do at = this.#word(at - 1) === ")" ? (this.#openers[at - 2] ?? 0) : at - 1;
+    while (at > 0 && this.#word(at) !== "between" && !this.#beginsOperand(at, start));
+    return this.#word(at) === "between" ? at : null;
   }
 
-  #use(at: number, column: DateColumn, isOrdered: boolean): void {
-    const { columns = [], isOrdered: was = false } = this.#uses.get(at) ?? {};
-    this.#uses.set(at, { columns: [...columns, column], isOrdered: isOrdered || was });
+  /** Whether a new operand begins after the token, among the neighbors of `sibling`. */
+  #beginsOperand(at: number, sibling: number): boolean {
+    return this.#word(at) === "(" ? at === this.#openers[sibling] : BEFORE.has(this.#word(at));
+  }
+
+  #compareWithRight(operator: number, column: DateColumn): void {
+    let at = operator + 1;
+    while (/^(?:not|distinct|from)$/.test(this.#word(at))) at += 1;
+    if (this.#word(at) === "null") return;
+    let end = this.#endOfDays(at);
+    if (end !== null && this.#word(operator) === "between") end = this.#endOfDays(end + 1);
+    this.#use(operator, column, end === null ? "spelled" : "day");
+  }
+
+  #compareWithLeft(operator: number, column: DateColumn): void {
+    const end = operator - Number(this.#word(operator - 1) === "not");
+    const opener = this.#word(end - 1) === ")" ? (this.#openers[end - 2] ?? 0) : end - 1;
+    const start = opener - Number(this.#word(opener - 1) === "date");
+    const isDay = BEFORE.has(this.#word(start - 1)) && this.#endOfDays(start) === end;
+    this.#use(operator, column, isDay ? "day" : "spelled");
+  }
+
+  /** Returns the end of an operand, or of a list of them, that has no time of day. Else null. */
+  #endOfDays(start: number): number | null {
+    const { tokens, values } = this.#statement;
+    let end: number | null = start + 1;
+    if (this.#word(start) === "(") {
+      for (end = start; end !== null && this.#word(end) !== ")"; )
+        end = end === start || this.#word(end) === "," ? this.#endOfDays(end + 1) : null;
+      if (end !== null) end += 1;
+    } else if (this.#word(start) === "date" && this.#word(end) === "(")
+      end = this.#statement.closing(end) + 1;
+    else if (values.has(start) || tokens[start]?.kind === "string") {
+      const value = values.has(start) ? values.get(start) : this.#word(start).slice(1, -1);
+      if (typeof value === "string" && !DAY_OR_LESS.test(value)) return null;
+    } else if (tokens[start]?.kind !== "number" && this.#word(start) !== "current_date")
+      return null;
+    return end === null || this.#word(end) === "||" ? null : end;
+  }
+
+  #use(at: number, column: DateColumn, kind: UseKind): void {
+    const { columns = [], kind: was = kind } = this.#uses.get(at) ?? {};
+    const strictest = KINDS.indexOf(was) > KINDS.indexOf(kind) ? was : kind;
+    this.#uses.set(at, { columns: [...columns, column], kind: strictest });
   }
 
   #word(at: number): string {
