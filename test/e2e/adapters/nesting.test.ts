@@ -346,7 +346,7 @@ test("Sequelize's first call is patched although it is loaded after useCluster",
   expect(stdout).toBe("9007199254740993\n");
 });
 
-test("a bundled Sequelize runs transactions only after guardSequelize", async () => {
+test("a bundled Sequelize runs transactions and large aggregates only after guardSequelize", async () => {
   const { outputFiles } = await build({
     entryPoints: [(await installOrms()).resolve("sequelize")],
     external: ["pg-hstore"],
@@ -362,6 +362,16 @@ test("a bundled Sequelize runs transactions only after guardSequelize", async ()
   onTestFinished(() => sequelize.close());
   const add = (id: number) => (transaction: object) => sequelize.query(insert(id), { transaction });
   await expect(sequelize.transaction(add(1))).rejects.toThrow("call sqlite3.guardSequelize");
+  const items = sequelize.define("item", {}, { tableName: "item", timestamps: false });
+  await db.exec("INSERT INTO item VALUES (1), (9007199254740993)");
+  for (const name of ["sum", "max"])
+    await expect(items[name]("id")).rejects.toThrow("call sqlite3.guardSequelize");
+  await expect(
+    items.sum("id", { distinct: true, group: ["id"], where: { id: 9007199254740993n } }),
+  ).rejects.toThrow("would round");
+  expect([await items.min("id"), await items.count()]).toEqual([1, 2]);
+  expect(await items.findAll({ raw: true })).toEqual([{ id: 1 }, { id: 9007199254740993n }]);
+  await db.exec("DELETE FROM item");
   expect(() => sqlite3.guardSequelize(bundle.exports.Sequelize)).toThrow("expects an instance");
   sqlite3.guardSequelize(sequelize);
   const careless = async (transaction: object) => void add(2)(transaction).catch(() => {});
@@ -369,6 +379,5 @@ test("a bundled Sequelize runs transactions only after guardSequelize", async ()
   await sequelize.transaction(add(3));
   expect(await ids()).toEqual([3]);
   await db.exec("INSERT INTO item VALUES (9007199254740993)");
-  const items = sequelize.define("item", {}, { tableName: "item" });
   expect(await items.max("id")).toBe(9007199254740993n);
 });

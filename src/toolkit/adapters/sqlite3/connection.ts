@@ -22,7 +22,7 @@ import { statementTexts } from "../../../model/tokenizer.ts";
 import type { Row } from "../../../model/value.ts";
 import { hideSecrets } from "../../../std/secrets.ts";
 import { driverError } from "./errors.ts";
-import { patchOrms, refuseUnguardedOrm } from "./orm-transactions.ts";
+import { patchOrms, refuseRounding, refuseUnguardedOrm } from "./orm-transactions.ts";
 import { type Bindings, ParsedStatement } from "./parameters.ts";
 import { callUserCode, type Scheduler } from "./scheduler.ts";
 import { type LockHolder, WriteLock } from "./write-lock.ts";
@@ -189,6 +189,7 @@ export class Sqlite3Connection {
       if (isWrite && ROW_WRITE.test(sql)) this.#recordLastValues(result);
       return result.rows.map(toRow);
     });
+    if (!isWrite) refuseRounding(this.#events, statement.text, rows);
     if (onRow !== undefined) for (const row of rows) onRow(row);
     callUserCode(() => this.#events.emit("profile", statement.text, performance.now() - start));
     return rows;

@@ -10,6 +10,7 @@ import {
   watchKnexClient,
 } from "../../../client/adapter/knex-transaction.ts";
 import { BalsaError } from "../../../model/errors.ts";
+import type { Row } from "../../../model/value.ts";
 import {
   databases,
   guardTransactions,
@@ -18,10 +19,13 @@ import {
   type OrmConnection,
   watchCallbacks,
   watchQueries,
+  wouldRound,
 } from "./sequelize.ts";
 
 const ORM_FILE =
   /(?:transaction|sequelize|query-interface|sqlite[\\/]query|sqlite3[\\/]index)\.js$/;
+const GUARD_ADVICE =
+  "with Sequelize 6, call sqlite3.guardSequelize(sequelize) first, or keep sequelize out of the bundle";
 const patched = new WeakSet<object>();
 const guardOf = (database: object) => databases.get(database)?.guard();
 
@@ -50,8 +54,9 @@ export function patchOrms(): void {
 }
 
 /**
- * Lets a copy of Sequelize 6 run transactions if Node has not loaded it itself, as in a bundle or
- * under jest. Call it before the first query. Other copies do not need it.
+ * Lets a copy of Sequelize 6 run transactions and aggregate large integers if Node has not loaded
+ * it itself, as in a bundle or under jest. Call it before the first query. Other copies do not
+ * need it.
  *
  * @param sequelize an instance of `Sequelize`
  * @throws BalsaError INVALID_ARGUMENT for anything else
@@ -89,14 +94,22 @@ function patchClass(exported: NodeJS.Module["exports"]): void {
 }
 
 /**
+ * Call this with the result of each read.
+ * @throws BalsaError REFUSED if a copy of Sequelize that is not patched would round it
+ */
+export function refuseRounding(database: object, sql: string, rows: readonly Row[]): void {
+  if (!wouldRound(database, sql, rows[0])) return;
+  const message = `this copy of Sequelize would round an integer beyond 2^53: ${GUARD_ADVICE}`;
+  throw new BalsaError("REFUSED", message);
+}
+
+/**
  * Call this before BEGIN.
  * @throws BalsaError REFUSED if it comes from a copy of Knex or Sequelize that is not patched
  */
 export function refuseUnguardedOrm(database: object): void {
   if (isUnguardedSequelize(database)) {
-    const message =
-      "this copy of Sequelize could commit part of a transaction: with Sequelize 6, " +
-      "call sqlite3.guardSequelize(sequelize) first, or keep sequelize out of the bundle";
+    const message = `this copy of Sequelize could commit part of a transaction: ${GUARD_ADVICE}`;
     throw new BalsaError("REFUSED", message);
   }
   if (Reflect.get(database, "__knexTxId") === undefined || isGuarded(database)) return;

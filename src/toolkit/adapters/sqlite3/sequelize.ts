@@ -14,6 +14,7 @@ import {
   untilCallsArrive,
 } from "../../../client/transaction/open-calls.ts";
 import { BalsaError } from "../../../model/errors.ts";
+import type { Row } from "../../../model/value.ts";
 
 /** The open transaction of a `Database`. */
 export interface OrmConnection {
@@ -43,6 +44,7 @@ interface Transaction {
 }
 
 interface Query {
+  readonly connection: object;
   readonly instance?: object;
   readonly options: { readonly type?: string; readonly transaction?: Transaction | null };
   run(sql: string, ...rest: unknown[]): Promise<unknown>;
@@ -59,12 +61,25 @@ export const databases = new WeakMap<object, OrmConnection>();
 const nestings = new WeakMap<Transaction, Nesting>();
 /** The nested transactions of each connection, by the names of their savepoints. */
 const savepoints = new WeakMap<object, Map<string, Nesting>>();
-/** The connections on which a patched copy of Sequelize has begun a transaction. */
+/** The connections that a patched copy of Sequelize has used. */
 const guarded = new WeakSet<object>();
+/** The connections that have looked up a table's types as Sequelize does before each query. */
+const inspected = new WeakSet<object>();
+/** The query of `sum`, `min`, `max` and `aggregate`, which names its result after the function. */
+const AGGREGATE = /^SELECT (?:.*?, )?(\w+)\(.*?\) AS `\1` FROM /s;
 
 /** Whether a copy of Sequelize that is not patched is beginning a transaction on the connection. */
 export const isUnguardedSequelize = (connection: object): boolean =>
   typeof Reflect.get(connection, "uuid") === "string" && !guarded.has(connection);
+
+/** Whether a copy of Sequelize that is not patched would round a result. Pass it every read. */
+export function wouldRound(connection: object, sql: string, first: Row | undefined): boolean {
+  if (guarded.has(connection)) return false;
+  if (sql.startsWith("PRAGMA table_info(`")) inspected.add(connection);
+  if (!inspected.has(connection)) return false;
+  const large = Object.keys(first ?? {}).filter((name) => typeof first?.[name] === "bigint");
+  return large.length > 0 && large.includes(AGGREGATE.exec(sql)?.[1] ?? "");
+}
 
 const openOf = (transaction?: Transaction | null) => databases.get(transaction?.connection ?? {});
 
@@ -176,6 +191,7 @@ export function watchQueries(prototype: Query): void {
   const { run, _handleQueryResponse: respond } = prototype;
   prototype.run = function (sql, ...rest) {
     const { transaction } = this.options;
+    guarded.add(this.connection);
     // Sequelize checks only the statement's own transaction.
     const isOrphan = transaction?.parent && openOf(transaction) && hasEnded(transaction);
     if (isOrphan) return Promise.reject(parentEnded("the statement was not executed"));
