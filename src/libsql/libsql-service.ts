@@ -9,8 +9,7 @@ import {
   type ResolvedCallOptions,
   resolveConnectOptions,
 } from "../client/options/options.ts";
-import { UNPUBLISHED } from "../client/tracking/diagnostics.ts";
-import { databaseNameOf, MAIN } from "../model/databases.ts";
+import { databaseNameOf } from "../model/databases.ts";
 import { BalsaError, SqlError, toFailure } from "../model/errors.ts";
 import type { HostTenant } from "../model/host-tenant.ts";
 import { includesRole } from "../model/users.ts";
@@ -134,7 +133,7 @@ export class LibsqlService {
       const baton = readBaton(request);
       // A path overrides a host that may be an alias of the cluster.
       if (tenant && tenant.name !== databaseNameOf(call) && (tenant.isCertain || database === null))
-        await this.#checkHost(cached.client, tenant);
+        throw this.#hostRefusal(tenant);
       owner = nodeOf(baton);
       const stream =
         this.#streams.take(baton, caller, databaseNameOf(call)) ??
@@ -162,29 +161,13 @@ export class LibsqlService {
     }
   }
 
-  /** @throws BalsaError INVALID_ARGUMENT if the host stands for a tenant, which it cannot select */
-  async #checkHost(client: Client, { host, name, isCertain }: HostTenant): Promise<void> {
-    const isInProcess = this.#node === 0;
-    // Only a node is reached through aliases.
-    const mayBeAlias = !isCertain && (!isInProcess || databaseNameOf(this.#call) !== MAIN);
-    if (mayBeAlias && !(await this.#exists(client, name))) return;
-    const own = isInProcess ? "use the host balsa" : "add it to --allowed-hosts";
+  #hostRefusal({ host, name }: HostTenant): BalsaError {
+    const own = this.#node === 0 ? "use the host balsa" : "add it in full to --allowed-hosts";
     const message =
       `the host ${host} seems to name the database ${name}, but only the path selects a database: ` +
-      `end the URL with /db/${name}/. If the host only names the cluster, ${own}`;
-    throw new BalsaError("INVALID_ARGUMENT", message);
-  }
-
-  /** A token for another database never learns that this one exists. */
-  async #exists(client: Client, name: string): Promise<boolean> {
-    const db = new Database(client, { ...inDatabase(this.#call, name), observed: UNPUBLISHED });
-    try {
-      await db.prepare("SELECT 1").get();
-      return true;
-    } catch (error) {
-      if (["NO_SUCH_DATABASE", "PERMISSION_DENIED"].includes(toFailure(error).code)) return false;
-      throw error;
-    }
+      `end the URL with /db/${name}/. If the host only names the cluster, ${own}, ` +
+      `or end the URL with /db/${databaseNameOf(this.#call)}/`;
+    return new BalsaError("INVALID_ARGUMENT", message);
   }
 
   /** Whether a stream of this user is waiting for its next request. */

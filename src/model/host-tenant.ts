@@ -3,15 +3,13 @@
  * first label of the host, or in a header (docs/decisions/network.md#tenants-in-host-names).
  */
 
-import { isDatabaseName } from "./databases.ts";
-
 /** The first label of a host name that is not one of the cluster's own. */
 export interface HostTenant {
   readonly host: string;
   readonly name: string;
   /**
    * True if the rest of the host is one of the cluster's names. Otherwise the host may be an alias
-   * of the cluster, unless a database has this name.
+   * of the cluster, so a path overrides it.
    */
   readonly isCertain: boolean;
 }
@@ -38,5 +36,5 @@ export function tenantOf(address: string, ownAddresses: () => string[]): HostTen
   if (own.some((one) => one === host || one.startsWith(`${host}.`))) return null;
   if (own.includes(rest)) return { host, name, isCertain: true };
   const isOwn = own.some((one) => host.startsWith(`${one}.`));
-  return isOwn || !isDatabaseName(name) ? null : { host, name, isCertain: false };
+  return isOwn ? null : { host, name, isCertain: false };
 }

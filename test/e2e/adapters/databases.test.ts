@@ -225,6 +225,8 @@ test.for([
   ["acmee.localhost", "", {}, 400],
   ["acme.localhost", "/db/main", {}, 400],
   ["acme.example.com", "", {}, 400],
+  ["acmee.example.com", "", {}, 400],
+  ["_acme.example.com", "", {}, 400],
   ["acme.localhost", "/db/acme", {}, 200],
   ["acme.example.com", "/db/main", {}, 200],
 ] as const)(
@@ -247,21 +249,6 @@ test.for([
       ]);
   },
 );
-
-test("a host that names no database may be an alias of a node, but not of clusterFetch", async () => {
-  const inProcess = clusterFetch(cluster.url);
-  onTestFinished(() => inProcess.close());
-  const host = "acme-org.example.com";
-  const request = { method: "POST", body: JSON.stringify({ stmt: { sql: "SELECT 1" } }) };
-  const responses = [
-    await inProcess(`http://${host}/v1/execute`, request),
-    await fetch(`http://${cluster.endpoints[0]}/v1/execute`, {
-      ...request,
-      headers: { "x-forwarded-host": host },
-    }),
-  ];
-  expect(responses.map(({ status }) => status)).toEqual([400, 200]);
-});
 
 test("clusterFetch uses the database in the request's path, or else that of its own URL", async () => {
   for (const [own, path] of [
