@@ -171,6 +171,12 @@ export function fromOutsideUtc(bytes: Uint8Array, kind: "statement" | "batch"): 
   return writer.finish();
 }
 
+/** Like `fromOutsideUtc` for a query, unless the query has that field itself. */
+export function outsideUtcByDefault(statement: Uint8Array): Uint8Array {
+  if (statement.length === 0) return statement;
+  return Buffer.concat([Uint8Array.of(STATEMENT.outsideUtc, 1), statement]);
+}
+
 /** Replaces the text of each statement in an encoded batch. */
 export function withTexts(batch: Uint8Array, sql: readonly string[]): Buffer {
   let index = 0;

@@ -17,6 +17,7 @@ import {
   QueryResponseCodec,
 } from "../../wire/generated/codecs.ts";
 import { lagOnWire, queriedDatabase } from "../../wire/sql-codec.ts";
+import { outsideUtcByDefault } from "../../wire/statement-codec.ts";
 import { toGrpc } from "../../wire/status.ts";
 import type { Access } from "../access/access.ts";
 import type { UnaryCall, UnaryCallback } from "../grpc-calls.ts";
@@ -86,8 +87,11 @@ export class SqlService {
   }
 
   #execute(call: UnaryCall, callback: UnaryCallback): void {
+    const sent = ExecuteRequestCodec.decode(call.request);
+    // Balsa's clients use neither unary method, and any other caller may be in any time zone.
+    const outsideUtc = sent.writeOptions?.outsideUtc ?? true;
     const request = toWrite(
-      ExecuteRequestCodec.decode(call.request),
+      { ...sent, writeOptions: { ...sent.writeOptions, outsideUtc } },
       this.#parts.access.callerOf(call),
     );
     this.#write(call, request, callback, (result, index) => {
@@ -153,6 +157,7 @@ export class SqlService {
       const running: RunningQuery = this.#parts.node.query(
         {
           ...request,
+          statement: outsideUtcByDefault(request.statement),
           database,
           timeoutMs,
           window: CHUNKS_AHEAD,

@@ -668,7 +668,7 @@ export interface WriteOptions {
   readonly database?: string | undefined;
   /** If true, only timeout_ms and total_ms limit an administrator's write or transaction, rather than the node's --write-deadline-ms and --transaction-total-ms. It is ignored for other roles. */
   readonly longRunning?: boolean | undefined;
-  /** Set this if the caller's time zone is not UTC. A statement then fails with REFUSED if it evaluates 'localtime' or 'utc', which otherwise mean UTC. */
+  /** Set this if the caller's time zone is not UTC. A statement then fails with REFUSED if it evaluates 'localtime' or 'utc', which otherwise mean UTC. The default is true for the methods Execute and Query, and false on a Connect stream. */
   readonly outsideUtc?: boolean | undefined;
 }
 

@@ -1,9 +1,13 @@
 /** Tests nodes with incorrect clocks and different time zones. */
 
+import { Client, credentials } from "@grpc/grpc-js";
 import { createClient } from "@libsql/client";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { NodeProcess } from "../../../src/server/node-process.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
+import { ExecuteRequestCodec, QueryRequestCodec } from "../../../src/wire/generated/codecs.ts";
+import { STATEMENT } from "../../../src/wire/generated/tags.ts";
+import { encodeBatch, encodeStatement } from "../../../src/wire/statement-codec.ts";
 
 const HOUR_S = 3_600;
 let cluster: TestCluster;
@@ -105,4 +109,34 @@ test("a caller outside UTC is refused wherever SQLite converts a local time, and
   const libsql = createClient({ url: `http://${cluster.endpoints[0]}` });
   await expect(libsql.execute(query)).rejects.toThrow("TZ=UTC");
   await cluster.assertIdentical();
+});
+
+test("a plain gRPC caller gets a local time only if it says that it is in UTC", async () => {
+  const sql = "SELECT time('12:00', 'localtime') AS at";
+  const same = (bytes: Buffer) => bytes;
+  const send = (client: Client, method: string, request: Uint8Array) =>
+    client
+      .makeServerStreamRequest(`/balsa.v1.Sql/${method}`, same, same, Buffer.from(request))
+      .toArray()
+      .then(String, String);
+  const timeoutMs = 20_000;
+  for (const endpoint of cluster.endpoints) {
+    const client = new Client(endpoint, credentials.createInsecure());
+    onTestFinished(() => client.close());
+    for (const outsideUtc of [undefined, false]) {
+      const write = ExecuteRequestCodec.encode({
+        ...{ session: 0, sequence: 0, acknowledgedThrough: 0, timeoutMs, noForward: false },
+        batch: encodeBatch([{ sql }]),
+        writeOptions: outsideUtc === undefined ? undefined : { outsideUtc },
+      });
+      const field = Uint8Array.from(outsideUtc === undefined ? [] : [STATEMENT.outsideUtc, 0]);
+      const read = QueryRequestCodec.encode({
+        ...{ consistency: "linearizable", atLeast: 0, maxStalenessMs: 0, timeoutMs, window: 1 },
+        statement: Buffer.concat([encodeStatement({ sql }), field]),
+      });
+      const expected = outsideUtc === false ? "12:00:00" : "sets outside_utc to false";
+      expect(await send(client, "Execute", write)).toContain(expected);
+      expect(await send(client, "Query", read)).toContain(expected);
+    }
+  }
 });

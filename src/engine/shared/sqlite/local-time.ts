@@ -28,8 +28,9 @@ class LocalTime {
     return new BalsaError(
       "REFUSED",
       "the statement, or a view, trigger or default that it uses, converts with 'localtime' or 'utc', but the cluster " +
-        "works in UTC and the caller does not: convert in the application, use an offset such as '+09:00', or start " +
-        "the application (for a libSQL client, the node) with TZ=UTC and convert any stored local times",
+        "works in UTC and the caller may not: convert in the application, use an offset such as '+09:00', or start " +
+        "the application (for a libSQL client, the node) with TZ=UTC and convert any stored local times. " +
+        "A plain gRPC caller in UTC sets outside_utc to false",
     );
   }
 }
