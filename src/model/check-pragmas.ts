@@ -1,6 +1,6 @@
 /**
  * Finds pragmas such as `foreign_key_check` in a script. Their rows may differ between nodes, so a
- * request that writes skips them, and `exec` runs each as a step of its own.
+ * request that writes cannot return them, and `exec` runs each as a step of its own.
  */
 
 import { routeOf } from "./statement-route.ts";
@@ -19,17 +19,23 @@ const SWITCH = /(?:foreign_keys|recursive_triggers)\W*[=(]/i;
 /** Stands in for a statement, so that the others keep their indexes. */
 export const NO_EFFECT = "PRAGMA shrink_memory";
 
+export function isCheckPragma(name: string): boolean {
+  return CHECK.test(name);
+}
+
 export function mayHaveCheck(script: string): boolean {
   return CHECK.test(script);
 }
 
-/** Returns the indexes of the checks that a single request would skip. */
+/** Returns the indexes of the checks whose rows a single request could not return. */
 export function skippedChecks(statements: readonly SplitStatement[]): number[] {
   const checks = statements.flatMap((statement, at) => (isCheck(statement) ? at : []));
-  // A node also counts `PRAGMA foreign_keys = ON` and the other switches as writes.
-  const isRead = ({ text, tokens }: SplitStatement, at: number) =>
-    checks.includes(at) ||
-    (routeOf(text) === "read" && !(wordOf(text, tokens[0]) === "pragma" && SWITCH.test(text)));
+  // A node also counts any WITH, `PRAGMA foreign_keys = ON` and the other switches as writes.
+  const isRead = ({ text, tokens }: SplitStatement, at: number) => {
+    const verb = wordOf(text, tokens[0]);
+    const mayWrite = verb === "with" || (verb === "pragma" && SWITCH.test(text));
+    return checks.includes(at) || (routeOf(text) === "read" && !mayWrite);
+  };
   return checks.length === 0 || statements.every(isRead) ? [] : checks;
 }
 
@@ -44,5 +50,5 @@ export function withoutChecks(script: string): string {
 
 function isCheck({ text, tokens }: SplitStatement): boolean {
   const name = nameAt(text, tokens[isOperator(text, tokens[2], ".") ? 3 : 1]);
-  return wordOf(text, tokens[0]) === "pragma" && CHECK.test(name ?? "");
+  return wordOf(text, tokens[0]) === "pragma" && isCheckPragma(name ?? "");
 }

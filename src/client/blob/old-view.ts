@@ -1,14 +1,13 @@
 /** Replaces the view `db_blob_value` of releases before 0.5.0, which gives NULL above 6 MiB. */
 
+import { BLOB_VIEW, OLD_LIMIT } from "../../model/blob-view.ts";
 import { encodeScript } from "../../wire/statement-codec.ts";
-import { BLOB_VIEW } from "../core/blob-tables.ts";
 import type { Client } from "../core/client.ts";
 import type { ResolvedCallOptions } from "../options/options.ts";
 import { Statement } from "../statement/statement.ts";
 
 /** The view, and any triggers that an application has put on it. */
 const DEFINITIONS = "SELECT type, sql FROM sqlite_schema WHERE lower(tbl_name) = 'db_blob_value'";
-const OLD_LIMIT = "CASE WHEN size <= 6291456 THEN";
 
 const checked = new WeakMap<Client, Set<string | undefined>>();
 

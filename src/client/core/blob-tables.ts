@@ -3,22 +3,11 @@
  * write whose foreign key references them.
  */
 
+import { BLOB_VIEW } from "../../model/blob-view.ts";
 import { NO_BLOB_TABLES } from "../../model/databases.ts";
 
 /** How long removed content is retained so that reads in progress can finish. */
 export const KEPT_SECONDS = 60;
-
-/**
- * The view is written so that older versions of SQLite can read the schema.
- * Its query is stored as one line, because drizzle-kit exits if it finds a view with more. It joins
- * the parts as text, which would corrupt them in UTF-16, so an invalid JSON path raises an error.
- */
-export const BLOB_VIEW = `CREATE VIEW IF NOT EXISTS db_blob_value AS
-SELECT id, name, type, size, CASE WHEN length(CAST('a' AS BLOB)) = 1 THEN CAST(coalesce((\
-SELECT group_concat(data, '') OVER (ORDER BY part ROWS BETWEEN UNBOUNDED PRECEDING AND UNBOUNDED FOLLOWING) \
-FROM db_blob_chunk AS k WHERE k.content = b.content LIMIT 1), '') AS BLOB) \
-ELSE json_extract('{}', 'this database is UTF-16: read db_blob_chunk instead') END AS data \
-FROM db_blob AS b`;
 
 /**
  * Triggers maintain each content record's state, no matter which statement changes the rows:

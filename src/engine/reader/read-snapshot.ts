@@ -8,6 +8,7 @@ import { scriptStatements } from "../../model/tokenizer.ts";
 import { encodeFailure } from "../../wire/failure-codec.ts";
 import { BatchResultWriter } from "../../wire/result-codec.ts";
 import { type BoundStatement, decodeBatch } from "../../wire/statement-codec.ts";
+import { refuseOldBlobData } from "../shared/hazards/old-blob-data.ts";
 import { STEP_ANSWER } from "../shared/ipc/pipe-messages.ts";
 import { isSqliteError } from "../shared/sqlite/engine-fault.ts";
 import { fileLimits } from "../shared/sqlite/file-limits.ts";
@@ -144,6 +145,7 @@ export function prepareQuery(
     prepared = cache.prepare(text, classified);
   }
   refuseChangedMeaning(prepared.statement.database, prepared.shape);
+  refuseOldBlobData(prepared);
   if (checksIntegrity(prepared.shape)) cache.reconnectTables();
   return prepared;
 }

@@ -311,6 +311,38 @@ describe("a blob", () => {
     expect(await lengths.all()).toEqual([]);
   });
 
+  it("the view of 0.4.0 never gives NULL for a large blob before an upload replaces it", async () => {
+    await db.databases.create("kept-view");
+    const old = db.database("kept-view");
+    await old.blob.write("small", Buffer.alloc(1));
+    await old.exec(`DROP VIEW db_blob_value; CREATE TABLE copy (n); CREATE VIEW db_blob_value AS
+      SELECT id, name, type, size, CASE WHEN size <= 6291456 THEN zeroblob(size) END AS data FROM db_blob`);
+    const copy = old.prepare("INSERT INTO copy SELECT length(data) FROM db_blob_value");
+    for (let run = 0; run < 3; run += 1) await copy.run();
+    // This client has already checked the view, so it leaves it alone.
+    await old.blob.write("large", Buffer.alloc(6 * MIB + 1));
+    await expect(copy.run()).rejects.toThrow("upload any blob");
+    const lengthsIn = (from: string) =>
+      old.prepare(`SELECT length(data) FROM ${from} ORDER BY id`).pluck().all();
+    const lengths = [1, 6 * MIB + 1];
+    expect(await lengthsIn("db_blob_value")).toEqual(lengths);
+    expect(await lengthsIn("db_blob_value WHERE size <= 6291456")).toEqual([1]);
+    const withSchema =
+      "WITH s AS (SELECT 1 FROM sqlite_schema LIMIT 1) SELECT * FROM db_blob_value, s";
+    expect((await old.prepare(withSchema).all()).map(({ data }) => Object(data).length)).toEqual(
+      lengths,
+    );
+    await expect(lengthsIn("main.db_blob_value")).rejects.toThrow("upload any blob");
+    await old.exec(
+      "CREATE VIEW own AS SELECT * FROM db_blob_value; INSERT INTO copy SELECT id FROM own",
+    );
+    await expect(old.exec("INSERT INTO copy SELECT data FROM own")).rejects.toThrow("any blob");
+    const { message } = await lengthsIn("own").catch((error) => error);
+    await old.exec(/DROP VIEW .*/s.exec(message)?.[0] ?? "no advice");
+    expect(await lengthsIn("own")).toEqual(lengths);
+    await copy.run();
+  });
+
   it("a first upload inside a transaction is refused as a write", async () => {
     await db.databases.create("inside");
     const inside = db.database("inside");

@@ -672,7 +672,11 @@ test("a script that writes returns the rows of its checks, and stays atomic", as
   const orphan = { table: "c", rowid: 1, parent: "p", fkid: 0 };
   const rowsOf = ({ results }: ExecResult) => results.flatMap(({ rows }) => rows);
   expect(rowsOf(await db.exec(script))).toEqual([orphan, { integrity_check: "ok" }]);
-  for (const sql of ["PRAGMA foreign_keys = ON", "INSERT INTO p VALUES (8)"])
+  for (const sql of [
+    "PRAGMA foreign_keys = ON",
+    "INSERT INTO p VALUES (8)",
+    "WITH q AS (SELECT 1) SELECT * FROM q WHERE 0",
+  ])
     expect(rowsOf(await db.exec(`${sql}; PRAGMA quick_check`))).toEqual([{ quick_check: "ok" }]);
   const inner = db.transaction((tx) => tx.exec("INSERT INTO p VALUES (9); PRAGMA quick_check"));
   expect(rowsOf(await inner)).toEqual([{ quick_check: "ok" }]);

@@ -13,6 +13,7 @@ import type { SqliteValue } from "../../../wire/value-codec.ts";
 import type { Hooks } from "../sqlite/hooks.ts";
 import { describedStatement, descriptionQuery, isExecutedByBalsa } from "./describe-statement.ts";
 import type { UndeclaredNames } from "./nondeterministic-names.ts";
+import { OldBlobView } from "./old-blob-view.ts";
 import { readerText, writerText } from "./read-only-statement.ts";
 import type { SchemaFacts } from "./schema-facts.ts";
 import { classify, DoesNotRead, type PolicyMode, type StatementClass } from "./statement-policy.ts";
@@ -63,6 +64,8 @@ export interface PreparedStatement extends ClassifiedStatement {
   opensFts5Index: boolean | null;
   /** Cached result of `usesCursorId` in fts5-cursor-id.ts, or null if it has not been computed. */
   usesCursorId: boolean | null;
+  /** See hazards/old-blob-data.ts, which clears it if it can. It is false for a log entry. */
+  mayReadOldBlobData: boolean;
   /** Whether the statement has been used since it was last considered for eviction. */
   wasUsed: boolean;
 }
@@ -120,6 +123,7 @@ export class StatementCache {
   readonly #undeclared: UndeclaredNames | null;
   readonly #hooks: Hooks | null;
   readonly #epoch: () => number;
+  readonly #oldBlobView: OldBlobView;
   readonly #statements = new Map<string, PreparedStatement>();
   /** The epoch in which the cached statements were compiled. */
   #compiledIn = 0;
@@ -135,6 +139,7 @@ export class StatementCache {
     this.#undeclared = undeclared;
     this.#hooks = hooks;
     this.#epoch = epoch;
+    this.#oldBlobView = new OldBlobView(database);
   }
 
   get count(): number {
@@ -144,6 +149,7 @@ export class StatementCache {
   /** Empties the cache. Call this after a schema change, which may change the result columns. */
   clear(): void {
     this.#statements.clear();
+    this.#oldBlobView.schemaChanged();
   }
 
   /**
@@ -218,7 +224,8 @@ export class StatementCache {
   }
 
   #sourceOf(shape: StatementShape): string {
-    return this.#mode === "read" ? readerText(shape) : writerText(shape);
+    if (this.#mode !== "read") return writerText(shape);
+    return this.#oldBlobView.shadowIn(readerText(shape), shape);
   }
 
   /** Prepares the result of `find` or `classify`. @throws SQLite's error */
@@ -255,6 +262,7 @@ export class StatementCache {
       isShort: null,
       opensFts5Index: null,
       usesCursorId: null,
+      mayReadOldBlobData: this.#mode !== "apply" && this.#oldBlobView.mayBeUsedBy(shape),
       wasUsed: false,
     };
     // If the database has statistics, the plan can depend on the current time, so a cached plan

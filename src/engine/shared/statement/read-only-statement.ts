@@ -67,11 +67,17 @@ function schemaText(shape: StatementShape): string {
   const { text, lists } = unqualify(shape);
   if (lists.size === 0) return text;
   const tables = [...lists].map((name) => `${name} AS (${shownRows(name, shape)})`).join();
+  return withCommonTables(text, tables);
+}
+
+/** Adds common table expressions to a statement whose verb is SELECT or WITH. */
+export function withCommonTables(text: string, tables: string): string {
   const tokens = tokenize(text);
   // EXPLAIN may precede the verb.
-  const at = tokens.findIndex((token) => wordOf(text, token) === shape.verb);
+  const at = tokens.findIndex((token) => /^(?:select|with)$/.test(wordOf(text, token) ?? ""));
   const start = tokens[at]?.start;
-  if (shape.verb === "select") return `${text.slice(0, start)}WITH ${tables} ${text.slice(start)}`;
+  if (wordOf(text, tokens[at]) === "select")
+    return `${text.slice(0, start)}WITH ${tables} ${text.slice(start)}`;
   const end = tokens[wordOf(text, tokens[at + 1]) === "recursive" ? at + 1 : at]?.end;
   return `${text.slice(0, end)} ${tables},${text.slice(end)}`;
 }

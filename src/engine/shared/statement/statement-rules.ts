@@ -97,7 +97,7 @@ export function isPlainWrite(prepared: PreparedStatement, facts: SchemaFacts): b
   const { plain } = shape.parameters;
   const isCounted = COUNTED_VERBS.has(shape.verb) && !shape.explain;
   if (prepared.class !== "replicated" || !isCounted || !plain) return false;
-  if (facts.needsSavepoint || facts.deferrable) return false;
+  if (facts.needsSavepoint || facts.deferrable || prepared.mayReadOldBlobData) return false;
   if (sendsFtsCommand(prepared, facts)) return false;
   if (facts.usesConnectionState || usesConnectionState(prepared)) return false;
   return rowidRule(prepared, facts) !== "ask";

@@ -623,6 +623,7 @@ export class RequestExecutor {
   #skipStep({ classified }: RequestStep, progress: RequestProgress): void {
     if (this.#validator !== null) {
       this.#editor.notePragma(classified.shape, progress, this.keys.databaseName);
+      this.#validator.beforeSkipping(classified.shape);
       if (classified.shape.pragma?.name === CHECK_ORPHANS) this.keys.checkStage();
       if (optimizeKindOf(classified) === "explicit") this.#requestOptimize(classified);
     }

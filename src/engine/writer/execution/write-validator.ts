@@ -8,7 +8,9 @@
  */
 
 import type { Database } from "better-sqlite3";
+import { isCheckPragma } from "../../../model/check-pragmas.ts";
 import type { ConnectionState } from "../../../model/connection.ts";
+import { BalsaError } from "../../../model/errors.ts";
 import {
   checkAlteredTable,
   readsRandomName,
@@ -28,9 +30,11 @@ import {
   unsafeSecureDeletes,
 } from "../../shared/hazards/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../../shared/hazards/index-functions.ts";
+import { refuseOldBlobData } from "../../shared/hazards/old-blob-data.ts";
 import { refuseOverShadowTable } from "../../shared/hazards/virtual-tables.ts";
 import { connectionUseOf } from "../../shared/statement/bytecode.ts";
 import { refuseChangedMeaning } from "../../shared/statement/own-data.ts";
+import { pragmaText } from "../../shared/statement/pragmas.ts";
 import type { PreparedStatement } from "../../shared/statement/prepared-statement.ts";
 import type { SchemaFacts } from "../../shared/statement/schema-facts.ts";
 import {
@@ -40,6 +44,7 @@ import {
   sendsFtsCommand,
   usesConnectionState,
 } from "../../shared/statement/statement-rules.ts";
+import type { StatementShape } from "../../shared/statement/statement-shape.ts";
 import type { ConnectionValues } from "../determinism/connection-values.ts";
 import {
   type LocalRows,
@@ -88,6 +93,7 @@ export class WriteValidator {
     const { database, keys } = this.#parts;
     const { shape } = prepared;
     refuseChangedMeaning(prepared.statement.database, prepared.shape);
+    refuseOldBlobData(prepared);
     if (!onlyDefines(prepared)) refuseOverShadowTable(facts);
     const isSchemaChange = changesSchema(prepared);
     const isAlter = isSchemaChange && shape.verb === "alter";
@@ -117,6 +123,22 @@ export class WriteValidator {
       if (isAlter) checkAlteredTable(database, shape);
       if (indexes !== null) refuseSubtypeIndexes(database, indexes);
     };
+  }
+
+  /**
+   * Call this before a statement that is accepted but not executed, such as a check in a script
+   * that writes. An empty result is right only for a `foreign_key_check` that finds nothing.
+   */
+  beforeSkipping({ pragma }: StatementShape): void {
+    if (pragma === null || !isCheckPragma(pragma.name)) return;
+    const isKeyCheck = pragma.name === "foreign_key_check";
+    if (isKeyCheck && this.#parts.database.prepare(pragmaText(pragma)).get() === undefined) return;
+    const problem = isKeyCheck ? "has found violations" : "has a result";
+    throw new BalsaError(
+      "REFUSED",
+      `PRAGMA ${pragma.name} ${problem}, which a script that writes cannot return: send the ` +
+        "check on its own, or as a step of a transaction, as the client does since Balsa 0.5.0",
+    );
   }
 
   /** Call this before DROP TABLE. `isScriptOn` is true if its script has turned foreign keys on. */

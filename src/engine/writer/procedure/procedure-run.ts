@@ -7,6 +7,7 @@
 
 import { createHook } from "node:async_hooks";
 import { fileURLToPath } from "node:url";
+import { withoutChecks } from "../../../model/check-pragmas.ts";
 import { BalsaError, type Failure, failure, toError, toFailure } from "../../../model/errors.ts";
 import type { Limits } from "../../../model/limits.ts";
 import type { ProcedureTransaction } from "../../../model/procedure.ts";
@@ -196,7 +197,7 @@ export class ProcedureRun {
         this.check(() =>
           this.unrun.built(new SyncQuery(strings, values, (sql) => tx.prepare(sql)), values),
         ),
-      exec: (sql) => void this.execute(() => encodeScript(sql, this.limits), false),
+      exec: (sql) => void this.execute(() => encodeScript(withoutChecks(sql), this.limits), false),
       batch: (statements) => {
         if (!Array.isArray(statements))
           this.refuse("must pass an array of { sql, args } to batch()");

@@ -95,11 +95,24 @@ test("a migration may leave its tool's transaction by starting with COMMIT and e
 
 test("a read-only pragma may appear in a script that writes", () => {
   const leader = new TestLeader();
-  leader.exec("CREATE TABLE t (a); PRAGMA foreign_key_check; PRAGMA integrity_check(t)");
+  leader.exec("CREATE TABLE t (a); PRAGMA foreign_key_check; PRAGMA page_count");
   leader.exec('INSERT INTO t VALUES (1); PRAGMA foreign_key_check("t"); PRAGMA table_list');
   expect(leader.all("SELECT a FROM t")).toEqual([{ a: 1 }]);
   leader.follower();
 });
+
+test.each(["foreign_key_check", "main.foreign_key_check(c)", "integrity_check", "QUICK_CHECK(1)"])(
+  "a script that writes is refused if it would lose the rows of PRAGMA %s",
+  (check) => {
+    const leader = new TestLeader();
+    leader.set("foreign_keys", "off");
+    leader.exec("CREATE TABLE c (p REFERENCES missing)");
+    const script = `INSERT INTO c VALUES (1); PRAGMA ${check}; DELETE FROM c; INSERT INTO c VALUES (NULL)`;
+    expect(() => leader.exec(script)).toThrow("send the check on its own");
+    expect(leader.all("SELECT * FROM c")).toEqual([]);
+    leader.follower();
+  },
+);
 
 test("a script that writes nothing returns the rows of its checks", () => {
   const leader = new TestLeader();
