@@ -10,6 +10,7 @@ import { chooseSource, exportDatabase } from "../client/admin/database-export.ts
 import { ofOneCluster } from "../client/admin/status.ts";
 import { type NodeRoute, routeTo, untilRelayed } from "../client/admin/survey.ts";
 import { Databases } from "../client/database/databases.ts";
+import type { Database } from "../client/index.ts";
 import { openCredentials } from "../client/options/options.ts";
 import { toPlainFile } from "../engine/offline/plain-file.ts";
 import { copyStopped, listStopped } from "../engine/shared/copies/export-database.ts";
@@ -18,8 +19,9 @@ import {
   withFileWorker,
 } from "../engine/supervisor/children/file-worker-client.ts";
 import { hasPreviousVersion } from "../log/identity-store.ts";
-import { MAIN } from "../model/databases.ts";
+import { isStagingName, MAIN } from "../model/databases.ts";
 import type { Extension } from "../model/extension.ts";
+import { SHARD_MARK } from "../model/moves.ts";
 import {
   checkAborted,
   describeError,
@@ -31,8 +33,9 @@ import {
 import { prepareStopped } from "../server/convert-directory.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
 import { askAdmin, askDatabase, type ClusterConnection } from "./connections.ts";
+import { namedText, othersIn } from "./left-out.ts";
 import { requireLocalSpace } from "./local-space.ts";
-import { checkTarget, createDatabaseFile, warnAboutNamed } from "./output-file.ts";
+import { checkTarget, createDatabaseFile } from "./output-file.ts";
 
 interface RunningSource {
   readonly kind: "running";
@@ -54,7 +57,7 @@ export type ExportSource = RunningSource | StoppedSource;
 
 export interface ExportTask {
   readonly source: ExportSource;
-  /** Defaults to main, with a warning if there are others. */
+  /** Defaults to main. */
   readonly database?: string | undefined;
   readonly extensions: readonly Extension[];
   readonly mayOverwrite?: boolean | undefined;
@@ -83,8 +86,6 @@ interface TakenCopy {
 }
 
 const STATUS_MS_MAX = 5_000;
-
-const COUNT_MS = 2_000;
 
 /** @throws BalsaError if the database is out of service, although its file has been written */
 export function exportFile(
@@ -126,28 +127,33 @@ export async function exportEach(
   return failed;
 }
 
-/** Returns the names of all databases, beginning with main. */
-export async function listDatabases(source: ExportSource, onEvent: OnEvent): Promise<string[]> {
-  if (source.kind === "stopped") {
-    prepareStopped(source.dir);
-    return [MAIN, ...(await listStopped(source.dir, source.acceptChangedFile).catch(failLocally))];
-  }
-  return askDatabase(source.connection, async ({ databases }) => {
-    const text = "this cluster is one shard; run the command for each of the others too";
-    if (await Databases.isOneShard(databases)) onEvent({ kind: "warning", text });
-    return [MAIN, ...(await databases.list())];
-  });
+/** Returns the names of a cluster's databases, beginning with main, and whether it is a shard. */
+export async function listDatabases(
+  source: ExportSource,
+): Promise<{ names: string[]; isShard: boolean }> {
+  if (source.kind === "running")
+    return askSource(source, async ({ databases }) => ({
+      names: [MAIN, ...(await databases.list())],
+      isShard: await Databases.isOneShard(databases),
+    }));
+  prepareStopped(source.dir);
+  const all = await listStopped(source.dir, source.acceptChangedFile).catch(failLocally);
+  const named = all.filter((name) => name !== MAIN && !isStagingName(name));
+  return { names: [MAIN, ...named], isShard: all.includes(SHARD_MARK) };
 }
 
-/** Counts the named databases for a warning, which must not make an export fail. */
-async function countOthers(source: ExportSource): Promise<number> {
-  const listed =
-    source.kind === "running"
-      ? askDatabase(source.connection, ({ databases }) =>
-          databases.list({ consistency: "stale", deadlineMs: COUNT_MS }),
-        )
-      : listStopped(source.dir, true);
-  return (await listed.catch(() => [])).length;
+/** Like `othersIn`, for the source of an export. */
+export async function othersOf(source: ExportSource): Promise<string | null> {
+  if (source.kind === "running") return askSource(source, othersIn);
+  return namedText((await listDatabases(source)).names.length - 1);
+}
+
+function askSource<T>(
+  { connection, stale }: RunningSource,
+  ask: (db: Database) => Promise<T>,
+): Promise<T> {
+  const consistency = stale === true ? "stale" : "linearizable";
+  return askDatabase(connection, (db) => ask(db.with({ consistency })));
 }
 
 async function exportWith(
@@ -164,7 +170,6 @@ async function exportWith(
       ? copyFromCluster(source, database, part, operation)
       : copyFromDirectory(source, database, part, onEvent));
     onEvent({ kind: "progress", progress: { step: "checking and compacting the copy" } });
-    if (database === undefined) warnAboutNamed(await countOthers(source), onEvent);
     const warning = await toPlainFile(worker, part, database ?? MAIN).catch((error) => {
       if (taken.problem === undefined) throw error;
       return `the file is damaged and has been kept as it is, with Balsa's tables: ${describeError(error)}`;

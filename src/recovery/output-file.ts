@@ -6,7 +6,7 @@ import { existsSync, realpathSync, statSync } from "node:fs";
 import { rm } from "node:fs/promises";
 import { dirname } from "node:path";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
-import { type OnEvent, OperatorError } from "../model/operator.ts";
+import { OperatorError } from "../model/operator.ts";
 import { renameDurably } from "../std/files.ts";
 
 /**
@@ -41,15 +41,6 @@ async function removeDatabase(path: string): Promise<void> {
   await rm(path, { force: true });
   await rm(databasesDirectory(path), { recursive: true, force: true });
   await removeLeftovers(path);
-}
-
-/** Keeps a copy of main from being mistaken for a copy of the whole cluster. */
-export function warnAboutNamed(count: number, onEvent: OnEvent): void {
-  if (count === 0) return;
-  onEvent({
-    kind: "warning",
-    text: `this covers only main; for one of the ${count} named databases, use --database`,
-  });
 }
 
 /**

@@ -30,7 +30,7 @@ import { checkAborted, failLocally, type Operation } from "../model/operator.ts"
 import { DEFAULT_SETTINGS } from "../model/settings.ts";
 import { groupTokens, listUsers } from "../model/users.ts";
 import { invariant } from "../std/invariant.ts";
-import { checkTarget, followLink, publishDatabase, warnAboutNamed } from "./output-file.ts";
+import { checkTarget, followLink, publishDatabase } from "./output-file.ts";
 import { RESTORE_SCRATCH, RESTORED_FILE, withRestoreScratch } from "./restore-scratch.ts";
 import {
   type DataDirectories,
@@ -64,13 +64,18 @@ export interface RestoredCluster extends Restored {
   readonly users: readonly UserStatus[];
 }
 
+export interface RestoredFile extends Restored {
+  /** The number of named databases that the cluster had at that point. */
+  readonly namedCount: number;
+}
+
 /** Restores one database to a plain file, which gets its name only once it is complete. */
 export async function restoreToFile(
   task: RestoreTask,
   given: string,
   mayOverwrite: boolean,
   operation: Operation,
-): Promise<Restored> {
+): Promise<RestoredFile> {
   const { extensions, database = MAIN } = task;
   const { signal, onEvent } = operation;
   checkTarget(given, mayOverwrite);
@@ -78,8 +83,8 @@ export async function restoreToFile(
   return withRestoreScratch(`${path}.${RESTORE_SCRATCH}`, operation, async (dir, leftovers) => {
     const part = join(dir, RESTORED_FILE);
     const write = async (worker: FileWorker) => {
-      const result = await restoreFiles({ ...task, database, worker, leftovers }, part, operation);
-      if (task.database === undefined) warnAboutNamed(countNamed(part), onEvent);
+      const files = await restoreFiles({ ...task, database, worker, leftovers }, part, operation);
+      const result = { ...files, namedCount: countNamed(part) };
       extractDatabase(part, database);
       const isDamaged = result.damaged.length > 0;
       if (isDamaged) makePlainInPlace(part);

@@ -11,7 +11,9 @@ import {
   exportEach,
   exportFile,
   listDatabases,
+  othersOf,
 } from "../../recovery/export.ts";
+import { requireOnlyMain } from "../../recovery/left-out.ts";
 import { type ConnectionOptions, clientOptions, databaseOptions } from "../connection-options.ts";
 import { nodeFlag, parseId } from "../options.ts";
 import { EXIT, type ExitCode, type Finish, type Output, showEvents } from "../result.ts";
@@ -21,6 +23,7 @@ interface ExportOptions extends ConnectionOptions {
   /** Data directory of a stopped node, used instead of `endpoints`. */
   readonly dir?: string;
   readonly acceptChangedFile?: boolean;
+  readonly thisShard?: boolean;
   readonly node?: number;
   readonly stale?: boolean;
   readonly extension?: readonly ExtensionOptions[];
@@ -44,6 +47,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
         "database",
       ),
     )
+    .option("--this-shard", "with --all: accept that the databases of other shards are left out")
     .option("--node <id>", "node to copy from (default: a follower)", parseId)
     .option("--stale", "copy even if the node has no leader; the data may be stale")
     .option("--dir <dir>", "instead of --endpoints: data directory of a stopped node")
@@ -72,12 +76,13 @@ async function exportOne(file: string, options: ExportOptions, output: Output): 
     exportFile(task, file, { signal, onEvent }),
   );
   report(exported, options, output);
+  if (task.database === undefined) await requireOnlyMain(othersOf(task.source), "use --all");
 }
 
 /** Exports every database. One that fails is reported, and does not stop the others. */
 async function exportAll(dir: string, options: ExportOptions, output: Output): Promise<ExitCode> {
   const [task, onEvent] = [taskOf(options), showEvents(output)];
-  const names = await listDatabases(task.source, onEvent);
+  const { names, isShard } = await listDatabases(task.source);
   const failed = await withInterrupt(KEPT, (signal) =>
     exportEach(
       task,
@@ -85,7 +90,12 @@ async function exportAll(dir: string, options: ExportOptions, output: Output): P
       { signal, onEvent },
     ),
   );
-  if (failed.length === 0) return EXIT.ok;
+  const lacksShards = isShard && options.thisShard !== true;
+  if (lacksShards)
+    output.err(
+      "this cluster is one shard, so the databases of the others were left out: export each shard with --all --this-shard\n",
+    );
+  if (failed.length === 0) return lacksShards ? EXIT.failed : EXIT.ok;
   output.err(
     `${failed.length} of ${names.length} databases were not exported intact: ${failed.join(", ")}\n`,
   );

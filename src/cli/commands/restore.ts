@@ -19,6 +19,7 @@ import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import type { ExtensionOptions } from "../../model/extension.ts";
 import { failLocally } from "../../model/operator.ts";
 import { waitForTarget } from "../../recovery/archive-waits.ts";
+import { namedText, requireOnlyMain } from "../../recovery/left-out.ts";
 import { restoreCluster, restoreToFile } from "../../recovery/restore.ts";
 import { type DataDirectories, requireEmpty } from "../../recovery/seed-directories.ts";
 import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
@@ -201,9 +202,14 @@ async function restore(
   const isDamaged = restored.damaged.length > 0;
   const what = isDamaged ? "the DAMAGED database" : "the database";
   reportRestore(`${file}: ${what}`, restored, { ...options, path }, output);
-  if (!isDamaged) return EXIT.ok;
-  output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
-  return EXIT.failed;
+  if (isDamaged)
+    output.err(`to save what is readable, run: sqlite3 ${file} .recover | sqlite3 repaired.db\n`);
+  if (options.database === undefined)
+    await requireOnlyMain(
+      namedText(restored.namedCount),
+      "restore each with --database NAME, or all of them with --node",
+    );
+  return isDamaged ? EXIT.failed : EXIT.ok;
 }
 
 function showPlan(

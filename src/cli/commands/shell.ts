@@ -58,7 +58,7 @@ export function define(command: Command, output: Output, finish: Finish): void {
   command.action(async (options: ConnectionOptions) => {
     await withDatabase(options, async (db) => {
       const isInteractive = process.stdin.isTTY === true;
-      const shell = new Shell(db, output, isInteractive);
+      const shell = new Shell(db, output, isInteractive, options.database !== undefined);
       if (isInteractive)
         output.err(linesOf(greeting(await db.status(), db.databaseName, command) + HELP_HINT));
       if (isInteractive) return finish(await runInteractive(shell, db));

@@ -78,7 +78,8 @@ export function define(command: Command, output: Output): void {
 /** Runs a file in the shell, without dot commands, and prints the results as for an argument. */
 function runFile(input: Buffer, options: SqlOptions, output: Output): Promise<void> {
   return withDatabase(options, async (db) => {
-    const shell = new Shell(db.with({ maxStalenessMs: options.maxStalenessMs }), output, false);
+    const { maxStalenessMs, database } = options;
+    const shell = new Shell(db.with({ maxStalenessMs }), output, false, database !== undefined);
     shell.hasCommands = false;
     shell.consistency = options.consistency;
     shell.mode = modeOf(options);

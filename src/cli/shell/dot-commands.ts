@@ -4,6 +4,7 @@ import { open } from "node:fs/promises";
 import { type ParseArgsConfig, parseArgs } from "node:util";
 import type { Database } from "../../client/index.ts";
 import { CONSISTENCIES, type Consistency } from "../../model/statement.ts";
+import { othersIn, requireOnlyMain } from "../../recovery/left-out.ts";
 import { linesOf } from "../../std/terminal-text.ts";
 import { formatNodes } from "../commands/status.ts";
 import { CliError, EXIT } from "../result.ts";
@@ -28,6 +29,8 @@ export interface ShellState extends ImportTarget {
   readonly db: Database;
   /** Whether the input comes from a terminal. */
   readonly isInteractive: boolean;
+  /** Whether the user has named the database, even if it is main. */
+  readonly isDatabaseChosen: boolean;
   mode: Mode;
   /** Whether to print column names. If undefined, the mode decides. */
   hasHeaders: boolean | undefined;
@@ -81,9 +84,11 @@ export const DOT_COMMANDS: readonly DotCommand[] = [
     names: [".dump"],
     usage: "?TABLE...?",
     help: "print the database, or some tables, as SQL for balsa shell or sqlite3",
-    run: (shell, tables) => {
+    run: async (shell, tables) => {
       requireNoTransaction(shell);
-      return dumpDatabase(shell.db, shell.output, tables);
+      await dumpDatabase(shell.db, shell.output, tables);
+      if (tables.length === 0 && !shell.isDatabaseChosen)
+        await requireOnlyMain(othersIn(shell.db), "use balsa export --all DIR");
     },
   },
   {

@@ -1,20 +1,19 @@
 /** Dumps a database as SQL from a single snapshot. */
 
 import { isUtf8 } from "node:buffer";
-import { BalsaError, type Database, type Transaction } from "../../client/index.ts";
+import { BalsaError, type Database } from "../../client/index.ts";
 import { foldCase, quoteName, quoteText, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { realText } from "../../std/real-text.ts";
 import { isPrintable, linesOf } from "../../std/terminal-text.ts";
-import { DAY_MS } from "../options.ts";
 import { CliError, EXIT, errorText, type Output } from "../result.ts";
 import {
   type Definition,
   type Encoding,
   encodingOf,
-  type RawQuery,
   readDefinitions,
   toUtf8,
 } from "./definitions.ts";
+import { type DumpSource, fromCopy, fromSnapshot } from "./dump-sources.ts";
 
 /** Text as its stored bytes, a REAL as a number, and any other value as an SQL literal. */
 type Stored = Buffer | number | string;
@@ -32,35 +31,82 @@ interface Table {
   readonly hasIntegerKey: boolean;
 }
 
-/** Number of rows to read per query. */
-const PAGE_ROWS = 2_000;
+/** A dump of more characters is worth the download of the database. */
+const SMALL_LENGTH_MAX = 16 * 1024 * 1024;
 
-/** The errors of a dump that takes longer than the nodes allow. */
-const TOO_SLOW = ["TRANSACTION_TIMEOUT", "DEADLINE_EXCEEDED", "SNAPSHOT_TOO_OLD"];
+/** The errors of a dump that needs more time or memory than the nodes allow. */
+const BEYOND_LIMITS = [
+  "TRANSACTION_TIMEOUT",
+  "TRANSACTION_ABORTED",
+  "DEADLINE_EXCEEDED",
+  "SNAPSHOT_TOO_OLD",
+  "LIMIT_EXCEEDED",
+];
+
+type DumpOutput = Pick<Output, "data" | "err">;
 
 /**
- * Prints the database as SQL, or just the tables that `only` names.
- * @throws CliError for virtual tables, or if the dump takes too long
+ * Prints the database as SQL, or just the tables that `only` names. A small dump is read from a
+ * node, and any other from a copy. If no copy can be made, it is read from a node after all.
+ *
+ * @throws CliError for virtual tables, or if it needs a copy that cannot be made
  */
-export function dumpDatabase(db: Database, output: Output, only: readonly string[]): Promise<void> {
-  return inSnapshot(db, (tx) => dump(tx, output, only));
-}
-
-async function inSnapshot(db: Database, print: (tx: Transaction) => Promise<void>): Promise<void> {
-  // Printing a page can take long, and a dump blocks nobody, so only the nodes' limits apply.
-  const options = { readOnly: true, idleMs: DAY_MS, totalMs: DAY_MS };
-  try {
-    await db.with({ integers: "bigint" }).transaction(print, options);
-  } catch (error) {
-    if (!(error instanceof BalsaError && TOO_SLOW.includes(error.code))) throw error;
-    const advice = "Use balsa export, which copies databases of any size";
+export async function dumpDatabase(
+  db: Database,
+  output: DumpOutput,
+  only: readonly string[],
+): Promise<void> {
+  if (await dumpIfSmall(db, output, only)) return;
+  const print = (source: DumpSource) => dump(source, output, only);
+  const obstacle = await fromCopy(db, print);
+  if (obstacle === null) return;
+  await fromSnapshot(db, print).catch((error) => {
+    if (!isBeyondLimits(error)) throw error;
+    const advice = `A dump of this size needs a copy of the database, which failed: ${errorText(obstacle)}`;
     throw new CliError(EXIT.failed, `${errorText(error)}. ${advice}`, error);
-  }
+  });
 }
 
-async function dump(tx: Transaction, output: Output, only: readonly string[]): Promise<void> {
+/** Holds the output back until it is complete. @returns false if it has printed nothing */
+async function dumpIfSmall(
+  db: Database,
+  output: DumpOutput,
+  only: readonly string[],
+): Promise<boolean> {
+  const tooLarge = new Error("the dump is too large to hold");
+  let [held, length]: [(() => void)[], number] = [[], 0];
+  const holding: DumpOutput = {
+    err: (text) => void held.push(() => output.err(text)),
+    data: (text) => {
+      for (const piece of [text].flat()) length += piece.length;
+      if (length > SMALL_LENGTH_MAX) throw tooLarge;
+      held.push(() => output.data(text));
+    },
+  };
+  try {
+    await fromSnapshot(db, (source) => {
+      [held, length] = [[], 0];
+      return dump(source, holding, only);
+    });
+  } catch (error) {
+    if (error === tooLarge || isBeyondLimits(error)) return false;
+    throw error;
+  }
+  for (const release of held) release();
+  return true;
+}
+
+function isBeyondLimits(error: unknown): boolean {
+  return error instanceof BalsaError && BEYOND_LIMITS.includes(error.code);
+}
+
+async function dump(
+  source: DumpSource,
+  output: DumpOutput,
+  only: readonly string[],
+): Promise<void> {
   const filter = `tbl_name COLLATE NOCASE IN (${only.map(() => "?").join()})`;
-  const query: RawQuery = (sql, args) => tx.prepare(sql).raw().all(args);
+  const { query } = source;
   const objects = await readDefinitions(query, filter, only, output);
   const missing = only.find((table) =>
     objects.every(
@@ -77,15 +123,19 @@ async function dump(tx: Transaction, output: Output, only: readonly string[]): P
   const encoding = await encodingOf(query);
   const tables = objects.filter(({ kind }) => kind === "table");
   print("PRAGMA foreign_keys=OFF;\nBEGIN TRANSACTION;\n");
+  for (const pragma of only.length === 0 ? ["user_version", "application_id"] : []) {
+    const [value] = (await query(`PRAGMA ${pragma}`, [])).flat();
+    if (value !== 0n) print(`PRAGMA ${pragma}=${value};\n`);
+  }
   for (const { name, sql } of tables) {
     print(sql);
-    await dumpRows(tx, await describe(tx, name), encoding, print);
+    await dumpRows(source, await describe(source, name), encoding, print);
   }
   for (const { name } of tables.filter(hasCounter)) {
     const select = `SELECT ${stored("seq")} FROM sqlite_sequence WHERE name = ? ORDER BY rowid`;
     const key = quoteText(name);
     print(`DELETE FROM sqlite_sequence WHERE name = ${key};\n`);
-    for (const seq of (await tx.prepare(select).pluck().all(name)) as Stored[])
+    for (const seq of (await query(select, [name])).flat() as Stored[])
       print(`INSERT INTO "sqlite_sequence" VALUES(${key},${literalOf(seq, encoding)});\n`);
   }
   // Views, triggers and indexes follow in the order of their creation.
@@ -98,23 +148,25 @@ function hasCounter({ sql }: Definition): boolean {
 }
 
 /** Uses PRAGMA statements, because a table can have the name of a pragma's function. */
-async function describe(tx: Transaction, name: string): Promise<Table> {
-  const pragma = (pragma: string) => tx.prepare(`PRAGMA ${pragma}(${quoteText(name)})`).all();
+async function describe({ query }: DumpSource, name: string): Promise<Table> {
+  const pragma = (pragma: string) => query(`PRAGMA ${pragma}(${quoteText(name)})`, []);
   // Unlike table_info, this lists generated columns, which can shadow the rowid too.
-  const all = await pragma("table_xinfo");
-  const taken = all.map((column) => foldCase(`${column["name"]}`));
-  const hasRowid = (await pragma("table_list")).every(({ wr }) => wr === 0n);
+  const all = (await pragma("table_xinfo")).map(([, column, , , , pk, hidden]) => ({
+    column: `${column}`,
+    pk,
+    hidden,
+  }));
+  const taken = all.map(({ column }) => foldCase(column));
+  const hasRowid = (await pragma("table_list")).every(([, , , , withoutRowid]) => !withoutRowid);
   const rowid = ["rowid", "_rowid_", "oid"].find((one) => hasRowid && !taken.includes(one)) ?? null;
-  const hasKeyIndex = (await pragma("index_list")).some(({ origin }) => origin === "pk");
+  const hasKeyIndex = (await pragma("index_list")).some(([, , , origin]) => origin === "pk");
   const hasIntegerKey = !hasKeyIndex && all.some(({ pk }) => pk !== 0n);
-  const columns = all
-    .filter(({ hidden }) => hidden === 0n)
-    .map((one) => quoteName(`${one["name"]}`));
+  const columns = all.filter(({ hidden }) => hidden === 0n).map(({ column }) => quoteName(column));
   return { name, columns, rowid, hasIntegerKey };
 }
 
 async function dumpRows(
-  tx: Transaction,
+  source: DumpSource,
   table: Table,
   encoding: Encoding,
   print: (sql: string) => void,
@@ -130,37 +182,9 @@ async function dumpRows(
     if (isImplied) return `INSERT INTO ${name} VALUES(${values});\n`;
     return `INSERT INTO ${name}(${table.rowid},${table.columns.join()}) VALUES(${rowid},${values});\n`;
   };
-  for await (const rows of pagesOf(tx, table)) print(rows.map(insert).join(""));
-}
-
-async function* pagesOf(
-  tx: Transaction,
-  { name, columns, rowid }: Table,
-): AsyncGenerator<StoredRow[], void> {
-  // An index could change the order of the rows.
-  const select = `SELECT ${rowid ?? "NULL"}, ${columns.map(stored).join()} FROM ${quoteName(name)} NOT INDEXED`;
-  const order = rowid === null ? "" : `ORDER BY ${rowid}`;
-  let last: bigint | null = null;
-  let size = PAGE_ROWS;
-  for (let count = 0; ; ) {
-    // OFFSET rescans all earlier rows, so use it only for tables without a rowid.
-    const [after, offset]: [string, number] =
-      last === null ? ["", count] : [`WHERE ${rowid} > ?2`, 0];
-    const page = tx.prepare(`${select} ${after} ${order} LIMIT ${size} OFFSET ?1`).raw();
-    let rows: StoredRow[];
-    try {
-      rows = (await page.all(offset, ...(last === null ? [] : [last]))) as StoredRow[];
-    } catch (error) {
-      if (!(error instanceof BalsaError && error.code === "LIMIT_EXCEEDED") || size === 1)
-        throw error;
-      size = Math.ceil(size / 2);
-      continue;
-    }
-    yield rows;
-    last = rows.at(-1)?.[0] ?? null;
-    count += rows.length;
-    if (rows.length < size) return;
-  }
+  const expressions = [table.rowid ?? "NULL", ...table.columns.map(stored)];
+  for await (const rows of source.pagesOf({ table: name, rowid: table.rowid, expressions }))
+    print((rows as StoredRow[]).map(insert).join(""));
 }
 
 /** Selects a column as `Stored`. quote() would cut text at NUL, and drop the sign of -0.0. */

@@ -89,6 +89,7 @@ interface Source {
 export class Shell implements ShellState {
   readonly output: Output;
   readonly isInteractive: boolean;
+  readonly isDatabaseChosen: boolean;
   mode: Mode;
   importMode: ImportMode = "csv";
   hasHeaders: boolean | undefined = undefined;
@@ -115,7 +116,7 @@ export class Shell implements ShellState {
   /** The file that results are redirected to, if any. */
   #file: { readonly fd: number; readonly isOnce: boolean; isUsed?: boolean } | null = null;
 
-  constructor(db: Database, output: Output, isInteractive: boolean) {
+  constructor(db: Database, output: Output, isInteractive: boolean, isDatabaseChosen: boolean) {
     // An aborted signal would also cancel all later transactions, so only use it for a script,
     // which exits afterwards.
     const signal = isInteractive ? {} : { signal: this.#abandon.signal };
@@ -127,6 +128,7 @@ export class Shell implements ShellState {
     this.#internals = new DumpInternals(output);
     this.output = redirected(output, () => this.#file?.fd ?? null);
     this.isInteractive = isInteractive;
+    this.isDatabaseChosen = isDatabaseChosen;
     this.mode = isInteractive ? "column" : "list";
     this.#isRunning = !isInteractive;
   }

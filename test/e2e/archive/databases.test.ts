@@ -118,13 +118,14 @@ test("a fork through the log stays within its client's limit on pending bytes", 
   for (const name of ["forked", "small"]) await db.databases.drop(name);
 });
 
-test("an export has one database, and warns if it was not named", async () => {
+test("an export has one database, and then fails if it was not named", async () => {
   const [one, main] = [join(home, "one.db"), join(home, "main.db")];
   expect(await run("export", one, "--database", "other")).toMatchObject({ code: 0 });
   expect(await run("export", main)).toMatchObject({
-    code: 0,
-    err: expect.stringContaining("only main"),
+    code: 1,
+    err: expect.stringMatching(/main was copied, but not \d+ named/),
   });
+  expect(await run("export", main, "--force", "--database", "main")).toMatchObject({ code: 0 });
   expect([valuesOf(one), valuesOf(main)]).toEqual([["other"], ["main"]]);
 });
 

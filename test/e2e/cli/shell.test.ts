@@ -26,14 +26,14 @@ afterAll(async () => {
 });
 
 /** Runs the shell in this process, with a file as its standard input. */
-async function shell(input: string | Buffer, { endpoints } = cluster) {
+async function shell(input: string | Buffer, { endpoints } = cluster, ...flags: string[]) {
   const path = join(home, "input");
   writeFileSync(path, input);
   const file = createReadStream(path);
   await once(file, "open");
   const stdin = vi.spyOn(process, "stdin", "get").mockReturnValue(file as never);
   try {
-    return await balsa("shell", "--endpoints", endpoints.join(","));
+    return await balsa("shell", "--endpoints", endpoints.join(","), ...flags);
   } finally {
     stdin.mockRestore();
     file.destroy();
@@ -183,16 +183,42 @@ test(".dump includes every row of tables with large values or without a rowid", 
   expect(out).toContain(`INSERT INTO "sqlite_sequence" VALUES('counted',7);`);
 });
 
-test(".dump has the nodes' time limits, and suggests balsa export beyond them", async () => {
+test(".dump reads a copy if it exceeds the nodes' time limits, and prints the same", async () => {
   await using hasty = await TestCluster.start({ nodes: 1, args: ["--transaction-total-ms", "1"] });
-  await hasty.ready();
-  const tables = Array.from({ length: 50 }, (_, at) => `CREATE TABLE t${at} (a);`);
-  await hasty.connect().exec(tables.join(""));
-  const { code, err } = await shell(".dump", hasty);
-  expect(code).toBe(1);
-  expect(err).toMatch(
-    /TRANSACTION_TIMEOUT.*Use balsa export, which copies databases of any size\n$/,
-  );
+  await using patient = await TestCluster.start({ nodes: 1 });
+  const columns = Array.from({ length: 2_000 }, (_, at) => `c${at}`);
+  const script = `PRAGMA user_version = 7; PRAGMA application_id = -99;
+    CREATE TABLE wide (${columns});
+    INSERT INTO wide (rowid, c0, c1999) VALUES (1, 'first', 1.5), (9, x'00', 'last');
+    CREATE TABLE keyed (a COLLATE NOCASE, b, PRIMARY KEY (a DESC, b)) WITHOUT ROWID;
+    INSERT INTO keyed WITH RECURSIVE n(x) AS (SELECT 1 UNION ALL SELECT x + 1 FROM n LIMIT 15000)
+      SELECT char(65 + x % 50), x FROM n`;
+  for (const each of [hasty, patient]) await each.connect({ deadlineMs: 60_000 }).exec(script);
+  const dump = await shell(".dump", hasty);
+  expect(dump).toMatchObject({ code: 0, err: "" });
+  expect(await shell(".dump", patient)).toEqual(dump);
+  const [copy, control] = [dump.out, script].map((sql) => {
+    const file = new Sqlite(":memory:").exec(sql);
+    const queries = ["SELECT * FROM wide", "SELECT rowid FROM wide", "SELECT * FROM keyed"];
+    const pragmas = ["PRAGMA user_version", "PRAGMA application_id"];
+    return [...queries, ...pragmas].map((query) => file.prepare(query).raw().all());
+  });
+  expect(copy).toEqual(control);
+  expect((await shell(".dump keyed", patient)).out).not.toContain("user_version");
+  const emptied = "DROP TABLE wide; DROP TABLE keyed; PRAGMA user_version = 0;\n";
+  expect(await shell(`${emptied}${dump.out}.dump\n`, patient)).toEqual(dump);
+});
+
+test(".dump prints main, and then fails if it has left out databases without being told to", async () => {
+  await using own = await TestCluster.start({ nodes: 1 });
+  const db = own.connect({ deadlineMs: 60_000 });
+  await db.exec("CREATE TABLE t (a)");
+  await db.databases.create("acme");
+  const all = await shell(".dump", own);
+  expect(all).toMatchObject({ code: 1, err: expect.stringContaining("not 1 named database") });
+  const chosen = { code: 0, out: all.out, err: "" };
+  expect(await shell(".dump", own, "--database", "main")).toEqual(chosen);
+  expect(await shell(".dump t", own)).toEqual(chosen);
 });
 
 test(".import keeps leading zeros, pads or truncates ragged rows and reports the line of a failed row", async () => {

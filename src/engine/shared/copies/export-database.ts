@@ -46,12 +46,11 @@ export function copyStopped(
   );
 }
 
-/** Returns the names of a stopped node's named databases. @throws like `withStopped` */
+/** Returns the names of a stopped node's databases, also hidden ones. @throws like `withStopped` */
 export function listStopped(dir: string, acceptsChangedFile = false): Promise<string[]> {
   return withStopped(dir, acceptsChangedFile, async (path) =>
     catalogOf(path, true)
       .map(({ name }) => name)
-      .filter((name) => name !== MAIN && !isStagingName(name))
       .sort(),
   );
 }

@@ -68,6 +68,8 @@ const RESERVATION_MS = 15_000;
 /** An idle refresher is stopped once the WAL has grown by this much. */
 const WAL_GROWTH_BYTES_MAX = 256 * 1024 * 1024;
 const WAL_CHECK_MS = 250;
+/** How long a worker waits for the next copy of a database, as in an export of all of them. */
+const COPIER_IDLE_MS = 2_000;
 /** A fetched file is synced in steps, because one large sync would delay those of the log. */
 const UNSYNCED_BYTES_MAX = 16 * 1024 * 1024;
 /**
@@ -111,6 +113,8 @@ export class ProcessSnapshotFiles
   readonly #making = new Map<Copy["database"], { path: string; copy: Promise<Copy> }>();
   readonly #tasks = new Set<ProcessFileWorker>();
   readonly #forks = new Semaphore(COPIES_MAX);
+  /** The idle worker that made the last copy of a database. It is one of the tasks. */
+  #copier: { readonly worker: ProcessFileWorker; readonly expiry: NodeJS.Timeout } | null = null;
   #digests = 0;
   #idle: (() => void)[] = [];
   #incoming: IncomingFile | null = null;
@@ -134,7 +138,8 @@ export class ProcessSnapshotFiles
 
   get copying(): string | null {
     if (this.#making.size > 0) return "making a copy";
-    if (this.#tasks.size > 0) return this.#isCompacting ? "compacting" : "checking a copy";
+    if ([...this.#tasks].some((worker) => worker !== this.#copier?.worker))
+      return this.#isCompacting ? "compacting" : "checking a copy";
     return [...this.#copies].some(({ users }) => users > 0) ? "sending a copy" : null;
   }
 
@@ -310,7 +315,10 @@ export class ProcessSnapshotFiles
     try {
       const isForOldNode = this.#options.allowsChecksums?.() === false;
       const request = { ...wanted, path: directory.database, isForOldNode };
-      const manifest = await this.#withWorker((worker) => copyForOffer(worker, request));
+      const make = (worker: ProcessFileWorker) => copyForOffer(worker, request);
+      const manifest = await (typeof database === "string"
+        ? this.#withCopier(make)
+        : this.#withWorker(make));
       const file = await open(path, "r");
       const copy: Copy = {
         database,
@@ -539,6 +547,25 @@ export class ProcessSnapshotFiles
       return await use(worker);
     } finally {
       await worker.kill("its work is done");
+    }
+  }
+
+  /** Like `#withWorker`, but successive calls share a process, whose start costs more than a copy. */
+  async #withCopier<T>(use: (worker: ProcessFileWorker) => Promise<T>): Promise<T> {
+    const idle = this.#copier;
+    this.#copier = null;
+    clearTimeout(idle?.expiry);
+    const worker = idle?.worker.isClosed === false ? idle.worker : this.#startWorker();
+    const end = () => worker.kill("its work is done");
+    try {
+      const result = await use(worker);
+      if (this.#copier === null)
+        this.#copier = { worker, expiry: setTimeout(end, COPIER_IDLE_MS).unref() };
+      else await end();
+      return result;
+    } catch (error) {
+      await end();
+      throw error;
     }
   }
 

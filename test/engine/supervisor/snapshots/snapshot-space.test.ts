@@ -103,6 +103,16 @@ test.for([
   await expect.poll(() => made).toEqual(expected);
 });
 
+test("successive copies of databases share a process, which ends when it is idle", async () => {
+  const { files, used } = filesOf(leaderWith("main", "a", "b").path);
+  for (const name of ["main", "a", "b"])
+    (await completed<OutgoingSnapshot>((done) => files.offerOne(0, name, done))).release();
+  expect(files.copying).toBeNull();
+  await expect.poll(() => used.kills, { timeout: 10_000 }).toBe(1);
+  await new Promise<void>((done) => files.close(done));
+  expect(used.kills).toBe(1);
+});
+
 test("a reserved copy outlasts other copies, and its worker ends with the reservation", async () => {
   const { files } = filesOf(leaderWith("main", "moving").path);
   const offer = (name: string) =>
