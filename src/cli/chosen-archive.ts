@@ -23,18 +23,22 @@ export function clusterOption(): Option {
 
 export const URL_TEXT = "the archive, such as file:///mnt/backup (env: BALSA_ARCHIVE)";
 
+/** Returns the URL that a command reads. @throws CliError if there is none */
+export function archiveUrl(given: string | undefined, { savedArchive }: ClusterOption): string {
+  const url = given ?? savedArchive ?? process.env["BALSA_ARCHIVE"];
+  if (url !== undefined) return url;
+  const message =
+    "no archive specified: pass its URL, such as file:///mnt/backup, or set BALSA_ARCHIVE";
+  throw new CliError(EXIT.usage, message);
+}
+
 /** Lists the archives at a URL. @throws CliError if the URL is missing or cannot be read */
 export async function readArchives(
   given: string | undefined,
-  { archiveKey, savedArchive }: ClusterOption,
+  options: ClusterOption,
 ): Promise<Archive[]> {
-  const url = given ?? savedArchive ?? process.env["BALSA_ARCHIVE"];
-  if (url === undefined) {
-    const message =
-      "no archive specified: pass its URL, such as file:///mnt/backup, or set BALSA_ARCHIVE";
-    throw new CliError(EXIT.usage, message);
-  }
-  return listArchives(url, { archiveKey }).catch(failLocally);
+  const { archiveKey } = options;
+  return listArchives(archiveUrl(given, options), { archiveKey }).catch(failLocally);
 }
 
 /** Returns the archive of the given cluster, or the only archive at the URL. */

@@ -6,11 +6,6 @@ import type { RestoredCluster } from "../recovery/restore.ts";
 import { formatUsers } from "./commands/user.ts";
 import { EXIT, type ExitCode, type Output } from "./result.ts";
 
-const REVIVED = [
-  "warning: users, roles and tokens are restored too, so those that were revoked after this point work again.\n",
-  "Revoke them again with balsa user remove, balsa user token --remove and balsa database token --remove.\n",
-];
-
 export function reportRestore(
   what: string,
   restored: Restored | RestoredCluster,
@@ -20,13 +15,12 @@ export function reportRestore(
   const { index, timeMs, plan, next, verifiedIndex, warnings } = restored;
   const damaged = restored.damaged.length > 0;
   const time = formatTime(timeMs);
-  const users = "users" in restored ? restored.users : undefined;
+  const { users, revoked }: Partial<RestoredCluster> = restored;
   if (json) {
-    if (users !== undefined) output.err(REVIVED);
     const applied = index - plan.base.index;
     const lost = restored.lost.map(({ name }) => name);
-    const result = { path, index, time, applied, verifiedIndex, damaged, lost, warnings, users };
-    return output.out(`${JSON.stringify(result)}\n`);
+    const result = { path, index, time, applied, verifiedIndex, damaged, lost, warnings };
+    return output.out(`${JSON.stringify({ ...result, users, revoked })}\n`);
   }
   const except = restored.lost.map(({ name }) => name).join(", ");
   output.out(
@@ -44,7 +38,8 @@ export function reportRestore(
   }
   if (users === undefined) return;
   output.out(["restored users and tokens:\n", ...formatUsers(users)]);
-  output.err(REVIVED);
+  if (revoked?.length)
+    output.out(["left out, to keep later revocations:\n", ...revoked.map((one) => `  ${one}\n`)]);
 }
 
 function comparisonText({ verifiedIndex, matchesManifest, plan: { base } }: Restored): string {

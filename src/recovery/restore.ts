@@ -11,6 +11,7 @@ import {
   type Restored,
   restoreDatabase,
 } from "../archive/restore.ts";
+import { applyRevocations, type Sequel } from "../archive/revocations.ts";
 import type { UserStatus } from "../client/index.ts";
 import { toPlainFile } from "../engine/offline/plain-file.ts";
 import { prepareSeed } from "../engine/offline/restored-seed.ts";
@@ -62,6 +63,8 @@ export interface RestoreTask
 export interface RestoredCluster extends Restored {
   /** The users that the new cluster accepts. Other restores discard the users. */
   readonly users: readonly UserStatus[];
+  /** See `RemainingAccess`. */
+  readonly revoked: readonly string[];
 }
 
 export interface RestoredFile extends Restored {
@@ -107,33 +110,41 @@ export async function restoreToFile(
  * has already accepted this database.
  */
 export async function restoreCluster(
-  task: RestoreTask,
+  task: RestoreTask & { readonly sequel?: Sequel },
   places: DataDirectories,
   operation: Operation,
   options: SeedOptions = {},
 ): Promise<RestoredCluster> {
-  let restored: Restored | undefined;
+  let restored: RestoredCluster | undefined;
   const { archive, extensions } = task;
   const { signal } = operation;
   const source: SeedSource = (scratch, leftovers) =>
     withFileWorker({ dir: scratch, extensions, signal, isScratch: true }, async (worker) => {
       const file = join(scratch, RESTORED_FILE);
       const result = await restoreFiles({ ...task, worker, leftovers }, file, operation);
+      const point = { ...task, worker, path: file, index: result.index };
+      const { users, revoked } = await applyRevocations(point, operation).catch(failLocally);
       const { databases, lost } = await prepareSeed(worker, file, result.lost);
-      restored = { ...result, lost };
+      restored = { ...result, lost, users: groupTokens(listUsers(users)), revoked };
       const at = { index: result.plan.archivedIndex + INDEXES_SKIPPED, term: 1 };
       // The pages may differ between machines that restore the same point, and the values can be
       // too costly to read.
       const ids = databases.map(({ id }) => id);
-      const facts = JSON.stringify([archive.cluster, result.index, result.sources, ids]);
+      const facts = JSON.stringify([
+        archive.cluster,
+        result.index,
+        result.sources,
+        ids,
+        ...revoked,
+      ]);
       const digest = createHash("sha256").update(facts).digest("hex");
       // The first leader records its own engine version.
-      const settings = { ...DEFAULT_SETTINGS, users: result.settings.users };
+      const settings = { ...DEFAULT_SETTINGS, users };
       return { databases, catalog: catalogPath(file), at, digest, settings };
     });
   await seedDirectories(places, source, operation, options);
   invariant(restored !== undefined, "the seed was restored");
-  return { ...restored, users: groupTokens(listUsers(restored.settings.users)) };
+  return restored;
 }
 
 /**

@@ -12,22 +12,21 @@ import { isMarked } from "../engine/shared/sqlite/page-checksums.ts";
 import { Catalog, catalogPath } from "../engine/shared/tables/catalog.ts";
 import { addChecksumsIn } from "../engine/supervisor/children/add-checksums.ts";
 import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
-import type { OnEvent, Operation } from "../model/operator.ts";
+import { describeError, type OnEvent, type Operation, OperatorError } from "../model/operator.ts";
 import type { ArchivedWrite } from "../wire/generated/messages.ts";
 import { load } from "./load.ts";
 import { ELSEWHERE, requireLocalSpace } from "./local-space.ts";
 import { restorePast } from "./past-database.ts";
-import type { RestoreTask } from "./restore.ts";
+import { type CounterTask, keepCounters } from "./rewind-counters.ts";
 
-export interface RewindTask extends RestoreTask {
-  readonly database: string;
+export interface RewindTask extends CounterTask {
   /** The database that gets the content. */
   readonly to: string;
   /** Whether `to` exists, and loses its own content. Otherwise it is created, and is read-only. */
   readonly replace: boolean;
 }
 
-export function rewindDatabase(
+export async function rewindDatabase(
   db: Database,
   { to, replace, ...task }: RewindTask,
   operation: Operation,
@@ -42,7 +41,8 @@ export function rewindDatabase(
     identity: () => identity,
     wasUntrusted: () => isUntrusted,
   };
-  return load(db, into, operation, async (path, expect) => {
+  const pause = new WritePause(db, name, operation.onEvent);
+  const loading = load(db, into, operation, async (path, expect) => {
     const beforeFetch = async (sizes: ReadonlyMap<string, number>) => {
       const total = [...sizes.values()].reduce((sum, bytes) => sum + bytes, 0);
       await requireLocalSpace(dirname(path), total, ELSEWHERE);
@@ -63,8 +63,48 @@ export function rewindDatabase(
       await withFileWorker({ dir: dirname(path), extensions, signal, isScratch: true }, (worker) =>
         addChecksumsIn(worker, path),
       );
+    const parts = { db, path, index: result.index, stopWrites: () => pause.begin() };
+    if (to === name) await keepCounters(task, parts, operation);
     return result;
   });
+  return loading.finally(() => pause.end());
+}
+
+/** Makes a database read-only for a while. */
+class WritePause {
+  readonly #db: Database;
+  readonly #name: string;
+  readonly #onEvent: OnEvent;
+  /** The limit to set at the end, or undefined if it has not been changed. */
+  #former: false | null | undefined;
+
+  constructor(db: Database, name: string, onEvent: OnEvent) {
+    [this.#db, this.#name, this.#onEvent] = [db, name, onEvent];
+  }
+
+  async begin(): Promise<void> {
+    const { databases } = this.#db;
+    const { readOnly = null } = await databases.limits(this.#name, { consistency: "linearizable" });
+    if (readOnly === true) return;
+    const text =
+      `${this.#name} is read-only until it is replaced, so that it hands out no more ids. ` +
+      `If this command is killed, run ${this.#command}`;
+    this.#onEvent({ kind: "notice", text });
+    this.#former = readOnly;
+    await databases.setLimits(this.#name, { readOnly: true });
+  }
+
+  async end(): Promise<void> {
+    if (this.#former === undefined) return;
+    await this.#db.databases.setLimits(this.#name, { readOnly: this.#former }).catch((error) => {
+      const message = `${this.#name} may still be read-only: run ${this.#command}. ${describeError(error)}`;
+      throw new OperatorError("UNAVAILABLE", message, error);
+    });
+  }
+
+  get #command(): string {
+    return `balsa database limit ${this.#name} --read-only off`;
+  }
 }
 
 /** The writes that a rewind in place discards. */

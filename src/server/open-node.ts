@@ -47,6 +47,7 @@ import type { Histogram } from "../std/metrics.ts";
 import { decodeCatalogAnswer } from "../wire/catalog-codec.ts";
 import { NO_BYTES } from "../wire/codec.ts";
 import type { ImageList } from "../wire/image-codec.ts";
+import { noteArchiveLocation } from "./archive-location.ts";
 import { convertDirectory } from "./convert-directory.ts";
 import { isBlank } from "./founding.ts";
 import { FoundingMark } from "./founding-mark.ts";
@@ -154,6 +155,8 @@ export async function openNode(
       if (log.missingFile !== null) archiver?.stop();
     });
     reserve.beforeStart();
+    const location = { url: options.archive ?? null, credentials: options.archiveCredentials };
+    void noteArchiveLocation({ ...location, known: knownArchives(config.dir), log, logger });
     node.start();
     archiver?.start();
     void procedures?.maintain(options.watchProcedures === true, node.reloadWriter);
@@ -306,11 +309,15 @@ function createEngine(
   });
 }
 
+function knownArchives(dir: string): KnownArchives {
+  return new KnownArchives(join(dir, "archives.json"));
+}
+
 function createArchiver(
   { dir, archive: { url, intervalMs, holdBytes, keepMs } }: NodeConfig,
   parts: Omit<ArchiverParts, "known" | "intervalMs" | "holdBytes" | "keepMs">,
 ): Archiver {
-  const known = new KnownArchives(join(dir, "archives.json"));
+  const known = knownArchives(dir);
   return new Archiver({ ...parts, known, intervalMs, holdBytes, keepMs }, url);
 }
 

@@ -119,7 +119,7 @@ async function damageLeader({ site, db }: Scene): Promise<void> {
 
 async function exportFile(scene: Scene): Promise<void> {
   const [path, count] = [scene.site.path("export.db"), scene.load.acknowledged.length];
-  await scene.site.balsa("export", path);
+  await scene.site.balsa("export", path, "--database", "main");
   await withFile(path, (query) => requireData(scene, query, count));
   await rm(path);
 }

@@ -16,6 +16,8 @@ interface Checkpoint {
 }
 
 interface Contents {
+  /** The URL of the archive at the last start, or null if the node no longer had one. */
+  readonly location?: string | null;
   /**
    * The volume on which each archive was found, keyed by archive name. The value is null for a
    * bucket.

@@ -5,9 +5,11 @@
 
 import { type Command, Option } from "commander";
 import { formatTime, type RestoreTarget } from "../../archive/coverage.ts";
+import { requireCurrent } from "../../archive/departure.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { checkDatabaseName } from "../../model/databases.ts";
+import { failLocally } from "../../model/operator.ts";
 import { waitForTarget } from "../../recovery/archive-waits.ts";
 import { countLater, type DiscardedWrites, rewindDatabase } from "../../recovery/rewind.ts";
 import { cellText } from "../cell.ts";
@@ -50,6 +52,8 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
     options;
   for (const one of [name, to]) checkDatabaseName(one);
   const { archive, flush } = await choosePastArchive(name, options, output);
+  if (options.archive !== undefined)
+    await requireCurrent(options.archive, archive, wanted).catch(failLocally);
   const onEvent = showEvents(output);
   const flushed = await flush();
   const target = await waitForTarget(archive, wanted, onEvent, flushed);
@@ -65,7 +69,7 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
     else await confirm(question, name, output);
   }
   const extensions = readExtensions(options.extension ?? []).map(learnNames);
-  const task = { ...options, archive, target, extensions, database: name, to, replace };
+  const task = { ...options, archive, target, extensions, database: name, to, replace, flush };
   const restored = await withUpload(options, output, (db, operation) =>
     rewindDatabase(db, task, operation),
   );

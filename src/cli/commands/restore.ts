@@ -13,6 +13,7 @@ import {
   type RestoreTarget,
   timeOfCopy,
 } from "../../archive/coverage.ts";
+import { findDeparture, requireCurrent } from "../../archive/departure.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
@@ -22,7 +23,14 @@ import { waitForTarget } from "../../recovery/archive-waits.ts";
 import { namedText, requireOnlyMain } from "../../recovery/left-out.ts";
 import { restoreCluster, restoreToFile } from "../../recovery/restore.ts";
 import { type DataDirectories, requireEmpty } from "../../recovery/seed-directories.ts";
-import { type ClusterOption, chooseArchive, clusterOption, URL_TEXT } from "../chosen-archive.ts";
+import { selectArchive } from "../../recovery/select-archive.ts";
+import {
+  archiveUrl,
+  type ClusterOption,
+  clusterOption,
+  readArchives,
+  URL_TEXT,
+} from "../chosen-archive.ts";
 import { contextOption } from "../context.ts";
 import { databaseOption, nodeFlag, parseDirectories, parseInteger, parseTime } from "../options.ts";
 import { reportLost, reportRestore } from "../restore-report.ts";
@@ -158,7 +166,10 @@ async function restore(
   const wanted = targetOf(options);
   const { node: places, extension = [] } = options;
   if (places !== undefined) requireEmpty(places, { resumes: true });
-  const archive = await chooseArchive(url, options);
+  const location = archiveUrl(url, options);
+  const archives = await readArchives(location, options);
+  const archive = selectArchive(archives, options.cluster);
+  await requireCurrent(location, archive, wanted).catch(failLocally);
   const extensions = readExtensions(extension).map(learnNames);
   const onEvent = showEvents(output);
   const target = await waitForTarget(archive, wanted, onEvent);
@@ -183,8 +194,12 @@ async function restore(
       const message = "--keep-damaged writes only a file: repair it, and then use balsa import";
       throw new CliError(EXIT.usage, message);
     }
+    const sequel = {
+      archives: archives.filter((other) => other !== archive),
+      isUnknown: (await findDeparture(location, archive).catch(failLocally)) !== null,
+    };
     const restored = await withInterrupt("the data directories are not ready", (signal) =>
-      restoreCluster(task, places, { signal, onEvent }, { resumes: true }),
+      restoreCluster({ ...task, sequel }, places, { signal, onEvent }, { resumes: true }),
     );
     const nodes = `${places.size === 1 ? "node" : "nodes"} ${[...places.keys()].join(", ")}`;
     reportRestore(

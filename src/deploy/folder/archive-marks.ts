@@ -3,6 +3,7 @@
  * tell an empty machine that its file is from an old copy of the folder.
  */
 
+import { MOVED } from "../../archive/departure.ts";
 import { openStore } from "../../archive/open-store.ts";
 import { ObjectMissing } from "../../archive/store.ts";
 import { isAddress } from "../../client/options/options.ts";
@@ -10,7 +11,6 @@ import type { MachineOfCluster } from "./machine-file.ts";
 import type { ClusterRecord, Machine } from "./saved-cluster.ts";
 
 const MACHINES = "machines/";
-export const MOVED = "moved-to";
 
 /** What the folder was like at the latest installation on any machine. */
 export interface FolderMark {

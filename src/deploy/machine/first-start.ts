@@ -7,6 +7,7 @@
 import { join, resolve } from "node:path";
 import { Archive, isClusterId } from "../../archive/archive.ts";
 import { formatTime, readRanges } from "../../archive/coverage.ts";
+import { MOVED } from "../../archive/departure.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
@@ -19,7 +20,6 @@ import { linesOf } from "../../std/terminal-text.ts";
 import {
   type FolderMark,
   installedAddresses,
-  MOVED,
   readFolderMark,
   readMove,
 } from "../folder/archive-marks.ts";
@@ -127,7 +127,12 @@ export async function planFirstStart(
   // The cluster is gone, so nothing more will be archived.
   const target = untilMs >= toMs ? ({ kind: "latest" } as const) : founding.target;
   const seed = async () => {
-    const task = { ...risks, archive, target, extensions: loadExtensions() };
+    const archives = all.map((period) => period.archive).filter((other) => other !== archive);
+    const { to = record.archive } = (await readMove(founding.from ?? record.archive)) ?? {};
+    // The folder's location has the end of the history, unless the cluster never archived there.
+    const isUnknown = to !== record.archive && all.length === periods.length;
+    const sequel = { archives, isUnknown };
+    const task = { ...risks, archive, target, sequel, extensions: loadExtensions() };
     const restored = await withSignal(kept, (signal) =>
       restoreCluster(task, places, { signal, onEvent }),
     );

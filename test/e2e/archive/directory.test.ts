@@ -128,7 +128,7 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   await db.exec("DELETE FROM t");
   // A cluster accepts this view, but balsa import does not.
   await db.exec('CREATE VIEW forgotten AS SELECT * FROM t WHERE a = "text"');
-  await cluster.admin.addUser("leaked", "write");
+  for (const user of ["leaked", "leaving"]) await cluster.admin.addUser(user, "write");
   const tokenId = hashToken(await cluster.admin.addToken("leaked")).slice(0, 12);
   const { index } = await db.prepare("INSERT INTO t (a) VALUES ('to keep')").run();
   await cluster.admin.removeUser("leaked");
@@ -143,9 +143,8 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   expect(restored, restored.err).toMatchObject({
     code: 0,
     out: expect.stringMatching(new RegExp(`new cluster .* as of entry ${index},`)),
-    err: expect.stringContaining("revoked after this point work again"),
   });
-  expect(restored.out).toMatch(new RegExp(`^leaked +write +${tokenId} `, "m"));
+  expect(restored.out).toContain(`  user leaked (write)\n  token ${tokenId} of user leaked\n`);
   const again = await balsa("restore", url, "--index", `${index}`, ...places);
   expect(again).toMatchObject({ code: 1, err: expect.stringContaining("is not empty") });
 
@@ -153,6 +152,7 @@ test("a new cluster starts from a restored point and leaves the old archive unto
   try {
     const client = other.connect({ deadlineMs: 60_000 });
     expect(await client.prepare("SELECT a FROM t").all()).toEqual([{ a: "to keep" }]);
+    await other.admin.removeUser("leaving");
     const written = await client.prepare("INSERT INTO t (a) VALUES ('new')").run();
     // Clients of the old cluster may ask for this index.
     expect(written.index).toBeGreaterThan(mistake.index);
@@ -164,6 +164,10 @@ test("a new cluster starts from a restored point and leaves the old archive unto
       code: 2,
       err: expect.stringMatching(/several clusters: choose one of .* with --cluster/),
     });
+    const first = ["--cluster", `${(await db.status()).nodes[0]?.status?.clusterId}`];
+    const point = ["--index", `${index}`, "--node", `1=${data}-second`];
+    const second = await balsa("restore", url, ...first, ...point);
+    expect(second.out, "the rebuilt cluster's revocations count too").toContain("user leaving (");
   } finally {
     await other.stop();
   }

@@ -209,6 +209,62 @@ test("a replacement also counts the writes that arrive while it runs", async () 
   expect((await rewind).out).toContain(`That discarded ${1 + written - kept} later writes.`);
 });
 
+const COUNTED = "(id INTEGER PRIMARY KEY AUTOINCREMENT)";
+const NEXT_ID = "INSERT INTO Bill DEFAULT VALUES RETURNING id";
+
+test.for([
+  ["is unchanged", []],
+  ["was dropped", ["DROP TABLE main.bill"]],
+  ["was dropped and created again", [`DROP TABLE bill; CREATE TABLE bill ${COUNTED}`]],
+  ["was renamed", ["ALTER TABLE bill RENAME TO b", "INSERT INTO b VALUES (NULL)"]],
+  [
+    "was renamed twice and dropped",
+    ['ALTER TABLE bill RENAME TO "A b"', "ALTER TABLE [a B] RENAME TO c", "DROP TABLE c"],
+  ],
+  ["had its counter reset", ["DELETE FROM bill; DELETE FROM sqlite_sequence"]],
+] as const)("a rewind hands out no id twice if the table %s", async ([how, later]) => {
+  const name = how.replaceAll(" ", "-");
+  const shop = await createShop(name);
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
+  await shop.exec("INSERT INTO bill VALUES (41)");
+  for (const sql of later) await shop.exec(sql);
+  const rewind = await run("database", "rewind", name, "--index", `${index}`, "--replace", "--yes");
+  expect(rewind).toMatchObject({ code: 0, err: expect.not.stringContaining("AUTOINCREMENT") });
+  expect(await shop.prepare(NEXT_ID).get()).toEqual({ id: how === "was renamed" ? 43 : 42 });
+});
+
+test("a rewind keeps the counter of a later table, for when it is created again", async () => {
+  const shop = await createShop("migrated");
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}; INSERT INTO bill VALUES (41)`);
+  await run("database", "rewind", "migrated", "--before", `${index}`, "--replace", "--yes");
+  await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
+  expect(await shop.prepare(NEXT_ID).get()).toEqual({ id: 42 });
+});
+
+test("a dropped database that gets its name back keeps its counters", async () => {
+  const shop = await createShop("closed");
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
+  await shop.exec("INSERT INTO bill VALUES (41)");
+  await db.databases.drop("closed");
+  await run("database", "rewind", "closed", "--index", `${index}`, "--as", "closed");
+  await db.databases.setLimits("closed", { readOnly: false });
+  expect(await shop.prepare(NEXT_ID).get()).toEqual({ id: 42 });
+});
+
+test("ids that are handed out during a rewind of main are not repeated after it", async () => {
+  const { index } = await db.exec(`CREATE TABLE Bill ${COUNTED}`);
+  let isRunning = true;
+  const rewind = run("database", "rewind", "main", "--index", `${index}`, "--replace", "--yes");
+  void rewind.finally(() => (isRunning = false));
+  const ids: unknown[] = [];
+  const insert = db.prepare(NEXT_ID);
+  while (isRunning) ids.push(...(await insert.all().catch(() => [])).map(({ id }) => id));
+  expect(await rewind).toMatchObject({ code: 0 });
+  ids.push((await insert.get())?.["id"]);
+  expect(ids).toEqual(ids.map((_, at) => at + 1));
+  expect(await db.databases.limits("main")).toEqual({});
+});
+
 test("a dropped database is found and rewound", async () => {
   await createShop("dropped");
   await db.databases.drop("dropped");
@@ -230,6 +286,8 @@ test("a rewind or restore to a moment that is not archived yet waits for the arc
     "restore",
     `file://${archive}`,
     join(home, "recent.db"),
+    "--database",
+    "recent",
     "--index",
     `${index}`,
   );

@@ -226,7 +226,9 @@ test("after a rotation, nothing of the thief's works, and both archives can be r
   );
   expect(Buffer.from(`${last.split("base64:")[1]}`, "base64url").toString()).not.toContain(oldCa);
   const former = `file://${site.archive} ../old.db --archive-key former-archives.key`;
-  await site.run(`balsa archive drill && balsa restore ${former} --latest`);
+  const moved = await site.shell(`balsa restore ${former} --latest`);
+  expect(moved).toMatchObject(refused(/has moved its backup/));
+  await site.run(`balsa archive drill && balsa restore ${former} ${/--index \d+/.exec(moved.err)}`);
   const stolenKey = "balsa archive verify --archive-key ../stolen/archive.key";
   expect(await site.shell(stolenKey)).toMatchObject(refused(/is encrypted with key/));
 });

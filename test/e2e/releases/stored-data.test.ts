@@ -72,7 +72,9 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     const [node, path] = [join(dir, "node"), join(dir, "export.db")];
     const isLink = () => lstatSync(join(node, "main.db")).isSymbolicLink();
     const wasLink = isLink();
-    expect(await balsa("export", path, "--dir", node)).toMatchObject({ code: 0 });
+    expect(await balsa("export", path, "--dir", node, "--database", "main")).toMatchObject({
+      code: 0,
+    });
     const file = new Sqlite(path, { readonly: true }).defaultSafeIntegers();
     onTestFinished(() => void file.close());
     expect(await rowsOf((sql) => file.prepare<[], object>(sql).all())).toEqual(rows);
@@ -87,7 +89,7 @@ describe.for(VERSIONS)("the data of release %s", (version) => {
     const dir = unpacked(version);
     for (const { path } of baseCopies(dir).slice(1)) removeDirectory(path);
     const path = join(dir, "restored.db");
-    const flags = ["--latest", "--allow-other-engine", "--json"];
+    const flags = ["--latest", "--allow-other-engine", "--json", "--database", "main"];
     const restored = await balsa("restore", `file://${dir}/archive`, path, ...flags);
     expect(restored.code, restored.err).toBe(0);
     expect(JSON.parse(restored.out)).toMatchObject({ index: entriesAfterBase(dir).at(-1)?.index });

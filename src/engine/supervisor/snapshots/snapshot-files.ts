@@ -550,7 +550,7 @@ export class ProcessSnapshotFiles
     }
   }
 
-  /** Like `#withWorker`, but successive calls share a process, whose start costs more than a copy. */
+  /** Like `#withWorker`, but successive calls share a process, whose start is costly. */
   async #withCopier<T>(use: (worker: ProcessFileWorker) => Promise<T>): Promise<T> {
     const idle = this.#copier;
     this.#copier = null;

@@ -1,0 +1,101 @@
+/**
+ * Marks a location that a cluster no longer archives to, whose end is therefore not the cluster's
+ * latest state (docs/decisions/backups.md#what-a-restore-brings-back).
+ *
+ *   moved-to            written by `balsa install`, for the whole location
+ *   left/CLUSTER/NODE   written by a node that starts with another archive, or with none
+ *
+ * The marks are not encrypted, because the key often changes with the location.
+ */
+
+import { BalsaError } from "../model/errors.ts";
+import type { LogIndex, NodeId } from "../raft/entry.ts";
+import type { Archive } from "./archive.ts";
+import { planRestore, type RestoreTarget } from "./coverage.ts";
+import { openStore } from "./open-store.ts";
+import type { ArchiveCredentials } from "./s3-store.ts";
+import { ObjectMissing } from "./store.ts";
+
+export const MOVED = "moved-to";
+
+export interface DepartureMark {
+  /** The key of the mark. */
+  readonly key: string;
+  /** The new location, or null if there is none. Any writer to the store can have forged it. */
+  readonly to: string | null;
+}
+
+/** A node's change of location. */
+export interface NodeDeparture {
+  readonly cluster: string;
+  readonly node: NodeId;
+  /** The first entry that the node has not logged yet. An archive that gets it is still in use. */
+  readonly index: LogIndex;
+  readonly from: string | null;
+  readonly to: string | null;
+}
+
+/** @throws a store error */
+export async function markDeparture(
+  { cluster, node, index, from, to }: NodeDeparture,
+  credentials?: ArchiveCredentials,
+): Promise<void> {
+  const key = `left/${cluster}/${node}`;
+  try {
+    const store = from === null ? null : openStore(from, credentials);
+    if ((await store?.folders())?.includes(cluster))
+      await store?.put(key, Buffer.from(`${to ?? ""}\n${index}\n`), true);
+  } finally {
+    // The node may be returning, or both URLs may name the same place.
+    if (to !== null) await openStore(to, credentials).remove(key);
+  }
+}
+
+/** Returns null unless the cluster has left the location at `url`. @throws a store error */
+export async function findDeparture(
+  url: string,
+  archive: Archive,
+  credentials?: ArchiveCredentials,
+): Promise<DepartureMark | null> {
+  const store = openStore(url, credentials);
+  const keys = [MOVED];
+  for await (const { key } of store.list(`left/${archive.cluster}/`)) keys.push(key);
+  for (const key of keys) {
+    const text = await store.get(key).catch((error) => {
+      if (error instanceof ObjectMissing) return null;
+      throw error;
+    });
+    if (text === null) continue;
+    const [to, index] = text.toString().split("\n");
+    if (key === MOVED || !(await reaches(archive, Number(index)))) return { key, to: to || null };
+  }
+  return null;
+}
+
+async function reaches(archive: Archive, index: LogIndex): Promise<boolean> {
+  if (!Number.isSafeInteger(index) || index < 1) return false;
+  for await (const _ of archive.logs(index - 1)) return true;
+  return (await planRestore(archive, { kind: "latest" })).archivedIndex >= index;
+}
+
+/** @throws BalsaError REFUSED if the target is `latest`, and the cluster has left the location */
+export async function requireCurrent(
+  url: string,
+  archive: Archive,
+  target: RestoreTarget,
+  credentials?: ArchiveCredentials,
+): Promise<void> {
+  const departure = target.kind === "latest" && (await findDeparture(url, archive, credentials));
+  if (!departure) return;
+  const { key, to } = departure;
+  const { lastIndex } = await planRestore(archive, target);
+  const what =
+    to === null
+      ? "the cluster has stopped archiving here"
+      : `the cluster has moved its backup to ${JSON.stringify(to)}`;
+  throw new BalsaError(
+    "REFUSED",
+    `${what}, as the object "${key}" records, so this location lacks the latest writes. ` +
+      `To restore its last state anyway, use --index ${lastIndex} (openArchive: index)`,
+  );
+}

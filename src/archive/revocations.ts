@@ -1,0 +1,251 @@
+/**
+ * Keeps a restored cluster from accepting the users, roles and tokens that were revoked after the
+ * restored point (docs/decisions/backups.md#what-a-restore-brings-back).
+ *
+ * Access survives only if the cluster still granted it at the end of its history. That end is the
+ * catalog of the newest base copy and the log after it, so the cost does not grow with the point's
+ * age.
+ */
+
+import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
+import { catalogPath } from "../engine/shared/tables/catalog.ts";
+import { decodeSettings } from "../engine/shared/tables/cluster-settings.ts";
+import { checkAborted, type Operation } from "../model/operator.ts";
+import {
+  includesRole,
+  isUsersSetting,
+  NO_USERS,
+  roleOf,
+  TOKEN_SETTING,
+  type Users,
+  withUsersSetting,
+} from "../model/users.ts";
+import type { LogIndex } from "../raft/entry.ts";
+import type { Command } from "../wire/generated/messages.ts";
+import { decodeCommand } from "../wire/log-codec.ts";
+import type { Archive, StoredLog } from "./archive.ts";
+import { listCopies, readRanges } from "./coverage.ts";
+import { ArchiveKeyError } from "./encryption/archive-keys.ts";
+import { type CopyTarget, fetchCopy } from "./fetch-copy.ts";
+import { readUsableLog } from "./log-reader.ts";
+import { isAboutContent } from "./restore.ts";
+
+/** Where a cluster's history continues after the end of an archive. */
+export interface Sequel {
+  /** Other archives, of which those that continue the history are used. */
+  readonly archives: readonly Archive[];
+  /** Whether it continues in a location that cannot be read, so that no access survives. */
+  readonly isUnknown: boolean;
+}
+
+export interface RevocationTask extends Pick<CopyTarget, "worker" | "extensions"> {
+  readonly archive: Archive;
+  readonly sequel?: Sequel | undefined;
+  /** The restored main.db, and its last entry. */
+  readonly path: string;
+  readonly index: LogIndex;
+}
+
+export interface RemainingAccess {
+  readonly users: Users;
+  /** Describes each user, role and token that was taken away. */
+  readonly revoked: readonly string[];
+}
+
+interface Access {
+  users: Users;
+  /** The database of each token that is limited to one, by the token's SHA-256. */
+  readonly databaseTokens: Map<string, string>;
+}
+
+const READ_AHEAD = 32;
+const READ_AHEAD_BYTES = 16 * 1024 * 1024;
+const TOKEN_ID_LENGTH = 12;
+
+/** Removes the revoked tokens of single databases from the catalog, and returns the users. */
+export async function applyRevocations(
+  task: RevocationTask,
+  operation: Operation,
+): Promise<RemainingAccess> {
+  const { archive, path, index, sequel: { archives = [], isUnknown = false } = {} } = task;
+  operation.onEvent({ kind: "progress", progress: { step: "looking for later revocations" } });
+  const restored = readAccess(path);
+  let kept = restored;
+  if (isUnknown) kept = { users: NO_USERS, databaseTokens: new Map() };
+  else if (Object.keys(restored.users.roles).length + tokensOf(restored).size > 0) {
+    kept = intersect(kept, await accessAtEnd(archive, index, kept, task, operation));
+    for (const next of await continuing(archive, archives))
+      kept = intersect(kept, await accessAtEnd(next, 0, kept, task, operation));
+  }
+  withDatabaseFile(catalogPath(path), {}, (catalog) =>
+    catalog.transaction(() => {
+      for (const sha256 of restored.databaseTokens.keys())
+        if (!kept.databaseTokens.has(sha256))
+          catalog.prepare("DELETE FROM main.balsa_token WHERE sha256 = ?").run(sha256);
+    })(),
+  );
+  const revoked = differences(restored, kept);
+  if (isUnknown && revoked.length > 0) {
+    const text =
+      "the cluster has left this location, so later revocations are unknown, and no user or token was restored. " +
+      "Add them again with balsa user add, balsa user token and balsa database token";
+    operation.onEvent({ kind: "warning", text });
+  }
+  const { roles, tokens } = kept.users;
+  return { users: { ...restored.users, roles, tokens }, revoked };
+}
+
+/**
+ * Selects the archives of the same cluster in other locations, and those of the clusters that were
+ * rebuilt or recovered from it: they begin after its end, and not with a new log.
+ */
+async function continuing(archive: Archive, others: readonly Archive[]): Promise<Archive[]> {
+  const found: Archive[] = [];
+  const own = others.length === 0 ? [] : (await readRanges(archive)).ranges;
+  const [{ fromIndex = 0 } = {}, { toMs = 0 } = {}] = [own[0], own.at(-1)];
+  for (const other of others) {
+    const { ranges } = await readRanges(other).catch((error) => {
+      if (error instanceof ArchiveKeyError || isAboutContent(error)) return { ranges: [] };
+      throw error;
+    });
+    const [first, last] = [ranges[0], ranges.at(-1)];
+    if (first === undefined || last === undefined) continue;
+    const continues =
+      other.cluster === archive.cluster
+        ? last.toMs >= toMs
+        : first.fromMs >= toMs && first.fromIndex > fromIndex;
+    if (continues) found.push(other);
+  }
+  return found;
+}
+
+/** @param known the access as of the entry `after` */
+async function accessAtEnd(
+  archive: Archive,
+  after: LogIndex,
+  known: Access,
+  { path: restored, worker, extensions }: RevocationTask,
+  { signal, onEvent }: Operation,
+): Promise<Access> {
+  const path = `${restored}.later`;
+  const target = { path, worker, extensions, wants: () => false };
+  const { usable, indexes } = await listCopies(archive);
+  let [access, last] = [{ ...known, databaseTokens: new Map(known.databaseTokens) }, after];
+  for (const base of usable.filter(({ index }) => index > after).reverse()) {
+    const copy = await fetchCopy(archive, base, { ...target, fetched: () => checkAborted(signal) });
+    if (copy.kind !== "fetched") continue;
+    [access, last] = [readAccess(path), base.index];
+    break;
+  }
+  const skipTo = (index: LogIndex) => {
+    if (index <= last) return;
+    const entries = `entries ${last + 1} to ${index} of cluster ${archive.cluster}`;
+    const text = `${entries} cannot be read: if they revoked a user or token, revoke it again`;
+    onEvent({ kind: "warning", text });
+  };
+  let end = indexes.at(-1) ?? 0;
+  // Unlike a roll-forward, this continues after a gap, and reads both sides of a fork.
+  for await (const ranges of batchesOf(archive.logs(last))) {
+    await checkAborted(signal);
+    end = Math.max(end, ...ranges.map((range) => range.last));
+    for (const object of await Promise.all(ranges.map((range) => readCommands(archive, range)))) {
+      if (object === null) continue;
+      skipTo(object.first - 1);
+      for (const { index, command } of object.commands) if (index > after) apply(access, command);
+      last = Math.max(last, object.last);
+    }
+  }
+  skipTo(end);
+  return access;
+}
+
+async function* batchesOf(ranges: AsyncIterable<StoredLog>): AsyncGenerator<StoredLog[]> {
+  let [batch, bytes]: [StoredLog[], number] = [[], 0];
+  for await (const range of ranges) {
+    bytes += range.bytes;
+    if (batch.push(range) < READ_AHEAD && bytes < READ_AHEAD_BYTES) continue;
+    yield batch;
+    [batch, bytes] = [[], 0];
+  }
+  yield batch;
+}
+
+/** Returns the commands of a log object that can change access, or null if it is unreadable. */
+async function readCommands(archive: Archive, range: StoredLog) {
+  try {
+    const object = await readUsableLog(archive, new Map(), range);
+    const commands = object?.entries().flatMap(({ index, kind, payload }) => {
+      const command = kind === "command" ? decodeCommand(payload) : null;
+      const matters = command?.action.kind === "setting" || command?.action.kind === "catalog";
+      return matters ? [{ index, command }] : [];
+    });
+    return commands === undefined ? null : { ...range, commands };
+  } catch (error) {
+    if (isAboutContent(error)) return null;
+    throw error;
+  }
+}
+
+function apply(access: Access, { action }: Command): void {
+  const { users, databaseTokens } = access;
+  if (action.kind === "setting" && isUsersSetting(action.setting.name)) {
+    const { name, value } = action.setting;
+    if (value === "" && name.startsWith(TOKEN_SETTING))
+      databaseTokens.delete(name.slice(TOKEN_SETTING.length));
+    const next = withUsersSetting(users, name, value, 0);
+    if (typeof next !== "string") access.users = next;
+  }
+  const change = action.kind === "catalog" ? action.change : undefined;
+  // After a move, the tokens can be revoked on the other shard.
+  if (change?.move === undefined ? change?.verb === "drop" : change.move.step === "release")
+    for (const [sha256, database] of databaseTokens)
+      if (database === change?.name) databaseTokens.delete(sha256);
+}
+
+function readAccess(path: string): Access {
+  return withDatabaseFile(catalogPath(path), {}, (catalog) => {
+    const rows = (sql: string) => catalog.prepare<[], [string, string]>(sql).raw().all();
+    const settings = rows("SELECT settings FROM main.balsa_meta")[0]?.[0] ?? "{}";
+    const hasTokens = rows("SELECT 1 FROM main.sqlite_schema WHERE name = 'balsa_token'").length;
+    const tokens = hasTokens ? rows("SELECT sha256, database FROM main.balsa_token") : [];
+    return { users: decodeSettings(settings).users, databaseTokens: new Map(tokens) };
+  });
+}
+
+function intersect(own: Access, later: Access): Access {
+  const roles = Object.entries(own.users.roles).flatMap(([user, role]) => {
+    const other = roleOf(later.users, user);
+    return other === null ? [] : [[user, includesRole(other, role) ? role : other] as const];
+  });
+  const tokens = Object.entries(own.users.tokens).filter(([sha256, { user, expiresMs }]) => {
+    const other = later.users.tokens[sha256];
+    return other?.user === user && other.expiresMs === expiresMs;
+  });
+  return {
+    users: { roles: Object.fromEntries(roles), tokens: Object.fromEntries(tokens) },
+    databaseTokens: new Map(
+      [...own.databaseTokens].filter(([sha256, name]) => later.databaseTokens.get(sha256) === name),
+    ),
+  };
+}
+
+/** Describes the owner of each token, by its SHA-256. */
+function tokensOf({ users, databaseTokens }: Access): Map<string, string> {
+  return new Map([
+    ...Object.entries(users.tokens).map(([sha256, { user }]) => [sha256, `user ${user}`] as const),
+    ...[...databaseTokens].map(([sha256, name]) => [sha256, `database ${name}`] as const),
+  ]);
+}
+
+function differences(before: Access, after: Access): string[] {
+  const users = Object.entries(before.users.roles).flatMap(([user, role]) => {
+    const left = roleOf(after.users, user);
+    if (left === role) return [];
+    return left === null ? `user ${user} (${role})` : `role ${role} of user ${user}, now ${left}`;
+  });
+  const kept = tokensOf(after);
+  const tokens = [...tokensOf(before)]
+    .filter(([sha256]) => !kept.has(sha256))
+    .map(([sha256, owner]) => `token ${sha256.slice(0, TOKEN_ID_LENGTH)} of ${owner}`);
+  return [...users, ...tokens];
+}

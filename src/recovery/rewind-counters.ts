@@ -1,0 +1,205 @@
+/**
+ * Keeps a rewound database from handing out an AUTOINCREMENT id a second time
+ * (docs/decisions/backups.md#what-a-restore-brings-back).
+ *
+ * A counter only grows until a write drops its table, sets it, or replaces the database. Its
+ * highest value is therefore the current one, or the one just before such a write.
+ */
+
+import { rm } from "node:fs/promises";
+import type { RestoreTarget } from "../archive/coverage.ts";
+import { isAboutContent } from "../archive/restore.ts";
+import { DROPPED_SQL, findWrites, REPLACED_SQL } from "../archive/search.ts";
+import { BalsaError, type Database } from "../client/index.ts";
+import { extractDatabase } from "../engine/shared/copies/export-database.ts";
+import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
+import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
+import { describeError, type Operation, OperatorError } from "../model/operator.ts";
+import { foldCase, nameAt, tokenize, wordOf } from "../model/tokenizer.ts";
+import type { LogIndex } from "../raft/entry.ts";
+import { restorePast } from "./past-database.ts";
+import type { RestoreTask } from "./restore.ts";
+
+/** The name of a table, and the last id that it has handed out. */
+type Counter = readonly [table: string, id: bigint];
+
+export interface CounterTask extends RestoreTask {
+  readonly database: string;
+  /** See `PastArchive.flush`. */
+  flush(): Promise<number | null>;
+}
+
+export interface CounterParts {
+  /** The cluster. */
+  readonly db: Database;
+  /** The rewound file, and its last entry. */
+  readonly path: string;
+  readonly index: LogIndex;
+  /** Keeps the database from handing out ids until it has been replaced. */
+  stopWrites(): Promise<void>;
+}
+
+const HAS_COUNTERS = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'";
+const COUNTERS =
+  "SELECT CAST(name AS TEXT), CAST(seq AS INTEGER) FROM sqlite_sequence WHERE name NOT NULL AND seq NOT NULL";
+
+/** Raises the counters in the rewound file to the highest values that they have had since. */
+export async function keepCounters(
+  task: CounterTask,
+  { db, path, index, stopWrites }: CounterParts,
+  operation: Operation,
+): Promise<void> {
+  const own = countedTables(path);
+  let current = await currentCounters(db, task.database);
+  if (own.length === 0 && (current ?? []).length === 0) return;
+  if (current !== null) {
+    await stopWrites();
+    current = await currentCounters(db, task.database);
+  }
+  const warn = (why: string) => {
+    const text = `some AUTOINCREMENT ids may be handed out again, unless you raise them in sqlite_sequence: ${why}`;
+    operation.onEvent({ kind: "warning", text });
+  };
+  if ((await task.flush()) === null) warn("the archive lacks the cluster's latest writes");
+  const tables = [...own, ...(current ?? []).map(([table]) => table)];
+  const history = await readHistory(task, index, tables, warn);
+  if (current === null && history.isInUse) history.points.push({ kind: "latest" });
+  const found = [...(current ?? [])];
+  for (const target of history.points)
+    try {
+      found.push(...(await countersAt({ ...task, target }, `${path}.later`, operation)));
+    } catch (error) {
+      const cause = error instanceof OperatorError ? (error.cause ?? error) : error;
+      if (operation.signal.aborted || !isAboutContent(cause)) throw error;
+      warn(describeError(error));
+    }
+  // The first spelling of a name is that of the rewound file.
+  const counters = new Map(tables.toReversed().map((table) => [foldCase(table), table]));
+  raise(
+    path,
+    found.flatMap(([table, id]) =>
+      history.namesOf(table).flatMap((name): Counter[] => {
+        const spelled = counters.get(name);
+        return spelled === undefined ? [] : [[spelled, id]];
+      }),
+    ),
+  );
+}
+
+function countedTables(path: string): string[] {
+  const select = "SELECT name, sql FROM sqlite_schema WHERE type = 'table' AND sql NOT NULL";
+  return withDatabaseFile(path, {}, (file) =>
+    file.prepare<[], [string, string]>(select).raw().all(),
+  )
+    .filter(([, sql]) => tokenize(sql).some((token) => wordOf(sql, token) === "autoincrement"))
+    .map(([name]) => name);
+}
+
+/** @returns null if the database has been dropped, or is out of service */
+async function currentCounters(db: Database, name: string): Promise<Counter[] | null> {
+  const statuses = await db.databases.status({ prefix: name });
+  if (statuses.some((one) => one.name === name && one.state === "out-of-service")) return null;
+  try {
+    // Unlike a read, a transaction waits for one that has already been given its ids.
+    return await db
+      .database(name)
+      .with({ integers: "bigint" })
+      .transaction(async (tx) =>
+        (await tx.prepare(HAS_COUNTERS).get()) === undefined
+          ? []
+          : ((await tx.prepare(COUNTERS).raw().all()) as unknown as Counter[]),
+      );
+  } catch (error) {
+    const code = error instanceof BalsaError ? (error.facts["last"] ?? error.code) : "";
+    if (/^(NO_SUCH_DATABASE|DATABASE_(BROKEN|REPAIRING)|SQLITE_CORRUPT)/.test(code)) return null;
+    throw error;
+  }
+}
+
+async function countersAt(task: CounterTask, path: string, operation: Operation) {
+  try {
+    await restorePast({ ...task, copyCheck: "checksums" }, path, operation);
+    extractDatabase(path, task.database);
+    return withDatabaseFile(path, {}, (file) =>
+      file.prepare(HAS_COUNTERS).get() === undefined
+        ? []
+        : file.prepare<[], Counter>(COUNTERS).raw().safeIntegers().all(),
+    );
+  } finally {
+    for (const each of [path, databasesDirectory(path)])
+      await rm(each, { recursive: true, force: true });
+  }
+}
+
+interface History {
+  /** The states after which a counter of the tables may have been lowered. */
+  readonly points: RestoreTarget[];
+  /** Whether the database has later writes, and the last of them has not dropped it. */
+  readonly isInUse: boolean;
+  /** Returns the names that a table has had, in folded case. */
+  namesOf(table: string): string[];
+}
+
+async function readHistory(
+  { archive, database }: CounterTask,
+  after: LogIndex,
+  tables: readonly string[],
+  warn: (why: string) => void,
+): Promise<History> {
+  const formerNames = new Map<string, string[]>();
+  /** A table of null stands for all of them. */
+  const resets: { readonly index: LogIndex; readonly table: string | null }[] = [];
+  let [oldest, isInUse]: [LogIndex | null, boolean] = [null, false];
+  for await (const event of findWrites(archive, { database, after })) {
+    if (event.kind === "gap") {
+      warn(`the archive lacks the entries ${event.first} to ${event.last}`);
+      [oldest, isInUse] = [event.first, true];
+    }
+    if (event.kind !== "write") continue;
+    const { index } = event.write;
+    if (oldest === null) isInUse = event.write.sql !== DROPPED_SQL;
+    oldest = index;
+    for (const { sql } of event.statements) {
+      if (sql === DROPPED_SQL || sql === REPLACED_SQL) resets.push({ index, table: null });
+      if (!/drop|rename|sqlite_sequence/i.test(sql)) continue;
+      const names = tokenize(sql).flatMap((token) => nameAt(sql, token) ?? []);
+      const [verb, last = ""] = [names.slice(0, 2).join(" "), names.at(-1)];
+      if (names.includes("sqlite_sequence") && names[0] !== "select")
+        resets.push({ index, table: null });
+      else if (verb === "drop table") resets.push({ index, table: last });
+      else if (verb === "alter table" && names.slice(-3, -1).join(" ") === "rename to")
+        formerNames.set(last, [...(formerNames.get(last) ?? []), names.at(-4) ?? ""]);
+    }
+  }
+  const namesOf = (table: string) => {
+    const names = new Set([foldCase(table)]);
+    for (const name of names) for (const former of formerNames.get(name) ?? []) names.add(former);
+    return [...names];
+  };
+  const counted = new Set(tables.map(foldCase));
+  // The state before the oldest write is the rewound one.
+  const indexes = resets
+    .filter(({ index }) => index !== oldest)
+    .filter(({ table }) => table === null || namesOf(table).some((name) => counted.has(name)))
+    .map(({ index }) => index - 1);
+  const points = [...new Set(indexes)].map((index) => ({ kind: "index", index }) as const);
+  return { points, isInUse, namesOf };
+}
+
+/** SQLite also uses the counter of a table that is created later, as by a repeated migration. */
+function raise(path: string, counters: readonly Counter[]): void {
+  if (counters.length === 0) return;
+  withDatabaseFile(path, {}, (file) =>
+    file.transaction(() => {
+      if (file.prepare(HAS_COUNTERS).get() === undefined)
+        file.exec(`CREATE TABLE balsa_counted (id INTEGER PRIMARY KEY AUTOINCREMENT);
+          DROP TABLE balsa_counted`);
+      const update = file.prepare(
+        "UPDATE sqlite_sequence SET seq = max(ifnull(CAST(seq AS INTEGER), 0), ?) WHERE name = ?",
+      );
+      const insert = file.prepare("INSERT INTO sqlite_sequence (seq, name) VALUES (?, ?)");
+      for (const [table, id] of counters)
+        if (update.run(id, table).changes === 0) insert.run(id, table);
+    })(),
+  );
+}
