@@ -201,11 +201,17 @@ test.each([
   expect(values("SELECT rowid FROM search('pear')")).toEqual([2]);
 });
 
-test("a trigger may not add a dropped table's rows again to an index that cannot be rebuilt", async () => {
-  const schema = `CREATE VIRTUAL TABLE search USING fts5 (body, content = ''); ${NOTES}
-    INSERT INTO note VALUES (1, 'red apple')`;
-  const { undo } = await prepare(schema, "DROP TABLE note", NOTES);
+test.each([
+  ["CREATE VIRTUAL TABLE search USING fts5 (body, content = '')", ""],
+  [
+    "CREATE TABLE search (body)",
+    "CREATE TRIGGER removed AFTER DELETE ON note BEGIN DELETE FROM search WHERE rowid = old.id; END",
+  ],
+])("a trigger may not add a dropped table's rows again after %s", async (index, more) => {
+  const schema = `${index}; ${NOTES} ${more}; INSERT INTO note VALUES (1, 'red apple')`;
+  const { undo } = await prepare(schema, "DROP TABLE note", NOTES + more);
   await expect(undo(["note"])).rejects.toThrow("Add --without-trigger added");
+  expect((await undo(["note"], { withoutTriggers: ["added"] })).kind).toBe("committed");
 });
 
 test.each([

@@ -2,11 +2,9 @@
 
 import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import { foldCase, nameAt, tokenize } from "../../model/tokenizer.ts";
-import { shellWord } from "../../std/shell-command.ts";
 import { contentOf, type DatabaseState } from "./database-state.ts";
 import type { UndoTable } from "./lost-rows.ts";
 import type { TableChange } from "./mistake.ts";
-import { refusal } from "./refusals.ts";
 import { type Trigger, tablesWrittenBy } from "./triggers.ts";
 
 /** What a repair writes to one table. */
@@ -20,8 +18,6 @@ export interface TableWrites {
 /**
  * Returns the indexes to rebuild in the repair's transaction. An index is left to its triggers only
  * if they have also told it of the mistake, because they then reverse what they did.
- *
- * @throws BalsaError if a trigger would add rows again to a virtual table that cannot be rebuilt
  */
 export async function indexesToRebuild(
   now: DatabaseState,
@@ -40,18 +36,10 @@ export async function indexesToRebuild(
   const indexes: string[] = [];
   for (const [name, , sql] of objects.filter(([, , sql]) => isVirtual({ sql }))) {
     const writesIt = (one: Trigger) => tablesWrittenBy(one.sql).includes(foldCase(name));
-    const writers = triggers.firing.filter(writesIt);
     const origin = (await now.table(name))?.origin;
     const sawMistake = changes.some(({ before }) => before.origin === origin);
     const content = contentOf(sql) ?? "";
-    if (content === "") {
-      const missed = ({ table }: Trigger) =>
-        written.some((one) => one.table.after === null && foldCase(one.table.now.name) === table);
-      const trigger = sawMistake || origin === null ? undefined : writers.find(missed);
-      if (trigger === undefined) continue;
-      const why = `${name} still has its rows, and a trigger would add them again`;
-      throw refusal(trigger.table, `${why}. Add --without-trigger ${shellWord(trigger.name)}`);
-    }
+    if (content === "") continue;
     // The loop also visits the names that it adds.
     const sources = new Set([content]);
     for (const source of sources)
@@ -66,7 +54,7 @@ export async function indexesToRebuild(
       after === null || changed.some((id) => !after.columns.has(id));
     const isMaintained =
       sawMistake &&
-      writers.length > 0 &&
+      triggers.firing.some(writesIt) &&
       !triggers.suppressed.some(writesIt) &&
       !affected.some(wasDropped);
     if (affected.length > 0 && !isMaintained) indexes.push(name);

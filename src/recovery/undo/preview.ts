@@ -1,5 +1,6 @@
 /** Decides what an undo would write now, and what the user should know before it does. */
 
+import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { foldCase } from "../../model/tokenizer.ts";
 import { shellWord } from "../../std/shell-command.ts";
@@ -13,8 +14,10 @@ import { plannedGroups } from "./row-writer.ts";
 import {
   checkTriggers,
   readTriggers,
+  refuseDuplicates,
   requireTriggers,
   type Trigger,
+  tablesDeletedBy,
   tablesWrittenBy,
 } from "./triggers.ts";
 
@@ -64,6 +67,16 @@ export async function previewUndo(
   const plan = await planner.plan(now);
   const groups = plannedGroups(lost, plan);
   const { triggers, indexes } = await consequencesOf(now, planner.inputs, groups);
+  const dropped = groups.flatMap(({ table }) =>
+    table.after === null ? [nameOf(table.before)] : [],
+  );
+  const rebuilt = indexes.map(foldCase);
+  const changed = changes.map(({ before }) => nameOf(before));
+  const maintained = all.flatMap(({ sql }) => tablesDeletedBy(sql));
+  const stale = state.lineage
+    .filter((table) => table.exists && (isVirtual(table) || maintained.includes(table.name)))
+    .flatMap(({ name }) => (changed.includes(name) || rebuilt.includes(name) ? [] : [name]));
+  refuseDuplicates(triggers, dropped, stale);
   const warnings = checkTriggers({ all, firing: triggers }, { all: changes, named }, nameOf);
   if (plan.writes.size >= MANY_ROWS)
     warnings.push("other writes to the database wait for the repair, and may time out");

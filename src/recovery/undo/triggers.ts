@@ -170,3 +170,23 @@ export function checkTriggers(
   }
   return warnings;
 }
+
+/**
+ * `DROP TABLE` fires no trigger, so the rows that triggers have derived from its rows still exist.
+ *
+ * @param dropped the present names of the restored tables that the mistake has dropped
+ * @param stale the tables that mirror others, and that have missed the mistake
+ * @throws BalsaError if a trigger would add those rows again
+ */
+export function refuseDuplicates(
+  firing: readonly Trigger[],
+  dropped: readonly string[],
+  stale: readonly string[],
+): void {
+  for (const { name, table, sql } of firing) {
+    const other = tablesInsertedBy(sql).find((one) => stale.includes(one));
+    if (other === undefined || !dropped.includes(table)) continue;
+    const why = `${other} still has its rows, and a trigger would add them again`;
+    throw refusal(table, `${why}. Add --without-trigger ${shellWord(name)}`);
+  }
+}
