@@ -78,12 +78,13 @@ export class WriteHistory {
     });
   }
 
-  /** Returns a function that looks up the rows of a table, as it was before the mistake. */
-  of(table: TableSchema): (key: StoredRow) => RowHistory {
+  /** Looks up rows of a table, as it was before the mistake. */
+  of(table: TableSchema, keys: readonly StoredRow[]): RowHistory[] {
     const { log, gap } = this.source;
-    const [origin, collations] = [foldCase(table.name), keyCollations(table)];
-    return (key) =>
-      this.#summarize(gap?.isReplaced ? [] : log.eventsOf(origin, keyText(key, collations)));
+    const collations = keyCollations(table);
+    const texts = keys.map((key) => keyText(key, collations));
+    const all = log.eventsOf(foldCase(table.name), texts);
+    return all.map((events) => this.#summarize(gap?.isReplaced ? [] : events));
   }
 
   /** Returns a test for the keys with events after a position of the log, or null if none has. */

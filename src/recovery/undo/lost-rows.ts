@@ -83,7 +83,7 @@ export interface Comparison {
 }
 
 /** A low estimate of the heap that a row needs until the end. */
-const ROW_HEAP_BYTES = 300;
+const ROW_HEAP_BYTES = 450;
 const FIRST_PAGE_ROWS = 8;
 
 /** @throws BalsaError if the rows cannot be restored exactly, or in one transaction */

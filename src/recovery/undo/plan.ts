@@ -158,14 +158,17 @@ export class Planner {
   }
 
   async #locate(table: UndoTable, all: readonly PastRow[], state: DatabaseState): Promise<void> {
-    const historyOf = this.inputs.history.of(table.before);
     for await (const { rows, columns, values } of pagesOf(all)) {
       const keys = rows.map(({ key }) => key);
+      const histories = this.inputs.history.of(table.before, keys);
       const present = await state.find(table.now, keys, columns);
       const mistaken = rows[0]?.isDeleted === true ? [] : await table.read("after", rows);
       for (const [at, row] of rows.entries()) {
         const [before = [], after = null, now = null] = [values[at], mistaken[at], present[at]];
-        this.#fates.set(row, this.#fateOf(row, { before, after, now }, historyOf(row.key)));
+        this.#fates.set(
+          row,
+          this.#fateOf(row, { before, after, now }, histories[at] as RowHistory),
+        );
       }
     }
   }

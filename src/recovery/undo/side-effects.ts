@@ -225,8 +225,8 @@ export class SideEffects {
   ): Promise<SideEffect[]> {
     const { mistake, history } = this.#inputs;
     const table = await this.#earlier(now);
-    const historyOf = table && history.of(table);
     const keys = [...rows.keys()].map(({ key }) => key);
+    const histories = table === null ? [] : history.of(table, keys);
     const earlier = await this.#pastRows(mistake.before, table, now, keys);
     const mistaken = await this.#pastRows(mistake.after, table, now, keys);
     const names = columns.map((id) => now.columns.get(id)?.name ?? id);
@@ -234,7 +234,7 @@ export class SideEffects {
     const opposites = names.map((name) => assignmentOf(this.#others, now.name, name));
     return [...rows].flatMap(([row, values], at): SideEffect[] => {
       const [before, after] = [earlier[at], mistaken[at]];
-      const past = historyOf?.(row.key);
+      const past = histories[at];
       if (values === null) {
         // Such as a total that the mistake has created, and that is zero again.
         const isMistakes =

@@ -494,6 +494,33 @@ describe("the replay of the later writes", () => {
     expect((await rows("SELECT plan FROM customers")).join()).toBe("x,x,team,");
   });
 
+  test("it is not disturbed by statistics, migrations, savepoints or a table's copy", async () => {
+    const schema = `${SHOP} CREATE TABLE tags (name TEXT PRIMARY KEY); CREATE TABLE old (name TEXT PRIMARY KEY);
+      INSERT INTO old (rowid, name) VALUES (5, 'a'), (9, 'b')`;
+    const { db, undo, rows } = await afterMistake(schema, "UPDATE customers SET email = NULL");
+    await db.exec(
+      "ANALYZE; CREATE INDEX by_day ON orders (day); CREATE VIEW v AS SELECT * FROM orders",
+    );
+    await db.exec("INSERT INTO tags SELECT * FROM old");
+    await db.exec("DELETE FROM old");
+    await db.prepare("UPDATE orders SET day = abs(random() % 9) WHERE day > 0 RETURNING id").all();
+    await db.transaction(async (tx) => {
+      await tx.exec("ALTER TABLE customers RENAME email TO mail");
+      const inner = tx.transaction(async (nested) => {
+        await nested.exec("ALTER TABLE customers DROP mail");
+        throw new Error("back");
+      });
+      await expect(inner).rejects.toThrow("back");
+    });
+    await db.exec("UPDATE customers SET mail = 'new' WHERE id = 3");
+    await db.exec(`CREATE TABLE next (plan TEXT, mail TEXT, id INTEGER PRIMARY KEY);
+      INSERT INTO next SELECT plan, mail, id FROM customers; DROP TABLE customers;
+      ALTER TABLE next RENAME TO customers`);
+    const { out, err } = await undo("customers", "--skip-conflicts");
+    expect(out, err).toContain("Skipped 1 conflict.");
+    expect((await rows("SELECT mail FROM customers")).join()).toBe("a,b,new");
+  });
+
   test("mistakes in the same rows are undone one at a time, newest first", async () => {
     const { db, undo, rows, argv } = await afterMistake(SHOP, "UPDATE order_items SET what = 'x'");
     const second = await db.exec("UPDATE order_items SET what = 'y'");

@@ -88,9 +88,10 @@ export class RowLog {
     this.#file.prepare("DELETE FROM event WHERE position > ?").run(end);
   }
 
-  /** Returns a row's events, oldest first. */
-  eventsOf(table: string, key: string): RowEvent[] {
-    return this.#ofRow.all(table, key);
+  /** Returns each row's events, oldest first. */
+  eventsOf(table: string, keys: readonly string[]): RowEvent[][] {
+    // Locking the file for each row would take longer than the lookup.
+    return this.#file.transaction(() => keys.map((key) => this.#ofRow.all(table, key)))();
   }
 
   /** Returns the keys of a table that have events after a position. */

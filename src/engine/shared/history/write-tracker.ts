@@ -125,6 +125,7 @@ export class WriteTracker {
     this.#hasInserts ||= this.#watched === null && shape.insertTarget !== null;
     if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
       return this.#changeSchema(shape, execute);
+    if (shape.insertTarget !== null && shape.allColumns) return this.#copyRows(shape, execute);
     const comment = readUndoComment(shape.text);
     const isTarget = ({ name, exists }: TableLineage) => exists && name === shape.target;
     const table = comment === null ? undefined : this.#state().lineage.find(isTarget);
@@ -164,17 +165,7 @@ export class WriteTracker {
     if (verb === "drop")
       for (const table of named) dropped.set(table.origin, hashContent(database, table, earlier));
     // The triggers would keep a column from being dropped.
-    if (verb === "alter")
-      this.#setTriggers(
-        lineage.filter((one) => !named.includes(one)),
-        earlier,
-      );
-    try {
-      execute();
-    } catch (error) {
-      if (database.inTransaction) this.#setTriggers(lineage, earlier);
-      throw error;
-    }
+    this.#withoutTriggers(verb === "alter" ? named : [], execute);
     const layout = readLayout(database, earlier);
     const followed = followChange(lineage, {
       earlier,
@@ -185,6 +176,38 @@ export class WriteTracker {
       refilled: (table) => this.#noteAll(table, layout),
     });
     this.#enter({ layout, lineage: followed, dropped });
+  }
+
+  /**
+   * `INSERT … SELECT *` keeps the rowids if its table is empty and has no trigger, so it must run
+   * without the tracker's. All rows are new then anyway.
+   */
+  #copyRows({ insertTarget }: StatementShape, execute: () => void): void {
+    const database = this.#database as Database;
+    const { layout, lineage } = this.#state();
+    const table = lineage.find(({ name, exists }) => exists && name === insertTarget);
+    const hasRows = (name: string) =>
+      database.prepare(`SELECT 1 FROM main.${quoteName(name)} LIMIT 1`).get() !== undefined;
+    if (table === undefined || isVirtual(table) || hasRows(table.name)) return execute();
+    this.#withoutTriggers([table], execute);
+    this.#setTriggers(lineage, layout);
+    this.#noteAll(table, layout);
+  }
+
+  /** Unless the statement fails, the caller must create the triggers again. */
+  #withoutTriggers(tables: Lineage, execute: () => void): void {
+    const { layout, lineage } = this.#state();
+    if (tables.length > 0)
+      this.#setTriggers(
+        lineage.filter((one) => !tables.includes(one)),
+        layout,
+      );
+    try {
+      execute();
+    } catch (error) {
+      if (this.#database?.inTransaction === true) this.#setTriggers(lineage, layout);
+      throw error;
+    }
   }
 
   /** Records that all rows of a table are new. */
