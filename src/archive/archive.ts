@@ -9,6 +9,8 @@
  *     fork markers: a second cluster has the same id
  *   <cluster id>/image/<index>-<tag>/00001.br
  *     the files that log entries have published (image.ts)
+ *   <cluster id>/published/<log time>-<index>-<tag>-<versions>
+ *     a marker for each of those files (image-marks.ts)
  *
  * Log folders are named after the digits of `last`, so each holds at most about a thousand entries.
  * Fork markers sort after the base copies, so the listing that checks the newest copy also finds
@@ -39,10 +41,13 @@ import {
   OtherFormat,
   parseLogObjectName,
 } from "./log-object.ts";
+import { type RetryClock, RetryingStore } from "./retrying-store.ts";
 import {
+  type ClusterStore,
+  type FolderPage,
+  type ListOptions,
   ObjectMissing,
   ObjectNotAuthentic,
-  type ObjectStore,
   type StoredObject,
   type StoreEncryption,
 } from "./store.ts";
@@ -51,6 +56,7 @@ export const MANIFEST = "manifest.json";
 
 export interface StoredLog extends LogRange {
   readonly bytes: number;
+  readonly isCold?: true | undefined;
 }
 
 /**
@@ -71,15 +77,34 @@ export class ArchiveDamaged extends Error {
   override readonly name = "ArchiveDamaged";
 }
 
+/** How an `Archive` uses its store. */
+export interface ArchiveAccess extends ListOptions {
+  /** If present, requests wait for the end of an outage. */
+  readonly retries?: RetryClock;
+}
+
 export class Archive {
   readonly cluster: string;
   readonly encryption: StoreEncryption | undefined;
-  readonly #store: Omit<ObjectStore, "folders">;
+  readonly #store: ClusterStore;
+  readonly #given: ClusterStore;
+  readonly #access: ArchiveAccess;
 
-  constructor(store: Omit<ObjectStore, "folders">, cluster: string) {
-    this.#store = store;
+  constructor(store: ClusterStore, cluster: string, access: ArchiveAccess = {}) {
+    this.#given = store;
+    this.#access = access;
+    this.#store = access.retries === undefined ? store : new RetryingStore(store, access.retries);
     this.cluster = cluster;
     this.encryption = store.encryption;
+  }
+
+  /** Returns the same archive with some other options. */
+  with(access: ArchiveAccess): Archive {
+    return new Archive(this.#given, this.cluster, { ...this.#access, ...access });
+  }
+
+  #list(prefix: string, after?: string): AsyncIterable<StoredObject> {
+    return this.#store.list(prefix, after, this.#access);
   }
 
   // --- log ---------------------------------------------------------------------------------------
@@ -93,12 +118,12 @@ export class Archive {
     const [from, to] = [after, until].map((index) => logFolder(index).split("/")[0]);
     // "~" sorts after every character that can appear in a name.
     const start = `${top}${logFolder(after)}${indexText(after)}~`;
-    for await (const { key, bytes } of this.#store.list(
+    for await (const { key, bytes, isCold } of this.#list(
       from === to ? `${top}${from}/` : top,
       start,
     )) {
       const range = parseLogObjectName(key.slice(key.lastIndexOf("/") + 1));
-      if (range !== null && key === this.logKey(range)) yield { ...range, bytes };
+      if (range !== null && key === this.logKey(range)) yield { ...range, bytes, isCold };
     }
   }
 
@@ -123,11 +148,16 @@ export class Archive {
   /** Lists the objects of all base copies, including incomplete copies. */
   async *baseObjects(after?: string): AsyncGenerator<StoredObject> {
     const top = `${this.cluster}/base/`;
-    for await (const object of this.#store.list(top, after)) {
+    for await (const object of this.#list(top, after)) {
       // These keys are read and removed, so they must not lead out of the folder.
       const { key } = object;
       if (key.startsWith(top) && !key.split(/[/\\]/).includes("..")) yield object;
     }
+  }
+
+  /** Returns the first page of the copies' folders whose names sort after `after`. */
+  baseFolders(after: string): Promise<FolderPage> {
+    return this.#store.subfolders(`${this.cluster}/base/`, after);
   }
 
   /**
@@ -136,14 +166,20 @@ export class Archive {
    */
   async readManifest(key: string): Promise<BaseManifest | null> {
     const [folder = "", name] = key.slice(`${this.cluster}/base/`.length).split("/");
-    return name === MANIFEST ? this.#readManifest(folder) : null;
+    return name === MANIFEST ? this.manifestOf(folder) : null;
   }
 
-  #readManifest(folder: string): Promise<BaseManifest> {
+  /** @throws ArchiveDamaged, or a store error */
+  manifestOf(folder: string): Promise<BaseManifest> {
     const key = `${this.cluster}/base/${folder}/${MANIFEST}`;
     return this.#read(key, async (outside) => {
       return decodeManifest(this.cluster, folder, await outside(this.#get(key)));
     });
+  }
+
+  /** Returns a key that sorts before the copies at an entry, and after all earlier ones. */
+  baseKey(index: LogIndex): string {
+    return `${this.cluster}/base/${indexText(index)}`;
   }
 
   /** Returns the log index of the base copy that a key belongs to. */
@@ -156,10 +192,13 @@ export class Archive {
     await this.#store.remove(key);
   }
 
-  /** Removes the pieces of base copies that the given node started but never published. */
-  async removeIncomplete(node: NodeId): Promise<void> {
+  /**
+   * Removes the pieces of base copies that the given node started but never published.
+   * @param from skip the copies before this entry
+   */
+  async removeIncomplete(node: NodeId, from: LogIndex = 0): Promise<void> {
     const folders = new Map<string, string[]>();
-    for await (const { key } of this.baseObjects()) {
+    for await (const { key } of this.baseObjects(this.baseKey(from))) {
       const folder = key.slice(0, key.lastIndexOf("/"));
       if (folder.endsWith(`-${node}`)) folders.set(folder, [...(folders.get(folder) ?? []), key]);
     }
@@ -192,7 +231,7 @@ export class Archive {
         this.#read(folderOf(copy), async (outside) =>
           decodePiece(copy, at, await outside(this.#get(folderOf(copy) + nameOfPiece(copy, at)))),
         ),
-      manifest: (folder) => this.#readManifest(folder),
+      manifest: (folder) => this.manifestOf(folder),
       mismatch: () =>
         new ArchiveDamaged(
           `${this.#store.name}/${folderOf(manifest)} cannot be used: its pages do not match its manifest`,
@@ -221,7 +260,7 @@ export class Archive {
   async images(from = ""): Promise<Map<string, StoredObject[]>> {
     const top = `${this.cluster}/image/`;
     const images = new Map<string, StoredObject[]>();
-    for await (const object of this.#store.list(top, top + from)) {
+    for await (const object of this.#list(top, top + from)) {
       const [, name = ""] = /^([^/]+)\/\d+\.br$/.exec(object.key.slice(top.length)) ?? [];
       if (!object.key.startsWith(top) || parseImageName(name) === null) continue;
       if (images.get(name)?.push(object) === undefined) images.set(name, [object]);
@@ -246,6 +285,23 @@ export class Archive {
   ): Promise<T> {
     const key = this.imageKey(name, piece);
     return this.#read(key, async (outside) => decode(await outside(this.#get(key))));
+  }
+
+  /** Lists the names of the images' markers that sort after `after`. */
+  async imageMarks(after = ""): Promise<string[]> {
+    const top = this.imageMarkKey("");
+    const marks: string[] = [];
+    for await (const { key } of this.#store.list(top, top + after))
+      marks.push(key.slice(top.length));
+    return marks;
+  }
+
+  imageMarkKey(mark: string): string {
+    return `${this.cluster}/published/${mark}`;
+  }
+
+  async putImageMark(mark: string): Promise<void> {
+    await this.#store.put(this.imageMarkKey(mark), Buffer.from("balsa\n"));
   }
 
   // --- forks -------------------------------------------------------------------------------------
@@ -273,6 +329,13 @@ export class Archive {
       if (!isLost(error)) throw error;
       return `${this.#store.name}/${key} cannot be used: ${messageOf(error)}`;
     }
+  }
+
+  /** Whether there is a fork marker that counts. */
+  async isForked(): Promise<boolean> {
+    for await (const { key } of this.baseObjects(`${this.cluster}/base/fork`))
+      if (this.forkOf(key) !== null && (await this.forkProblem(key)) === null) return true;
+    return false;
   }
 
   async putFork(index: LogIndex, node: NodeId): Promise<void> {

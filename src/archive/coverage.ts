@@ -6,8 +6,14 @@
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import { isError } from "../std/error-message.ts";
-import type { ArchiveRangesResponse } from "../wire/generated/messages.ts";
-import { type Archive, ArchiveDamaged, type ForkMark, type StoredLog } from "./archive.ts";
+import type { RestorableRange } from "../wire/generated/messages.ts";
+import {
+  type Archive,
+  ArchiveDamaged,
+  type ForkMark,
+  MANIFEST,
+  type StoredLog,
+} from "./archive.ts";
 import {
   type BaseManifest,
   baseFolder,
@@ -15,11 +21,23 @@ import {
   isEssentialPiece,
   nameOfPiece,
 } from "./base-copy.ts";
+import { findListingStart, type ListingStart } from "./copy-finder.ts";
 import { ArchiveKeyError } from "./encryption/archive-keys.ts";
 import { indexText, LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
 import { type KnownDamage, readUsableLog } from "./log-reader.ts";
-import { type ArchiveGap, type ArchivePart, EntryRanges, planCoverage } from "./planner.ts";
-import { ObjectMissing } from "./store.ts";
+import {
+  type ArchiveGap,
+  type ArchivePart,
+  type EntryRange,
+  EntryRanges,
+  planCoverage,
+} from "./planner.ts";
+import { ObjectMissing, type StoredObject } from "./store.ts";
+
+/** How many days the status and the nodes check, unless they are asked for more. */
+export const RECENT_DAYS = 7;
+const DAY_MS = 86_400_000;
+const IS_COLD = "is in cold storage";
 
 /**
  * The point to restore. A `time` target includes everything committed up to that time, in
@@ -32,6 +50,8 @@ export type RestoreTarget =
 
 /** The base copies in an archive, sorted by index. */
 export interface ListedCopies {
+  /** The copies before this entry were not listed. */
+  readonly start: LogIndex;
   /** All readable manifests, including those of damaged copies. */
   readonly manifests: readonly BaseManifest[];
   /** The copies that a restore can start from, even if they lack the pieces of some databases. */
@@ -68,7 +88,14 @@ export interface ArchiveCoverage {
   readonly forks: readonly ForkMark[];
 }
 
+/** A range in which one database cannot be restored, or none if `database` is null. */
+export interface Unrestorable extends EntryRange {
+  readonly database: string | null;
+  readonly reason: string;
+}
+
 export interface RestorePlan {
+  /** The copies from the chain of `base` on. */
   readonly copies: ListedCopies;
   readonly base: BaseManifest;
   /**
@@ -85,13 +112,6 @@ export interface RestorePlan {
   readonly archivedIndex: LogIndex;
 }
 
-/** The copy whose chain a repeated listing begins with. */
-export interface ListingStart {
-  readonly base: BaseManifest;
-  /** Caches the manifests of its parents, by key and version. */
-  readonly parents: Map<string, BaseManifest>;
-}
-
 /** A copy whose manifest is readable, and its pieces that the listing does not show as intact. */
 interface ListedCopy {
   readonly manifest: BaseManifest;
@@ -100,12 +120,11 @@ interface ListedCopy {
 
 /**
  * Lists the base copies, and checks each manifest against the names and sizes of its pieces.
- * @param from skip the copies before this chain
  */
 export async function listCopies(
   archive: Archive,
   damage: KnownDamage = new Map(),
-  from: ListingStart | null = null,
+  from: ListingStart = { index: 0 },
 ): Promise<ListedCopies> {
   const [manifests, usable, complete]: [BaseManifest[], BaseManifest[], BaseManifest[]] = [
     [],
@@ -115,20 +134,22 @@ export async function listCopies(
   const [indexes, damaged, forks]: [LogIndex[], string[], ForkMark[]] = [[], [], []];
   const unreadable: ListedCopies["unreadable"][number][] = [];
   // A manifest sorts after its pieces.
-  const sizes = new Map<string, number>();
+  const sizes = new Map<string, StoredObject>();
   const listed = new Map<string, ListedCopy>();
-  const start = from === null ? 0 : chainStart(from.base);
-  const after = from === null ? undefined : `${archive.cluster}/base/${indexText(start)}`;
+  const { index: start, read, parents } = from;
+  const after = start === 0 ? undefined : archive.baseKey(start);
   let lastKey: string | null = null;
-  for await (const { key, bytes, version } of archive.baseObjects(after)) {
-    sizes.set(key, bytes);
+  for await (const object of archive.baseObjects(after)) {
+    const { key, version } = object;
+    sizes.set(key, object);
     const fork = archive.forkOf(key);
     const forged = fork === null ? null : await archive.forkProblem(key);
     if (forged !== null) damaged.push(forged);
     else if (fork !== null) forks.push(fork);
     else lastKey = key;
     const manifest =
-      from?.parents.get(`${key} ${version}`) ??
+      (key.endsWith(`/${MANIFEST}`) ? read?.get(key.split("/").at(-2) ?? "") : undefined) ??
+      parents?.cache.get(`${key} ${version}`) ??
       (await archive.readManifest(key).catch((error: Error) => error));
     if (manifest === null) continue;
     const index = archive.baseIndexOf(key);
@@ -140,9 +161,9 @@ export async function listCopies(
     } else {
       // Two nodes have made copies at once, and the later copy builds on an earlier chain.
       if (chainStart(manifest) < start)
-        return listCopies(archive, damage, { base: manifest, parents: new Map() });
+        return listCopies(archive, damage, { ...from, index: chainStart(manifest) });
       const folder = baseFolder(manifest);
-      if (from?.base.parents.includes(folder)) from.parents.set(`${key} ${version}`, manifest);
+      if (parents?.of.parents.includes(folder)) parents.cache.set(`${key} ${version}`, manifest);
       const blocked = unreadable.find((one) =>
         manifest.parents.some(
           (parent) => !listed.has(parent) && parent.startsWith(indexText(one.index)),
@@ -164,7 +185,34 @@ export async function listCopies(
   // Without a key for any copy, the archive must not look empty or damaged.
   const locked = unreadable.findLast(({ error }) => error instanceof ArchiveKeyError);
   if (locked !== undefined && usable.length === 0) throw locked.error;
-  return { manifests, usable, complete, indexes, damaged, unreadable, forks, lastKey };
+  return { start, manifests, usable, complete, indexes, damaged, unreadable, forks, lastKey };
+}
+
+/**
+ * Lists the copies from the chain of the newest one that is early enough, so that the cost does not
+ * depend on the older ones. If damage makes that listing insufficient, it lists them all.
+ */
+async function listCopiesBackTo(
+  archive: Archive,
+  damage: KnownDamage,
+  isEarlyEnough: (copy: BaseManifest, newest: BaseManifest) => boolean,
+  isEnough: (copies: ListedCopies) => boolean,
+): Promise<ListedCopies> {
+  const from = await findListingStart(archive, isEarlyEnough);
+  const copies = await listCopies(archive, damage, from);
+  if (copies.start === 0 || isEnough(copies)) return copies;
+  return listCopies(archive, damage, { ...from, index: 0 });
+}
+
+/** Lists the chains of the last days before the newest copy, or all if none of them is complete. */
+export function listRecentCopies(
+  archive: Archive,
+  damage: KnownDamage,
+  days: number,
+): Promise<ListedCopies> {
+  const isOld = (copy: BaseManifest, newest: BaseManifest) =>
+    timeOfCopy(copy) <= timeOfCopy(newest) - days * DAY_MS;
+  return listCopiesBackTo(archive, damage, isOld, ({ complete }) => complete.length > 0);
 }
 
 /**
@@ -183,15 +231,15 @@ export function requireReadable(
 function lostPieces(
   manifestKey: string,
   manifest: BaseManifest,
-  sizes: ReadonlyMap<string, number>,
+  sizes: ReadonlyMap<string, StoredObject>,
 ): ListedCopy["lost"] {
   const folder = manifestKey.slice(0, manifestKey.lastIndexOf("/") + 1);
   return manifest.pieceBytes.flatMap((expected, at) => {
     const name = nameOfPiece(manifest, at);
     const found = sizes.get(folder + name);
-    if (found === expected) return [];
-    const why = found === undefined ? "is missing" : `has ${found} bytes instead of ${expected}`;
-    return [{ at, why: `${name} ${why}` }];
+    if (found?.bytes === expected) return [];
+    const size = found?.isCold ? IS_COLD : `has ${found?.bytes} bytes instead of ${expected}`;
+    return [{ at, why: `${name} ${found === undefined ? "is missing" : size}` }];
   });
 }
 
@@ -242,28 +290,33 @@ async function listLog(archive: Archive, damage: KnownDamage, after: LogIndex, u
 }
 
 function emptyProblem(archive: Archive, object: StoredLog): string | null {
-  return object.bytes === 0 ? `${archive.logKey(object)} cannot be used: it is empty` : null;
+  if (object.bytes > 0) return null;
+  return `${archive.logKey(object)} cannot be used: it ${object.isCold ? IS_COLD : "is empty"}`;
 }
 
 /**
  * Computes what can be restored from the objects' names and sizes. Downloads only the manifests and
  * the end of each range.
  * @param until ignore later entries and copies
+ * @param days see `listRecentCopies`. By default, the whole archive is listed
  */
 export async function readCoverage(
   archive: Archive,
   damage: KnownDamage = new Map(),
   until: LogIndex = Number.MAX_SAFE_INTEGER,
-): Promise<ArchiveCoverage> {
+  days?: number,
+): Promise<ArchiveCoverage & Pick<ListedCopies, "start">> {
   // The loop repeats only after finding another damaged object.
   for (;;) {
     const known = damage.size;
-    const copies = await listCopies(archive, damage);
+    const copies = await (days === undefined
+      ? listCopies(archive, damage)
+      : listRecentCopies(archive, damage, days));
     // An unreadable manifest would make restorable entries look lost.
     requireReadable(copies);
-    const { usable, indexes, damaged, forks } = copies;
+    const { start, usable, indexes, damaged, forks } = copies;
     const [oldest] = indexes;
-    if (oldest === undefined) return { parts: [], gaps: [], damaged, forks };
+    if (oldest === undefined) return { start, parts: [], gaps: [], damaged, forks };
     const log = await listLog(archive, damage, oldest, until);
     const last = Math.min(until, Math.max(log.last, indexes.at(-1) ?? 0));
     const bases = usable.filter(({ index }) => index <= until);
@@ -282,29 +335,33 @@ export async function readCoverage(
     const first = planned.parts[0]?.first;
     const before = first === oldest ? [] : [{ first: oldest, last: first ?? last, reason: null }];
     const gaps = [...before, ...planned.gaps];
-    return { parts, gaps, damaged: [...damaged, ...log.damaged], forks };
+    return { start, parts, gaps, damaged: [...damaged, ...log.damaged], forks };
   }
 }
 
-/**
- * Lists the archive, and returns the periods that can be restored and a description of each
- * problem.
- */
-export async function readRanges(
-  archive: Archive,
-): Promise<Omit<ArchiveRangesResponse, "url" | "extensions">> {
-  const coverage = await readCoverage(archive);
-  const ranges = coverage.parts.map(({ first, last, bases: [base], lastTimeMs }) => {
+/** Lists the whole archive, and returns the periods that its copies and its log cover. */
+export async function readRanges(archive: Archive): Promise<{ ranges: RestorableRange[] }> {
+  return { ranges: periodsOf(await readCoverage(archive)) };
+}
+
+export function periodsOf({ parts }: ArchiveCoverage): RestorableRange[] {
+  return parts.map(({ first, last, bases: [base], lastTimeMs }) => {
     const fromMs = base === undefined ? lastTimeMs : timeOfCopy(base);
     const fromIndex = Math.min(first, last);
     return { fromIndex, toIndex: last, fromMs, toMs: Math.max(fromMs, lastTimeMs) };
   });
-  const problems = [
-    ...coverage.gaps.map((gap) => gapText(gap, coverage)),
-    ...coverage.damaged.map((problem) => `damaged: ${problem}`),
-    ...coverage.forks.map((fork) => `fork: ${forkText(fork)}`),
-  ];
-  return { clusterId: archive.cluster, ranges, problems };
+}
+
+/** Divides a part into the ranges that a restore applies from each copy, whose index is `base`. */
+export function rangesOfCopies({ bases, last }: ArchivePart): (EntryRange & { base: LogIndex })[] {
+  const firsts = bases.map(indexOfCopy);
+  return bases
+    .map((copy, at) => ({
+      base: copy.index,
+      first: indexOfCopy(copy),
+      last: Math.min(last, (firsts[at + 1] ?? last + 1) - 1),
+    }))
+    .filter((range) => range.first <= range.last);
 }
 
 /**
@@ -378,7 +435,8 @@ export async function planRestore(
   target: RestoreTarget,
   damage: KnownDamage = new Map(),
 ): Promise<RestorePlan> {
-  const copies = await listCopies(archive, damage);
+  const fits = (copy: BaseManifest) => isAtOrBefore(copy, target) && !damage.has(baseFolder(copy));
+  const copies = await listCopiesBackTo(archive, damage, fits, ({ usable }) => usable.some(fits));
   const base = copies.usable.filter((copy) => isAtOrBefore(copy, target)).at(-1);
   if (base === undefined) {
     requireReadable(copies, 0, target.kind === "index" ? target.index : copies.usable[0]?.index);

@@ -9,7 +9,7 @@ import type { Dirent, Stats } from "node:fs";
 import { lstat, mkdir, open, readdir, readFile, rename, rm, rmdir, stat } from "node:fs/promises";
 import { basename, dirname, join } from "node:path";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, syncPath, writeFully } from "../std/files.ts";
-import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
+import { type FolderPage, ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
 
 /** Name prefix of files that are still being written. */
 const PARTIAL = ".part-";
@@ -107,8 +107,13 @@ export class DirectoryStore implements ObjectStore {
   }
 
   async folders(): Promise<string[]> {
-    const entries = await this.#read("");
-    return entries.filter((entry) => entry.isDirectory()).map(({ name }) => name);
+    return [...(await this.subfolders("", "")).names];
+  }
+
+  async subfolders(prefix: string, after: string): Promise<FolderPage> {
+    const folders = (await this.#read(prefix)).filter((entry) => entry.isDirectory());
+    const names = folders.map(({ name }) => name).filter((name) => name > after);
+    return { names, isTruncated: false };
   }
 
   async #read(prefix: string): Promise<Dirent[]> {

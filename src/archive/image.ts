@@ -12,7 +12,6 @@ import { mkdir, open, readFile, rm, writeFile } from "node:fs/promises";
 import { dirname, join } from "node:path";
 import { removeDatabaseFiles } from "../engine/shared/data-dir/pack.ts";
 import { BalsaError } from "../model/errors.ts";
-import type { Environment } from "../ports/environment.ts";
 import type { ImageRecipient } from "../ports/snapshot.ts";
 import { messageOf } from "../std/error-message.ts";
 import { PRIVATE_DIRECTORY, PRIVATE_FILE, writeFully } from "../std/files.ts";
@@ -21,12 +20,14 @@ import type { Image, UploadRequest } from "../wire/generated/messages.ts";
 import { type PublishedImage, rangesOf } from "../wire/image-codec.ts";
 import { type Archive, ArchiveDamaged } from "./archive.ts";
 import { decompressPiece, PieceCompressor } from "./compression.ts";
+import type { RetryClock } from "./retrying-store.ts";
+import type { StoredObject } from "./store.ts";
 
 const PIECE_BYTES = 4 * 1024 * 1024;
 const LENGTH_BYTES = 4;
 const PIECES_IN_FLIGHT = 3;
-/** The pauses before a piece is sent again, so that a brief outage does not undo a long upload. */
-const RETRY_MS = [500, 1_000, 2_000, 4_000];
+
+const NOT_ARCHIVED = "its file was copied by a node that was not archiving";
 
 export function cannotArchiveImage(reason: string): BalsaError {
   const message = `a copy of more than 4 MiB takes effect only once it is archived, but the archive cannot be written: ${reason}`;
@@ -36,17 +37,21 @@ export function cannotArchiveImage(reason: string): BalsaError {
 export class ImageWriter implements ImageRecipient {
   readonly #archive: Archive;
   readonly #name: string;
-  readonly #environment: Pick<Environment, "after">;
+  readonly #uploads: Archive;
   readonly #digest = createHash("sha256");
   /** The version of each piece, once it is stored. */
   readonly #versions: Promise<string>[] = [];
   #piece: PieceCompressor | null = null;
   #isAbandoned = false;
 
-  constructor(archive: Archive, name: string, environment: Pick<Environment, "after">) {
+  constructor(archive: Archive, name: string, clock: RetryClock) {
+    const pause = async (ms: number) => {
+      await clock.pause(ms);
+      if (this.#isAbandoned) throw new Error("the upload was abandoned");
+    };
     this.#archive = archive;
+    this.#uploads = archive.with({ retries: { ...clock, pause } });
     this.#name = name;
-    this.#environment = environment;
   }
 
   async write(request: Uint8Array): Promise<void> {
@@ -80,7 +85,7 @@ export class ImageWriter implements ImageRecipient {
       for (const piece of this.#versions.keys())
         await this.#archive.remove(this.#archive.imageKey(this.#name, piece));
     } catch {
-      // The next base copy is followed by another attempt.
+      // `removeUnusedImages` makes another attempt.
     }
   }
 
@@ -95,17 +100,10 @@ export class ImageWriter implements ImageRecipient {
     await this.#versions.at(-PIECES_IN_FLIGHT);
   }
 
-  async #put(piece: number, stored: Buffer): Promise<string> {
-    for (let attempt = 0; !this.#isAbandoned; attempt += 1) {
-      try {
-        return await this.#archive.putImagePiece(this.#name, piece, stored);
-      } catch (error) {
-        const pauseMs = RETRY_MS[attempt];
-        if (pauseMs === undefined) throw cannotArchiveImage(messageOf(error));
-        await new Promise<void>((resolve) => this.#environment.after(pauseMs, resolve));
-      }
-    }
-    throw new BalsaError("CANCELLED", "the upload was abandoned");
+  #put(piece: number, stored: Buffer): Promise<string> {
+    return this.#uploads.putImagePiece(this.#name, piece, stored).catch((error: unknown) => {
+      throw cannotArchiveImage(messageOf(error));
+    });
   }
 }
 
@@ -131,7 +129,7 @@ export interface ImageTarget {
 export async function fetchImage(archive: Archive, target: ImageTarget): Promise<string | null> {
   const { image, path, cache } = target;
   const advice = "Choose a point before it was copied, or after the next base copy";
-  if (image.pieces === 0) return `its file was copied by a node that was not archiving. ${advice}`;
+  if (image.pieces === 0) return `${NOT_ARCHIVED}. ${advice}`;
   const kept = existsSync(cache) ? join(cache, image.name) : null;
   const isResumed = kept !== null && existsSync(kept);
   let problem: string | null = null;
@@ -178,12 +176,34 @@ async function download(
       for (const [offset, data] of ranges) if (offset < bytes) await writeFully(file, data, offset);
       await fetched(Math.round((bytes * (piece + 1)) / pieces), bytes);
     }
-    if (digest.digest("hex") !== sha256)
-      throw new ArchiveDamaged(`${archive.cluster}/image/${name}/ does not match its log entry`);
+    if (digest.digest("hex") !== sha256) throw new ArchiveDamaged(mismatchText(archive, name));
     await file.truncate(bytes);
   } finally {
     await file.close();
   }
+}
+
+function mismatchText({ cluster }: Archive, name: string): string {
+  return `${cluster}/image/${name}/ does not match its log entry`;
+}
+
+/**
+ * Downloads an image, and compares it with its log entry.
+ * @returns why it cannot be used, or null
+ * @throws a store error
+ */
+export async function imageProblem(archive: Archive, image: Image): Promise<string | null> {
+  const { name, pieces, sha256 } = image;
+  if (pieces === 0) return NOT_ARCHIVED;
+  const digest = createHash("sha256");
+  try {
+    for (let piece = 0; piece < pieces; piece += 1)
+      await archive.readImagePiece(name, piece, async (stored) => digest.update(stored));
+  } catch (error) {
+    if (error instanceof ArchiveDamaged) return error.message;
+    throw error;
+  }
+  return digest.digest("hex") === sha256 ? null : mismatchText(archive, name);
 }
 
 function rangesIn(content: Buffer): [number, Uint8Array][] {
@@ -204,9 +224,18 @@ export async function findLostImage(
   const [first] = images.map(({ name }) => name).sort();
   if (first === undefined) return null;
   const stored = await archive.images(first);
-  const isLost = ({ name, versions }: PublishedImage) =>
-    digestOf(stored.get(name)?.map(({ version }) => version) ?? []) !== versions;
-  return images.find(isLost)?.name ?? null;
+  return (
+    images.find(({ name, versions }) => !isUnchanged(stored.get(name), versions))?.name ?? null
+  );
+}
+
+/** Whether the listed objects of an image are readable, and the ones that were uploaded. */
+export function isUnchanged(
+  objects: readonly StoredObject[] | undefined,
+  versions: string,
+): boolean {
+  if (objects === undefined || objects.some(({ isCold }) => isCold)) return false;
+  return digestOf(objects.map(({ version }) => version)) === versions;
 }
 
 function digestOf(versions: readonly string[]): string {

@@ -138,7 +138,7 @@ async function* listObjects(
 }
 
 /** Downloads log objects with read-ahead, skipping damaged ones. */
-async function* fetchObjects(
+export async function* fetchObjects(
   archive: Archive,
   damage: KnownDamage,
   after: LogIndex,

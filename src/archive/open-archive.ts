@@ -19,6 +19,7 @@ import { Archive, isClusterId } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
 import { adviseRecheck, requireIntact, restoreDatabase } from "./restore.ts";
+import { REAL_CLOCK } from "./retrying-store.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
 
 export interface OpenArchiveOptions {
@@ -76,7 +77,8 @@ export interface PastDatabase {
 }
 
 /**
- * Lists the archives at a URL.
+ * Lists the archives at a URL. This fails at once if the store does not answer, because the URL may
+ * be wrong. Later requests wait for the end of an outage.
  * @throws BalsaError INVALID_ARGUMENT if the URL is invalid or holds no archive
  */
 export async function listArchives(
@@ -85,7 +87,8 @@ export async function listArchives(
 ): Promise<Archive[]> {
   const store = openStore(url, credentials, archiveKey);
   const clusters = (await store.folders()).filter(isClusterId);
-  if (clusters.length > 0) return clusters.map((cluster) => new Archive(store, cluster));
+  if (clusters.length > 0)
+    return clusters.map((cluster) => new Archive(store, cluster, { retries: REAL_CLOCK }));
   throw new BalsaError("INVALID_ARGUMENT", `${store.name} contains no cluster archive`);
 }
 

@@ -6,7 +6,8 @@ import { messageOf } from "../std/error-message.ts";
 import { DirectoryStore } from "./directory-store.ts";
 import { readKeys } from "./encryption/archive-keys.ts";
 import { EncryptingStore } from "./encryption/encrypting-store.ts";
-import { type ArchiveCredentials, parseS3Url, S3Store } from "./s3-store.ts";
+import { type ArchiveCredentials, S3Store } from "./s3-store.ts";
+import { parseS3Url } from "./s3-url.ts";
 import type { ObjectStore } from "./store.ts";
 
 /**

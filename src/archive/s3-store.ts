@@ -3,16 +3,24 @@
 import { createHash } from "node:crypto";
 import type { Readable } from "node:stream";
 import type * as Sdk from "@aws-sdk/client-s3";
-import { BalsaError } from "../model/errors.ts";
 import { isError, messageOf } from "../std/error-message.ts";
 import { createAgents, type S3Agents } from "./s3-agents.ts";
-import { ObjectMissing, type ObjectStore, type StoredObject } from "./store.ts";
+import { isDirectoryBucket, originOf, type S3StoreOptions } from "./s3-url.ts";
+import {
+  type FolderPage,
+  type ListOptions,
+  ObjectMissing,
+  type ObjectStore,
+  type StoredObject,
+  StoreUnavailable,
+} from "./store.ts";
 
 /**
  * Timeout for a request, including fetching credentials and all retries. Objects are at most a few
  * MiB.
  */
 const REQUEST_MS_MAX = 120_000;
+/** These take about a second. Long tasks wait for longer outages through `RetryingStore`. */
 const ATTEMPTS_MAX = 4;
 /** Timeouts for connecting and for an idle socket, per attempt. */
 const TIMEOUTS = { connectionTimeout: 10_000, socketTimeout: 30_000 };
@@ -23,6 +31,18 @@ const NO_VERSION_WARNING = "AWS_SDK_JS_NODE_VERSION_SUPPORT_WARNING_DISABLED";
 /** The codes of TLS errors that are due to an unknown CA. */
 const UNTRUSTED = /SELF_SIGNED|UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)/;
 
+/** The codes of failures without a response that no retry can fix. */
+const MISCONFIGURED = /CERT|SELF_SIGNED|UNABLE_TO_|^EPROTO$|^ERR_SSL_WRONG_VERSION/;
+
+/** The storage classes in which an object may have to be restored before it can be read. */
+const COLD_CLASS = /^(GLACIER|DEEP_ARCHIVE|INTELLIGENT_TIERING|(DEEP_?)?(COLD)?_?ARCHIVE|COLD)$/i;
+/** Intelligent-Tiering never archives a smaller object. */
+const TIERED_BYTES_MIN = 128 * 1024;
+const PROBES_IN_FLIGHT = 16;
+/** How long it is remembered whether an object is cold. */
+const PROBE_MS = 3_600_000;
+
+const VIRTUAL_HOSTED = "add &addressing=virtual to the URL";
 const NO_CREDENTIALS =
   "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, give this machine an IAM role, " +
   "or check the profile (AWS_PROFILE) in ~/.aws/credentials. " +
@@ -37,13 +57,17 @@ const ADVICE: { readonly [code: string]: string } = {
   InvalidAccessKeyId: "check the access key, and the endpoint in the URL",
   InvalidObjectState: "the object is in cold storage: restore it there first",
   NoSuchBucket: "create the bucket, or correct the URL",
+  PathStyleDomainForbidden: VIRTUAL_HOSTED,
+  QuotaExceeded: "the bucket is full: raise its quota",
   RequestTimeTooSkewed: "correct this machine's clock",
+  SecondLevelDomainForbidden: VIRTUAL_HOSTED,
   SignatureDoesNotMatch: "the secret key is wrong",
+  VirtualHostDomainRequired: VIRTUAL_HOSTED,
 };
 
 /**
  * A function that returns credentials, such as an AWS SDK credential provider. It is called again
- * five minutes before `expiration` and after any failed request.
+ * five minutes before `expiration` and after the store has rejected a request.
  */
 export type ArchiveCredentials = () => Promise<ProvidedCredentials>;
 
@@ -52,47 +76,6 @@ export interface ProvidedCredentials {
   readonly secretAccessKey: string;
   readonly sessionToken?: string;
   readonly expiration?: Date;
-}
-
-export interface S3StoreOptions {
-  readonly bucket: string;
-  /** Prefix of all keys. Ends with a slash unless it is empty. */
-  readonly prefix: string;
-  readonly region: string;
-  /** A custom endpoint, or null to use Amazon's endpoint for the region. */
-  readonly endpoint: string | null;
-}
-
-/**
- * Parses `s3://BUCKET/PREFIX?region=…&endpoint=…`.
- * @throws BalsaError INVALID_ARGUMENT, without secrets
- */
-export function parseS3Url(text: string): S3StoreOptions {
-  if (!URL.canParse(text)) throw invalid("it is not a URL");
-  const url = new URL(text);
-  const endpoint = url.searchParams.get("endpoint");
-  const hasSecret = (one: URL) => one.username !== "" || one.password !== "";
-  if (endpoint !== null && !/^https?:\/\//.test(endpoint)) {
-    throw invalid("the endpoint must begin with https:// or http://");
-  }
-  if (endpoint !== null && !URL.canParse(endpoint)) throw invalid("the endpoint is not a URL");
-  if (hasSecret(url) || (endpoint !== null && hasSecret(new URL(endpoint)))) {
-    throw invalid(
-      "a URL must not contain credentials, because other users of the machine can see it",
-    );
-  }
-  const unknown = [...url.searchParams.keys()].find((name) => !/^(region|endpoint)$/.test(name));
-  if (unknown !== undefined) throw invalid(`it has an unknown parameter ${unknown}`);
-  if (url.hostname === "") throw invalid("the bucket is missing");
-  const path = decodeURIComponent(url.pathname).replace(/^\/+|\/+$/g, "");
-  const region = url.searchParams.get("region") ?? process.env["AWS_REGION"] ?? "us-east-1";
-  const prefix = path === "" ? "" : `${path}/`;
-  return { bucket: url.hostname, prefix, region, endpoint: endpoint?.replace(/\/+$/, "") ?? null };
-}
-
-function invalid(why: string): BalsaError {
-  const example = "s3://BUCKET/PREFIX?region=eu-central-1";
-  return new BalsaError("INVALID_ARGUMENT", `the archive must be given as ${example}: ${why}`);
 }
 
 type Send<T> = (
@@ -114,14 +97,18 @@ export class S3Store implements ObjectStore {
   #client: Sdk.S3Client | null = null;
   /** The first client's request handler. Later clients reuse it to keep its connections. */
   #http: Sdk.S3Client["config"]["requestHandler"] | null = null;
+  /** Whether the store is known to list its keys out of order. */
+  #isUnordered: boolean;
+  /** Whether objects are cold, by storage class and key. */
+  #probes = { sinceMs: 0, results: new Map<string, boolean>() };
 
   /** @param credentials defaults to the SDK's provider chain */
   constructor(options: S3StoreOptions, credentials?: ArchiveCredentials) {
     this.#options = options;
     this.#credentials = credentials;
     this.name = `s3://${options.bucket}/${options.prefix}`.replace(/\/$/, "");
-    const { bucket, region, endpoint } = options;
-    this.#agents = createAgents(endpoint ?? `https://${bucket}.s3.${region}.amazonaws.com`);
+    this.#isUnordered = isDirectoryBucket(options.bucket);
+    this.#agents = createAgents(originOf(options));
     // If either fails, every request reports the error.
     Promise.all([this.#sdk, this.#agents]).catch(() => {});
   }
@@ -149,14 +136,9 @@ export class S3Store implements ObjectStore {
         },
         { step: "finalizeRequest", priority: "low" },
       );
-      try {
-        await client.send(command, options);
-      } catch (error) {
-        if (error instanceof sdk.NoSuchKey) return null;
-        throw error;
-      }
+      await client.send(command, options);
       return bytes;
-    });
+    }).catch((error: RequestError) => this.#requireMissing(key, error));
     if (content === null) throw new ObjectMissing(key);
     return Buffer.from(content.buffer, content.byteOffset, content.length);
   }
@@ -165,7 +147,24 @@ export class S3Store implements ObjectStore {
     const input = this.#objectOf(key);
     await this.#request((sdk, client, options) =>
       client.send(new sdk.DeleteObjectCommand(input), options),
-    );
+    ).catch((error: RequestError) => this.#requireMissing(key, error));
+  }
+
+  /**
+   * Rethrows a request's error unless it is due to a missing object. Google answers NoSuchKey to a
+   * deletion too, and Ceph answers AccessDenied if the credentials may list only a prefix.
+   */
+  async #requireMissing(key: string, error: RequestError): Promise<null> {
+    if (error.code === "NoSuchKey") return null;
+    if (error.code !== "AccessDenied") throw error;
+    const { Key } = this.#objectOf(key);
+    try {
+      for await (const { Contents = [] } of this.#pages({ Prefix: Key }))
+        if (Contents.some((object) => object.Key === Key)) throw error;
+    } catch (listingError) {
+      throw listingError instanceof StoreUnavailable ? listingError : error;
+    }
+    return null;
   }
 
   /**
@@ -173,47 +172,131 @@ export class S3Store implements ObjectStore {
    */
   async removeLeftovers(): Promise<void> {}
 
-  async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
+  async *list(prefix: string, after = "", options: ListOptions = {}): AsyncGenerator<StoredObject> {
     const root = this.#options.prefix;
-    const from = after === "" ? {} : { StartAfter: root + after };
-    const objects: StoredObject[] = [];
-    for await (const page of this.#pages({ Prefix: root + prefix, ...from })) {
-      for (const { Key = "", Size = 0, ETag = "" } of page.Contents ?? []) {
-        const key = Key.slice(root.length);
-        // Some stores ignore StartAfter.
-        if (key > after) objects.push({ key, bytes: Size, version: ETag.replaceAll('"', "") });
+    const objectsOf = ({ Contents = [] }: Page) =>
+      Contents.map((object) => ({ ...object, Key: object.Key ?? "" }));
+    for await (const { items } of this.#sorted({ Prefix: root + prefix }, after, objectsOf)) {
+      for (let at = 0; at < items.length; at += PROBES_IN_FLIGHT) {
+        const some = items.slice(at, at + PROBES_IN_FLIGHT);
+        const cold = options.findsCold ? await Promise.all(some.map((it) => this.#isCold(it))) : [];
+        yield* some.map(({ Key, Size = 0, ETag = "" }, position): StoredObject => {
+          const object = { key: Key.slice(root.length), version: ETag.replaceAll('"', "") };
+          return cold[position]
+            ? { ...object, bytes: 0, isCold: true }
+            : { ...object, bytes: Size };
+        });
       }
     }
-    // Some stores, such as S3's directory buckets, list keys in any order, even across pages.
-    yield* objects.sort((one, other) => (one.key < other.key ? -1 : 1));
   }
 
   async folders(): Promise<string[]> {
-    const { prefix } = this.#options;
     const names: string[] = [];
-    for await (const page of this.#pages({ Prefix: prefix, Delimiter: "/" })) {
-      for (const { Prefix = "" } of page.CommonPrefixes ?? [])
-        names.push(Prefix.slice(prefix.length, -1));
-    }
-    return names.sort();
+    for await (const page of this.#folderPages("", "")) names.push(...page.names);
+    return names;
   }
 
-  async *#pages(query: Partial<Sdk.ListObjectsV2Request>): AsyncGenerator<Sdk.ListObjectsV2Output> {
+  async subfolders(prefix: string, after: string): Promise<FolderPage> {
+    for await (const page of this.#folderPages(prefix, after))
+      if (page.names.length > 0) return page;
+    return { names: [], isTruncated: false };
+  }
+
+  async *#folderPages(prefix: string, after: string): AsyncGenerator<FolderPage> {
+    const query = { Prefix: this.#options.prefix + prefix, Delimiter: "/" };
+    const foldersOf = ({ CommonPrefixes = [] }: Page) =>
+      CommonPrefixes.map(({ Prefix = "" }) => ({ Key: Prefix }));
+    const start = after === "" ? "" : prefix + after;
+    for await (const { items, isTruncated } of this.#sorted(query, start, foldersOf)) {
+      const names = items.map(({ Key }) => Key.slice(query.Prefix.length, -1));
+      yield { names: names.filter((name) => name > after), isTruncated };
+    }
+  }
+
+  /**
+   * Yields the items after a key in order: page by page, or all at once if the store does not sort
+   * them.
+   */
+  async *#sorted<Item extends { readonly Key: string }>(
+    query: Partial<Sdk.ListObjectsV2Request>,
+    after: string,
+    itemsOf: (page: Page) => Item[],
+  ): AsyncGenerator<{ readonly items: Item[]; readonly isTruncated: boolean }> {
+    const start = after === "" ? "" : this.#options.prefix + after;
+    const from =
+      after === "" || isDirectoryBucket(this.#options.bucket) ? {} : { StartAfter: start };
+    let collected: Item[] | null = this.#isUnordered ? [] : null;
+    let last = "";
+    for await (const page of this.#pages({ ...query, ...from })) {
+      // Some stores ignore StartAfter.
+      const items = itemsOf(page).filter(({ Key }) => Key > start);
+      if (collected === null && !isSorted([last, ...items.map(({ Key }) => Key)])) {
+        this.#isUnordered = true;
+        if (last !== "")
+          throw new Error(
+            `${this.name} sorts the keys of each page, but not the pages of a listing`,
+          );
+        collected = [];
+      }
+      last = items.at(-1)?.Key ?? last;
+      if (collected === null) yield { items, isTruncated: page.IsTruncated === true };
+      else collected.push(...items);
+    }
+    const items = collected?.sort((one, other) => compareKeys(one.Key, other.Key));
+    if (items !== undefined) yield { items, isTruncated: false };
+  }
+
+  async *#pages(query: Partial<Sdk.ListObjectsV2Request>): AsyncGenerator<Page> {
     for (let token: string | undefined; ; ) {
       const input = { ...query, Bucket: this.#options.bucket, ContinuationToken: token };
       const page = await this.#request((sdk, client, options) =>
         client.send(new sdk.ListObjectsV2Command(input), options),
       );
       const next = page.NextContinuationToken;
-      if (page.IsTruncated === true && (!next || next === token)) {
+      // A new token counts even without IsTruncated, because stopping early would lose writes.
+      const hasMore = Boolean(next) && next !== token;
+      if (page.IsTruncated === true && !hasMore) {
         throw new Error(
           `${this.name} returned an incomplete listing: the store must support ListObjectsV2`,
         );
       }
-      yield page;
-      if (page.IsTruncated !== true) return;
+      yield { ...page, IsTruncated: hasMore };
+      if (!hasMore) return;
       token = next;
     }
+  }
+
+  /**
+   * Whether a listed object is in cold storage. Its class alone does not show that: it may have
+   * been restored, and some stores serve every class at once.
+   */
+  async #isCold({ Key, StorageClass, Size = 0 }: Sdk._Object): Promise<boolean> {
+    const isTiered = StorageClass === "INTELLIGENT_TIERING";
+    if (!COLD_CLASS.test(StorageClass ?? "") || (isTiered && Size < TIERED_BYTES_MIN)) return false;
+    if (Math.abs(Date.now() - this.#probes.sinceMs) >= PROBE_MS)
+      this.#probes = { sinceMs: Date.now(), results: new Map() };
+    const [{ results }, id] = [this.#probes, `${StorageClass} ${Key}`];
+    const input = { Bucket: this.#options.bucket, Key };
+    const probe: Send<boolean> = async (sdk, client, options) => {
+      // A download would move the object back to the most expensive tier.
+      if (isTiered) {
+        const head = await client.send(new sdk.HeadObjectCommand(input), options);
+        return head.ArchiveStatus !== undefined;
+      }
+      const command = new sdk.GetObjectCommand({ ...input, Range: "bytes=0-0" });
+      await (await client.send(command, options)).Body?.transformToByteArray();
+      return false;
+    };
+    const isCold =
+      results.get(id) ??
+      (await this.#request(probe).catch((error: RequestError) => {
+        if (error.code === "InvalidObjectState") return true;
+        // The object is empty, or has been removed since the listing.
+        if (/^(InvalidRange|NoSuchKey|NotFound)$/.test(error.code)) return false;
+        throw error;
+      }));
+    results.set(id, isCold);
+    return isCold;
   }
 
   #objectOf(key: string): { readonly Bucket: string; readonly Key: string } {
@@ -235,24 +318,25 @@ export class S3Store implements ObjectStore {
     try {
       return await Promise.race([timeout, send(sdk, client, { abortSignal: controller.signal })]);
     } catch (error) {
+      const { name: code = "" } = error as SdkError;
       // A client caches its credentials. Discard it so that rotated keys take effect without a
-      // restart.
-      if (this.#client === client) this.#client = null;
-      // Callers use the S3 error code to recognize an object in cold storage.
-      throw Object.assign(new Error(this.#explain(error, agents)), {
-        code: (error as SdkError).name,
-      });
+      // restart. During an outage, their source may be unreachable too.
+      const keepsClient = isTransient(error) || /^(NoSuchKey|InvalidObjectState)$/.test(code);
+      if (this.#client === client && !keepsClient) this.#client = null;
+      const Failure = isTransient(error) ? StoreUnavailable : Error;
+      throw Object.assign(new Failure(this.#explain(error, agents)), { code });
     } finally {
       clearTimeout(timer);
     }
   }
 
   #connect(sdk: typeof Sdk, { httpAgent, httpsAgent }: S3Agents): Sdk.S3Client {
-    const { region, endpoint } = this.#options;
+    const { region, endpoint, addressing } = this.#options;
     const provider = this.#credentials;
     const config = {
       region,
-      ...(endpoint === null ? {} : { endpoint, forcePathStyle: true }),
+      ...(endpoint === null ? {} : { endpoint }),
+      forcePathStyle: addressing === "path",
       ...(provider === undefined ? {} : { credentials: () => callProvider(provider) }),
       ignoreCache: true,
       maxAttempts: ATTEMPTS_MAX,
@@ -298,11 +382,40 @@ export class S3Store implements ObjectStore {
     const advice =
       status === 301 || name === "AuthorizationHeaderMalformed"
         ? `add ?region=${headers["x-amz-bucket-region"] ?? "…"} to the URL`
-        : status >= 500 || status === 429
+        : isTransient(error)
           ? "the store is overloaded or failing; try again later"
-          : (ADVICE[name] ?? "check the URL and the store's log");
+          : status === 507
+            ? "the store is full"
+            : (ADVICE[name] ?? "check the URL and the store's log");
     return `${store} rejected the request: ${reason}; ${advice}`;
   }
+}
+
+type Page = Sdk.ListObjectsV2Output;
+
+/** A failed request. `code` is the store's error code, such as InvalidObjectState. */
+type RequestError = Error & { readonly code: string };
+
+/** Compares keys as S3 does, by their bytes. */
+function compareKeys(one: string, other: string): number {
+  return Buffer.compare(Buffer.from(one), Buffer.from(other));
+}
+
+function isSorted(keys: readonly string[]): boolean {
+  return keys.every((key, at) => compareKeys(keys[at - 1] ?? "", key) <= 0);
+}
+
+/** Whether the SDK's error shows an outage of the store or the network. */
+function isTransient(error: unknown): boolean {
+  const { name = "", code, $response: response } = error as SdkError;
+  if (error instanceof ExplainedError || name.endsWith("ProviderError")) return false;
+  // A status of 200 means that the download broke off.
+  if (response === undefined || response.statusCode < 300)
+    return name === "TimeoutError" || (code !== undefined && !MISCONFIGURED.test(code));
+  const status = response.statusCode;
+  // 501 is an unsupported request, and 507 a full disk.
+  if (status >= 500) return status !== 501 && status !== 507;
+  return status === 408 || status === 429 || name === "RequestTimeout";
 }
 
 interface SdkError {

@@ -19,7 +19,8 @@ import { commitTimeOf, decodeCommand, partCountOf, stepsOfPart } from "../wire/l
 import { parametersText } from "../wire/parameters-text.ts";
 import { type BoundStatement, decodeBatch } from "../wire/statement-codec.ts";
 import type { Archive, StoredLog } from "./archive.ts";
-import { listCopies, timeOfCopy } from "./coverage.ts";
+import { foldersBackwards, manifestIn, oldestCopy } from "./copy-finder.ts";
+import { timeOfCopy } from "./coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX } from "./log-object.ts";
 import { readUsableLog } from "./log-reader.ts";
 
@@ -83,20 +84,15 @@ export async function* findWrites(
 ): AsyncGenerator<SearchEvent> {
   const { after = 0, sinceMs = 0, untilMs = Number.POSITIVE_INFINITY } = query;
   const matcher = new StatementMatcher(query);
-  const { manifests } = await listCopies(archive);
-  const [oldest] = manifests;
-  if (oldest === undefined) throw new Error(`it has no copy of cluster ${archive.cluster} yet`);
-  const later = manifests.find((copy) => copy.timeMs > untilMs);
-  let before = Math.min(query.before ?? Infinity, (later?.index ?? Infinity) + 1);
+  let before = Math.min(query.before ?? Infinity, (await firstCopyAfter(archive, untilMs)) + 1);
   /** The write whose statements are being read, and how many of its parts are still to come. */
   let open: { readonly found: WriteMatch; parts: number } | null = null;
   let turnEndMs = 0;
-  const bases = manifests.map(({ index }) => index);
   const gap = (below: LogIndex, above: LogIndex): SearchEvent[] => {
     const [first, last] = [Math.max(below, after) + 1, above - 1];
     return first > last ? [] : [{ kind: "gap", first, last }];
   };
-  for await (const entries of readBackwards(archive, bases, before)) {
+  for await (const entries of readBackwards(archive, before)) {
     for (const { index, kind, payload } of entries) {
       if (index >= before) continue;
       if (index < before - 1 && before !== Infinity) {
@@ -125,27 +121,42 @@ export async function* findWrites(
       turnEndMs = performance.now() + TURN_MS;
     }
   }
-  if (before !== Infinity) yield* gap(bases[0] ?? 0, before);
+  const oldest = await oldestCopy(archive);
+  if (oldest === null) throw new Error(`it has no copy of cluster ${archive.cluster} yet`);
+  if (before !== Infinity) yield* gap(oldest.index, before);
   yield { kind: "beginning", timeMs: timeOfCopy(oldest) };
+}
+
+/** Returns the index of the oldest copy that is later than a log time, or infinity. */
+async function firstCopyAfter(archive: Archive, timeMs: number): Promise<LogIndex> {
+  let first = Infinity;
+  if (timeMs === Infinity) return first;
+  for await (const { name, index } of foldersBackwards(archive)) {
+    const copy = await manifestIn(archive, name);
+    if (copy === null) continue;
+    if (copy.timeMs <= timeMs) break;
+    first = index;
+  }
+  return first;
 }
 
 /**
  * Yields the entries of each log object in reverse, beginning with the newest object. Objects may
  * overlap. A store lists only forwards, so this lists the log between two base copies at a time.
  */
-async function* readBackwards(
-  archive: Archive,
-  bases: readonly LogIndex[],
-  before: LogIndex,
-): AsyncGenerator<Entry[]> {
-  const starts = [0, ...bases];
-  for (const [at, start] of [...starts.entries()].reverse()) {
-    if (start >= before + LOG_OBJECT_ENTRIES_MAX) continue;
+async function* readBackwards(archive: Archive, before: LogIndex): AsyncGenerator<Entry[]> {
+  async function* starts(): AsyncGenerator<LogIndex> {
+    for await (const { index } of foldersBackwards(archive)) yield index;
+    yield 0;
+  }
+  let end = Infinity;
+  for await (const start of starts()) {
     const ranges: StoredLog[] = [];
-    for await (const range of archive.logs(start)) {
-      if (range.last > (starts[at + 1] ?? Infinity)) break;
+    for await (const range of start < before + LOG_OBJECT_ENTRIES_MAX ? archive.logs(start) : []) {
+      if (range.last > end) break;
       if (range.first < before) ranges.push(range);
     }
+    end = start;
     while (ranges.length > 0) {
       const next: StoredLog[] = [];
       for (

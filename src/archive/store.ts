@@ -6,6 +6,20 @@ export interface StoredObject {
   readonly bytes: number;
   /** Changes when the object is written: an ETag, or the size and modification time of a file. */
   readonly version: string;
+  /** Set if the object cannot be read because it is in cold storage. Its `bytes` are then 0. */
+  readonly isCold?: true;
+}
+
+export interface ListOptions {
+  /** Whether to set `isCold`, which costs a request for each object whose class allows that. */
+  readonly findsCold?: boolean | undefined;
+}
+
+/** Consecutive folders of a listing, sorted by name. */
+export interface FolderPage {
+  readonly names: readonly string[];
+  /** Whether more may follow. If so, `names` is not empty. */
+  readonly isTruncated: boolean;
 }
 
 export interface StoreEncryption {
@@ -33,9 +47,11 @@ export interface ObjectStore {
   get(key: string): Promise<Buffer>;
   /**
    * Lists, in key order, the objects in the folder `prefix` (such as `a/`) whose keys sort after
-   * `after`.
+   * `after`. A caller that stops early saves the requests for the rest.
    */
-  list(prefix: string, after?: string): AsyncIterable<StoredObject>;
+  list(prefix: string, after?: string, options?: ListOptions): AsyncIterable<StoredObject>;
+  /** Returns the first page of the folders in `prefix` whose names sort after `after`. */
+  subfolders(prefix: string, after: string): Promise<FolderPage>;
   /** Returns the sorted names of the top-level folders. */
   folders(): Promise<string[]>;
   /** Removes an object. Succeeds even if the object does not exist. */
@@ -48,6 +64,12 @@ export interface ObjectStore {
    */
   volume?(): Promise<string | null>;
 }
+
+/** The part of a store that one cluster's archive uses. */
+export type ClusterStore = Omit<ObjectStore, "folders">;
+
+/** Thrown when the store is unreachable, overloaded or failing, so that a retry may succeed. */
+export class StoreUnavailable extends Error {}
 
 /** Thrown when the store is reachable but has no object with the given key. */
 export class ObjectMissing extends Error {

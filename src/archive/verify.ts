@@ -15,8 +15,10 @@ import {
   type ArchiveCoverage,
   indexOfCopy,
   listCopies,
+  rangesOfCopies,
   readCoverage,
   requireReadable,
+  type Unrestorable,
 } from "./coverage.ts";
 import { EngineChange } from "./engine-guard.ts";
 import {
@@ -27,7 +29,7 @@ import {
   isVerified,
 } from "./fetch-copy.ts";
 import { type KnownDamage, readLog } from "./log-reader.ts";
-import type { ArchivePart, EntryRange } from "./planner.ts";
+import type { EntryRange } from "./planner.ts";
 import { isAboutContent, restoreDatabase } from "./restore.ts";
 
 export interface VerifyOptions extends Omit<CopyTarget, "fetched" | "wants"> {
@@ -55,11 +57,6 @@ export interface Verification extends ArchiveCoverage {
   readonly unrestorable: readonly Unrestorable[];
   /** Why the log was not applied in some ranges, such as a missing extension. */
   readonly unapplied: readonly (EntryRange & { readonly reason: string })[];
-}
-
-interface Unrestorable extends EntryRange {
-  readonly database: string | null;
-  readonly reason: string;
 }
 
 /**
@@ -212,14 +209,6 @@ async function restoreAll(
     }
   }
   return { unrestorable, unapplied };
-}
-
-/** Divides a part into the ranges that a restore applies from each of its copies. */
-function rangesOfCopies({ bases, last }: ArchivePart): EntryRange[] {
-  const firsts = bases.map(indexOfCopy);
-  return firsts
-    .map((first, at) => ({ first, last: Math.min(last, (firsts[at + 1] ?? last + 1) - 1) }))
-    .filter((range) => range.first <= range.last);
 }
 
 /**

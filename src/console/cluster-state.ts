@@ -132,11 +132,15 @@ export async function statementsOf(
   };
 }
 
+/** How many days the Backups page checks. An earlier moment is checked when it is chosen. */
+const BACKUP_DAYS = 7;
+const DAY_MS = 86_400_000;
+
 /**
  * Makes a node list the archive, because only the nodes have its location and credentials. Null if
  * there is no archive.
  */
-async function listArchive(admin: ClusterAdmin) {
+async function listArchive(admin: ClusterAdmin, days: number) {
   const { nodes } = await admin.status();
   const statuses = nodes.flatMap(({ status }) => status ?? []);
   if (statuses.length === 0) throw nodes[0]?.error;
@@ -150,7 +154,7 @@ async function listArchive(admin: ClusterAdmin) {
   let lastError: unknown;
   for (const { id } of archiving.sort((one, other) => isLeader(one) - isLeader(other))) {
     try {
-      return { ...(await admin.archiveRanges(id)), lagMs: furthest?.lagMs ?? 0 };
+      return { ...(await admin.archiveRanges(id, days)), lagMs: furthest?.lagMs ?? 0 };
     } catch (error) {
       // This node may be unable to reach the archive.
       lastError = error;
@@ -160,10 +164,17 @@ async function listArchive(admin: ClusterAdmin) {
 }
 
 export async function backupsOf(admin: ClusterAdmin): Promise<ConsoleBackups> {
-  const found = await listArchive(admin);
+  const found = await listArchive(admin, BACKUP_DAYS);
   if (found === null) return { kind: "none" };
-  const { url, ranges, lagMs, problems } = found;
-  return { kind: "archive", url, ranges: [...ranges], lagMs, problems: [...problems] };
+  const { url, ranges, lagMs, problems, uncheckedFromMs = null } = found;
+  return {
+    kind: "archive",
+    url,
+    ranges: [...ranges],
+    uncheckedFromMs,
+    lagMs,
+    problems: [...problems],
+  };
 }
 
 /**
@@ -177,7 +188,8 @@ export async function restoreCommand(
   database: string,
   atMs: number,
 ): Promise<{ command: string; inFolder: string }> {
-  const found = await listArchive(admin);
+  const days = Math.max(1, Math.ceil((Date.now() - atMs) / DAY_MS));
+  const found = await listArchive(admin, days);
   const time = new Date(atMs).toISOString();
   if (found?.ranges.some(({ fromMs, toMs }) => fromMs <= atMs && atMs <= toMs) !== true) {
     throw new BalsaError(

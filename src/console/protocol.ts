@@ -515,6 +515,11 @@ export type ConsoleBackups =
        * is complete.
        */
       ranges: { fromMs: number; toMs: number; fromIndex: number; toIndex: number }[];
+      /**
+       * When the period before `ranges` begins, which was not checked, or 0 if that is unknown.
+       * Null if the whole archive was checked.
+       */
+      uncheckedFromMs: number | null;
       /** The age of the oldest write that is not archived yet, or 0 if there is none. */
       lagMs: number;
       /** Gaps, damaged objects and forks, as `balsa archive status` describes them. */

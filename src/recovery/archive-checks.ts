@@ -12,7 +12,7 @@ import { withFileWorker } from "../engine/supervisor/children/file-worker-client
 import { MAIN } from "../model/databases.ts";
 import type { KnownExtension } from "../model/extension.ts";
 import { checkAborted, type Operation } from "../model/operator.ts";
-import { waitUntilArchived } from "./archive-waits.ts";
+import { archiveFor, waitUntilArchived } from "./archive-waits.ts";
 import type { ClusterConnection } from "./connections.ts";
 import { exportFile } from "./export.ts";
 import { restoreCluster } from "./restore.ts";
@@ -48,9 +48,10 @@ export interface DrillResult {
 
 /** Reads all objects and applies the log, to find exactly what can be restored. */
 export function verifyInScratch(
-  { archive, scratch, extensions }: ArchiveCheck,
+  { archive: given, scratch, extensions }: ArchiveCheck,
   { signal, onEvent }: Operation,
 ): Promise<Verification> {
+  const archive = archiveFor(given, { signal, onEvent });
   const progress = (index: number, { first, last }: EntryRange): Promise<void> => {
     const amounts = { done: index - first, total: last - first, unit: "entries" };
     onEvent({ kind: "progress", progress: { step: "reading the archive", ...amounts } });
@@ -65,7 +66,8 @@ export function verifyInScratch(
 
 /** Restores a node, and compares one database with the running cluster's at the same log index. */
 export function drillArchive(task: DrillTask, operation: Operation): Promise<DrillResult> {
-  const { archive, connection, extensions, allowOtherEngine } = task;
+  const { connection, extensions, allowOtherEngine } = task;
+  const archive = archiveFor(task.archive, operation);
   const { database } = connection;
   const { signal, onEvent } = operation;
   return inDirectory(join(task.scratch, "balsa-drill-"), async (dir) => {

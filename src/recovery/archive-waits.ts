@@ -2,6 +2,7 @@
 
 import type { Archive } from "../archive/archive.ts";
 import { planRestore, type RestoreTarget } from "../archive/coverage.ts";
+import { REAL_CLOCK } from "../archive/retrying-store.ts";
 import { ProgressDeadline } from "../client/admin/progress-deadline.ts";
 import type { ConnectOptions } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
@@ -22,6 +23,16 @@ const POLL_MS = 500;
 const STATUS_POLL_MS = 1_000;
 /** An older target is beyond the archive because the cluster has stopped, or is idle. */
 const RECENT_MS = 3_600_000;
+
+/** Returns the archive for an operation that reports an outage, and can be cancelled during it. */
+export function archiveFor(archive: Archive, { signal, onEvent }: Operation): Archive {
+  const pause = async (ms: number): Promise<void> => {
+    onEvent({ kind: "progress", progress: { step: "waiting for the archive's store to recover" } });
+    await sleep(ms);
+    await checkAborted(signal);
+  };
+  return archive.with({ retries: { ...REAL_CLOCK, pause } });
+}
 
 /**
  * Waits briefly if the target is beyond the archive, because the nodes upload only every few

@@ -77,7 +77,7 @@ function archiveOfCluster(connection: ConnectOptions, onEvent: OnEvent): Promise
       kind: "notice",
       text: `using the archive of node ${id}; --archive URL selects another location`,
     });
-    return (await admin.archiveRanges(id)).url;
+    return (await admin.archiveRanges(id, 0)).url;
   });
 }
 

@@ -70,7 +70,7 @@ class AgedStore extends MemoryStore {
   }
 }
 
-test("with 1.5 million objects, a node lists all base copies at startup and afterwards only the last day's objects", async () => {
+test("with 1.5 million objects, a node lists a week's base copies at startup, and then only the last day's objects", async () => {
   cluster = await ArchivingCluster.open(1, () => new MemoryStore());
   cluster.write("CREATE TABLE t (a)");
   await cluster.pass(1_000);
@@ -79,14 +79,14 @@ test("with 1.5 million objects, a node lists all base copies at startup and afte
   const store = new AgedStore();
   const archive = new Archive(store, CLUSTER);
   for (let day = 0; day < days; day += 1) {
-    const copy = { ...base, index: day * daily + 1, pieceBytes: [1] };
+    const copy = { ...base, index: day * daily + 1, timeMs: 1 + day * 86_400_000, pieceBytes: [1] };
     await archive.putPiece(baseFolder(copy), pieceName(0), Buffer.alloc(1));
     await archive.putManifest(copy);
   }
   store.last = days * daily;
   const log = { firstIndex: () => store.last + 1, term: () => 1, entries: () => [] };
   const view = new ArchiveView(archive, { log, applied: () => store.last, turn: async () => {} });
-  for (const copies of [days, 1]) {
+  for (const copies of [8, 1]) {
     store.listed = 0;
     await view.read("all");
     expect(view.coverage).toEqual({ end: 1_503_360, gaps: [] });

@@ -163,8 +163,10 @@ test("a node never replaces a log object whose key it lacks, even after it has d
   for (let round = 0; round < 7; round += 1) await check();
   expect(cluster.node(1).problems).toMatch(KEY_PROBLEM);
   expect(cluster.node(1).logged.join()).not.toContain("damaged");
-  before.delete("encrypted");
-  expect([...bucket.objects].filter(([name]) => name !== "encrypted")).toEqual([...before]);
+  // Each process rewrites these markers with its current key.
+  const markers = ["encrypted", `${CLUSTER}/published/complete`];
+  for (const name of markers) before.delete(name);
+  expect([...bucket.objects].filter(([name]) => !markers.includes(name))).toEqual([...before]);
 });
 
 test("three nodes rotate their key one at a time without a problem, and retention retires the old key", async () => {

@@ -21,7 +21,12 @@ import {
   type RestoreOptions,
   restoreDatabase,
 } from "../../src/archive/restore.ts";
-import type { ObjectStore, StoredObject } from "../../src/archive/store.ts";
+import type {
+  FolderPage,
+  ListOptions,
+  ObjectStore,
+  StoredObject,
+} from "../../src/archive/store.ts";
 import { verifyArchive } from "../../src/archive/verify.ts";
 import { readFileContent } from "../../src/engine/shared/content/content-digest.ts";
 import { describe, packDatabases } from "../../src/engine/shared/copies/copy-databases.ts";
@@ -88,13 +93,17 @@ export class FaultyStore implements ObjectStore {
     return this.#pass(`get ${key}`, () => this.#inner.get(key));
   }
 
-  async *list(prefix: string, after?: string): AsyncGenerator<StoredObject> {
+  async *list(prefix: string, after?: string, options?: ListOptions): AsyncGenerator<StoredObject> {
     const all = async () => {
       const found: StoredObject[] = [];
-      for await (const object of this.#inner.list(prefix, after)) found.push(object);
+      for await (const object of this.#inner.list(prefix, after, options)) found.push(object);
       return found;
     };
     yield* await this.#pass(`list ${prefix}`, all);
+  }
+
+  subfolders(prefix: string, after: string): Promise<FolderPage> {
+    return this.#pass(`list ${prefix}`, () => this.#inner.subfolders(prefix, after));
   }
 
   folders(): Promise<string[]> {
@@ -266,6 +275,8 @@ export class ArchivingCluster {
   intervalMs = 1_000;
   keepMs = 0;
   engine = ownEngine([]);
+  /** Called for each timer of a node. By default, timers never fire. */
+  onTimer: (delayMs: number, run: () => void) => void = () => {};
   #copies = 0;
   makeCopy = packDatabases;
   /**
@@ -304,7 +315,10 @@ export class ArchivingCluster {
     wallMs: () => this.nowMs + this.wallOffsetMs,
     random: () => 0.5,
     seed: () => writeSeed(1),
-    after: () => ({ cancel() {} }),
+    after: (delayMs, run) => {
+      this.onTimer(delayMs, run);
+      return { cancel() {} };
+    },
     defer: (run) => void setImmediate(run),
   };
 

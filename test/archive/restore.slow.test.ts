@@ -434,7 +434,7 @@ describe("checks", () => {
     const restore = (index: number) => cluster.restore({ kind: "index", index }, {}, archive);
     const named = /cannot read .*manifest.json: access denied/;
     const warnings = expect.arrayContaining([expect.stringMatching(named)]);
-    expect(await restore(index)).toMatchObject({ index, warnings });
+    expect(await restore(index)).toMatchObject({ index, warnings: [] });
     await expect(restore(1)).rejects.toThrow(named);
     await expect(cluster.verify(archive)).rejects.toThrow(named);
 

@@ -21,6 +21,12 @@ export async function expectStore(store: ObjectStore): Promise<void> {
   expect((await store.get("a/0002-x/1")).equals(content)).toBe(true);
   await store.put("a/0002-x/1", content);
   expect(await store.folders()).toEqual(["a", "b"]);
+  const subfolders = async (after: string) => (await store.subfolders("a/", after)).names;
+  expect(await Promise.all(["", "0002", "0002-x"].map(subfolders))).toEqual([
+    ["0002-x"],
+    ["0002-x"],
+    [],
+  ]);
   expect(await keys(store, "a/")).toEqual(names.slice(0, 4));
   expect(await keys(store, "a/", "a/0001~")).toEqual(names.slice(1, 4));
   expect(await keys(store, "a/", "a/0002-x/1")).toEqual(names.slice(2, 4));

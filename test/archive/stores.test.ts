@@ -7,7 +7,7 @@ import { afterEach, beforeEach, expect, test } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
 import { DirectoryStore } from "../../src/archive/directory-store.ts";
 import { openStore } from "../../src/archive/open-store.ts";
-import { parseS3Url } from "../../src/archive/s3-store.ts";
+import { originOf, parseS3Url } from "../../src/archive/s3-url.ts";
 import { MemoryStore } from "./memory-store.ts";
 import { expectStore } from "./store-contract.ts";
 
@@ -59,6 +59,7 @@ test("an S3 URL specifies the region, endpoint and prefix, and must not contain 
     prefix: "app/db/",
     region: "eu-central-1",
     endpoint: null,
+    addressing: "virtual",
   });
   const endpoint = encodeURIComponent("https://minio:9000/");
   expect(parseS3Url(`s3://b?endpoint=${endpoint}`)).toMatchObject({
@@ -75,6 +76,19 @@ test("an S3 URL specifies the region, endpoint and prefix, and must not contain 
   }
   expect(() => openStore("/srv/backup")).toThrow(/write file:\/\/\/srv\/backup/);
   expect(() => openStore("ftp://id:hidden@host")).toThrow(/^((?!hidden).)*$/);
+});
+
+test.each([
+  ["b?endpoint=https://minio:9000", "https://minio:9000"],
+  ["b?endpoint=https://minio:9000&addressing=virtual", "https://b.minio:9000"],
+  ["b?endpoint=http://10.0.0.1&addressing=virtual", "http://10.0.0.1"],
+  ["b?endpoint=https://oss-eu-central-1.aliyuncs.com", "https://b.oss-eu-central-1.aliyuncs.com"],
+  ["b?endpoint=https://cos.eu-frankfurt.myqcloud.com", "https://b.cos.eu-frankfurt.myqcloud.com"],
+  ["b?endpoint=https://obs.myhuaweicloud.com", "https://b.obs.myhuaweicloud.com"],
+  ["b?endpoint=https://obs.myhuaweicloud.com&addressing=path", "https://obs.myhuaweicloud.com"],
+  ["b?region=eu-west-1", "https://b.s3.eu-west-1.amazonaws.com"],
+])("the requests for s3://%s go to %s", (url, origin) => {
+  expect(originOf(parseS3Url(`s3://${url}`))).toBe(origin);
 });
 
 test("a directory store never follows a symbolic link inside the archive", async () => {

@@ -13,6 +13,7 @@ import { findLostImage } from "../image.ts";
 import { ArchiveView, type ReadDepth, type ReadResult } from "./archive-view.ts";
 import { type ArchiverParts, appliedOf, type Lifecycle } from "./archiver-parts.ts";
 import { EncryptionGuard } from "./encryption-guard.ts";
+import { ImageMarker } from "./image-marker.ts";
 import type { ReadableLog } from "./node-log.ts";
 import { PendingAge } from "./pending-age.ts";
 import { foreignHistoryText, nextSituation, type Situation } from "./situation.ts";
@@ -21,6 +22,7 @@ import { WatchedStore } from "./watched-store.ts";
 export class ArchiveMonitor {
   readonly view: ArchiveView;
   readonly store: WatchedStore;
+  readonly marker: ImageMarker;
   readonly age = new PendingAge();
   /**
    * The node's log. Reading through this wrapper detects engine changes that were made and reverted
@@ -60,7 +62,9 @@ export class ArchiveMonitor {
       entries: (...range) => this.#readEntries(...range),
     };
     const applied = () => appliedOf(status());
-    this.view = new ArchiveView(new Archive(this.store, cluster), { log: this.log, applied, turn });
+    const archive = new Archive(this.store, cluster, { findsCold: true });
+    this.marker = new ImageMarker(parts, archive);
+    this.view = new ArchiveView(archive, { log: this.log, applied, turn });
   }
 
   /**
@@ -153,6 +157,10 @@ export class ArchiveMonitor {
       );
       if (!isMarked) await view.archive.putFork(index, status.id);
     }
+    const { base } = view.copies;
+    // No restore needs the markers, so a failure only postpones them to the next read.
+    if (depth !== "tail" && base !== null && situation.kind === "continuing")
+      await this.marker.update(base).catch(() => {});
     return found;
   }
 

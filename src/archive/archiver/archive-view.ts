@@ -8,8 +8,9 @@
 
 import type { LogIndex } from "../../raft/entry.ts";
 import type { Archive, ForkMark } from "../archive.ts";
-import { type BaseManifest, baseFolder } from "../base-copy.ts";
-import { type ListingStart, listCopies, requireReadable } from "../coverage.ts";
+import { type BaseManifest, baseFolder, chainStart } from "../base-copy.ts";
+import type { ListingStart } from "../copy-finder.ts";
+import { listCopies, listRecentCopies, RECENT_DAYS, requireReadable } from "../coverage.ts";
 import { LOG_OBJECT_ENTRIES_MAX, type LogRange } from "../log-object.ts";
 import { type KnownDamage, readUsableLog } from "../log-reader.ts";
 import { type ArchiveGap, EntryRanges, planCoverage } from "../planner.ts";
@@ -45,10 +46,15 @@ interface Copies {
   /** See `ListedCopies.lastKey`, which advances while a copy is being uploaded. */
   readonly lastKey: string | null;
   readonly forks: readonly ForkMark[];
-  /** Number of gaps that the base copies declare. */
+  /** Number of gaps that the base copies of the last days declare. */
   readonly gaps: number;
   /** The ids of the databases that are damaged in `base`, by name. */
   readonly damaged: ReadonlyMap<string, number>;
+}
+
+/** The first copy declares all earlier entries as missing, but that is not a gap. */
+function countGaps(copies: readonly BaseManifest[]): number {
+  return copies.slice(1).filter(({ missing }) => missing !== null).length;
 }
 
 export class ArchiveView {
@@ -149,8 +155,15 @@ export class ArchiveView {
       this.copies = { ...found, gaps: known.gaps };
       return;
     }
-    this.copies = known.base === null ? found : await this.#listCopies(null);
-    this.#start = this.copies.base && { base: this.copies.base, parents: new Map() };
+    if (known.base === null) this.copies = found;
+    else if (found.base === null) this.copies = await this.#listCopies(null);
+    else {
+      const earlier = this.archive.with({ findsCold: false });
+      const { complete } = await listRecentCopies(earlier, new Map(), RECENT_DAYS);
+      this.copies = { ...found, gaps: countGaps(complete) };
+    }
+    const { base } = this.copies;
+    this.#start = base && { index: chainStart(base), parents: { of: base, cache: new Map() } };
     this.logBytes = 0;
     // The new copy may come from another cluster, so compare everything after it again.
     this.#ranges = new EntryRanges();
@@ -161,13 +174,14 @@ export class ArchiveView {
   }
 
   async #listCopies(from: ListingStart | null, damage: KnownDamage = new Map()): Promise<Copies> {
-    const copies = await listCopies(this.archive, damage, from);
+    const copies = await (from === null
+      ? listRecentCopies(this.archive, damage, RECENT_DAYS)
+      : listCopies(this.archive, damage, from));
     const { manifests, complete, indexes, forks, lastKey } = copies;
     const base = complete.at(-1) ?? null;
     requireReadable(copies, base?.index);
     const isDamaged = (indexes.at(-1) ?? 0) > (base?.index ?? 0);
-    // The first copy declares all earlier entries as missing, but that is not a gap.
-    const gaps = complete.slice(1).filter(({ missing }) => missing !== null).length;
+    const gaps = countGaps(complete);
     const parts = base === null ? [] : await this.archive.damagedDatabases(base);
     if (base !== null && parts === null) {
       damage.set(baseFolder(base), "its list of databases is damaged");

@@ -7,7 +7,9 @@ import { MAIN_ID } from "../../model/databases.ts";
 import type { LocalStatus } from "../../ports/node-service.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
+import type { Archive } from "../archive.ts";
 import { type BaseManifest, damagedIds } from "../base-copy.ts";
+import { type Publication, publicationsIn } from "../image-marks.ts";
 import { LOG_OBJECT_BYTES } from "../log-object.ts";
 import type { ArchiveMonitor } from "./archive-monitor.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -51,6 +53,8 @@ const BASE_ENTRIES = 20_000_000;
  * copies have damage too.
  */
 const REPEAT_MS = 300_000;
+/** Minimum time between searches for leftovers while uploads fail. */
+const FREE_SPACE_MS = 10_000;
 
 export class ArchiveWriter {
   readonly bases: BaseUploader;
@@ -73,6 +77,7 @@ export class ArchiveWriter {
   copyDueSinceMs: number | null = null;
   /** Whether expired objects are being removed in the background. */
   isRemoving = false;
+  #freedAtMs = Number.NEGATIVE_INFINITY;
 
   /**
    * @param onCopyUploaded called when all pieces of a base copy have been uploaded and its manifest
@@ -145,7 +150,14 @@ export class ArchiveWriter {
       // This node cannot append at this point, so list the whole archive to decide what to do next.
       if (view.agreed < end || log.firstIndex() > end + 1) return this.refresh("all");
       const range = { first: end + 1, last: Math.min(applied, view.gapEndAfter(end)) };
-      const writer = await collectEntries(log, view.origin, range, turn);
+      const published: Publication[] = [];
+      const entries: typeof log.entries = (...wanted) => {
+        const some = log.entries(...wanted);
+        published.push(...publicationsIn(some));
+        return some;
+      };
+      const writer = await collectEntries({ ...log, entries }, view.origin, range, turn);
+      await this.monitor.marker.mark(published);
       const object = writer.seal();
       await view.archive.putLog(object, await writer.compress());
       view.uploaded(object);
@@ -270,8 +282,44 @@ export class ArchiveWriter {
     // After a loss, a copy does not depend on the objects that are left.
     const { chain, isDamaged } = view.copies;
     if (this.shouldStartCopy())
-      this.bases.start(view.archive, status(), { chain, isIntact: isContinuing && !isDamaged });
+      this.bases.start(this.#background, status(), { chain, isIntact: isContinuing && !isDamaged });
     else if (upload.kind === "uploaded" && isContinuing) void this.#cleanUp();
+  }
+
+  /** The archive for work outside the rounds, which waits for the end of an outage. */
+  get #background(): Archive {
+    return this.monitor.view.archive.with({ findsCold: false, retries: this.#lifecycle.clock });
+  }
+
+  // --- cleanup -----------------------------------------------------------------------------------
+
+  /**
+   * Removes the leftovers of interrupted uploads, because they may be what fills the archive. It
+   * runs within a round, so no base copy starts meanwhile. Never rejects.
+   */
+  async freeSpace(): Promise<void> {
+    const { environment, status } = this.#parts;
+    const nowMs = environment.monotonicMs();
+    if (!this.#mayRemove || nowMs - this.#freedAtMs < FREE_SPACE_MS) return;
+    this.#freedAtMs = nowMs;
+    await this.removeAbandonedImages();
+    const { archive, copies } = this.monitor.view;
+    if (this.bases.upload.kind !== "idle" || copies.forks.length > 0) return;
+    const plain = archive.with({ findsCold: false });
+    // The failure that has led here is already reported.
+    await plain.removeIncomplete(status().id, copies.base?.index).catch(() => {});
+  }
+
+  /** Never rejects: the cleanup after the next base copy makes another attempt. */
+  async removeAbandonedImages(): Promise<void> {
+    const archive = this.monitor.view.archive.with({ findsCold: false });
+    if (this.#mayRemove) await removeUnusedImages(archive, this.#parts, 0).catch(() => {});
+  }
+
+  /** Whether the archive is known to be this cluster's. */
+  get #mayRemove(): boolean {
+    const { kind } = this.monitor.situation;
+    return this.#lifecycle.phase === "running" && (kind === "continuing" || kind === "needsCopy");
   }
 
   /**
@@ -280,12 +328,12 @@ export class ArchiveWriter {
    */
   async #cleanUp(): Promise<void> {
     const { keepMs, logger } = this.#parts;
-    const { archive } = this.monitor.view;
+    const archive = this.#background;
     if (this.isRemoving || this.#lifecycle.phase !== "running") return;
     this.isRemoving = true;
     try {
-      if (keepMs > 0) await removeExpired(archive, keepMs);
-      await removeUnusedImages(archive, this.#parts);
+      const beginsMs = keepMs > 0 ? await removeExpired(archive, keepMs) : 0;
+      await removeUnusedImages(archive, this.#parts, beginsMs);
       await archive.removeLeftovers();
     } catch (error) {
       const message =

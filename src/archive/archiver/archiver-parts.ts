@@ -8,6 +8,7 @@ import type { CopyChecker, SnapshotFiles } from "../../ports/snapshot.ts";
 import type { LogIndex, NodeId } from "../../raft/entry.ts";
 import type { ImageList } from "../../wire/image-codec.ts";
 import type { EngineIdentity } from "../engine-identity.ts";
+import type { RetryClock } from "../retrying-store.ts";
 import type { ObjectStore } from "../store.ts";
 import type { KnownArchives } from "./known-archives.ts";
 
@@ -54,12 +55,19 @@ export class Lifecycle {
   phase: "running" | "flushing" | "stopped" = "running";
   /** Yields to the event loop. @throws Error if the archiver has stopped */
   readonly turn: () => Promise<void>;
+  /** For background work that waits for the end of an outage, unless the archiver stops first. */
+  readonly clock: RetryClock;
 
   constructor(environment: Environment) {
     this.turn = async () => {
       await new Promise<void>((resolve) => environment.defer(resolve));
       if (this.phase === "stopped") throw new Error(STOPPING);
     };
+    const pause = async (ms: number) => {
+      await new Promise<void>((resolve) => environment.after(ms, resolve));
+      await this.turn();
+    };
+    this.clock = { nowMs: () => environment.monotonicMs(), pause };
   }
 }
 

@@ -18,15 +18,16 @@ import type { LogIndex } from "../../raft/entry.ts";
 import { backoffMs } from "../../std/backoff.ts";
 import { messageOf } from "../../std/error-message.ts";
 import type {
+  ArchiveRangesRequest,
   ArchiveRangesResponse,
   SearchArchiveRequest,
   SearchArchiveResponse,
 } from "../../wire/generated/messages.ts";
 import { Archive, isClusterId } from "../archive.ts";
-import { readRanges } from "../coverage.ts";
 import { ArchiveKeyError } from "../encryption/archive-keys.ts";
 import { cannotArchiveImage, ImageWriter } from "../image.ts";
 import { searchPage } from "../search.ts";
+import { type ArchiveStatus, describeStatus, readStatus } from "../status.ts";
 import { ArchiveMonitor } from "./archive-monitor.ts";
 import { archiveProblems, forkMarkerText } from "./archive-problems.ts";
 import type { ReadDepth } from "./archive-view.ts";
@@ -52,8 +53,8 @@ export interface ArchiveState {
    */
   readonly archivedIndex: LogIndex;
   /**
-   * Number of gaps declared by base copies or found after the newest copy. Null until the archive
-   * has been read.
+   * Number of gaps declared by recent base copies or found after the newest copy. Null until the
+   * archive has been read.
    */
   readonly gaps: number | null;
 }
@@ -98,8 +99,8 @@ export class Archiver {
   readonly #notBeforeMs = { periodic: 0, demanded: 0 };
   #timer: Timer | null = null;
   #callTimer: Timer | null = null;
-  /** The listing in progress for `ranges`, which concurrent calls share. */
-  #listing: ReturnType<typeof readRanges> | null = null;
+  /** The listings in progress for `ranges`, by their days. Concurrent calls share them. */
+  readonly #listings = new Map<number | undefined, Promise<ArchiveStatus>>();
 
   /** @param url the URL that the store was opened from, if any */
   constructor(parts: ArchiverParts, url: string | null = null) {
@@ -186,20 +187,23 @@ export class Archiver {
   }
 
   /**
-   * Lists the whole archive, and returns the periods that can be restored.
+   * Lists the archive, and returns the periods that can be restored.
    * @throws BalsaError UNAVAILABLE
    */
-  async ranges(): Promise<ArchiveRangesResponse> {
+  async ranges({ days }: ArchiveRangesRequest = {}): Promise<ArchiveRangesResponse> {
     const { store, status, extensions = [] } = this.#parts;
     const { clusterId } = status();
     if (clusterId === undefined) throw new BalsaError("UNAVAILABLE", NO_BASE);
+    const place = { clusterId, url: this.#url, extensions };
+    if (days === 0) return { ...place, ranges: [], problems: [] };
     try {
-      this.#listing ??= readRanges(new Archive(store, clusterId));
-      return { ...(await this.#listing), url: this.#url, extensions };
+      const listing = this.#listings.get(days) ?? readStatus(new Archive(store, clusterId), days);
+      this.#listings.set(days, listing);
+      return { ...place, ...describeStatus(await listing) };
     } catch (error) {
       throw new BalsaError("UNAVAILABLE", `the archive cannot be read: ${messageOf(error)}`);
     } finally {
-      this.#listing = null;
+      this.#listings.delete(days);
     }
   }
 
@@ -224,12 +228,13 @@ export class Archiver {
    * @throws BalsaError UNAVAILABLE if this node cannot archive right now
    */
   receiveImage(name: string): ImageRecipient | null {
-    const { store, environment } = this.#parts;
+    const { store } = this.#parts;
     const { situation, view } = this.#writer?.monitor ?? {};
     if (situation?.kind === "forked") return null;
     if (view === undefined || situation?.kind === "unread" || this.#failure !== null)
       throw cannotArchiveImage(this.#failure?.message ?? "it has not been read yet");
-    return new ImageWriter(new Archive(store, view.archive.cluster), name, environment);
+    void this.#writer?.removeAbandonedImages();
+    return new ImageWriter(new Archive(store, view.archive.cluster), name, this.#lifecycle.clock);
   }
 
   #serveCalls(): void {
@@ -382,6 +387,8 @@ export class Archiver {
     // Yield first, so that calls that arrive together share this round.
     await this.#lifecycle.turn();
     const resolveCalls = isDemanded ? this.#calls.select() : null;
+    const hasFailed = isRetry || writer.bases.failure !== null;
+    if (hasFailed && this.#failure?.isKey !== true) await writer.freeSpace();
     // Finding a damaged object invalidates the listing. Each object is reported only once, so the
     // loop terminates.
     do {

@@ -9,6 +9,7 @@ import { parseImageName } from "../../wire/image-codec.ts";
 import type { Archive } from "../archive.ts";
 import { type BaseManifest, chainStart } from "../base-copy.ts";
 import { type ListedCopies, listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
+import { parseMark } from "../image-marks.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
 
 /** Minimum number of complete full copies to keep. */
@@ -83,14 +84,14 @@ async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): P
 /**
  * Removes expired objects. Damaged copies do not count as starting points. An interrupted run is
  * completed by the next one.
+ * @returns the log time of the oldest remaining copy
  */
-export async function removeExpired(archive: Archive, keepMs: number): Promise<void> {
+export async function removeExpired(archive: Archive, keepMs: number): Promise<number> {
   const copies = await listCopies(archive);
   requireReadable(copies);
   // After a fork, the newer copies may belong to the wrong cluster.
-  if (copies.forks.length > 0) return;
-  const first = await firstToKeep(archive, copies, keepMs);
-  if (first === null) return;
+  const first = copies.forks.length > 0 ? null : await firstToKeep(archive, copies, keepMs);
+  if (first === null) return copies.manifests[0]?.timeMs ?? 0;
   const expired: string[] = [];
   for await (const { key } of archive.baseObjects()) {
     if (archive.baseIndexOf(key) >= first.index) break;
@@ -104,23 +105,27 @@ export async function removeExpired(archive: Archive, keepMs: number): Promise<v
     if (object.last > first.index) break;
     await archive.remove(archive.logKey(object));
   }
+  for (const mark of await archive.imageMarks()) {
+    if ((parseMark(mark)?.timeMs ?? first.timeMs) < first.timeMs)
+      await archive.remove(archive.imageMarkKey(mark));
+  }
+  return first.timeMs;
 }
 
 /**
- * Removes the images of abandoned uploads and, with a retention period, those that were published
- * before the oldest base copy.
+ * Removes the images of abandoned uploads, and those that were published before the log time
+ * `beginsMs`.
  */
 export async function removeUnusedImages(
   archive: Archive,
-  { images, keepMs }: Pick<ArchiverParts, "images" | "keepMs">,
+  { images }: Pick<ArchiverParts, "images">,
+  beginsMs: number,
 ): Promise<void> {
   const stored = await archive.images();
   if (stored.size === 0) return;
-  const copies = await listCopies(archive);
-  requireReadable(copies);
-  const list = await images?.(keepMs > 0 ? (copies.manifests[0]?.timeMs ?? 0) : 0);
+  const list = await images?.(beginsMs);
   // After a fork, an unknown image may belong to the other cluster.
-  if (list == null || copies.forks.length > 0) return;
+  if (list == null || (await archive.isForked())) return;
   const needed = new Set(list.published.map(({ name }) => name));
   for (const [name, objects] of stored) {
     const { index = 0, tag = "" } = parseImageName(name) ?? {};

@@ -21,7 +21,7 @@ import {
   pieceOfName,
 } from "../base-copy.ts";
 import { decodeLogObject, indexText, OtherFormat, parseLogObjectName } from "../log-object.ts";
-import type { ObjectStore, StoredObject } from "../store.ts";
+import type { ClusterStore, FolderPage, ListOptions, StoredObject } from "../store.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
 
 /**
@@ -48,9 +48,9 @@ function findPiece(key: string, chain: Chain) {
   return copy && { copy, at: pieceOfName(copy, posix.basename(key)) };
 }
 
-export class WatchedStore implements Omit<ObjectStore, "folders"> {
+export class WatchedStore implements ClusterStore {
   readonly name: string;
-  readonly encryption: ObjectStore["encryption"];
+  readonly encryption: ClusterStore["encryption"];
   readonly #parts: ArchiverParts;
   readonly #onDamage: () => void;
   readonly #versions = new Map<string, string>();
@@ -112,7 +112,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     return version;
   }
 
-  async *list(prefix: string, after = ""): AsyncGenerator<StoredObject> {
+  async *list(prefix: string, after = "", options?: ListOptions): AsyncGenerator<StoredObject> {
     const { environment, store, known } = this.#parts;
     const { checkpoint } = known.read();
     const isFullListing = after.endsWith(`/${indexText(this.#from)}~`);
@@ -120,7 +120,7 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
     let digest = "0";
     // The longest run of intact objects at the start of the listing.
     let intact = { count: 0, digest };
-    for await (const object of store.list(prefix, after)) {
+    for await (const object of store.list(prefix, after, options)) {
       const { key, version } = object;
       if (this.#isWatched(key) && this.#versions.get(key) !== version) {
         this.#versions.set(key, version);
@@ -193,6 +193,10 @@ export class WatchedStore implements Omit<ObjectStore, "folders"> {
 
   get(key: string): Promise<Buffer> {
     return this.#parts.store.get(key);
+  }
+
+  subfolders(prefix: string, after: string): Promise<FolderPage> {
+    return this.#parts.store.subfolders(prefix, after);
   }
 
   remove(key: string): Promise<void> {

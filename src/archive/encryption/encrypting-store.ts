@@ -8,6 +8,8 @@
 import { BalsaError } from "../../model/errors.ts";
 import { upgradeAdvice } from "../../std/upgrade-advice.ts";
 import {
+  type FolderPage,
+  type ListOptions,
   ObjectNotAuthentic,
   type ObjectStore,
   type StoredObject,
@@ -78,11 +80,15 @@ export class EncryptingStore implements ObjectStore {
    * Lists objects with the sizes of their content. Names and sizes are not authenticated until the
    * object is read.
    */
-  async *list(prefix: string, after?: string): AsyncGenerator<StoredObject> {
+  async *list(prefix: string, after?: string, options?: ListOptions): AsyncGenerator<StoredObject> {
     const overhead = this.#keys.length === 0 ? 0 : OVERHEAD_BYTES;
-    for await (const object of this.#store.list(prefix, after)) {
+    for await (const object of this.#store.list(prefix, after, options)) {
       yield { ...object, bytes: Math.max(0, object.bytes - overhead) };
     }
+  }
+
+  subfolders(prefix: string, after: string): Promise<FolderPage> {
+    return this.#store.subfolders(prefix, after);
   }
 
   folders(): Promise<string[]> {

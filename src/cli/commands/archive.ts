@@ -10,12 +10,13 @@ import {
   formatTime,
   gapText,
   listCopies,
-  readCoverage,
+  RECENT_DAYS,
   requireReadable,
   timeOfCopy,
 } from "../../archive/coverage.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import { findingIn } from "../../archive/fetch-copy.ts";
+import { type ArchiveStatus, readStatus, unrestorableText } from "../../archive/status.ts";
 import { hasProblems, type Verification } from "../../archive/verify.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
@@ -38,6 +39,7 @@ import { defineDrill } from "./archive-drill.ts";
 import { defineSearch } from "./archive-search.ts";
 
 interface ArchiveOptions extends ClusterOption {
+  readonly all?: boolean;
   readonly json?: boolean;
   readonly scratch?: string;
   readonly extension?: readonly ExtensionOptions[];
@@ -62,7 +64,9 @@ export function define(archive: Command, output: Output, finish: Finish): void {
       .action(async (url: Url, options) => finish(await run(url, options, output)));
   };
   const json = "print the result as JSON";
-  add("status", "show the time ranges that can be restored", showStatus).option("--json", json);
+  add("status", "show the time ranges that can be restored", showStatus)
+    .option("--all", `check the whole archive, not only its last ${RECENT_DAYS} days`)
+    .option("--json", json);
   add("list", "list the database copies that a restore can start from", list).option(
     "--json",
     json,
@@ -79,10 +83,10 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
   const found: object[] = [];
   let status: ExitCode = EXIT.ok;
   for (const archive of await archivesOf(url, options)) {
-    const coverage = await readCoverage(archive);
+    const coverage = await readStatus(archive, options.all === true ? undefined : RECENT_DAYS);
     if (hasProblems(coverage)) status = EXIT.failed;
     if (options.json === true) found.push(statusOf(archive, coverage));
-    else output.out([statusText(archive, coverage), indented(markedLines(coverage))]);
+    else output.out([statusText(archive, coverage), indented(statusNotes(coverage))]);
   }
   if (options.json === true) output.out(indentedJson(found));
   else
@@ -90,12 +94,25 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
   return status;
 }
 
-function statusOf({ cluster }: Archive, { parts, ...problems }: ArchiveCoverage): object {
+function statusOf({ cluster }: Archive, { parts, unchecked, ...problems }: ArchiveStatus): object {
   const restorable = parts.map((part) => ({
     from: { index: part.first, time: firstTime(part) },
     to: { index: part.last, time: formatTime(part.lastTimeMs) },
   }));
-  return { cluster, restorable, ...problems, marked: markedLines({ parts }) };
+  const uncheckedFrom = unchecked && { index: unchecked.index, time: formatTime(unchecked.timeMs) };
+  return { cluster, restorable, uncheckedFrom, ...problems, marked: markedLines({ parts }) };
+}
+
+/** Describes the exceptions to the restorable ranges, and the period that was left out. */
+function statusNotes(status: ArchiveStatus): string[] {
+  const lines = [...status.unrestorable.map(unrestorableText), ...markedLines(status)];
+  if (status.unchecked === null) return lines;
+  const { index, timeMs } = status.unchecked;
+  const from = `entry ${index} (${formatTime(timeMs)})`;
+  return [
+    ...lines,
+    `not checked: the older copies and their log, from ${from} on; pass --all to check them`,
+  ];
 }
 
 /** Describes the databases that are damaged or unchecked in the newest copy. */
@@ -194,10 +211,7 @@ function checkedLines(found: Verification, extensions: readonly Extension[]): st
     ({ first, last }) =>
       `entries ${first} to ${last} can be restored only with --allow-other-engine: the engine changed after the preceding copy`,
   );
-  for (const { database, first, last, reason } of unrestorable) {
-    const what = database === null ? "the catalog" : `database "${database}"`;
-    lines.push(`${what} cannot be restored at entries ${first} to ${last}: ${reason}`);
-  }
+  lines.push(...unrestorable.map(unrestorableText));
   for (const { first, last, reason } of unapplied)
     lines.push(`entries ${first} to ${last} were not applied: ${reason}`);
   for (const finding of findings) lines.push(finding);

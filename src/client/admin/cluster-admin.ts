@@ -519,14 +519,21 @@ export class ClusterAdmin {
    * Makes a node list the continuous backup, and returns the periods that can be restored. Times
    * are Unix milliseconds.
    *
+   * @param days checks only the last days, from the full copy before them, which is faster in an
+   *   old archive. With 0, the result has only the archive's location
    * @throws BalsaError REFUSED if the node is not a member or has no archive; UNAVAILABLE if it
    *   cannot read the archive
    * @example
    * const { ranges } = await admin.archiveRanges(2);
    * for (const { fromMs, toMs } of ranges) console.log(new Date(fromMs), new Date(toMs));
    */
-  async archiveRanges(id: number): Promise<ArchiveRangesResponse> {
-    return this.#call(await this.#routeTo(id), CLUSTER_METHODS.archiveRanges, {}, this.#deadlineMs);
+  async archiveRanges(id: number, days?: number): Promise<ArchiveRangesResponse> {
+    return this.#call(
+      await this.#routeTo(id),
+      CLUSTER_METHODS.archiveRanges,
+      { days },
+      this.#deadlineMs,
+    );
   }
 
   /**

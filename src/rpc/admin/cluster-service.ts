@@ -13,6 +13,7 @@ import type { Method } from "../../wire/codec.ts";
 import { ActivityResponseCodec, VacuumResponseCodec } from "../../wire/generated/codecs.ts";
 import type {
   ArchiveProgress,
+  ArchiveRangesRequest,
   ArchiveRangesResponse,
   ChangeMembersRequest,
   Problem,
@@ -46,7 +47,7 @@ export interface ServedArchiver {
    */
   archived(index: number, timeoutMs: number, database?: string): Promise<void>;
   /** Lists the archive, and returns the periods that can be restored. */
-  ranges(): Promise<ArchiveRangesResponse>;
+  ranges(request: ArchiveRangesRequest): Promise<ArchiveRangesResponse>;
   search(request: SearchArchiveRequest): Promise<SearchArchiveResponse>;
   /** Begins to archive an image. Returns null if this node has stopped archiving. */
   receiveImage(name: string): ImageRecipient | null;
@@ -161,8 +162,8 @@ function archiveCalls({ archiver, access }: ClusterServiceParts): UntypedService
           (why) => failed(isHidden ? withoutDetails(asFailure(why)) : why),
         );
     }),
-    archiveRanges: unary(CLUSTER_METHODS.archiveRanges, (_request, _call, { done, failed }) => {
-      served().ranges().then(done, failed);
+    archiveRanges: unary(CLUSTER_METHODS.archiveRanges, (request, _call, { done, failed }) => {
+      served().ranges(request).then(done, failed);
     }),
     searchArchive: unary(CLUSTER_METHODS.searchArchive, (request, _call, { done, failed }) => {
       served().search(request).then(done, failed);

@@ -1855,6 +1855,8 @@ function ArchiveRangesRequest$encode(m,w,q){
   if(q===undefined)q=0
   if(q>util.recursionLimit)
     throw Error("max depth exceeded")
+  if(m.days!==undefined)
+    w.uint32(8).uint32(m.days)
   return w
 }
 function ArchiveRangesRequest$decode(r,l,e,n){
@@ -1871,10 +1873,14 @@ function ArchiveRangesRequest$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={}
+  m={days:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
+      case 8:{
+        m.days=r.uint32()
+        break
+      }
       default:
       r.skipType(t&7,n)
       break
@@ -1909,6 +1915,8 @@ function ArchiveRangesResponse$encode(m,w,q){
     for(var i=0;i<m.extensions.length;++i)
       w.uint32(42).string(m.extensions[i])
   }
+  if(m.uncheckedFromMs!==undefined)
+    w.uint32(48).uint64(m.uncheckedFromMs)
   return w
 }
 function ArchiveRangesResponse$decode(r,l,e,n){
@@ -1925,7 +1933,7 @@ function ArchiveRangesResponse$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={url:"",clusterId:"",ranges:[],problems:[],extensions:[]}
+  m={url:"",clusterId:"",ranges:[],problems:[],extensions:[],uncheckedFromMs:undefined}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -1953,6 +1961,10 @@ function ArchiveRangesResponse$decode(r,l,e,n){
         if(!(m.extensions&&m.extensions.length))
           m.extensions=[]
         m.extensions.push(r.string())
+        break
+      }
+      case 48:{
+        m.uncheckedFromMs=r.uint64()
         break
       }
       default:

@@ -312,7 +312,10 @@ export interface ArchiveRequest {
 
 export interface ArchiveResponse {}
 
-export interface ArchiveRangesRequest {}
+export interface ArchiveRangesRequest {
+  /** Checks at least this many days before the newest base copy, and by default the whole archive. With 0, the archive is not read, and the response has no ranges. */
+  readonly days?: number | undefined;
+}
 
 export interface ArchiveRangesResponse {
   /** the archive's location, which never contains credentials */
@@ -324,6 +327,8 @@ export interface ArchiveRangesResponse {
   readonly problems: readonly string[];
   /** the files that this node loads, as values of --extension for a restore */
   readonly extensions: readonly string[];
+  /** set if days has left out older copies: the time of the oldest, or 0 if unknown */
+  readonly uncheckedFromMs?: number | undefined;
 }
 
 /** Times are Unix milliseconds. */

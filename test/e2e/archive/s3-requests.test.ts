@@ -11,7 +11,7 @@ import { join } from "node:path";
 import { promisify } from "node:util";
 import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { openStore } from "../../../src/archive/open-store.ts";
-import { ObjectMissing } from "../../../src/archive/store.ts";
+import { ObjectMissing, type ObjectStore, StoreUnavailable } from "../../../src/archive/store.ts";
 import { connect } from "../../../src/client/index.ts";
 import { foundCluster } from "../../../src/server/founding.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
@@ -83,7 +83,7 @@ test("an interrupted download is retried", async () => {
   expect(await withKeys().get("a")).toEqual(CONTENT);
 });
 
-test("only NoSuchKey means that an object is missing; other errors suggest a fix", async () => {
+test("NoSuchKey means that an object is missing, and other errors suggest a fix", async () => {
   const store = withKeys();
   const errorOf = (status: number, code: string) => {
     answer = (_request, response) => refuse(response, status, code);
@@ -94,15 +94,106 @@ test("only NoSuchKey means that an object is missing; other errors suggest a fix
   for (const [status, code, advice] of [
     [404, "NoSuchBucket", "create the bucket"],
     [403, "AccessDenied", "allow s3:PutObject"],
+    [403, "SecondLevelDomainForbidden", "add &addressing=virtual"],
+    [507, "XMinioStorageFull", "the store is full"],
     [301, "PermanentRedirect", "add ?region=eu-west-1"],
     [500, "InternalError", "the store is overloaded"],
   ] as const) {
-    const message = String(await errorOf(status, code));
+    const error = await errorOf(status, code);
+    const message = String(error);
+    expect(error instanceof StoreUnavailable, code).toBe(status === 500);
     expect(message).toContain(`s3://b/app rejected the request: ${code}; ${advice}`);
     expect(message).not.toContain("SECRET");
   }
   const closed = openStore("s3://b?endpoint=http://127.0.0.1:1", async () => KEYS);
   await expect(closed.folders()).rejects.toThrow(/cannot be reached: .*ECONNREFUSED/);
+  await expect(closed.folders()).rejects.toThrow(StoreUnavailable);
+});
+
+test("a download that keeps breaking off counts as an outage", async () => {
+  answer = (request, response) =>
+    response.writeHead(200, { "content-length": 9 }).write("con", () => request.socket.destroy());
+  await expect(withKeys().get("a")).rejects.toThrow(StoreUnavailable);
+});
+
+const entry = (key: string, more = "") => `<Contents><Key>app/${key}</Key>${more}</Contents>`;
+const token = (text: string) => `<NextContinuationToken>${text}</NextContinuationToken>`;
+const page = (...parts: string[]) => `<ListBucketResult>${parts.join("")}</ListBucketResult>`;
+const isListing = ({ url: path = "" }: IncomingMessage) => path.includes("list-type");
+
+async function keysOf(store: ObjectStore): Promise<string[]> {
+  const keys: string[] = [];
+  for await (const { key } of store.list("a/")) keys.push(key);
+  return keys;
+}
+
+test("AccessDenied means that an object is missing only if a listing lacks it, as with Ceph", async () => {
+  answer = (request, response) =>
+    isListing(request) ? response.end(page(entry("ab"))) : refuse(response, 403, "AccessDenied");
+  await expect(withKeys().get("a")).rejects.toThrow(ObjectMissing);
+  await expect(withKeys().get("ab")).rejects.toThrow("AccessDenied");
+  await expect(withKeys().remove("ab")).rejects.toThrow("AccessDenied");
+});
+
+test("the removal of a missing object succeeds although the answer is 404, as with Google", async () => {
+  answer = (_request, response) => refuse(response, 404, "NoSuchKey");
+  await withKeys().remove("a");
+  answer = (_request, response) => refuse(response, 404, "NoSuchBucket");
+  await expect(withKeys().remove("a")).rejects.toThrow("NoSuchBucket");
+});
+
+test("a listing follows the token of an empty page, and fetches only the pages that are read", async () => {
+  const pages = [page(entry("a/1"), token("1")), page(token("2")), page(entry("a/2"))];
+  answer = ({ url: path = "" }, response) =>
+    response.end(pages[Number(/continuation-token=(\d)/.exec(path)?.[1] ?? 0)]);
+  for await (const _ of withKeys().list("a/")) break;
+  expect(received).toHaveLength(1);
+  expect(await keysOf(withKeys())).toEqual(["a/1", "a/2"]);
+});
+
+test("a listing fails if only its pages are out of order, and the next one is sorted", async () => {
+  answer = ({ url: path = "" }, response) =>
+    response.end(
+      path.includes("continuation") ? page(entry("a/1")) : page(entry("a/2"), token("1")),
+    );
+  const store = withKeys();
+  await expect(keysOf(store)).rejects.toThrow("but not the pages");
+  expect(await keysOf(store)).toEqual(["a/1", "a/2"]);
+});
+
+test("a listing finds the objects that are cold, but not those that have been restored", async () => {
+  const classes = {
+    "a/1-cold": "GLACIER",
+    "a/2-cold": "DEEP_ARCHIVE",
+    "a/3-cold": "INTELLIGENT_TIERING",
+    "a/4": "GLACIER",
+    "a/5": "INTELLIGENT_TIERING",
+    "a/6": "GLACIER_IR",
+  };
+  const entries = Object.entries(classes).map(([key, name]) =>
+    entry(key, `<Size>200000</Size><StorageClass>${name}</StorageClass>`),
+  );
+  answer = (request, response) => {
+    if (isListing(request)) response.end(page(...entries));
+    else if (!request.url?.includes("cold")) response.end();
+    else if (request.method === "GET") refuse(response, 403, "InvalidObjectState");
+    else response.setHeader("x-amz-archive-status", "ARCHIVE_ACCESS").end();
+  };
+  const store = withKeys();
+  for (const requests of [6, 7]) {
+    const cold: string[] = [];
+    for await (const { key, isCold } of store.list("a/", "", { findsCold: true }))
+      if (isCold) cold.push(key);
+    expect([cold, received.length]).toEqual([["a/1-cold", "a/2-cold", "a/3-cold"], requests]);
+  }
+});
+
+test("with addressing=virtual, the bucket is in the host of a request", async () => {
+  vi.stubEnv("http_proxy", endpoint);
+  vi.stubEnv("no_proxy", "other.invalid");
+  const virtual = "s3://backups/app?endpoint=http://store.invalid&addressing=virtual";
+  await openStore(virtual, async () => KEYS).put("a", CONTENT);
+  expect(received[0]?.url).toMatch(/^http:\/\/backups.store.invalid\/app\/a/);
 });
 
 test("a truncated listing or a web page is an error, not an empty bucket", async () => {

@@ -57,8 +57,9 @@ export function BackupsPage() {
   );
 }
 
-function ArchiveView({ url, ranges, lagMs, problems }: Archive) {
-  const fromMs = Math.min(...ranges.map((range) => range.fromMs));
+function ArchiveView({ url, ranges, uncheckedFromMs, lagMs, problems }: Archive) {
+  const checkedFromMs = Math.min(...ranges.map((range) => range.fromMs));
+  const fromMs = uncheckedFromMs || checkedFromMs;
   const toMs = Math.max(...ranges.map((range) => range.toMs));
   return (
     <>
@@ -68,7 +69,7 @@ function ArchiveView({ url, ranges, lagMs, problems }: Archive) {
       {ranges.length > 0 && (
         <>
           <dl class="card stats">
-            <Stat label="Earliest moment">{formatDate(fromMs)}</Stat>
+            <Stat label={uncheckedFromMs ? "Oldest copy" : "Earliest moment"}>{formatDate(fromMs)}</Stat>
             <Stat label="Latest moment">{formatDate(toMs)}</Stat>
             <Stat label="Archive">
               {lagMs === 0 ? "Up to date" : `${formatDuration(lagMs)} behind`}
@@ -94,6 +95,12 @@ function ArchiveView({ url, ranges, lagMs, problems }: Archive) {
               </tr>
             ))}
           </DataTable>
+        )}
+        {uncheckedFromMs !== null && ranges.length > 0 && (
+          <p class="muted padded">
+            The archive also has copies from before {formatDate(checkedFromMs)}. Such a moment is
+            checked when you choose it, and <code>balsa archive status --all</code> checks them all.
+          </p>
         )}
       </Card>
     </>
