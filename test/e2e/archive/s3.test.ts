@@ -1,18 +1,23 @@
 /**
- * Tests archiving to an S3 bucket.
+ * Tests archiving to a real S3 server, over TLS with a private CA.
  *
  * @module-tag micromamba
  */
 
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
 import { readFileSync, rmSync, writeFileSync } from "node:fs";
 import { mkdtemp } from "node:fs/promises";
+import { createServer } from "node:http";
+import { type AddressInfo, connect } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { CreateBucketCommand, S3Client } from "@aws-sdk/client-s3";
-import { afterAll, beforeAll, expect, test } from "vitest";
+import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
 import { openArchive } from "../../../src/archive/index.ts";
 import { openStore } from "../../../src/archive/open-store.ts";
-import { parseS3Url, S3Store } from "../../../src/archive/s3-store.ts";
+import { S3Store } from "../../../src/archive/s3-store.ts";
+import { parseS3Url } from "../../../src/archive/s3-url.ts";
 import { foundCluster } from "../../../src/server/founding.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { freePorts } from "../../../src/testing/free-ports.ts";
@@ -24,6 +29,7 @@ import { S3_KEY, S3_SECRET, S3Server } from "../../support/programs/s3-server.ts
 import { cases, seed } from "../../support/runner/cases.ts";
 
 const ENVIRONMENT = { AWS_ACCESS_KEY_ID: S3_KEY, AWS_SECRET_ACCESS_KEY: S3_SECRET };
+const MIB = 1024 * 1024;
 
 let home = "";
 let server: S3Server;
@@ -31,7 +37,12 @@ let server: S3Server;
 beforeAll(async () => {
   home = await mkdtemp(join(tmpdir(), "balsa-s3-"));
   Object.assign(process.env, ENVIRONMENT);
-  server = await S3Server.start(home);
+  expect(await balsa("cert", "--dir", home, "--nodes", "1=127.0.0.1")).toMatchObject({ code: 0 });
+  process.env["AWS_CA_BUNDLE"] = join(home, "ca.pem");
+  server = await S3Server.start(home, {
+    cert: join(home, "node-1.pem"),
+    key: join(home, "node-1.key"),
+  });
 }, 400_000);
 
 afterAll(async () => {
@@ -49,7 +60,7 @@ async function createBucket(name: string): Promise<string> {
   });
   await client.send(new CreateBucketCommand({ Bucket: name }));
   client.destroy();
-  return `s3://${name}/app?endpoint=${encodeURIComponent(server.endpoint)}`;
+  return `s3://${name}/app?endpoint=${encodeURIComponent(server.secureEndpoint)}`;
 }
 
 test("an S3 store writes, lists and removes objects", async () => {
@@ -64,6 +75,37 @@ test("an S3 store writes, lists and removes objects", async () => {
   const found: string[] = [];
   for await (const { key } of store.list("many/", "many/0009")) found.push(key);
   expect(found).toEqual(names.slice(10));
+});
+
+test.each(["directly", "through a proxy"])("objects of every size arrive %s", async (route) => {
+  const url = await createBucket(route.replaceAll(" ", "-"));
+  let tunnels = 0;
+  const proxy = createServer().on("connect", (_request, socket) => {
+    tunnels += 1;
+    socket.on("error", () => {}).write("HTTP/1.1 200 OK\r\n\r\n");
+    const far = connect(Number(new URL(server.secureEndpoint).port), "127.0.0.1");
+    socket.pipe(far.on("error", () => {})).pipe(socket);
+  });
+  await once(proxy.listen(0, "127.0.0.1"), "listening");
+  onTestFinished(() => {
+    vi.unstubAllEnvs();
+    proxy.close();
+  });
+  vi.stubEnv("https_proxy", `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`);
+  vi.stubEnv("no_proxy", route === "directly" ? "*" : "other.invalid");
+  const store = openStore(url);
+  // The SDK waits for "100 Continue" from 2 MiB on, and uploaders split objects from 5 or 8 MiB on.
+  for (const bytes of [1, 2 * MIB - 1, 2 * MIB, 5 * MIB + 1, 8 * MIB + 1, 33 * MIB]) {
+    const content = randomBytes(bytes);
+    const version = await store.put(`${bytes}/object`, content);
+    expect((await store.get(`${bytes}/object`)).equals(content)).toBe(true);
+    const listed = [];
+    for await (const object of store.list(`${bytes}/`)) listed.push(object);
+    expect(listed).toMatchObject([{ bytes, version }]);
+  }
+  expect(tunnels > 0).toBe(route !== "directly");
+  vi.stubEnv("AWS_CA_BUNDLE", undefined);
+  await expect(openStore(url).folders()).rejects.toThrow("set AWS_CA_BUNDLE");
 });
 
 test("an error names the bucket and the reason, but no credentials", async () => {
@@ -120,16 +162,24 @@ test("an embedded node and openArchive accept a credentials function and a key f
   }
 });
 
-test("a cluster archives to a bucket without exposing credentials in its processes", async () => {
+test("a cluster archives large writes and a fork to a bucket, without exposing credentials in its processes", async () => {
   const url = await createBucket("cluster");
   const cluster = await TestCluster.start({ nodes: 1, args: ["--archive", url], env: ENVIRONMENT });
   try {
     const db = cluster.connect({ deadlineMs: 60_000 });
     await db.exec("CREATE TABLE t (a); INSERT INTO t VALUES (1)");
+    for (const _ of [1, 2, 3])
+      await db.prepare("INSERT INTO t VALUES (?)").run(randomBytes(3 * MIB));
+    await db.archived(db.seenIndex);
+    await db.databases.create("fork", { from: "main" });
     const { index } = await db.prepare("INSERT INTO t VALUES (2)").run();
     const file = join(home, "out.db");
     await db.archived(index);
-    expect(await balsa("restore", url, file, "--index", `${index}`)).toMatchObject({ code: 0 });
+    expect(
+      await balsa("restore", url, file, "--index", `${index}`, "--database", "main"),
+    ).toMatchObject({ code: 0 });
+    const fork = await balsa("restore", url, `${file}2`, "--latest", "--database", "fork");
+    expect([fork, await balsa("archive", "status", url)]).toMatchObject([{ code: 0 }, { code: 0 }]);
     for (const { id, pid } of cluster.nodes) {
       expect(readFileSync(`/proc/${pid}/cmdline`, "utf8")).not.toContain(S3_SECRET);
       expect(readFileSync(join(cluster.dir, `node${id}.log`), "utf8")).not.toContain(S3_SECRET);
