@@ -95,8 +95,6 @@ export interface RestoreOptions
   readonly without?: readonly string[] | undefined;
   /** Whether an entry that takes far longer than on its leader is abandoned. Defaults to true. */
   readonly rollForwardLimit?: boolean | undefined;
-  /** An entry for which `events.applied` is called, unless the base copy is newer. */
-  readonly pauseAt?: LogIndex | undefined;
   readonly worker: FileWorker;
   readonly extensions: readonly KnownExtension[];
   readonly events: {
@@ -646,8 +644,7 @@ async function applyLog(
     const message = `the copy at entry ${base.index} holds entry ${rollForward.at.index}`;
     throw new BalsaError("INTERNAL", message);
   }
-  const { target, events, pauseAt = 0 } = options;
-  if (pauseAt === base.index) await events.applied(pauseAt);
+  const { target, events } = options;
   const limit: ReadLimit = { until: plan.lastIndex };
   let next: Moment | null = null;
   for await (const { entries, timeMs } of readLog(archive, damage, base, limit)) {
@@ -658,13 +655,10 @@ async function applyLog(
     const wanted = entries.filter(({ index }) => index <= limit.until);
     requirePermitted(plan, wanted.at(-1)?.index ?? 0, options);
     guard.admit(wanted);
-    const pause = wanted.findIndex(({ index }) => index === pauseAt) + 1;
-    for (const step of [wanted.slice(0, pause), wanted.slice(pause)]) {
-      if (step.length === 0) continue;
-      const mismatch = await rollForward.apply(step);
-      if (mismatch !== null) throw divergenceError(mismatch);
-      await events.applied(rollForward.at.index);
-    }
+    if (wanted.length === 0) continue;
+    const mismatch = await rollForward.apply(wanted);
+    if (mismatch !== null) throw divergenceError(mismatch);
+    await events.applied(rollForward.at.index);
   }
   return rollForward.at.index === limit.until ? { next } : null;
 }

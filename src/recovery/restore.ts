@@ -56,8 +56,6 @@ export interface RestoreTask
   readonly without?: readonly string[] | undefined;
   readonly rollForwardLimit?: boolean | undefined;
   readonly extensions: readonly KnownExtension[];
-  /** An entry before the target at which to read the files, unless the base copy is newer. */
-  readonly pause?: { readonly index: number; read(): Promise<void> } | undefined;
 }
 
 export interface RestoredCluster extends Restored {
@@ -152,7 +150,7 @@ export async function restoreCluster(
  * default, their pages are checked, because they are about to enter a cluster.
  */
 export async function restoreFiles(
-  { archive, pause, copyCheck = "pages", ...task }: RestoreTask & { readonly worker: FileWorker },
+  { archive, copyCheck = "pages", ...task }: RestoreTask & { readonly worker: FileWorker },
   path: string,
   { signal, onEvent }: Operation,
 ): Promise<Restored> {
@@ -175,18 +173,12 @@ export async function restoreFiles(
         kind: "progress",
         progress: { step: "applying the log", done: index - first, total, unit: "entries" },
       });
-      if (index === pause?.index) await pause.read();
       await checkAborted(signal);
     },
   };
   onEvent({ kind: "progress", progress: { step: "reading the archive" } });
-  const restored = await restoreDatabase(archive, {
-    ...task,
-    copyCheck,
-    path,
-    events,
-    pauseAt: pause?.index,
-  }).catch(failLocally);
+  const options = { ...task, copyCheck, path, events };
+  const restored = await restoreDatabase(archive, options).catch(failLocally);
   for (const warning of restored.warnings) onEvent({ kind: "warning", text: warning });
   onEvent({ kind: "progress", progress: { step: "checking the file" } });
   return restored;

@@ -97,8 +97,6 @@ function countedTables(path: string): string[] {
 
 /** @returns null if the database has been dropped, or is out of service */
 async function currentCounters(db: Database, name: string): Promise<Counter[] | null> {
-  const statuses = await db.databases.status({ prefix: name });
-  if (statuses.some((one) => one.name === name && one.state === "out-of-service")) return null;
   try {
     // Unlike a read, a transaction waits for one that has already been given its ids.
     return await db
