@@ -333,7 +333,9 @@ export async function readCoverage(
     }
     if (damage.size > known) continue;
     const first = planned.parts[0]?.first;
-    const before = first === oldest ? [] : [{ first: oldest, last: first ?? last, reason: null }];
+    // The entries before the first part may be restorable from a copy that was not listed.
+    const isCovered = first === oldest || (start > 0 && first !== undefined);
+    const before = isCovered ? [] : [{ first: oldest, last: first ?? last, reason: null }];
     const gaps = [...before, ...planned.gaps];
     return { start, parts, gaps, damaged: [...damaged, ...log.damaged], forks };
   }

@@ -134,6 +134,19 @@ test("the status says which period it has left out, and finds its losses when as
   expect([hasProblems(all), all.unchecked]).toEqual([true, null]);
 });
 
+test("the status does not call entries lost that a copy before its period can restore", async () => {
+  let index = 0;
+  for (let day = 0; day < 14; day += 1) index = await writeAfter(DAY_MS);
+  const fulls = (await cluster.bases()).filter(({ parents }) => parents.length === 0);
+  keysWith(cluster.archive.baseKey(fulls[1]?.index ?? 0))
+    .slice(0, 1)
+    .forEach(LOSSES.deleted);
+  const status = await readStatus(cluster.archive, 3);
+  expect(status).toMatchObject({ gaps: [], unchecked: { index: 1 } });
+  expect(hasProblems(status)).toBe(true);
+  expect((await cluster.restore({ kind: "index", index: index - 2 })).plan.base.index).toBe(7);
+});
+
 test("the copies are found in reverse order, whatever their spacing and the size of a page", async () => {
   const random = randomOf(1);
   for (store.pageKeys = 1; store.pageKeys < 60; store.pageKeys += 1) {

@@ -216,10 +216,12 @@ test("a lost image is reported, and a base copy replaces it and removes abandone
   await db.database("lost").archived(late);
   expect((await restored("lost")).slice(-3)).toEqual([8, 9, 10]);
   await expect(restored("lost", early)).rejects.toThrow("00002.br is missing");
-  expect(await balsa("archive", "verify", url)).toMatchObject({
-    code: 1,
-    out: expect.stringContaining("00002.br is missing"),
-  });
+  for (const command of ["verify", "status"]) {
+    expect(await balsa("archive", command, url)).toMatchObject({
+      code: 1,
+      out: expect.stringMatching(/"lost" cannot be restored at entries .*00002.br is missing/),
+    });
+  }
   await until("the abandoned image is still there", () => !existsSync(abandoned));
   expect(await restored("fork", early)).toEqual([1, 2, 4, 7]);
 });
