@@ -9,6 +9,7 @@ import { acceptForkOption, otherEngineOption } from "./commands/restore.ts";
 import { type ConnectionOptions, clientOptions } from "./connection-options.ts";
 import { nodeFlag } from "./options.ts";
 import { type Output, showEvents } from "./result.ts";
+import { INTERRUPTIBLE_CLOCK } from "./shutdown.ts";
 
 export interface PastOptions extends ConnectionOptions, ClusterOption, AcceptedRisks {
   readonly archive?: string;
@@ -31,12 +32,13 @@ export function pastOptions(command: Command): Command {
 }
 
 /** Opens the archive that the options select, which by default is the cluster's own. */
-export function choosePastArchive(
+export async function choosePastArchive(
   database: string,
   options: PastOptions,
   output: Output,
 ): Promise<PastArchive> {
   const { archive: url, cluster, archiveKey } = options;
   const choice = { connection: clientOptions(options), database, url, cluster, archiveKey };
-  return openPastArchive(choice, showEvents(output));
+  const past = await openPastArchive(choice, showEvents(output));
+  return { ...past, archive: past.archive.with({ retries: INTERRUPTIBLE_CLOCK }) };
 }

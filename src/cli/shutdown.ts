@@ -1,5 +1,7 @@
 /** Handles Ctrl-C and the other events that stop a command. */
 
+import type { RetryClock } from "../archive/retrying-store.ts";
+import { sleep } from "../std/timers.ts";
 import { Interrupted } from "./result.ts";
 
 /**
@@ -45,6 +47,18 @@ export function onInputEnd(stop: (why: string) => void): void {
   process.stdin.unref();
 }
 
+/** The signals of the tasks that `withInterrupt` is running. */
+const running = new Set<AbortSignal>();
+
+/** Lets Ctrl-C end the wait for an archive's store, which is opened before the task begins. */
+export const INTERRUPTIBLE_CLOCK: RetryClock = {
+  nowMs: () => performance.now(),
+  async pause(ms) {
+    await sleep(ms);
+    for (const signal of running) signal.throwIfAborted();
+  },
+};
+
 /**
  * Runs a task that Ctrl-C can abort. `kept` describes the state left behind by an interruption, and
  * `undo` removes partial results after any failure. SQLite calls cannot be interrupted, so the task
@@ -58,6 +72,7 @@ export async function withInterrupt<T>(
   const controller = new AbortController();
   const stop = () => controller.abort();
   const unsubscribe = onStopSignals(stop, stop);
+  running.add(controller.signal);
   try {
     return await run(controller.signal);
   } catch (error) {
@@ -65,6 +80,7 @@ export async function withInterrupt<T>(
     if (!controller.signal.aborted) throw error;
     throw new Interrupted(typeof kept === "string" ? kept : kept());
   } finally {
+    running.delete(controller.signal);
     unsubscribe();
   }
 }
