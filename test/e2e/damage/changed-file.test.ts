@@ -184,7 +184,7 @@ describe("a cluster of three nodes", () => {
       expect(file.prepare("SELECT count(*) FROM t").pluck().get()).toBe(2);
       file.close();
     }
-    const exported = await balsa("export", `${node.dir}.exported`, "--dir", node.dir);
+    const exported = await balsa("export", `${node.dir}.exported`, "--dir", node.dir, "--all");
     expect(exported).toMatchObject({ code: 0 });
     const file = fileOf(node);
     execFileSync("cp", ["-p", file, `${file}.copy`]);

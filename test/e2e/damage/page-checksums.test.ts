@@ -87,7 +87,7 @@ test("new, imported, forked, rewound and restored databases have checksums, and 
   );
   await run("restore", archive, "--node", `1=${dir}/restored`, "--index", `${index}`);
   await run("import", file, "--node", `1=${dir}/seeded`);
-  await run("export", join(dir, "export.db"), ...at);
+  await run("export", join(dir, "export.db"), "--database", "main", ...at);
 
   expect(checksumsIn(cluster.node(1).dir)).toMatchObject({ lacking: [] });
   expect(checksumsIn(`${dir}/restored`)).toMatchObject({ with: { length: 5 }, lacking: [] });

@@ -225,7 +225,7 @@ test("after a rotation, nothing of the thief's works, and both archives can be r
     "production/archive.key.previous\nproduction/former-archives.key\n",
   );
   expect(Buffer.from(`${last.split("base64:")[1]}`, "base64url").toString()).not.toContain(oldCa);
-  const former = `file://${site.archive} ../old.db --archive-key former-archives.key`;
+  const former = `file://${site.archive} ../old.db --archive-key former-archives.key --database main`;
   const moved = await site.shell(`balsa restore ${former} --latest`);
   expect(moved).toMatchObject(refused(/has moved its backup/));
   await site.run(`balsa archive drill && balsa restore ${former} ${/--index \d+/.exec(moved.err)}`);

@@ -88,7 +88,7 @@ export async function requireRestored(
   const path = join(operator.newDirectory("restored"), "app.db");
   // A recovery or a rebuild adds a cluster to the archive, and `restore` then asks for its id.
   const [node] = await settled(operator);
-  const target = ["--latest", "--cluster", `${node?.clusterId}`];
+  const target = ["--latest", "--database", "main", "--cluster", `${node?.clusterId}`];
   const { code, out, err } = await operator.attempt("restore", ...flags, path, ...target);
   expect(code, out + err).toBe(0);
   const file = new Sqlite(path, { readonly: true });
