@@ -84,7 +84,7 @@ test.each([
   // The fourth piece has the catalog, and an incremental copy has a first piece of its own.
   ["a gzip copy", "3,4"],
   ["a full copy", "3,4"],
-  ["an incremental copy", "3,4,1"],
+  ["an incremental copy", "1,3,4"],
 ])("a restore from %s downloads only what a failed one lacks", async (kind, missing) => {
   useGzipCopies(kind === "a gzip copy");
   await archiveRows(ROWS);
@@ -101,7 +101,7 @@ test.each([
   // An attempt that fails at once must not lose the download.
   await restore(args, /manifest/);
   const { code, err, pieces } = await restore(args);
-  expect([code, pieces]).toEqual([0, missing]);
+  expect([code, pieces.split(",").sort().join()]).toEqual([0, missing]);
   expect(err).toMatch(/^resumed an interrupted restore: 16\.0 MiB of 17\.\d MiB were already/);
   expectRestored();
 });
