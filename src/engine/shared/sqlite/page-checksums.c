@@ -408,14 +408,16 @@ static int write_checkpoint(CheckedFile *database, Checkpoint checkpoint) {
   return status;
 }
 
-/*
- * SQLite takes a damaged frame for the end of the WAL, as after a power cut. Returns whether the
- * file has pages of later frames, so that the two together are the result of no commit.
- */
-static int has_lost_frames(CheckedFile *database, Checkpoint *last) {
+/* How a WAL relates to the last checkpoint. With the last two, file and WAL match no commit. */
+typedef enum { INTACT, UNNEEDED, BEHIND_THE_FILE, LOST_FRAMES } WalState;
+
+/* SQLite takes a damaged frame for the end of the WAL, as after a power cut. */
+static WalState state_of_wal(CheckedFile *database) {
+  Checkpoint last;
   IndexHeader index;
-  if (!read_checkpoint(database, last) || index_of(database) == NULL || !copy_index(database, index_of(database), &index)) return 0;
-  return index.salt == last->salt ? index.frames < last->frames : last->witness != 0;
+  if (!read_checkpoint(database, &last) || index_of(database) == NULL || !copy_index(database, index_of(database), &index)) return INTACT;
+  if (index.salt == last.salt ? index.frames >= last.frames : last.witness == 0) return INTACT;
+  return last.witness != 0 ? LOST_FRAMES : index.frames == 0 ? UNNEEDED : BEHIND_THE_FILE;
 }
 
 /* Prevents checkpoints, and the deletion of the WAL. */
@@ -433,7 +435,7 @@ static void record_checkpoint(CheckedFile *database) {
   IndexHeader *shared, index;
   Trailer trailer;
   *checkpoint = last;
-  if (has_lost_frames(database, &last)) return keep_files(database);
+  if (state_of_wal(database) >= BEHIND_THE_FILE) return keep_files(database);
   if (!read_checkpoint(database, &last) || (shared = index_of(database)) == NULL || !copy_index(database, shared, &index)) return;
   *checkpoint = (Checkpoint){1, index.salt, ((uint32_t *)shared)[ATTEMPTED_FRAMES_OFFSET]};
   for (uint32_t frame = index.frames; frame > 0; frame--) {
@@ -448,13 +450,14 @@ static void record_checkpoint(CheckedFile *database) {
  * some.
  */
 static int check_wal(CheckedFile *database) {
-  Checkpoint last;
-  if (!has_lost_frames(database, &last)) return !database->has_checksums || expose_lost_pages(database);
+  const WalState state = state_of_wal(database);
+  if (state == INTACT) return !database->has_checksums || expose_lost_pages(database);
   thread.damage[0] = 0;
   sqlite3_file *wal = database->wal->file;
-  if (last.witness == 0 && wal->pMethods->xTruncate(wal, 0) == SQLITE_OK && wal->pMethods->xSync(wal, SQLITE_SYNC_NORMAL) == SQLITE_OK) {
+  if (state != LOST_FRAMES && wal->pMethods->xTruncate(wal, 0) == SQLITE_OK && wal->pMethods->xSync(wal, SQLITE_SYNC_NORMAL) == SQLITE_OK) {
     /* The next reader finds the index invalid, and rebuilds it. */
     __builtin_memset(index_of(database), 0, 2 * sizeof(IndexHeader));
+    /* The next WAL may get the same salt. */
     return write_checkpoint(database, (Checkpoint){0}) == SQLITE_OK;
   }
   keep_files(database);
@@ -493,7 +496,7 @@ static int read_checked(sqlite3_file *file, void *data, int length, sqlite3_int6
   }
   if (!database->has_checksums) return status;
   if (!database->has_checked_wal && database->wal != NULL) {
-    if (has_lost_frames(database, &(Checkpoint){0})) return report_damage(database->path, 1);
+    if (state_of_wal(database) >= BEHIND_THE_FILE) return report_damage(database->path, 1);
     database->has_checked_wal = 1;
   }
   if (database->damaged == 0) {

@@ -75,8 +75,14 @@ export class FileMonitor {
     const databases = this.#databases;
     const open = databases.all.get(id);
     const files = databases.closed.find(databaseFileName(id));
-    if (open === undefined) return this.quarantineChanged(databases.closed.changed(files));
-    const fault = databases.attempt(id, () => databases.check(open));
+    if (open === undefined) this.quarantineChanged(databases.closed.changed(files));
+    const path = databases.pathOf(id);
+    const fault = databases.attempt(id, () => {
+      if (open !== undefined) return databases.check(open);
+      // A reader may have met a WAL that only the writer can discard.
+      if (databases.quarantines.has(id) || fileSize(`${path}-wal`) === 0) return;
+      if (!withDatabaseFile(path, { timeout: 0 }, checkWal)) throw new WalDamaged();
+    });
     if (fault?.cause === "changed") databases.quarantines.add({ id, ...fault });
   }
 

@@ -326,6 +326,18 @@ test.each([
   expect(found).toBe(expected);
 });
 
+test("a file is intact after the WAL that followed a discarded one has been closed", () => {
+  const writer = create().exec("PRAGMA wal_checkpoint(RESTART); DELETE FROM t WHERE id = 1");
+  commitAndCheckpoint(writer.exec("DELETE FROM t WHERE id > 50"), "a complete");
+  const copy = crashed();
+  truncateSync(`${copy}-wal`, 8 * PAGE);
+  const expected = withDatabaseFile(copy, {}, (file) => {
+    expect(checkWal(file)).toBe(true);
+    return content(file.exec("DELETE FROM t WHERE id = 2"));
+  });
+  expect(contentOf(copy)).toBe(expected);
+});
+
 test.each(["after a crash", "beside the writer"])(
   "another program may complete a partial checkpoint %s",
   (when) => {
