@@ -678,6 +678,21 @@ static void verify_pages(sqlite3_context *context, int count, sqlite3_value **ar
 }
 
 /*
+ * balsa_renew_checksum(before, after, number) returns the trailer for a page that was changed
+ * without SQLite, or NULL if the page had no valid checksum before.
+ */
+static void renew_checksum(sqlite3_context *context, int count, sqlite3_value **args) {
+  const unsigned char *before = sqlite3_value_blob(args[0]), *after = sqlite3_value_blob(args[1]);
+  const int size = sqlite3_value_bytes(args[0]);
+  const uint32_t number = sqlite3_value_int64(args[2]);
+  if (!is_page_size(size) || sqlite3_value_bytes(args[1]) != size) return sqlite3_result_error_code(context, SQLITE_MISUSE);
+  if (trailer_of(before, size).checksum != checksum_of(before, size, number)) return;
+  Trailer trailer = trailer_of(before, size);
+  trailer.checksum = checksum_of(after, size, number);
+  sqlite3_result_blob(context, &trailer, sizeof trailer, SQLITE_TRANSIENT);
+}
+
+/*
  * balsa_is_marked(path) returns whether the first page in a database file has the mark, or NULL if
  * it cannot be read. Unlike other ways to read the file, the VFS keeps the process's locks on it.
  */
@@ -710,6 +725,7 @@ int balsa_checksums_init(sqlite3 *db, char **error, const sqlite3_api_routines *
   sqlite3_create_function(db, "balsa_mark_new_files", 1, SQLITE_UTF8, NULL, mark_new_files, NULL, NULL);
   sqlite3_create_function(db, "balsa_take_damage", 0, SQLITE_UTF8, NULL, take_damage, NULL, NULL);
   sqlite3_create_function(db, "balsa_verify_pages", 5, SQLITE_UTF8, NULL, verify_pages, NULL, NULL);
+  sqlite3_create_function(db, "balsa_renew_checksum", 3, SQLITE_UTF8, NULL, renew_checksum, NULL, NULL);
   sqlite3_create_function(db, "balsa_is_marked", 1, SQLITE_UTF8, NULL, is_file_marked, NULL, NULL);
   return SQLITE_OK_LOAD_PERMANENTLY;
 }
