@@ -171,8 +171,16 @@ export interface SnapshotFiles {
    * later, which may be slow.
    */
   offer(atLeast: LogIndex, id: string | null, done: Completion<OutgoingSnapshot>): void;
-  /** Like `offer`, for the file of one database instead of a pack. */
-  offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void;
+  /**
+   * Like `offer`, for the file of one database instead of a pack.
+   * @param isExact whether it keeps its unused bytes, which a `refresh` would count as changes
+   */
+  offerOne(
+    atLeast: LogIndex,
+    database: string,
+    done: Completion<OutgoingSnapshot>,
+    isExact?: boolean,
+  ): void;
   /**
    * Copies the current file of a database to a path of the caller's, without any checksums.
    * @returns false if the database is out of service

@@ -6,6 +6,7 @@ import type { Archive } from "../archive/archive.ts";
 import type { EntryRange } from "../archive/planner.ts";
 import type { Restored } from "../archive/restore.ts";
 import { type Verification, verifyArchive } from "../archive/verify.ts";
+import { purgeIn } from "../engine/offline/plain-file.ts";
 import { readFileContent } from "../engine/shared/content/content-digest.ts";
 import { countNamed, extractDatabase } from "../engine/shared/copies/export-database.ts";
 import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
@@ -88,6 +89,10 @@ export function drillArchive(task: DrillTask, operation: Operation): Promise<Dri
     const tookMs = Math.round(performance.now() - began);
     await checkAborted(signal);
     onEvent({ kind: "progress", progress: { step: "comparing the copies" } });
+    // The export has had this step too.
+    await withFileWorker({ dir, extensions, signal, isScratch: true }, (worker) =>
+      purgeIn(worker, copy),
+    );
     const differing = differingTables(live, copy, extensions);
     return { restored, comparison: { index, tookMs, differing, others } };
   });

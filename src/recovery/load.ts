@@ -8,6 +8,7 @@ import type { LoadTarget } from "../client/database/load-database.ts";
 import type { Database } from "../client/index.ts";
 import { requestAutoVacuum, vacuumInto } from "../engine/shared/content/whole-file.ts";
 import { addChecksums, suspendChecksums } from "../engine/shared/copies/checksum-files.ts";
+import { eraseUnused } from "../engine/shared/copies/erase-unused.ts";
 import { copySeed } from "../engine/shared/copies/import-database.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
 import { MAIN } from "../model/databases.ts";
@@ -71,6 +72,7 @@ export async function load<T>(
   try {
     await Databases.load(db.databases, target, { signal }, async (expect) => {
       result = await write(path, expect);
+      eraseUnused(path);
       suspendChecksums(path);
       const file = await open(path);
       opened = file;

@@ -162,14 +162,17 @@ test.each([
   await expect(openArchive(url)).rejects.toThrow(damaged);
 });
 
-test("a restored file has no deleted rows, although its base copy has them", async () => {
+test("a restored file or cluster has no deleted rows, although the log has them", async () => {
   const secret = "a deleted secret";
+  await cluster.pass(3_000);
   cluster.write(`INSERT INTO t VALUES (printf('%.9000c', 'x') || '${secret}')`);
   cluster.write("DELETE FROM t WHERE n <> 1");
   await cluster.pass(3_000);
   const { path } = await cluster.restore(LATEST);
   expect(readFileSync(path).includes(secret)).toBe(true);
-  const file = freshPath();
+  const [file, node] = [freshPath(), join(dirname(freshPath()), "node")];
+  expect(await balsa("restore", url, "--latest", "--node", `1=${node}`)).toMatchObject({ code: 0 });
+  expect(readFileSync(join(node, "main.db")).includes(secret)).toBe(false);
   expect(await balsa("restore", url, file, "--latest")).toMatchObject({ code: 0 });
   expect(readFileSync(file).includes(secret)).toBe(false);
 });

@@ -9,7 +9,7 @@ import { Abandoned, type FileWorker } from "../supervisor/children/file-worker-c
 
 /**
  * Runs `makePlain` within a budget. A file whose schema is too costly or cannot be rebuilt only
- * loses Balsa's tables.
+ * loses Balsa's tables and its deleted rows.
  * @returns a warning in that case, or null
  */
 export async function toPlainFile(
@@ -24,6 +24,20 @@ export async function toPlainFile(
   });
   if (!(failure instanceof Abandoned)) return null;
   removeDatabaseFiles(`${path}.rebuilt`);
+  const isPurged = await purgeIn(worker, path);
   makePlainInPlace(path);
-  return `database "${name}" was neither checked nor compacted, so its free pages may hold deleted data: ${failure.reason}`;
+  await worker.run("eraseUnused", path);
+  const rest = isPurged ? "" : ", and its indexes may hold words of deleted rows";
+  return `database "${name}" was neither checked nor compacted${rest}: ${failure.reason}`;
+}
+
+/** Runs `purgeFile` within a budget. @returns false if the schema does not allow that */
+export async function purgeIn(worker: FileWorker, path: string): Promise<boolean> {
+  try {
+    return !((await worker.attempt("purgeFile", path, 2 * fileSize(path))) instanceof Abandoned);
+  } catch (error) {
+    const { code = "" } = error as NodeJS.ErrnoException;
+    if (/^SQLITE_(ERROR|CORRUPT|CONSTRAINT)/.test(code)) return false;
+    throw error;
+  }
 }

@@ -14,7 +14,8 @@ import {
   inspectCatalog,
   makeCopy,
 } from "../shared/copies/copy-databases.ts";
-import { makePlain, stripForSeed } from "../shared/copies/export-database.ts";
+import { eraseUnused } from "../shared/copies/erase-unused.ts";
+import { makePlain, purgeFile, stripForSeed } from "../shared/copies/export-database.ts";
 import { exposePart, readCatalog, readContents } from "../shared/data-dir/pack.ts";
 import { learnNames } from "../shared/sqlite/extension-names.ts";
 import { isMarked } from "../shared/sqlite/page-checksums.ts";
@@ -59,6 +60,8 @@ const JOBS = {
   suspendChecksums,
   isMarked,
   makePlain,
+  purgeFile,
+  eraseUnused,
   stripForSeed,
   rollForward,
   describeRollForward,

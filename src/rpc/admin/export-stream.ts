@@ -57,7 +57,8 @@ export async function serveExport(
           throw why;
         });
     const heartbeat = setInterval(() => call.cancelled || call.write(EMPTY), HEARTBEAT_MS);
-    const whole = () => completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done));
+    const whole = () =>
+      completed<OutgoingSnapshot>((done) => files.offerOne(atLeast, name, done, reserve));
     const refreshed = (id: string) =>
       completed<RefreshedCopy>((done) => files.refresh(id, name, done)).catch(whole);
     copy = await (since === undefined ? whole() : refreshed(since))

@@ -32,6 +32,7 @@ import { openConnection, pageDamage } from "../sqlite/page-checksums.ts";
 import { Catalog, type CatalogRow, catalogPath, databasePath } from "../tables/catalog.ts";
 import { requireChecksums } from "../tables/meta-table.ts";
 import { removeChecksums, suspendChecksums } from "./checksum-files.ts";
+import { eraseUnused } from "./erase-unused.ts";
 
 /** The number of SQLite pages copied per event loop turn. */
 export const COPY_PAGES = 4_096;
@@ -48,6 +49,8 @@ export interface CopyRequest {
   readonly reservedBytes?: number;
   /** Whether a node of release 0.4.0 may get the copy, which must then lack page checksums. */
   readonly isForOldNode?: boolean;
+  /** Whether the copy of one database keeps its unused bytes, so that it can be refreshed. */
+  readonly isExact?: boolean;
 }
 
 /** Makes a copy for another node or the archive. */
@@ -66,9 +69,12 @@ export async function beginCopy({
   database,
   to,
   reservedBytes = 0,
+  isExact = false,
 }: CopyRequest & { database: string }): Promise<CopiedState> {
   await requireSpace(dirname(to), copyBytes(path, database) + reservedBytes);
-  return copyOne(path, database, to);
+  const at = await copyOne(path, database, to);
+  if (at.problem === undefined && !isExact) eraseUnused(to);
+  return at;
 }
 
 export function finishCopy({ at, to }: { at: CopiedState; to: string }): SnapshotManifest {
@@ -79,6 +85,7 @@ export function finishCopy({ at, to }: { at: CopiedState; to: string }): Snapsho
 /** Copies all pages without hashing them, as the starting point for fetching a snapshot. */
 export async function copyAsBase({ path, to }: Pick<CopyRequest, "path" | "to">): Promise<void> {
   await copyDatabase(path, to);
+  eraseUnused(to);
 }
 
 /** The last applied entry, its log time, and the members. */
@@ -109,6 +116,7 @@ export async function packDatabases(
         timeMs = 0,
         problem,
       } = await copyListed(databasePath(path, row.id), row, target, source);
+      if (problem === null) eraseUnused(target);
       if (isForOldNode && problem === null) removeChecksums(target);
       through.index = Math.max(through.index, index);
       through.timeMs = Math.max(through.timeMs, timeMs);
@@ -122,6 +130,7 @@ export async function packDatabases(
       markOrigin(own, at.index);
       new Catalog(own).syncedAll();
     });
+    eraseUnused(part);
     if (isForOldNode) removeChecksums(part);
     const contents = { catalog: moveIntoPack(to, part), databases };
     for (const row of others)

@@ -21,6 +21,8 @@ import { Catalog, catalogPath, databasePath, databasesDirectory } from "../table
 import { decodeSettings } from "../tables/cluster-settings.ts";
 import { removeChecksums } from "./checksum-files.ts";
 import { copyOne } from "./copy-databases.ts";
+import { eraseUnused } from "./erase-unused.ts";
+import { purgeIndexes } from "./purge-indexes.ts";
 
 /**
  * Copies a database of a stopped node.
@@ -158,6 +160,7 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
       database.pragma("foreign_keys = OFF");
       dropOwnTables(database);
       checkIntegrity(database, path);
+      purgeIndexes(database);
       vacuumInto(database, rebuilt);
     });
     renameSync(rebuilt, path);
@@ -166,13 +169,18 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
   }
 }
 
+/** Runs only the step of `makePlain` that removes deleted rows from SQLite's own tables. */
+export function purgeFile(path: string, extensions: readonly Extension[] = []): void {
+  withDatabaseFile(path, { extensions }, purgeIndexes);
+}
+
 /**
  * Removes Balsa's tables from a restored file without rebuilding it, to seed a new cluster. A
  * catalog keeps its lists.
  * @returns the pragma settings that the file had
  */
 export function stripForSeed(path: string): ClusterSettings | null {
-  return withDatabaseFile(path, {}, (database) => {
+  const found = withDatabaseFile(path, {}, (database) => {
     const settings = pragmaSettingsOf(database);
     database.pragma("synchronous = OFF");
     database.pragma("journal_mode = DELETE");
@@ -182,6 +190,8 @@ export function stripForSeed(path: string): ClusterSettings | null {
     dropOwnTables(database);
     return settings;
   });
+  eraseUnused(path);
+  return found;
 }
 
 /**

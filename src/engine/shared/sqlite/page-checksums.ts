@@ -28,6 +28,7 @@ function loadFunctions() {
     verifyPages: prepare<[Buffer, number, number, string, number], Buffer>(
       "verify_pages(?, ?, ?, ?, ?)",
     ),
+    renewChecksum: prepare<[Buffer, Buffer, number], Buffer | null>("renew_checksum(?, ?, ?)"),
     isMarked: prepare<[string], number | null>("is_marked(?)"),
   };
 }
@@ -134,6 +135,21 @@ export function verifyPages(
   stored: number,
 ): void {
   loaded().verifyPages.get(pages, pageBytes, first, path, stored)?.copy(pages);
+}
+
+/**
+ * Updates the checksum of a page that was changed without SQLite, if it had a valid one before.
+ * @param usableBytes the size of the page without its reserved bytes
+ */
+export function renewChecksum(
+  before: Buffer,
+  page: Buffer,
+  number: number,
+  usableBytes: number,
+): void {
+  const trailer = loaded().renewChecksum.get(before, page, number);
+  if (trailer && trailer.length <= page.length - usableBytes)
+    trailer.copy(page, page.length - trailer.length);
 }
 
 /** This thread's last failed check. SQLite's error does not say which page it was. */

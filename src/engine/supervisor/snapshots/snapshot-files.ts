@@ -93,7 +93,7 @@ interface Copy {
   readonly apart: readonly ApartFile[];
   users: number;
   /**
-   * True if the copy must not be offered again: it has been refreshed, or the database has been
+   * True if the copy must not be offered again: it is for a move, or the database has been
    * replaced since, possibly because it contained incorrect data.
    */
   isStale: boolean;
@@ -149,16 +149,24 @@ export class ProcessSnapshotFiles
     notify(this.#offer(atLeast, id, null), done);
   }
 
-  offerOne(atLeast: LogIndex, database: string, done: Completion<OutgoingSnapshot>): void {
-    notify(this.#offer(atLeast, null, database), done);
+  offerOne(
+    atLeast: LogIndex,
+    database: string,
+    done: Completion<OutgoingSnapshot>,
+    isExact = false,
+  ): void {
+    notify(this.#offer(atLeast, null, database, isExact), done);
   }
 
   async #offer(
     atLeast: LogIndex,
     id: string | null,
     database: Copy["database"],
+    isExact = false,
   ): Promise<OutgoingSnapshot> {
-    const current = [...this.#copies].filter((copy) => !copy.isStale && copy.database === database);
+    const current = [...this.#copies].filter(
+      (copy) => !isExact && !copy.isStale && copy.database === database,
+    );
     for (const copy of current) {
       // Prefer the copy that the receiver has already partially fetched.
       if (copy.manifest.id === id && copy.manifest.index >= atLeast) return this.#use(copy);
@@ -170,7 +178,12 @@ export class ProcessSnapshotFiles
       // A small copy need not wait for a large one, if the disk has room for the rest of that too.
       const reservedBytes = other ? this.#options.databaseBytes() - fileSize(other.path) : 0;
       const path = this.#options.directory.outgoing(++this.#copyNumber);
-      const copy = this.#make({ database, to: path, reservedBytes: Math.max(0, reservedBytes) });
+      const copy = this.#make({
+        database,
+        to: path,
+        isExact,
+        reservedBytes: Math.max(0, reservedBytes),
+      });
       this.#making.set(database, { path, copy });
       try {
         return this.#use(await copy);
@@ -182,7 +195,7 @@ export class ProcessSnapshotFiles
     }
     // Each earlier request makes at most one copy, so this recursion ends.
     await other.copy.catch(() => undefined);
-    return this.#offer(atLeast, id, database);
+    return this.#offer(atLeast, id, database, isExact);
   }
 
   async copyTo(database: string, to: string): Promise<boolean> {
@@ -327,7 +340,7 @@ export class ProcessSnapshotFiles
         file,
         apart: listApart(path),
         users: 0,
-        isStale: false,
+        isStale: wanted.isExact === true,
         isReserved: false,
         refresher: null,
         expiry: null,
