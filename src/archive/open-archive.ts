@@ -17,6 +17,7 @@ import { messageOf } from "../std/error-message.ts";
 import { nextTurn } from "../std/timers.ts";
 import { Archive, isClusterId } from "./archive.ts";
 import type { RestoreTarget } from "./coverage.ts";
+import { requireCurrent } from "./departure.ts";
 import { openStore } from "./open-store.ts";
 import { adviseRecheck, requireIntact, restoreDatabase } from "./restore.ts";
 import { REAL_CLOCK } from "./retrying-store.ts";
@@ -103,8 +104,9 @@ export async function listArchives(
  *
  * @throws BalsaError INVALID_ARGUMENT if the target is outside the archive, or a key is missing or
  *   wrong; NO_SUCH_DATABASE if the database did not exist then;
- * REFUSED if required objects are missing or damaged, the archive has forked, or its format or
- * engine differs; INTERNAL if the roll-forward diverges from the cluster's results; UNAVAILABLE if
+ * REFUSED if required objects are missing or damaged, the archive has forked, its format or
+ * engine differs, or the latest state is requested from a location that the cluster has left;
+ * INTERNAL if the roll-forward diverges from the cluster's results; UNAVAILABLE if
  * the archive cannot be read right now, so a retry may help
  */
 export async function openArchive(
@@ -152,6 +154,7 @@ async function restoreMoment(
       `use the "cluster" option to choose one of these clusters: ${ids}`,
     );
   }
+  await requireCurrent(url, archive, target, credentials);
   const extensions = readExtensions(given).map(learnNames);
   const dir = await mkdtemp(join(tmpdir(), "balsa-past-"));
   const close = () => rm(dir, { recursive: true, force: true });

@@ -220,12 +220,13 @@ async function allSteps(machines: Machines, step: Step): Promise<void> {
       leaks.addSecret(`${/balsa_[\w-]+/.exec(url)}`);
       await app.deploy(url);
     };
+    const beforeRotation = new Date().toISOString();
     await type("cp -a production stolen");
     await deploy(await type(`${begin}`));
     await type(`${change}`, "production");
     await deploy(await type(`${distrust}`));
     await type(`${finish}`, "production");
-    await type(`${restore}`);
+    await type(`${restore}`.replace(/(?<=--at )\S+/, beforeRotation));
     await assert.rejects(type("npx balsa user list --context stolen"), /unknown CA/);
     await app.keepsWriting();
   });

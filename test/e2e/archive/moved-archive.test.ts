@@ -3,6 +3,7 @@
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
+import { openArchive } from "../../../src/archive/open-archive.ts";
 import { TestCluster } from "../../../src/testing/cluster.ts";
 import { balsa } from "../../cli/in-process.ts";
 import { temporaryDirectory } from "../../recovery/recorder.ts";
@@ -29,6 +30,7 @@ test("--latest is refused at a location for as long as the cluster has left it",
   await runWith("b", () => hasMark("a"));
   const refused = await latest("a");
   expect(refused).toMatchObject({ code: 1, err: expect.stringContaining(`to "${url("b")}"`) });
+  await expect(openArchive(url("a"))).rejects.toThrow("has moved its backup");
   expect(await latest("b")).toMatchObject({ code: 0 });
   const index = /--index (\d+)/.exec(refused.err)?.[1] ?? "";
   const forced = await balsa(
