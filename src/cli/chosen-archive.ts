@@ -10,6 +10,7 @@ import { failLocally } from "../model/operator.ts";
 import { selectArchive } from "../recovery/select-archive.ts";
 import type { ContextOptions } from "./context.ts";
 import { CliError, EXIT } from "./result.ts";
+import { INTERRUPTIBLE_CLOCK } from "./shutdown.ts";
 
 /** The `--cluster` and `--archive-key` options as parsed by commander. */
 export interface ClusterOption extends Pick<ContextOptions, "savedArchive"> {
@@ -38,7 +39,10 @@ export async function readArchives(
   options: ClusterOption,
 ): Promise<Archive[]> {
   const { archiveKey } = options;
-  return listArchives(archiveUrl(given, options), { archiveKey }).catch(failLocally);
+  const archives = await listArchives(archiveUrl(given, options), { archiveKey }).catch(
+    failLocally,
+  );
+  return archives.map((archive) => archive.with({ retries: INTERRUPTIBLE_CLOCK }));
 }
 
 /** Returns the archive of the given cluster, or the only archive at the URL. */

@@ -31,6 +31,7 @@ import { checkAborted, failLocally, type Operation } from "../model/operator.ts"
 import { DEFAULT_SETTINGS } from "../model/settings.ts";
 import { groupTokens, listUsers } from "../model/users.ts";
 import { invariant } from "../std/invariant.ts";
+import { archiveFor } from "./archive-waits.ts";
 import { checkTarget, followLink, publishDatabase } from "./output-file.ts";
 import { RESTORE_SCRATCH, RESTORED_FILE, withRestoreScratch } from "./restore-scratch.ts";
 import {
@@ -178,7 +179,8 @@ export async function restoreFiles(
   };
   onEvent({ kind: "progress", progress: { step: "reading the archive" } });
   const options = { ...task, copyCheck, path, events };
-  const restored = await restoreDatabase(archive, options).catch(failLocally);
+  const source = archiveFor(archive, { signal, onEvent });
+  const restored = await restoreDatabase(source, options).catch(failLocally);
   for (const warning of restored.warnings) onEvent({ kind: "warning", text: warning });
   onEvent({ kind: "progress", progress: { step: "checking the file" } });
   return restored;

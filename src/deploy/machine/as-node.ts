@@ -7,7 +7,7 @@ import { spawn, spawnSync } from "node:child_process";
 import { once } from "node:events";
 import { dirname, join } from "node:path";
 import { Archive, isClusterId } from "../../archive/archive.ts";
-import { listCopies } from "../../archive/coverage.ts";
+import { listRecentCopies } from "../../archive/coverage.ts";
 import { MOVED } from "../../archive/departure.ts";
 import { ArchiveKeyError } from "../../archive/encryption/archive-keys.ts";
 import { openStore } from "../../archive/open-store.ts";
@@ -145,7 +145,7 @@ export async function requireOwnArchive({ dir, record }: SavedCluster): Promise<
   const store = openStore(record.archive, undefined, join(dir, SAVED_FILES.archiveKey));
   const [cluster] = (await store.folders()).filter(isClusterId);
   try {
-    if (cluster !== undefined) await listCopies(new Archive(store, cluster));
+    if (cluster !== undefined) await listRecentCopies(new Archive(store, cluster), new Map(), 0);
   } catch (error) {
     if (!(error instanceof ArchiveKeyError)) throw error;
     const message =

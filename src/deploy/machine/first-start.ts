@@ -10,6 +10,7 @@ import { formatTime, readRanges } from "../../archive/coverage.ts";
 import { MOVED } from "../../archive/departure.ts";
 import { openStore } from "../../archive/open-store.ts";
 import type { AcceptedRisks } from "../../archive/restore.ts";
+import { REAL_CLOCK } from "../../archive/retrying-store.ts";
 import { readExtensions } from "../../engine/shared/sqlite/extension-files.ts";
 import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import { OperatorError } from "../../model/operator.ts";
@@ -211,7 +212,7 @@ async function periodsOf({
   archives: Archive[];
 }): Promise<Period[]> {
   const periods: Period[] = [];
-  for (const archive of archives) {
+  for (const archive of archives.map((one) => one.with({ retries: REAL_CLOCK }))) {
     const { ranges } = await readRanges(archive);
     const [first, last] = [ranges[0], ranges.at(-1)];
     if (first && last)
