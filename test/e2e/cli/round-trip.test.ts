@@ -118,7 +118,9 @@ const PATHS: readonly Path[] = [
         const lost = [...tables.slice(0, -1), { name: "search", columns: ["body"] }];
         await db.database(name).batch(lost.map((table) => ({ sql: mistakeIn(table) })));
         const names = lost.map((table) => table.name);
-        const flags = ["--yes", "--url", cluster.url, "--"];
+        // Nothing proves that a changed row of a virtual table is still the same.
+        const trust = verb === "UPDATE" ? ["--trust-ids"] : [];
+        const flags = ["--yes", ...trust, "--url", cluster.url, "--"];
         const write = `${db.database(name).seenIndex}`;
         const { code, err } = await balsa("database", "undo", ...flags, name, write, ...names);
         expect(code, err).toBe(0);

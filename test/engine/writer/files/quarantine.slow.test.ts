@@ -3,7 +3,14 @@
  * service.
  */
 
-import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmSync,
+  truncateSync,
+  writeFileSync,
+} from "node:fs";
 import { basename, join } from "node:path";
 import Sqlite from "better-sqlite3";
 import { describe, expect, onTestFinished, test, vi } from "vitest";
@@ -18,6 +25,7 @@ import {
   databasesDirectory,
 } from "../../../../src/engine/shared/tables/catalog.ts";
 import { MetaTable } from "../../../../src/engine/shared/tables/meta-table.ts";
+import { indexOf } from "../../../../src/engine/writer/files/file-faults.ts";
 import { Reinstatement } from "../../../../src/engine/writer/files/reinstatement.ts";
 import type { StateMachine } from "../../../../src/engine/writer/state-machine/state-machine.ts";
 import * as files from "../../../../src/std/files.ts";
@@ -256,6 +264,23 @@ describe("on a follower", () => {
     catchUp(core, leader.log);
     core.checkpoint();
     expect(readdirSync(databasesDirectory(path)).join()).not.toContain("aside");
+  });
+
+  test("a damaged WAL that the file does not need is discarded if a reader meets it first", () => {
+    const { path } = pair();
+    const [file, kept] = [fileOf(path), new Map<string, Buffer>()];
+    withDatabaseFile(file, {}, (other) => {
+      other.exec("PRAGMA user_version = 1; PRAGMA user_version = 0; PRAGMA wal_checkpoint");
+      for (const each of [file, `${file}-wal`]) kept.set(each, readFileSync(each));
+    });
+    for (const [each, bytes] of kept) writeFileSync(each, bytes);
+    truncateSync(`${file}-wal`, 5_000);
+    const read = () => withDatabaseFile(file, { readonly: true }, indexOf);
+    expect(read).toThrow("malformed");
+    const id = Number.parseInt(basename(file), 10);
+    const core = openFaultyCore({ path });
+    core.quarantine([{ id, cause: "corrupt", reason: "a reader has failed", isPageDamage: true }]);
+    expect(read()).toBeGreaterThan(0);
   });
 
   test("a file that comes back is completed from the saved entries, but an outdated one is not", () => {
