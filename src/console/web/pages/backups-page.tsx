@@ -69,7 +69,9 @@ function ArchiveView({ url, ranges, uncheckedFromMs, lagMs, problems }: Archive)
       {ranges.length > 0 && (
         <>
           <dl class="card stats">
-            <Stat label={uncheckedFromMs ? "Oldest copy" : "Earliest moment"}>{formatDate(fromMs)}</Stat>
+            <Stat label={uncheckedFromMs ? "Oldest copy" : "Earliest moment"}>
+              {formatDate(fromMs)}
+            </Stat>
             <Stat label="Latest moment">{formatDate(toMs)}</Stat>
             <Stat label="Archive">
               {lagMs === 0 ? "Up to date" : `${formatDuration(lagMs)} behind`}
