@@ -195,6 +195,9 @@ class WriteMatch {
   readonly #head: Pick<ArchivedWrite, "index" | "timeMs" | "database" | "user">;
   /** How each savepoint around the current step has ended. */
   readonly #endings: LoggedStep["kind"][] = [];
+  /** The rows of all matching steps, and of the largest. */
+  #rows = 0;
+  #largest = 0;
 
   constructor(
     matcher: StatementMatcher,
@@ -221,9 +224,17 @@ class WriteMatch {
     if (first === undefined) return this;
     const matches = this.statements.push(...matching);
     // The statement that changed the most rows is the likeliest mistake.
-    if (this.write !== null && (this.write.changes ?? 0) > (changes ?? 0))
-      this.write = { ...this.write, matches };
-    else this.write = { ...this.#head, ...this.#matcher.show(first), changes, matches };
+    const isLargest = this.write === null || (changes ?? 0) >= this.#largest;
+    this.#largest = Math.max(this.#largest, changes ?? 0);
+    // The log has no count below two.
+    this.#rows += changes ?? 1;
+    this.write = {
+      ...(isLargest
+        ? { ...this.#head, ...this.#matcher.show(first) }
+        : (this.write as ArchivedWrite)),
+      changes: this.#rows > 1 ? this.#rows : undefined,
+      matches,
+    };
     return this;
   }
 }

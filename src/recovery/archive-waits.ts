@@ -4,6 +4,7 @@ import type { Archive } from "../archive/archive.ts";
 import { planRestore, type RestoreTarget } from "../archive/coverage.ts";
 import { REAL_CLOCK } from "../archive/retrying-store.ts";
 import { ProgressDeadline } from "../client/admin/progress-deadline.ts";
+import { RETRY } from "../client/call/retry.ts";
 import type { ConnectOptions } from "../client/index.ts";
 import { BalsaError } from "../model/errors.ts";
 import {
@@ -13,13 +14,14 @@ import {
   type Operation,
   OperatorError,
 } from "../model/operator.ts";
-
 import { sleep } from "../std/timers.ts";
 import { askAdmin } from "./connections.ts";
 
 /** The nodes upload every ten seconds by default. */
 const UPLOAD_WAIT_MS = 15_000;
 const POLL_MS = 500;
+/** How often a flush is repeated after it has lost its leader. */
+const FAILOVERS_MAX = 5;
 const STATUS_POLL_MS = 1_000;
 /** An older target is beyond the archive because the cluster has stopped, or is idle. */
 const RECENT_MS = 3_600_000;
@@ -78,7 +80,7 @@ export async function flushArchive(
   onEvent: OnEvent,
 ): Promise<number | null> {
   const timeMs = Date.now();
-  for (;;) {
+  for (let failovers = 0; ; ) {
     onEvent({ kind: "progress", progress: { step: "waiting for the archive" } });
     try {
       await askAdmin(connection, (admin) => admin.flushArchive(name));
@@ -86,6 +88,10 @@ export async function flushArchive(
     } catch (error) {
       if (!(error instanceof BalsaError)) throw error;
       if (error.facts["archive"] === "behind") continue;
+      if (RETRY[error.code] !== "never" && ++failovers <= FAILOVERS_MAX) {
+        await sleep(POLL_MS);
+        continue;
+      }
       onEvent({ kind: "warning", text: `the latest writes are not archived: ${error.message}` });
       return null;
     }

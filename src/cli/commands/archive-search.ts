@@ -42,7 +42,8 @@ const UNITS_MS: { readonly [unit: string]: number } = { s: 1e3, m: 6e4, h: 36e5,
 const COLUMNS = [right("WRITE"), "TIME", "DATABASE", "USER", right("ROWS"), "SQL"];
 const HELP_END = `
 Example: balsa archive search delete --table orders --since 2h
-ROWS is shown if a request changed more than one row; it excludes triggers and cascades.`;
+ROWS adds up the write's calls that have a matching statement, without triggers and cascades.
+A call counts as at least one row, and a total of one is not shown.`;
 
 export function defineSearch(command: Command, output: Output): void {
   command

@@ -372,7 +372,7 @@ export interface ArchivedWrite {
   /** the matching statement that changed the most rows, or else the first; may be cut */
   readonly sql: string;
   readonly parameters?: string | undefined;
-  /** the rows changed by the request that has this statement, if more than one */
+  /** the rows of the matching requests, each at least one, if more than one */
   readonly changes?: number | undefined;
   /** the number of matching statements */
   readonly matches: number;

@@ -87,6 +87,15 @@ test("a search finds the latest writes by text, table, database and time", async
   ]);
 });
 
+test("a search adds up the rows that a transaction has deleted one at a time", async () => {
+  const shop = await createShop("loop");
+  await shop.transaction(async (tx) => {
+    for (const note of [1, 2, 3]) await tx.prepare("DELETE FROM orders WHERE note = ?").run(note);
+  });
+  const found = await search("delete", "--min-rows", "3", "--database", "loop");
+  expect(found).toMatchObject([{ changes: 3, matches: 3 }]);
+});
+
 test("a search matches whole words, and its advice is for the largest write", async () => {
   const shop = await createShop("words");
   await shop.exec("ALTER TABLE orders ADD deleted_at; ALTER TABLE orders ADD undelete");
