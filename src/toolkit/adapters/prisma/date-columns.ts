@@ -54,6 +54,8 @@ const REFRESH_MS = 10_000;
 const DEADLINE_MS = 2_000;
 /** A smaller table is fast enough without relying on a scan, which can be out of date. */
 const LARGE_ROWS = 1_000;
+/** Limits the total length of the statements that are remembered as unaffected. */
+const UNAFFECTED_LENGTH_MAX = 1_000_000;
 const SCAN_ROWS_PER_QUERY = 50_000;
 /** The time until a scan is repeated, as a multiple of its duration. */
 const SCAN_PAUSE_FACTOR = 500;
@@ -73,7 +75,7 @@ const COLUMNS = `
   WHERE t.schema = 'main' AND t.type = 'table' AND t.name != '_prisma_migrations'
     AND t.name NOT GLOB 'db_*' AND ${IS_DATE}`;
 
-const VIEWS = "SELECT name FROM sqlite_schema WHERE type = 'view'";
+const VIEWS = "SELECT name, sql FROM sqlite_schema WHERE type = 'view'";
 /** A view has no rowid, and may use an index of its tables. */
 const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, 0, NULL, ${IS_DATE} FROM pragma_table_info(?1) c`;
 
@@ -94,6 +96,9 @@ export class DateColumns {
   /** The format that the adapter last wrote to each column, which a scan may have missed. */
   readonly #written = new Map<string, string>();
   #byTable = new Map<string, DateColumn[]>();
+  #views = new Map<string, string>();
+  /** The statements that use no date column under the current sample, and their total length. */
+  #unaffected = { texts: new Set<string>(), length: 0 };
   #refreshAtMs = 0;
 
   constructor(db: Database, option?: TimestampFormat) {
@@ -104,6 +109,25 @@ export class DateColumns {
   of(table: string): readonly DateColumn[] {
     if (performance.now() >= this.#refreshAtMs) void this.refresh();
     return this.#byTable.get(table) ?? [];
+  }
+
+  /** Returns the statement that has created a view. */
+  viewOf(name: string): string | undefined {
+    return this.#views.get(name);
+  }
+
+  isUnaffected(sql: string): boolean {
+    return performance.now() < this.#refreshAtMs && this.#unaffected.texts.has(sql);
+  }
+
+  noteUnaffected(sql: string): void {
+    this.#unaffected.texts.add(sql);
+    this.#unaffected.length += sql.length;
+    if (this.#unaffected.length > UNAFFECTED_LENGTH_MAX) this.#forgetUnaffected();
+  }
+
+  #forgetUnaffected(): void {
+    this.#unaffected = { texts: new Set(), length: 0 };
   }
 
   has(table: string, name: string): boolean {
@@ -205,6 +229,7 @@ export class DateColumns {
     this.#refreshAtMs = performance.now() + REFRESH_MS;
     const columns = await outsideScopes(() => this.#sample()).catch(() => null);
     if (columns === null) return;
+    this.#forgetUnaffected();
     this.#byTable = new Map();
     for (const column of columns)
       this.#byTable.set(column.table, [...(this.#byTable.get(column.table) ?? []), column]);
@@ -231,7 +256,9 @@ export class DateColumns {
         .raw()
         .all([`${view}`])
         .catch(() => []);
-    const views = await Promise.all((await db.prepare(VIEWS).pluck().all()).map(ofView));
+    const definitions = (await db.prepare(VIEWS).raw().all()) as [string, string][];
+    const views = await Promise.all(definitions.map(([name]) => ofView(name)));
+    this.#views = new Map(definitions.map(([name, sql]) => [foldCase(name), sql]));
     for (const row of views.flat() as Found[]) {
       const column = toColumn(row);
       if (row.at(-1) === 1) columns.push(column);

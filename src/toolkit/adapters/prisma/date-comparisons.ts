@@ -27,6 +27,7 @@ type Edit = Fragment & { readonly end: number };
 type Operand = Pick<ColumnReference, "sql" | "column">;
 /** A name, a value, or `coalesce` of those. `instant` is null unless it can be a date. */
 interface Expression extends Edit {
+  readonly start: number;
   readonly instant: Fragment | null;
   /** The date column of each name in it, if that is certain. */
   readonly columns: readonly (DateColumn | undefined)[];
@@ -60,8 +61,8 @@ export class DateComparisons {
   readonly candidates: DateColumn[] = [];
   /** The columns that are left as they are, whose formats must be confirmed first. */
   readonly unconfirmed = new Set<DateColumn>();
-  /** The positions of the tokens that have been replaced. */
-  readonly rewritten = new Set<number>();
+  /** The positions of the tokens that are converted, or left alone because of their formats. */
+  readonly handled = new Set<number>();
   /** False if the parameters for an index would exceed the limit. */
   #hasRoom = true;
   readonly #statement: DateStatement;
@@ -98,7 +99,6 @@ export class DateComparisons {
       if (edit === null) continue;
       text += sql.slice(from, tokens[at]?.start) + edit.sql;
       for (const value of edit.args) args.push(value);
-      for (let one = at; one < edit.end; one += 1) this.rewritten.add(one);
       at = edit.end - 1;
       from = (tokens[at] as Token).end;
     }
@@ -115,7 +115,13 @@ export class DateComparisons {
     if (!BEFORE.has(this.#word(at - 1))) return null;
     // In `SET a = ?, b = ?`, these are assignments.
     if (statement.clauses[at - 1] === "set" && this.#word(at - 1) === ",") return null;
-    return this.#simpleEditAt(at) ?? this.#rows(at);
+    const edit = this.#simpleEditAt(at);
+    if (edit !== null) this.#handle(at, edit.end);
+    return edit ?? this.#rows(at);
+  }
+
+  #handle(start: number, end: number): void {
+    for (let at = start; at < end; at += 1) this.handled.add(at);
   }
 
   #simpleEditAt(at: number): Edit | null {
@@ -145,6 +151,7 @@ export class DateComparisons {
     // Any client's next write adds a date that sorts differently from text with a space.
     if (format === undefined || others.length > 0 || format[0] === " ") return false;
     this.#sorted.set(column, format);
+    this.handled.add(end - 1);
     return true;
   }
 
@@ -205,6 +212,7 @@ export class DateComparisons {
     if (this.#word(end + 1) !== "(" || this.#word(end + 2) !== "select") return null;
     const other = this.#statement.reference(end + 3);
     if (other?.column === undefined || this.#word(other.end) !== "from") return null;
+    this.#handle(end + 3, other.end);
     if (column === other.column && this.#sortsByIndex(left)) return null;
     this.#selected.add(end + 3);
     return { sql: instant(left.sql), args: [], end };
@@ -222,12 +230,12 @@ export class DateComparisons {
     if (isBetween && this.#word(second.end) !== "and") return null;
     const rows = [first, second, ...(isBetween ? [last] : [])].map(({ items }) => items);
     if (rows.some((row) => row.length !== first.items.length)) return null;
-    const converts = first.items.map((_, place) =>
-      this.#needsInstants(
-        rows.flatMap((row) => row[place] ?? []),
-        this.#word(verb),
-      ),
-    );
+    const converts = first.items.map((_, place) => {
+      const compared = rows.flatMap((row) => row[place] ?? []);
+      const treatment = this.#treatmentOf(compared, this.#word(verb));
+      if (treatment !== null) for (const { start, end } of compared) this.#handle(start, end);
+      return treatment === "convert";
+    });
     if (!converts.includes(true)) return null;
     const [left, ...right] = rows.map((row) =>
       listOf(
@@ -243,24 +251,24 @@ export class DateComparisons {
     };
   }
 
-  /** Whether the expressions are dates, unless they share one format and need an index. */
-  #needsInstants(compared: readonly Expression[], operator: string): boolean {
-    if (compared.some(({ instant }) => instant === null)) return false;
+  /** Converts dates, unless they share one format and need an index. Null if they are no dates. */
+  #treatmentOf(compared: readonly Expression[], operator: string): "convert" | "keep" | null {
+    if (compared.some(({ instant }) => instant === null)) return null;
     const hasDate = compared.some(({ args }) => args.some(types.isDate));
     const columns = compared.flatMap((each) => each.columns);
-    if (!columns.every((column) => column !== undefined)) return hasDate;
-    if (columns.length < 2 && !hasDate) return false;
+    if (!columns.every((column) => column !== undefined)) return hasDate ? "convert" : null;
+    if (columns.length < 2 && !hasDate) return null;
     // SQLite builds an index of its own for a join.
     const isJoin = !hasDate && SWAPPED.get(operator) === "=";
-    if (!isJoin && columns.every(({ index }) => index === "none")) return true;
+    if (!isJoin && columns.every(({ index }) => index === "none")) return "convert";
     this.candidates.push(...columns);
     const scans = columns.map((column) => this.#dates.scanned(column));
     const formats = new Set(scans.flatMap((scan) => scan?.formats ?? IRREGULAR));
-    if (formats.size > 1 || formats.has(IRREGULAR)) return true;
-    if (hasDate && !(isUniform(formats) && scans.some((scan) => scan?.isLarge))) return true;
-    if (scans.every((scan) => (scan?.rows ?? 0) <= FEW_ROWS)) return true;
+    if (formats.size > 1 || formats.has(IRREGULAR)) return "convert";
+    if (hasDate && !(isUniform(formats) && scans.some((scan) => scan?.isLarge))) return "convert";
+    if (scans.every((scan) => (scan?.rows ?? 0) <= FEW_ROWS)) return "convert";
     for (const column of columns) this.unconfirmed.add(column);
-    return false;
+    return "keep";
   }
 
   #row(at: number): { readonly items: readonly Expression[]; readonly end: number } | null {
@@ -287,17 +295,18 @@ export class DateComparisons {
       const [value, date] = [values.get(at), this.#date(at)];
       const args = [date === null ? null : BigInt(date)];
       const instant = date !== null || value === null ? { sql: "?", args } : null;
-      return { sql: "?", args: [value], end: at + 1, instant, columns: [] };
+      return { sql: "?", args: [value], start: at, end: at + 1, instant, columns: [] };
     }
     const token = this.#statement.tokens[at];
     if (token?.kind === "number" || token?.kind === "string")
-      return { sql: this.#word(at), args: [], end: at + 1, instant: null, columns: [] };
+      return { sql: this.#word(at), args: [], start: at, end: at + 1, instant: null, columns: [] };
     if (/^(?:coalesce|ifnull)$/.test(this.#word(at)) && this.#word(at + 1) === "(") {
       const { items, end } = this.#list(at + 1) ?? { items: null, end: 0 };
       if (items === null) return null;
       const instants = items.flatMap((item) => item.instant ?? []);
       return {
         ...listOf("coalesce", items),
+        start: at,
         end,
         instant: instants.length === items.length ? listOf("coalesce", instants) : null,
         columns: items.flatMap(({ columns }) => columns),
@@ -306,7 +315,14 @@ export class DateComparisons {
     const found = /^(?:case|exists)$/.test(this.#word(at)) ? null : this.#statement.reference(at);
     if (found === null) return null;
     const { sql, end, column } = found;
-    return { sql, args: [], end, instant: { sql: instant(sql), args: [] }, columns: [column] };
+    return {
+      sql,
+      args: [],
+      start: at,
+      end,
+      instant: { sql: instant(sql), args: [] },
+      columns: [column],
+    };
   }
 
   /** `min(column)` or `max(column)`, compared with dates, as a key, or as Prisma selects it. */

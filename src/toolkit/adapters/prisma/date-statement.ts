@@ -14,6 +14,8 @@ export interface ColumnReference {
   readonly sql: string;
   /** The position of the token after it. */
   readonly end: number;
+  /** The table or view that it belongs to, if a qualifier or its own query determines that. */
+  readonly owner: string | null;
   /** The date column that it names, if that is certain. */
   readonly column: DateColumn | undefined;
   /** The date columns that it may name. */
@@ -22,6 +24,8 @@ export interface ColumnReference {
   readonly isStored: boolean;
   /** Whether it may name the result of a subquery, or an alias. */
   readonly isDerived: boolean;
+  /** Whether it is a sort key that names a computed result column. */
+  readonly isComputed?: boolean;
 }
 
 /** An item of a FROM clause, or the table that a statement writes to. */
@@ -41,6 +45,7 @@ const AFTER_TABLE = words(
   "join left right full inner cross natural on using indexed not where group having window order limit union intersect except",
 );
 const AFTER_SORT_KEY = words("asc desc nulls limit , ) ; ");
+const UNKNOWN = { owner: null, column: undefined };
 
 export function words(text: string): ReadonlySet<string> {
   return new Set(text.split(" "));
@@ -127,6 +132,7 @@ export class DateStatement {
     return {
       sql: this.sql.slice(this.tokens[start]?.start, token.end),
       end: last + 1,
+      owner: owners.length > 0 ? (owner ?? null) : null,
       column: isCertain ? candidates[0] : undefined,
       candidates,
       isStored: owners.length > 0,
@@ -168,7 +174,8 @@ export class DateStatement {
       } else if (at - 1 > start && before !== "." && this.name(at - 1) === name) {
         const found = this.reference(start);
         const isPlain = found?.end === at - (before === "as" ? 2 : 1);
-        return isPlain ? { sql: found.sql, column: found.column } : { column: undefined };
+        if (!isPlain) return { ...UNKNOWN, isComputed: true };
+        return { sql: found.sql, owner: found.owner, column: found.column };
       }
       if (this.word(at) !== ",") break;
       start = at + 1;
@@ -191,18 +198,17 @@ export class DateStatement {
     if (first === undefined || owners.length === 1) return null;
     // These joins can fill a shared column from either table.
     const isMerged = qualifier === null && this.words.some((one) => /^(?:right|full)$/.test(one));
-    if (first.table === null || first.qualifier === null || isMerged) return { column: undefined };
+    if (first.table === null || first.qualifier === null || isMerged) return UNKNOWN;
     const sql = `${quoteName(first.qualifier)}.${quoteName(name)}`;
-    return { sql, column: this.#column(first.table, name) };
+    return { sql, owner: first.table, column: this.#column(first.table, name) };
   }
 
-  /** Returns the date columns of all tables in the statement, or those that a `*` selects. */
-  dateColumns(star?: number): DateColumn[] {
-    const qualifier = star !== undefined && this.word(star - 1) === "." && this.name(star - 2);
+  /** Returns the tables that a `*` selects, with null for a subquery or a table of WITH. */
+  tablesOf(star: number): (string | null)[] {
+    const qualifier = this.word(star - 1) === "." && this.name(star - 2);
     const isSelected = (source: Source) =>
-      star === undefined ||
-      (source.scope === this.#scopes[star] && (!qualifier || source.qualifier === qualifier));
-    return this.#sources.filter(isSelected).flatMap(({ table }) => this.#dates.of(table ?? ""));
+      source.scope === this.#scopes[star] && (!qualifier || source.qualifier === qualifier);
+    return this.#sources.filter(isSelected).map(({ table }) => table);
   }
 
   /** Returns the date columns that an INSERT writes, by their places, or null if it is none. */
@@ -248,6 +254,8 @@ export class DateStatement {
     const [verb, scope] = [this.word(verbAt), this.#scopes[verbAt] ?? -1];
     if (this.word(start) === "(")
       this.#sources.push({ scope, qualifier: this.#aliasAfter(this.closing(start)), table: null });
+    if (this.word(start) === "(" && !/^(?:select|with|values)$/.test(this.word(start + 1)))
+      this.#addTable(start + 1, verbAt);
     const last = this.#lastPart(start);
     const name = this.name(last);
     if (name === null || name === "set") return;

@@ -39,11 +39,11 @@ interface Level {
   term: Term;
 }
 
-const SEPARATORS = words(
+export const SEPARATORS = words(
   ", and or when then else select from where set group having order limit returning values on join union intersect except ;",
 );
-const COMPARISONS = words("< <= > >= = == <> != between in is");
-const DATE_FUNCTIONS = words("date time datetime julianday unixepoch strftime timediff");
+export const COMPARISONS = words("< <= > >= = == <> != between in is");
+export const DATE_FUNCTIONS = words("date time datetime julianday unixepoch strftime timediff");
 const OUTPUTS = words("select returning");
 const KEYS = words("order group");
 

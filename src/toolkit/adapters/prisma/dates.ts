@@ -18,16 +18,11 @@ import {
 import { comparison, DateComparisons, instant } from "./date-comparisons.ts";
 import { DateStatement, type Fragment } from "./date-statement.ts";
 import { type DateTarget, targetsOf } from "./date-targets.ts";
-import { type StoredUse, storedUses, type UseKind } from "./stored-dates.ts";
+import { type StoredUse, storedUses } from "./stored-dates.ts";
 import { toValue } from "./values.ts";
 
-/** What a statement without date parameters must contain to be affected. */
+/** What a statement without date parameters must contain to be rewritten. */
 const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]|\bbetween\b/i;
-/** The same for a raw query, which `storedUses` checks too. */
-const RAW_CANDIDATE =
-  /[<>=]|\b(?:distinct|union|intersect|except|in|is|like|glob|case)\b|\(\s*select|(?:date|time|epoch|day|diff|substr|substring)\s*\(/i;
-/** Prisma qualifies its own tables, and needs only what `DateComparisons` rewrites. */
-const GENERATED = "`main`.`";
 const TWO_USES =
   "a Date in this query is passed to a date function, which needs text, and also meets dates " +
   "that are stored as milliseconds: bind the Date separately for each use";
@@ -80,7 +75,7 @@ export async function executeWithDates<T>(
     if (format === "ms" && target?.isParsed) throw new BalsaError("REFUSED", TWO_USES);
     return format ? spelled(value as Date, format) : toValue(value, dates.option ?? "iso8601");
   });
-  const checked = uses.length > 0 ? Promise.all(uses.map((use) => checkUse(use, dates))) : null;
+  const checked = uses.length > 0 ? checkUses(uses, dates) : null;
   if (checked !== null && routeOf(query.sql) !== "read") {
     if (dates.pending === null) dates.hold(checked);
     await checked;
@@ -99,46 +94,50 @@ export async function executeWithDates<T>(
 function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
   const noTargets = new Map<unknown, DateTarget>();
   const none = { query: given, targets: noTargets, candidates: [], unconfirmed: [], uses: [] };
-  const isRaw = !given.sql.includes(GENERATED);
-  const mayChange = given.args.some(types.isDate) || CANDIDATE.test(given.sql);
-  if (!mayChange && !(isRaw && RAW_CANDIDATE.test(given.sql))) return none;
+  const hasDate = given.args.some(types.isDate);
+  if (!hasDate && dates.isUnaffected(given.sql)) return none;
   const statement = new DateStatement(given, dates);
-  if (!statement.isUnderstood || /^(?:create|alter)$/.test(statement.word(0))) return none;
+  const [verb, kind] = statement.words;
+  const isCopy = verb === "create" && kind === "table" && statement.words.includes("select");
+  if (/^(?:create|alter|drop|pragma)$/.test(verb ?? "") && !isCopy) return none;
+  const isEditable = statement.isUnderstood && !isCopy;
+  const mayChange = isEditable && (hasDate || CANDIDATE.test(given.sql));
   const isRead = routeOf(given.sql) === "read";
   const comparisons = new DateComparisons(statement, dates, maySortByIndex && isRead);
   const query = (mayChange && comparisons.rewrite()) || given;
-  const targets = query.args.some(types.isDate) ? targetsOf(statement) : noTargets;
-  const { candidates, unconfirmed, rewritten } = comparisons;
-  const uses = isRaw ? storedUses(statement, rewritten) : [];
+  const targets = isEditable && query.args.some(types.isDate) ? targetsOf(statement) : noTargets;
+  const { candidates, unconfirmed, handled } = comparisons;
+  const uses = storedUses(statement, dates, handled);
+  if (!mayChange && uses.length === 0) dates.noteUnaffected(given.sql);
   return { query, targets, candidates, unconfirmed: [...unconfirmed], uses };
 }
 
-/** @throws BalsaError REFUSED if the operation would confuse the stored formats */
-async function checkUse({ columns, kind }: StoredUse, dates: DateColumns): Promise<void> {
-  const isMixed = (found: readonly (readonly string[])[]) => areConfused(found.flat(), kind);
-  if (!isMixed(await Promise.all(columns.map((column) => dates.recentFormats(column))))) return;
-  const found = await Promise.all(columns.map((column) => dates.scanFormats(column)));
-  // The dates have been converted since the sample.
-  if (!isMixed(found)) return dates.refresh();
-  throw severalFormats(
-    "this query would compare, sort or compute with dates that are stored in several formats: " +
-      "compare the column with a Date, sort by its own name, tell the formats apart with typeof()",
-    columns,
-    (column) => found[columns.indexOf(column)] ?? [],
-  );
-}
-
-/** Whether an operation would treat the same instant differently in these formats. */
-function areConfused(formats: readonly string[], kind: UseKind): boolean {
-  const classOf = (format: string): string | null => {
-    if (format === "ms" || kind === "spelled") return format;
-    if (kind === "parsed") return "text";
-    if (kind === "day" || format === IRREGULAR) return format === IRREGULAR ? format : "text";
-    // A day sorts like its midnight, and a "Z" after the seconds sorts after any fraction.
-    if (format === "10") return formats.includes("ms") ? "text" : null;
-    return format.endsWith("20") ? format : format.slice(0, 1);
+/** @throws BalsaError REFUSED if a use would confuse the stored formats */
+async function checkUses(uses: readonly StoredUse[], dates: DateColumns): Promise<void> {
+  const formats = new Map<DateColumn, readonly string[]>();
+  const formatsOf = (column: DateColumn) => formats.get(column) ?? [];
+  const isMixed = ({ columns, isParsed }: StoredUse) => {
+    const found = [...columns].flatMap(formatsOf);
+    return new Set(isParsed ? found.map((format) => `${format === "ms"}`) : found).size > 1;
   };
-  return new Set(formats.flatMap((format) => classOf(format) ?? [])).size > 1;
+  const columnsOf = (some: readonly StoredUse[]) => [
+    ...new Set(some.flatMap(({ columns }) => [...columns])),
+  ];
+  const findMixed = async (some: readonly StoredUse[], read: "recentFormats" | "scanFormats") => {
+    await Promise.all(columnsOf(some).map(async (one) => formats.set(one, await dates[read](one))));
+    return some.filter(isMixed);
+  };
+  const suspects = await findMixed(uses, "recentFormats");
+  if (suspects.length === 0) return;
+  const mixed = await findMixed(suspects, "scanFormats");
+  // The dates have been converted since the sample.
+  if (mixed.length === 0) return dates.refresh();
+  throw severalFormats(
+    "this query, or a view that it reads, depends on dates that are stored in several formats: " +
+      "compare the column itself with a Date, sort by its own name",
+    columnsOf(mixed),
+    formatsOf,
+  );
 }
 
 /** Finds the format for each target that dates meet as they are. Returns null if there is none. */

@@ -1,281 +1,334 @@
 /**
- * Finds where a raw query still depends on the stored values of dates after `DateComparisons` has
- * rewritten it. It follows each date column through aliases, subqueries and conditions.
+ * Finds where a statement, or a view that it reads, depends on how dates are stored. Every use of a
+ * date column does, unless `DateComparisons` has handled it or `#isSafe` allows it.
  */
 
-import type { DateColumn } from "./date-columns.ts";
-import { BEFORE, type DateStatement, words } from "./date-statement.ts";
+import type { DateColumn, DateColumns } from "./date-columns.ts";
+import { instant } from "./date-comparisons.ts";
+import { BEFORE, DateStatement, words } from "./date-statement.ts";
+import { COMPARISONS, DATE_FUNCTIONS, SEPARATORS } from "./date-targets.ts";
 
-/** An operation on stored values. */
+/** Columns that must have one format between them. */
 export interface StoredUse {
-  readonly columns: readonly DateColumn[];
-  readonly kind: UseKind;
+  readonly columns: Set<DateColumn>;
+  /** Whether a date function receives them, which accepts text in any format. */
+  readonly isParsed: boolean;
 }
 
-/**
- * What an operation relies on, from least to most: that SQLite can parse each value, that each
- * begins with its day in UTC, that they sort like their instants, or that all are spelled alike.
- */
-const KINDS = ["parsed", "day", "sorted", "spelled"] as const;
-export type UseKind = (typeof KINDS)[number];
+/** The date columns that each name can stand for. */
+type Names = Map<string, Set<DateColumn>>;
 
-/** The tokens from `start` up to `end`. */
-interface Span {
-  readonly start: number;
-  readonly end: number;
+const COMPOUND = words("union intersect except");
+const OPERATORS = words("like glob regexp match escape distinct all case");
+const INSTANT = instant("x").match(/[\w']+|\S/g) ?? [];
+
+/** @param handled the positions of the tokens that `DateComparisons` has dealt with */
+export function storedUses(
+  statement: DateStatement,
+  dates: DateColumns,
+  handled: ReadonlySet<number>,
+): StoredUse[] {
+  return new Uses(statement, dates, handled, []).all;
 }
 
-/** A SELECT, or a compound of several. */
-interface Query {
-  /** The positions of its tokens outside any further parentheses. */
-  readonly level: readonly number[];
-  /** The result columns of each SELECT. */
-  readonly arms: readonly (readonly Span[])[];
-}
-
-const COMPARISONS = words("< <= > >= = == <> != between in is like glob");
-const ARITHMETIC = words("+ - * / %");
-const ORDERING_CALLS = words("min max nullif");
-const PARSING_CALLS = words(
-  "date time datetime julianday unixepoch strftime timediff substr substring",
-);
-const PASSING_CALLS = words("cast coalesce ifnull iif if lag lead first_value last_value");
-const AFTER_KEY = words("asc desc nulls limit having order rows range groups , ) ; ");
-/** Text up to the length of a day, or a pattern that begins with such text. */
-const DAY_OR_LESS = /^.{0,10}[%*]?$/s;
-
-/** @param rewritten the positions of the tokens that the rewrite has replaced */
-export function storedUses(statement: DateStatement, rewritten: ReadonlySet<number>): StoredUse[] {
-  // Such a query deals with the formats itself.
-  if (statement.words.includes("typeof")) return [];
-  return new Flow(statement, rewritten).find();
-}
-
-class Flow {
+class Uses {
+  readonly all: StoredUse[] = [];
   readonly #statement: DateStatement;
-  readonly #rewritten: ReadonlySet<number>;
-  /** The position of the parenthesis around each token, or -1. */
+  readonly #isView: boolean;
+  /** The position of the parenthesis or CASE around each token, or -1. */
   readonly #openers: number[] = [];
-  /** The positions of the tokens with each name. */
-  readonly #places = new Map<string | null, number[]>();
-  /** By the position of the operator, function or key. */
-  readonly #uses = new Map<number, StoredUse>();
-  readonly #visited = new Set<string>();
-  /** By the position of the parenthesis around them, or -1. */
-  readonly #queries = new Map<number, Query>();
+  /** The positions of the tokens directly inside each of those. */
+  readonly #levels = new Map<number, number[]>([[-1, []]]);
+  /** The columns of each table and view that the statement mentions. */
+  readonly #tables = new Map<string, Names>();
+  /** The result columns of all of its queries. */
+  readonly #results: Names = new Map();
+  readonly #uses = new Map<string, StoredUse>();
+  #hasNewResults = true;
 
-  constructor(statement: DateStatement, rewritten: ReadonlySet<number>) {
+  /** @param views the views that have led to this statement, ending with its own */
+  constructor(
+    statement: DateStatement,
+    dates: DateColumns,
+    handled: ReadonlySet<number>,
+    views: readonly string[],
+  ) {
     this.#statement = statement;
-    this.#rewritten = rewritten;
+    this.#isView = views.length > 0;
     const open = [-1];
     for (const [at, word] of statement.words.entries()) {
-      if (word === ")") open.pop();
+      const isInCase = this.#word(open.at(-1) ?? -1) === "case";
+      if (word === ")" || (word === "end" && isInCase)) open.pop();
       this.#openers.push(open.at(-1) ?? -1);
-      if (word === "(") open.push(at);
-      const name = statement.name(at);
-      if (name !== null)
-        this.#places
-          .set(name, this.#places.get(name) ?? [])
-          .get(name)
-          ?.push(at);
+      this.#levels.get(open.at(-1) ?? -1)?.push(at);
+      if (word === "(" || word === "case") {
+        open.push(at);
+        this.#levels.set(at, []);
+      } else if (this.#mayBeTable(at)) this.#addTable(at, dates, views);
     }
+    const tables = [...this.#tables.values()].filter(({ size }) => size > 0);
+    const everyName = () => [...tables, this.#results].flatMap((names) => [...names.keys()]);
+    while (tables.length > 0 && this.#hasNewResults) {
+      this.#hasNewResults = false;
+      for (let at = 0; at < statement.words.length; at += 1) {
+        const name = statement.name(at) ?? "";
+        const isDate = this.#results.has(name) || tables.some((names) => names.has(name));
+        if (this.#word(at) === "iif") at += this.#instantAt(at);
+        else if (this.#word(at) === "*") this.#visitStar(at);
+        else if (this.#word(at) === "natural") this.#join(everyName());
+        else if (this.#word(at) === "in" && this.#word(at + 1) !== "(") this.#join(everyName());
+        else if (isDate && !handled.has(at)) this.#visitName(at, name);
+      }
+    }
+    this.all.push(...this.#uses.values());
   }
 
-  find(): StoredUse[] {
-    const statement = this.#statement;
-    const names = new Set(statement.dateColumns().map(({ name }) => name));
-    for (let at = 0; names.size > 0 && at < statement.words.length; at += 1) {
-      if (this.#word(at) === "*" && /^(?:select|distinct|all|,|\.)$/.test(this.#word(at - 1)))
-        for (const column of statement.dateColumns(at)) this.#select(at, column, true);
-      if (!names.has(statement.name(at) ?? "")) continue;
-      const found = this.#referenceTo(at);
-      if (found?.column !== undefined) this.#follow(found, found.column);
-    }
-    return [...this.#uses.values()];
+  #mayBeTable(at: number): boolean {
+    const isColumn = this.#word(at - 1) === "." && this.#statement.name(at - 2) !== "main";
+    return !isColumn && this.#statement.clauses[at] !== "select";
   }
 
-  /** Returns the reference that ends with this name, unless it is an alias or was rewritten. */
-  #referenceTo(at: number) {
+  #addTable(at: number, dates: DateColumns, views: readonly string[]): void {
+    const table = this.#statement.name(at);
+    if (table === null || this.#tables.has(table) || views.includes(table)) return;
+    const sql = dates.viewOf(table);
+    const names: Names = new Map(dates.of(table).map((one) => [one.name, new Set([one])]));
+    this.#tables.set(table, names);
+    if (sql === undefined) return;
+    const body = new DateStatement({ sql, args: [] }, dates);
+    const view = new Uses(body, dates, new Set(), [...views, table]);
+    for (const [name, columns] of view.#results) names.set(name, columns);
+    this.all.push(...view.all);
+  }
+
+  /** Returns the number of further tokens if they spell `instant`, as a conversion does, or 0. */
+  #instantAt(at: number): number {
+    const isSame = (word: string, place: number) =>
+      this.#word(at + place) === (word === "x" ? this.#word(at + 4) : word);
+    return INSTANT.every(isSame) ? INSTANT.length - 1 : 0;
+  }
+
+  #visitName(at: number, name: string): void {
     let start = at;
     while (this.#word(start - 1) === ".") start -= 2;
-    const isSkipped = this.#rewritten.has(at) || this.#word(at - 1) === "as";
-    const found = isSkipped ? null : this.#statement.reference(start);
-    return found?.end === at + 1 ? { ...found, start } : null;
+    const found = this.#statement.reference(start);
+    if (found?.end !== at + 1 || this.#isDeclared(at)) return;
+    const opener = this.#opener(at);
+    if (this.#word(opener - 1) === "using") this.#join([name]);
+    const inTable = (table = "") => [...(this.#tables.get(table)?.get(name) ?? [])];
+    const isCompoundKey = this.#clause(at) === "order" && this.#arms(opener).length > 1;
+    const columns = [
+      ...inTable(found.owner ?? found.column?.table),
+      ...(found.owner === null || isCompoundKey ? (this.#results.get(name) ?? []) : []),
+    ];
+    const isAmbiguous = found.owner === null && !found.isComputed;
+    const possible = isAmbiguous ? [...this.#tables.keys()].flatMap(inTable) : [];
+    this.#visit(start, at + 1, columns, possible);
   }
 
-  /** Follows an expression whose value can be a stored value of the column. */
-  #follow({ start, end }: Span, column: DateColumn): void {
-    if (!this.#isNew(`${start} ${end}`, column) || this.#statement.isAssignment(start)) return;
-    const verb = end + Number(this.#word(end) === "not");
-    const [before, after] = [this.#word(start - 1), this.#word(verb)];
-    const [opener, clause] = [this.#openers[start] ?? -1, this.#statement.clauses[start - 1]];
-    const call = this.#word(opener - 1);
-    if (this.#statement.isAssignment(start - 2) && !ARITHMETIC.has(after)) return;
-    const operator = this.#operatorBefore(start);
-    if (ARITHMETIC.has(before) || ARITHMETIC.has(after)) this.#use(start, column, "parsed");
-    else if (COMPARISONS.has(after)) this.#compareWithRight(verb, column);
-    else if (operator !== null) this.#compareWithLeft(operator, column);
-    else if (before === "case") this.#use(start, column, "spelled");
-    else if (/^(?:isnull|notnull|null|\|\|)$/.test(after) || before === "||") return;
-    else if (before === "then" || before === "else") this.#follow(this.#caseAround(start), column);
-    else if (!/^(?:select|distinct|all|by|,|\()$/.test(before)) return;
-    else if (clause === "select") this.#select(start, column, false);
-    else if (before === "by" || before === "distinct" || clause === "order" || clause === "group") {
-      if (AFTER_KEY.has(after)) this.#use(start, column, "sorted");
-    } else if (clause !== "" || opener < 0) return;
-    else if (ORDERING_CALLS.has(call)) this.#use(opener, column, "sorted");
-    else if (PARSING_CALLS.has(call)) this.#use(start, column, "parsed");
-    else if (PASSING_CALLS.has(call)) this.#follow(this.#group(opener, 1), column);
-    else if (this.#statement.name(opener - 1) === null || BEFORE.has(call) || COMPARISONS.has(call))
-      this.#follow(this.#group(opener, 0), column);
+  #visitStar(at: number): void {
+    if (!/^(?:select|distinct|all|,|\.)$/.test(this.#word(at - 1))) return;
+    if (this.#clause(at) !== "select") return;
+    for (const [place, table] of this.#statement.tablesOf(at).entries())
+      for (const [name, columns] of (table === null ? this.#results : this.#tables.get(table)) ??
+        [])
+        if (this.#passes(at)) this.#name(name, columns);
+        else this.#use(`${this.#opener(at)} ${place} ${name}`, columns);
   }
 
-  /** Follows a result column, which may be one of those of `*`, to the places that refer to it. */
-  #select(at: number, column: DateColumn, isStar: boolean): void {
+  /** Records the columns that USING, NATURAL or `IN table` may compare. */
+  #join(names: readonly string[]): void {
+    for (const table of [...this.#tables.values(), this.#results])
+      for (const name of names) this.#use(`join ${name}`, table.get(name) ?? []);
+  }
+
+  /** Whether the name is an alias, a column to be written, or in a list of a table's columns. */
+  #isDeclared(at: number): boolean {
     const statement = this.#statement;
-    const opener = this.#openers[at] ?? -1;
-    const { level, arms } = this.#query(opener);
-    const isOwn = ({ start, end }: Span) => start <= at && at < end;
-    const items = arms.find((arm) => arm.some(isOwn)) ?? [];
-    const place = items.findIndex(isOwn) + (isStar ? column.position : 0);
-    if (!this.#isNew(`${opener} ${place} ${isStar} result`, column)) return;
-    for (const key of level) {
-      const isKey = /^(?:order|group)$/.test(statement.clauses[key] ?? "");
-      const isWhole = /^(?:by|,)$/.test(this.#word(key - 1)) && AFTER_KEY.has(this.#word(key + 1));
-      if (isKey && isWhole && this.#word(key) === `${place + 1}`) this.#use(key, column, "sorted");
+    const [before, opener] = [this.#word(at - 1), this.#opener(at)];
+    const followsOperand =
+      statement.tokens[at - 1]?.kind === "operator"
+        ? before === ")"
+        : ![SEPARATORS, BEFORE, COMPARISONS, OPERATORS].some((set) => set.has(before));
+    if (followsOperand || statement.isAssignment(at)) return true;
+    if (this.#word(opener) !== "(" || statement.clauses[at] !== "") return false;
+    let table = opener - (this.#word(opener - 2) === "as" ? 3 : 1);
+    if (this.#word(table - 1) === ".") table -= 2;
+    if (this.#word(opener - 1) === "conflict" || this.#word(table - 1) === "into") return true;
+    const after = statement.closing(opener) + 1;
+    return /^as (?:\(|not|materialized|select|with)$/.test(this.#text(after, after + 2));
+  }
+
+  /** @param possible the columns that an ambiguous name may also stand for */
+  #visit(start: number, end: number, columns: DateColumn[], possible: DateColumn[]): void {
+    const opener = this.#opener(start);
+    const isArgument = /^[(,]$/.test(this.#word(start - 1)) && /^[),]$/.test(this.#word(end));
+    const isWhole = start === opener + 1 && this.#word(end) === ")";
+    const isSelected =
+      this.#text(opener, start) === "( select" && this.#word(end) === "from" && this.#passes(start);
+    if (isWhole ? BEFORE.has(this.#word(opener - 1)) : isSelected && this.#isScalar(opener)) {
+      this.#visit(opener, this.#statement.closing(opener) + 1, columns, possible);
+      return;
     }
-    if (items.length === 1 && !isStar) {
-      const set = level.find((one) => this.#removesDuplicates(one));
-      if (set !== undefined) this.#use(set, column, "sorted");
-      if (opener >= 0) this.#follow(this.#group(opener, 0), column);
-    }
-    const lasts = arms.flatMap((arm) => (arm[place] ? arm[place].end - 1 : []));
-    // In `WITH name (a, b) AS (…)`, the list names the columns.
-    if (this.#word(opener - 1) === "as" && this.#word(opener - 2) === ")")
-      lasts.push((this.#openers[opener - 3] ?? -1) + 1 + 2 * place);
-    const names = isStar ? [column.name] : lasts.map((last) => statement.name(last));
-    for (const use of [...new Set(names)].flatMap((name) => this.#places.get(name) ?? [])) {
-      const found = this.#referenceTo(use);
-      if (found === null) continue;
-      // A sort key of a compound query names the result of all of its parts.
-      const isResult = this.#openers[use] === opener && statement.clauses[use] === "order";
-      const isStored = found.column !== undefined || (!found.isDerived && !found.candidates[0]);
-      if ((isResult && arms.length > 1) || !isStored) this.#follow(found, column);
+    const isParsed = isArgument && DATE_FUNCTIONS.has(this.#word(opener - 1));
+    if (!this.#isSafe(start, end))
+      for (const column of [...columns, ...possible])
+        this.#use(`${column.table}.${column.name}`, [column], isParsed);
+    if (!this.#ignoresValue(start, end)) this.#follow(start, columns);
+  }
+
+  /** Whether the operand is a plain result column, is copied, or has no effect by its value. */
+  #isSafe(start: number, end: number): boolean {
+    if (this.#ignoresValue(start, end)) return true;
+    const after = end + Number(this.#word(end) === "as");
+    const next = after + Number(this.#isAlias(after));
+    const isLast = /^(?:[,;)]|from|where|returning|union|)$/.test(this.#word(next));
+    if (!isLast || this.#word(this.#opener(start)) === "case") return false;
+    if (this.#statement.isAssignment(start - 2)) return true;
+    if (!/^(?:select|all|returning|,)$/.test(this.#word(start - 1))) return false;
+    if (this.#clause(start) === "returning") return true;
+    const isResult = this.#clause(start) === "select" && !this.#isScalar(this.#opener(start));
+    return isResult && this.#passes(start);
+  }
+
+  #isAlias(at: number): boolean {
+    const isNamed = this.#statement.name(at) !== null;
+    return isNamed && !SEPARATORS.has(this.#word(at));
+  }
+
+  #ignoresValue(start: number, end: number): boolean {
+    if (/^(?:count|typeof) \($/.test(this.#text(start - 2, start))) return this.#word(end) === ")";
+    const isTest = /^(?:is |is not |not |is|not)null\b/.test(this.#text(end, end + 3));
+    return isTest && BEFORE.has(this.#word(start - 1));
+  }
+
+  /** Follows a value outwards, to its names as a result, or to where other columns can meet it. */
+  #follow(at: number, columns: DateColumn[]): void {
+    const [opener, clause] = [this.#opener(at), this.#clause(at)];
+    const [call, term] = [this.#word(opener - 1), this.#term(at)];
+    const compares = (one: number) => COMPARISONS.has(this.#word(one)) || this.#word(one) === "-";
+    const isCopy = this.#statement.isAssignment(term[0] ?? 0);
+    if (term.slice(isCopy ? 2 : 0).some(compares)) this.#use(`${term[0]}`, columns);
+    else if (this.#word(opener) === "case") this.#follow(opener, columns);
+    else if (clause === "order" || clause === "group") this.#use(`${term[0]}`, columns);
+    else if (clause === "select") this.#select(at, columns);
+    else if (opener < 0 || clause !== "") return;
+    else if (DATE_FUNCTIONS.has(call)) this.#use(`${term[0]}`, columns, true);
+    else {
+      if (/^(?:min|max|nullif)$/.test(call)) this.#use(`(${opener}`, columns);
+      this.#follow(opener, columns);
     }
   }
 
-  #query(opener: number): Query {
-    let query = this.#queries.get(opener);
-    if (query === undefined) {
-      const level = this.#openers.flatMap((own, at) => (own === opener ? at : []));
-      const arms = level.filter((at) => this.#word(at) === "select").map((at) => this.#items(at));
-      query = { level, arms };
-      this.#queries.set(opener, query);
+  #select(at: number, columns: DateColumn[]): void {
+    const opener = this.#opener(at);
+    const place = this.#placeOf(at);
+    if (!this.#passes(at)) this.#use(`${opener} ${place}`, columns);
+    if (this.#isScalar(opener)) this.#follow(opener, columns);
+    const list = this.#columnList(opener);
+    const lasts = this.#arms(opener).map((items) => items[place]?.at(-1) ?? -1);
+    for (const last of list === null ? lasts : [list + 1 + 2 * place])
+      this.#name(this.#statement.name(last), columns);
+  }
+
+  /** Whether a query returns this result column under a known name, and does not compare it. */
+  #passes(at: number): boolean {
+    const opener = this.#opener(at);
+    if (this.#word(opener - 1) === "exists" && this.#arms(opener).length === 1) return true;
+    const [level, arms] = [this.#levels.get(opener) ?? [], this.#arms(opener)];
+    const hasStar = arms.flat().some((item) => this.#word(item.at(-1) ?? -1) === "*");
+    const isFinal = opener < 0 && !this.#isView && !level.some((i) => this.#word(i) === "order");
+    const isRenamed = this.#columnList(opener) !== null || (arms.length > 1 && !isFinal);
+    if (hasStar && isRenamed) return false;
+    if (this.#word(at) === "*" && this.#isScalar(opener)) return false;
+    const ordinal = `${this.#placeOf(at) + 1}`;
+    return !level.some((one) => {
+      const [word, before] = [this.#word(one), this.#word(one - 1)];
+      if (COMPOUND.has(word)) return this.#word(one + 1) !== "all";
+      if (word === "distinct") return before === "select";
+      if (!/^(?:order|group)$/.test(this.#clause(one)) || !/^(?:by|,)$/.test(before)) return false;
+      const key = /^[(+ ]*(\d+)/.exec(this.#text(one, one + 4))?.[1];
+      return key !== undefined && (hasStar || key === ordinal);
+    });
+  }
+
+  /** Whether the parenthesis has a query whose result is a value or a list, and not a table. */
+  #isScalar(opener: number): boolean {
+    const before = this.#word(opener - 1);
+    if (before === "from") return this.#word(opener - 2) === "distinct";
+    if (before === ",") return this.#clause(opener) !== "from";
+    return opener >= 0 && !/^(?:join|as|materialized|exists)$/.test(before);
+  }
+
+  /** Returns the position of the list in `name (a, b) AS query`, or null. */
+  #columnList(opener: number): number | null {
+    let as = opener >= 0 ? opener - 1 : this.#isView ? this.#statement.words.indexOf("as") : -1;
+    while (/^(?:not|materialized)$/.test(this.#word(as))) as -= 1;
+    return this.#text(as - 1, as + 1) === ") as" ? this.#opener(as - 2) : null;
+  }
+
+  /** Returns the tokens of each result column, for each SELECT of a compound query. */
+  #arms(opener: number): number[][][] {
+    const arms: number[][][] = [];
+    for (const at of this.#levels.get(opener) ?? []) {
+      const word = this.#word(at);
+      if (word === "select") arms.push([[]]);
+      else if (this.#clause(at) !== "select" || COMPOUND.has(word) || word === "all") continue;
+      else if (word === ",") arms.at(-1)?.push([]);
+      else arms.at(-1)?.at(-1)?.push(at);
     }
-    return query;
+    return arms;
   }
 
-  #isNew(place: string, { table, name }: DateColumn): boolean {
-    const { size } = this.#visited;
-    return this.#visited.add(`${place} ${table}.${name}`).size > size;
+  #placeOf(at: number): number {
+    const places = this.#arms(this.#opener(at)).map((items) =>
+      items.findIndex((item) => item.includes(at)),
+    );
+    return Math.max(...places);
   }
 
-  #removesDuplicates(at: number): boolean {
-    const word = this.#word(at);
-    if (word === "union") return this.#word(at + 1) !== "all";
-    return word === "distinct"
-      ? this.#word(at - 1) === "select"
-      : /^(?:intersect|except)$/.test(word);
-  }
-
-  /** Returns the result columns of a SELECT. */
-  #items(select: number): Span[] {
-    const items: Span[] = [];
-    for (let [start, at] = [select + 1, select + 1]; ; at += 1) {
-      const opener = this.#openers[at] ?? -2;
-      if (opener > select) continue;
-      const isInList = opener === this.#openers[select] && this.#statement.clauses[at] === "select";
-      const isLast = this.#word(at) !== "(" && !isInList;
-      if (isLast || /^(?:,|union|intersect|except)$/.test(this.#word(at))) {
-        items.push({ start, end: at });
-        if (this.#word(at) !== ",") return items;
-        start = at + 1;
+  /** Returns the tokens around this one, up to a comma, a logical operator or a clause. */
+  #term(at: number): number[] {
+    let [term, awaitsAnd]: [number[], boolean] = [[], false];
+    for (const one of this.#levels.get(this.#opener(at)) ?? []) {
+      const word = this.#word(one);
+      if (word === "between" || (word === "and" && awaitsAnd)) awaitsAnd = word === "between";
+      else if (SEPARATORS.has(word) && this.#word(one - 1) !== "distinct") {
+        if (one > at) break;
+        term = [];
+        continue;
       }
+      term.push(one);
     }
+    return term;
   }
 
-  /** Returns a parenthesis, with `extra` tokens before it. */
-  #group(opener: number, extra: number): Span {
-    return { start: opener - extra, end: this.#statement.closing(opener) + 1 };
+  #name(name: string | null, columns: Iterable<DateColumn>): void {
+    if (name === null) return;
+    const known = this.#results.get(name) ?? new Set();
+    const all = new Set([...known, ...columns]);
+    if (all.size === known.size) return;
+    this.#results.set(name, all);
+    this.#hasNewResults = true;
   }
 
-  #caseAround(at: number): Span {
-    const find = (step: number, inner: string, outer: string) => {
-      let [place, depth] = [at, 1];
-      while (depth > 0 && this.#word(place) !== "") {
-        place += step;
-        depth += Number(this.#word(place) === inner) - Number(this.#word(place) === outer);
-      }
-      return place;
-    };
-    return { start: find(-1, "end", "case"), end: find(1, "case", "end") + 1 };
+  #use(place: string, columns: Iterable<DateColumn>, isParsed = false): void {
+    const key = `${place} ${isParsed}`;
+    const all = new Set([...(this.#uses.get(key)?.columns ?? []), ...columns]);
+    if (all.size > 0) this.#uses.set(key, { columns: all, isParsed });
   }
 
-  /** Returns the position of the comparison whose right side begins at `start`, or null. */
-  #operatorBefore(start: number): number | null {
-    let at = start - 1;
-    if (this.#word(at) === "from" && this.#word(at - 1) === "distinct") at -= 2;
-    if (this.#word(at) === "not") at -= 1;
-    if (this.#word(at) !== "and") return COMPARISONS.has(this.#word(at)) ? at : null;
-    do at = this.#word(at - 1) === ")" ? (this.#openers[at - 2] ?? 0) : at - 1;
-    while (at > 0 && this.#word(at) !== "between" && !this.#beginsOperand(at, start));
-    return this.#word(at) === "between" ? at : null;
+  #opener(at: number): number {
+    return this.#openers[at] ?? -1;
   }
 
-  /** Whether a new operand begins after the token, among the neighbors of `sibling`. */
-  #beginsOperand(at: number, sibling: number): boolean {
-    return this.#word(at) === "(" ? at === this.#openers[sibling] : BEFORE.has(this.#word(at));
+  /** A parenthesis is in the clause around it. */
+  #clause(at: number): string {
+    return this.#statement.clauses[this.#word(at) === "(" ? at - 1 : at] ?? "";
   }
 
-  #compareWithRight(operator: number, column: DateColumn): void {
-    let at = operator + 1;
-    while (/^(?:not|distinct|from)$/.test(this.#word(at))) at += 1;
-    if (this.#word(at) === "null") return;
-    let end = this.#endOfDays(at);
-    if (end !== null && this.#word(operator) === "between") end = this.#endOfDays(end + 1);
-    this.#use(operator, column, end === null ? "spelled" : "day");
-  }
-
-  #compareWithLeft(operator: number, column: DateColumn): void {
-    const end = operator - Number(this.#word(operator - 1) === "not");
-    const opener = this.#word(end - 1) === ")" ? (this.#openers[end - 2] ?? 0) : end - 1;
-    const start = opener - Number(this.#word(opener - 1) === "date");
-    const isDay = BEFORE.has(this.#word(start - 1)) && this.#endOfDays(start) === end;
-    this.#use(operator, column, isDay ? "day" : "spelled");
-  }
-
-  /** Returns the end of an operand, or of a list of them, that has no time of day. Else null. */
-  #endOfDays(start: number): number | null {
-    const { tokens, values } = this.#statement;
-    let end: number | null = start + 1;
-    if (this.#word(start) === "(") {
-      for (end = start; end !== null && this.#word(end) !== ")"; )
-        end = end === start || this.#word(end) === "," ? this.#endOfDays(end + 1) : null;
-      if (end !== null) end += 1;
-    } else if (this.#word(start) === "date" && this.#word(end) === "(")
-      end = this.#statement.closing(end) + 1;
-    else if (values.has(start) || tokens[start]?.kind === "string") {
-      const value = values.has(start) ? values.get(start) : this.#word(start).slice(1, -1);
-      if (typeof value === "string" && !DAY_OR_LESS.test(value)) return null;
-    } else if (tokens[start]?.kind !== "number" && this.#word(start) !== "current_date")
-      return null;
-    return end === null || this.#word(end) === "||" ? null : end;
-  }
-
-  #use(at: number, column: DateColumn, kind: UseKind): void {
-    const { columns = [], kind: was = kind } = this.#uses.get(at) ?? {};
-    const strictest = KINDS.indexOf(was) > KINDS.indexOf(kind) ? was : kind;
-    this.#uses.set(at, { columns: [...columns, column], kind: strictest });
+  #text(start: number, end: number): string {
+    return this.#statement.words.slice(Math.max(start, 0), end).join(" ");
   }
 
   #word(at: number): string {
