@@ -369,6 +369,8 @@ test("a bundled Sequelize runs transactions and large aggregates only after guar
   await expect(
     items.sum("id", { distinct: true, group: ["id"], where: { id: 9007199254740993n } }),
   ).rejects.toThrow("would round");
+  const same = items.belongsTo(items, { as: "same", foreignKey: "id", constraints: false });
+  await expect(items.sum("item.id", { include: [same] })).rejects.toThrow("would round");
   expect([await items.min("id"), await items.count()]).toEqual([1, 2]);
   expect(await items.findAll({ raw: true })).toEqual([{ id: 1 }, { id: 9007199254740993n }]);
   await db.exec("DELETE FROM item");

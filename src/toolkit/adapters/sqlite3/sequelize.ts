@@ -65,8 +65,6 @@ const savepoints = new WeakMap<object, Map<string, Nesting>>();
 const guarded = new WeakSet<object>();
 /** The connections that have looked up a table's types as Sequelize does before each query. */
 const inspected = new WeakSet<object>();
-/** The query of `sum`, `min`, `max` and `aggregate`, which names its result after the function. */
-const AGGREGATE = /^SELECT (?:.*?, )?(\w+)\(.*?\) AS `\1` FROM /s;
 
 /** Whether a copy of Sequelize that is not patched is beginning a transaction on the connection. */
 export const isUnguardedSequelize = (connection: object): boolean =>
@@ -77,8 +75,12 @@ export function wouldRound(connection: object, sql: string, first: Row | undefin
   if (guarded.has(connection)) return false;
   if (sql.startsWith("PRAGMA table_info(`")) inspected.add(connection);
   if (!inspected.has(connection)) return false;
-  const large = Object.keys(first ?? {}).filter((name) => typeof first?.[name] === "bigint");
-  return large.length > 0 && large.includes(AGGREGATE.exec(sql)?.[1] ?? "");
+  // `sum`, `min`, `max` and `aggregate` name their result after the function.
+  const isAggregate = (name: string) =>
+    sql.includes(`${name}(`) && sql.includes(`) AS \`${name}\``);
+  return Object.keys(first ?? {}).some(
+    (name) => typeof first?.[name] === "bigint" && isAggregate(name),
+  );
 }
 
 const openOf = (transaction?: Transaction | null) => databases.get(transaction?.connection ?? {});
