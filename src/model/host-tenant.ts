@@ -35,6 +35,8 @@ export function tenantOf(address: string, ownAddresses: () => string[]): HostTen
   // With a DNS search list, db-1 and db-1.example.com are one host.
   if (own.some((one) => one === host || one.startsWith(`${host}.`))) return null;
   if (own.includes(rest)) return { host, name, isCertain: true };
-  const isOwn = own.some((one) => host.startsWith(`${one}.`));
+  // Under a wildcard, the first label alone can be a tenant's, whatever the nodes are called.
+  const hasWildcard = own.some((one) => /^\*?\./.test(one) && host.endsWith(one.replace("*", "")));
+  const isOwn = own.some((one) => host.startsWith(`${one}.`) && !(hasWildcard && one === name));
   return isOwn ? null : { host, name, isCertain: false };
 }

@@ -15,3 +15,9 @@ test.for([
 ] as const)("the host %s may name the tenant shop", ([host, isCertain]) => {
   expect(tenantOf(host, own)).toMatchObject({ name: "shop", isCertain });
 });
+
+test.for(["db-2", "localhost"])("the name %s may be a tenant's under a wildcard", (name) => {
+  const withCertificate = () => [...own(), "*.example.net"];
+  for (const host of [`${name}.example.org`, `${name}.example.net`])
+    expect(tenantOf(host, withCertificate)).toEqual({ host, name, isCertain: false });
+});
