@@ -30,7 +30,7 @@ class LocalTime {
       "the statement, or a view, trigger or default that it uses, converts with 'localtime' or 'utc', but the cluster " +
         "works in UTC and the caller may not: convert in the application, use an offset such as '+09:00', or start " +
         "the application (for a libSQL client, the node) with TZ=UTC and convert any stored local times. " +
-        "A plain gRPC caller in UTC sets outside_utc to false",
+        "A plain gRPC caller in UTC sets outside_utc to false: in write_options for Execute, in the statement for Query",
     );
   }
 }
