@@ -20,3 +20,18 @@ export const BLOB_VIEW = `CREATE VIEW IF NOT EXISTS ${BLOB_VIEW_NAME} AS\n${BLOB
 export const OLD_BYTES_MAX = 6_291_456;
 /** The text that identifies that definition. */
 export const OLD_LIMIT = `CASE WHEN size <= ${OLD_BYTES_MAX} THEN`;
+
+/** Selects the view, and any triggers that an application has put on it. */
+export const VIEW_DEFINITIONS = `SELECT type, sql FROM sqlite_schema WHERE lower(tbl_name) = '${BLOB_VIEW_NAME}'`;
+
+export interface ViewDefinition {
+  readonly type: string;
+  readonly sql: string;
+}
+
+/** Returns the script that replaces the old view, or null if the view is current or absent. */
+export function viewReplacement(found: readonly ViewDefinition[]): string | null {
+  if (!found.some(({ type, sql }) => type === "view" && sql.includes(OLD_LIMIT))) return null;
+  const triggers = found.flatMap(({ type, sql }) => (type === "trigger" ? sql : []));
+  return [`DROP VIEW ${BLOB_VIEW_NAME}`, BLOB_VIEW, ...triggers].join(";\n");
+}

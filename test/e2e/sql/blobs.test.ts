@@ -336,6 +336,10 @@ describe("a blob", () => {
     await old.exec(
       "CREATE VIEW own AS SELECT * FROM db_blob_value; INSERT INTO copy SELECT id FROM own",
     );
+    for (const limit of ["6291456", "0x600000", "6_291_456"])
+      expect(await old.prepare(`SELECT name FROM db_blob WHERE size > ${limit}`).all()).toEqual([
+        { name: "large" },
+      ]);
     await expect(old.exec("INSERT INTO copy SELECT data FROM own")).rejects.toThrow("any blob");
     const { message } = await lengthsIn("own").catch((error) => error);
     await old.exec(/DROP VIEW .*/s.exec(message)?.[0] ?? "no advice");

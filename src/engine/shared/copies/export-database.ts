@@ -3,6 +3,11 @@
 import { existsSync, renameSync, rmSync } from "node:fs";
 import { join } from "node:path";
 import type Database from "better-sqlite3";
+import {
+  VIEW_DEFINITIONS,
+  type ViewDefinition,
+  viewReplacement,
+} from "../../../model/blob-view.ts";
 import { isStagingName, MAIN, modifiedExternally } from "../../../model/databases.ts";
 import { BalsaError } from "../../../model/errors.ts";
 import type { Extension } from "../../../model/extension.ts";
@@ -158,6 +163,8 @@ export function makePlain(path: string, extensions: readonly Extension[] = []): 
     withDatabaseFile(path, { extensions }, (database) => {
       database.pragma("journal_mode = DELETE");
       database.pragma("foreign_keys = OFF");
+      const blobView = database.prepare<[], ViewDefinition>(VIEW_DEFINITIONS).all();
+      database.exec(viewReplacement(blobView) ?? "");
       dropOwnTables(database);
       checkIntegrity(database, path);
       purgeIndexes(database);
