@@ -327,6 +327,15 @@ describe("a blob", () => {
     const lengths = [1, 6 * MIB + 1];
     expect(await lengthsIn("db_blob_value")).toEqual(lengths);
     expect(await lengthsIn("db_blob_value WHERE size <= 6291456")).toEqual([1]);
+    const inTransaction = (readOnly: boolean) =>
+      old.transaction(
+        (tx) => tx.prepare("SELECT length(data) FROM db_blob_value ORDER BY id").pluck().all(),
+        {
+          readOnly,
+        },
+      );
+    expect(await inTransaction(true)).toEqual(lengths);
+    await expect(inTransaction(false)).rejects.toThrow("upload any blob");
     const withSchema =
       "WITH s AS (SELECT 1 FROM sqlite_schema LIMIT 1) SELECT * FROM db_blob_value, s";
     expect((await old.prepare(withSchema).all()).map(({ data }) => Object(data).length)).toEqual(
