@@ -38,6 +38,18 @@ const MISCONFIGURED = /CERT|SELF_SIGNED|UNABLE_TO_|^EPROTO$|^ERR_SSL_WRONG_VERSI
 const COLD_CLASS = /^(GLACIER|DEEP_ARCHIVE|INTELLIGENT_TIERING|(DEEP_?)?(COLD)?_?ARCHIVE|COLD)$/i;
 /** Intelligent-Tiering never archives a smaller object. */
 const TIERED_BYTES_MIN = 128 * 1024;
+/** Every listing has one of these. */
+const LISTING_FIELDS = [
+  "Name",
+  "IsTruncated",
+  "KeyCount",
+  "Contents",
+  "CommonPrefixes",
+  "NextContinuationToken",
+] as const;
+/** The client errors that a retry can fix. */
+const TRANSIENT_CODES =
+  /^(RequestTimeout|IncompleteBody|OperationAborted|ConditionalRequestConflict)$/;
 const PROBES_IN_FLIGHT = 16;
 /** How long it is remembered whether an object is cold. */
 const PROBE_MS = 3_600_000;
@@ -253,6 +265,9 @@ export class S3Store implements ObjectStore {
         client.send(new sdk.ListObjectsV2Command(input), options),
       );
       const next = page.NextContinuationToken;
+      // The SDK takes an empty body for an empty listing.
+      if (LISTING_FIELDS.every((field) => page[field] === undefined))
+        throw new StoreUnavailable(`${this.name} returned an empty response; try again later`);
       // A new token counts even without IsTruncated, because stopping early would lose writes.
       const hasMore = Boolean(next) && next !== token;
       if (page.IsTruncated === true && !hasMore) {
@@ -409,13 +424,14 @@ function isSorted(keys: readonly string[]): boolean {
 function isTransient(error: unknown): boolean {
   const { name = "", code, $response: response } = error as SdkError;
   if (error instanceof ExplainedError || name.endsWith("ProviderError")) return false;
-  // A status of 200 means that the download broke off.
-  if (response === undefined || response.statusCode < 300)
+  if (response === undefined)
     return name === "TimeoutError" || (code !== undefined && !MISCONFIGURED.test(code));
   const status = response.statusCode;
+  // The body broke off, or is invalid.
+  if (status < 300) return true;
   // 501 is an unsupported request, and 507 a full disk.
   if (status >= 500) return status !== 501 && status !== 507;
-  return status === 408 || status === 429 || name === "RequestTimeout";
+  return status === 408 || status === 429 || TRANSIENT_CODES.test(name);
 }
 
 interface SdkError {

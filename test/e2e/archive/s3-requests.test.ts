@@ -205,6 +205,16 @@ test("a truncated listing or a web page is an error, not an empty bucket", async
   await expect(withKeys().folders()).rejects.toThrow(/web page/);
 });
 
+test.each([
+  [200, ""],
+  [200, "<ListBucketResult><Contents><Key>app/a"],
+  [400, "<Error><Code>IncompleteBody</Code></Error>"],
+  [409, "<Error><Code>OperationAborted</Code></Error>"],
+])("status %i with the body '%s' is an outage, and no listing", async (status, body) => {
+  answer = (_request, response) => response.writeHead(status).end(body);
+  await expect(withKeys().folders()).rejects.toThrow(StoreUnavailable);
+});
+
 test("a listing is sorted even if the bucket shuffles its keys across pages and ignores StartAfter", async () => {
   answer = (request, response) => {
     const isFirst = !request.url?.includes("continuation-token");

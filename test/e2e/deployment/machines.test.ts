@@ -185,7 +185,7 @@ test("the runbook for deleted rows works as printed", async () => {
     expect(await query(all)).toBe(before);
   }
   await site.run(
-    ["archive verify", "archive drill", "restore ../past.db --latest"]
+    ["archive verify", "archive drill", "restore ../past.db --latest --database main"]
       .map((one) => `balsa ${one} --context .`)
       .join(" && "),
   );
