@@ -8,13 +8,15 @@
  * The marks are not encrypted, because the key often changes with the location.
  */
 
+import { isSuccessor } from "../model/cluster-id.ts";
 import { BalsaError } from "../model/errors.ts";
 import type { LogIndex, NodeId } from "../raft/entry.ts";
 import type { Archive } from "./archive.ts";
 import { planRestore, type RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
+import { REAL_CLOCK, RetryingStore } from "./retrying-store.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
-import { ObjectMissing } from "./store.ts";
+import { ObjectMissing, type ObjectStore } from "./store.ts";
 
 export const MOVED = "moved-to";
 
@@ -28,6 +30,8 @@ export interface DepartureMark {
 /** A node's change of location. */
 export interface NodeDeparture {
   readonly cluster: string;
+  /** The id under which the node last archived. `balsa recover` may have changed it since. */
+  readonly archivedAs: string;
   readonly node: NodeId;
   /** The first entry that the node has not logged yet. An archive that gets it is still in use. */
   readonly index: LogIndex;
@@ -35,19 +39,31 @@ export interface NodeDeparture {
   readonly to: string | null;
 }
 
-/** @throws a store error */
+/** Marks the archives of the node's cluster and of those it was recovered from. @throws a store error */
 export async function markDeparture(
-  { cluster, node, index, from, to }: NodeDeparture,
+  { cluster, archivedAs, node, index, from, to }: NodeDeparture,
   credentials?: ArchiveCredentials,
 ): Promise<void> {
-  const key = `left/${cluster}/${node}`;
+  const lineageIn = async (store: ObjectStore) =>
+    (await store.folders()).filter((id) =>
+      [cluster, archivedAs].some((own) => own === id || isSuccessor(own, id)),
+    );
   try {
-    const store = from === null ? null : openStore(from, credentials);
-    if ((await store?.folders())?.includes(cluster))
-      await store?.put(key, Buffer.from(`${to ?? ""}\n${index}\n`), true);
+    if (from === null) return;
+    const store = openStore(from, credentials);
+    for (const id of await lineageIn(store)) {
+      // A predecessor's log says nothing about its successor, so its mark never expires.
+      const text = `${to ?? ""}\n${id === cluster ? index : ""}\n`;
+      await store.put(`left/${id}/${node}`, Buffer.from(text), true);
+    }
   } finally {
     // The node may be returning, or both URLs may name the same place.
-    if (to !== null) await openStore(to, credentials).remove(key);
+    if (to !== null) {
+      const store = openStore(to, credentials);
+      // A new directory may not exist yet.
+      for (const id of await lineageIn(store).catch(() => [cluster]))
+        await store.remove(`left/${id}/${node}`);
+    }
   }
 }
 
@@ -57,7 +73,7 @@ export async function findDeparture(
   archive: Archive,
   credentials?: ArchiveCredentials,
 ): Promise<DepartureMark | null> {
-  const store = openStore(url, credentials);
+  const store = new RetryingStore(openStore(url, credentials), REAL_CLOCK);
   const keys = [MOVED];
   for await (const { key } of store.list(`left/${archive.cluster}/`)) keys.push(key);
   for (const key of keys) {

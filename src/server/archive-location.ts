@@ -18,16 +18,18 @@ export interface ArchiveLocationParts {
 /** Call this before the node starts. There is one attempt, as the former location may be gone. */
 export async function noteArchiveLocation(parts: ArchiveLocationParts): Promise<void> {
   const { known, log, logger, url: to, credentials } = parts;
-  const { location: from } = known.read();
+  const { location: from, engine } = known.read();
   if ((from ?? null) === to) return;
   const { clusterId: cluster, nodeId: node } = log.identity;
-  if (from !== undefined && cluster !== null)
-    await markDeparture({ cluster, node, index: log.lastIndex() + 1, from, to }, credentials).catch(
+  if (from !== undefined && cluster !== null) {
+    const [archivedAs, index] = [engine?.cluster ?? cluster, log.lastIndex() + 1];
+    await markDeparture({ cluster, archivedAs, node, index, from, to }, credentials).catch(
       (error) =>
         logger.warn(
           { error: messageOf(error) },
           `cannot mark the former archive: put an object "${MOVED}" with the new URL there, so that --latest refuses it`,
         ),
     );
+  }
   known.update({ location: to });
 }

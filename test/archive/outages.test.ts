@@ -1,7 +1,9 @@
 /** Tests that an outage or a full store costs no more than it must. */
 
-import { afterEach, beforeEach, expect, test } from "vitest";
+import { afterEach, beforeEach, expect, onTestFinished, test, vi } from "vitest";
 import { Archive } from "../../src/archive/archive.ts";
+import { findDeparture } from "../../src/archive/departure.ts";
+import * as stores from "../../src/archive/open-store.ts";
 import { RetryingStore } from "../../src/archive/retrying-store.ts";
 import { type StoredObject, StoreUnavailable } from "../../src/archive/store.ts";
 import { archiveFor } from "../../src/recovery/archive-waits.ts";
@@ -44,6 +46,15 @@ async function begin(): Promise<void> {
   cluster.write("CREATE TABLE t (a)");
   await cluster.pass(2_000);
 }
+
+test("the check for a former location waits for the end of an outage", async () => {
+  await store.put("moved-to", Buffer.from("file:///new\n"));
+  vi.spyOn(store, "get").mockRejectedValueOnce(new StoreUnavailable("status 503"));
+  const open = vi.spyOn(stores, "openStore").mockReturnValue(store);
+  onTestFinished(() => open.mockRestore());
+  const found = await findDeparture("file:///old", new Archive(store, CLUSTER));
+  expect(found).toEqual({ key: "moved-to", to: "file:///new" });
+});
 
 test("a base copy keeps its pieces through an outage of a minute", async () => {
   const served = failFrom(cluster.node(1).store, /^put .*map/, MINUTE_MS);
