@@ -10,6 +10,7 @@
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
 import { catalogPath } from "../engine/shared/tables/catalog.ts";
 import { decodeSettings } from "../engine/shared/tables/cluster-settings.ts";
+import { isSuccessor } from "../model/cluster-id.ts";
 import { checkAborted, type Operation } from "../model/operator.ts";
 import {
   includesRole,
@@ -21,6 +22,7 @@ import {
   withUsersSetting,
 } from "../model/users.ts";
 import type { LogIndex } from "../raft/entry.ts";
+import { messageOf } from "../std/error-message.ts";
 import type { Command } from "../wire/generated/messages.ts";
 import { decodeCommand } from "../wire/log-codec.ts";
 import type { Archive, StoredLog } from "./archive.ts";
@@ -34,8 +36,8 @@ import { isAboutContent } from "./restore.ts";
 export interface Sequel {
   /** Other archives, of which those that continue the history are used. */
   readonly archives: readonly Archive[];
-  /** Whether it continues in a location that cannot be read, so that no access survives. */
-  readonly isUnknown: boolean;
+  /** Whether an archive's cluster has continued in a location that is not among them. */
+  hasLeft(archive: Archive): Promise<boolean>;
 }
 
 export interface RevocationTask extends Pick<CopyTarget, "worker" | "extensions"> {
@@ -67,16 +69,12 @@ export async function applyRevocations(
   task: RevocationTask,
   operation: Operation,
 ): Promise<RemainingAccess> {
-  const { archive, path, index, sequel: { archives = [], isUnknown = false } = {} } = task;
+  const { path } = task;
   operation.onEvent({ kind: "progress", progress: { step: "looking for later revocations" } });
   const restored = readAccess(path);
-  let kept = restored;
-  if (isUnknown) kept = { users: NO_USERS, databaseTokens: new Map() };
-  else if (Object.keys(restored.users.roles).length + tokensOf(restored).size > 0) {
-    kept = intersect(kept, await accessAtEnd(archive, index, kept, task, operation));
-    for (const next of await continuing(archive, archives))
-      kept = intersect(kept, await accessAtEnd(next, 0, kept, task, operation));
-  }
+  const hasAccess = Object.keys(restored.users.roles).length + tokensOf(restored).size > 0;
+  const end = hasAccess ? await stillGranted(restored, task, operation) : restored;
+  const kept: Access = "unknown" in end ? { users: NO_USERS, databaseTokens: new Map() } : end;
   withDatabaseFile(catalogPath(path), {}, (catalog) =>
     catalog.transaction(() => {
       for (const sha256 of restored.databaseTokens.keys())
@@ -85,9 +83,9 @@ export async function applyRevocations(
     })(),
   );
   const revoked = differences(restored, kept);
-  if (isUnknown && revoked.length > 0) {
+  if ("unknown" in end && revoked.length > 0) {
     const text =
-      "the cluster has left this location, so later revocations are unknown, and no user or token was restored. " +
+      `${end.unknown}, so later revocations are unknown, and no user or token was restored. ` +
       "Add them again with balsa user add, balsa user token and balsa database token";
     operation.onEvent({ kind: "warning", text });
   }
@@ -95,28 +93,48 @@ export async function applyRevocations(
   return { users: { ...restored.users, roles, tokens }, revoked };
 }
 
-/**
- * Selects the archives of the same cluster in other locations, and those of the clusters that were
- * rebuilt or recovered from it: they begin after its end, and not with a new log.
- */
-async function continuing(archive: Archive, others: readonly Archive[]): Promise<Archive[]> {
-  const found: Archive[] = [];
-  const own = others.length === 0 ? [] : (await readRanges(archive)).ranges;
-  const [{ fromIndex = 0 } = {}, { toMs = 0 } = {}] = [own[0], own.at(-1)];
-  for (const other of others) {
-    const { ranges } = await readRanges(other).catch((error) => {
-      if (error instanceof ArchiveKeyError || isAboutContent(error)) return { ranges: [] };
-      throw error;
-    });
-    const [first, last] = [ranges[0], ranges.at(-1)];
-    if (first === undefined || last === undefined) continue;
-    const continues =
-      other.cluster === archive.cluster
-        ? last.toMs >= toMs
-        : first.fromMs >= toMs && first.fromIndex > fromIndex;
-    if (continues) found.push(other);
+/** Returns the access that every end of the history grants, or why one of them cannot be read. */
+async function stillGranted(
+  restored: Access,
+  task: RevocationTask,
+  operation: Operation,
+): Promise<Access | { readonly unknown: string }> {
+  const { archive, index, sequel } = task;
+  let kept = restored;
+  for (const next of [archive, ...(sequel?.archives ?? [])]) {
+    const isOwn = next === archive;
+    try {
+      if (!isOwn && !(await mayContinue(archive, next))) continue;
+      if (await sequel?.hasLeft(next))
+        return { unknown: `cluster ${next.cluster} has left this location` };
+      kept = intersect(kept, await accessAtEnd(next, isOwn ? index : 0, kept, task, operation));
+    } catch (error) {
+      if (isOwn || !(error instanceof ArchiveKeyError || isAboutContent(error))) throw error;
+      return { unknown: `the later cluster ${next.cluster} cannot be read (${messageOf(error)})` };
+    }
   }
-  return found;
+  return kept;
+}
+
+/**
+ * Whether `other` is a later location of the same cluster, or may be that of a cluster that was
+ * rebuilt or recovered from it. Such a cluster continues the log's indexes, which can be listed
+ * without its key. Times prove nothing, because both clusters may have run at once.
+ */
+async function mayContinue(archive: Archive, other: Archive): Promise<boolean> {
+  if (other.cluster === archive.cluster) return (await endMs(other)) >= (await endMs(archive));
+  if (isSuccessor(other.cluster, archive.cluster)) return true;
+  return (await firstIndex(other)) > (await firstIndex(archive));
+}
+
+async function endMs(archive: Archive): Promise<number> {
+  return (await readRanges(archive)).ranges.at(-1)?.toMs ?? 0;
+}
+
+async function firstIndex(archive: Archive): Promise<LogIndex> {
+  for await (const { key } of archive.baseObjects()) return archive.baseIndexOf(key) || 0;
+  for await (const { first } of archive.logs(0)) return first;
+  return 0;
 }
 
 /** @param known the access as of the entry `after` */

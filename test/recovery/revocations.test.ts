@@ -43,7 +43,7 @@ async function prepare() {
       ...[tokenSetting(hash(2), null), tokenSetting(hash(5), null)],
     );
   };
-  const restore = async (sequel: Sequel = { archives: [], isUnknown: false }) => {
+  const restore = async (sequel: Sequel = { archives: [], hasLeft: async () => false }) => {
     const [dir, operation] = [temporaryDirectory(), recorder()];
     const target = { kind: "index", index } as const;
     const task = { archive: cluster.archive, target, extensions: [], sequel };
@@ -102,7 +102,7 @@ test("revocations after a gap in the log stay in effect, and the gap is reported
 
 test("no access is restored if the history continues in an unknown location", async () => {
   const { restore } = await prepare();
-  expect(await restore({ archives: [], isUnknown: true })).toEqual({
+  expect(await restore({ archives: [], hasLeft: async () => true })).toEqual({
     users: ["admin admin"],
     tokens: "",
     revoked: 10,

@@ -5,6 +5,7 @@
 
 import { resolve } from "node:path";
 import { type Command, Option } from "commander";
+import type { Archive } from "../../archive/archive.ts";
 import {
   forkText,
   formatTime,
@@ -196,7 +197,7 @@ async function restore(
     }
     const sequel = {
       archives: archives.filter((other) => other !== archive),
-      isUnknown: (await findDeparture(location, archive).catch(failLocally)) !== null,
+      hasLeft: async (one: Archive) => (await findDeparture(location, one)) !== null,
     };
     const restored = await withInterrupt("the data directories are not ready", (signal) =>
       restoreCluster({ ...task, sequel }, places, { signal, onEvent }, { resumes: true }),

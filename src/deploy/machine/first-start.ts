@@ -132,7 +132,7 @@ export async function planFirstStart(
     const { to = record.archive } = (await readMove(founding.from ?? record.archive)) ?? {};
     // The folder's location has the end of the history, unless the cluster never archived there.
     const isUnknown = to !== record.archive && all.length === periods.length;
-    const sequel = { archives, isUnknown };
+    const sequel = { archives, hasLeft: async () => isUnknown };
     const task = { ...risks, archive, target, sequel, extensions: loadExtensions() };
     const restored = await withSignal(kept, (signal) =>
       restoreCluster(task, places, { signal, onEvent }),

@@ -1,5 +1,6 @@
 /** Tests restores from a location that a node has left because its `--archive` was changed. */
 
+import { randomBytes } from "node:crypto";
 import { existsSync, mkdirSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
@@ -55,3 +56,60 @@ test("--latest is refused at a location for as long as the cluster has left it",
   await runWith(null, () => hasMark("a"));
   expect((await latest("a")).err).toContain("has stopped archiving here");
 });
+
+/** Archives a cluster with the user "app" in the location "a". */
+async function archiveFirstCluster() {
+  const home = temporaryDirectory();
+  const url = (name: string) => `file://${home}/${name}`;
+  for (const name of ["a", "b"]) mkdirSync(join(home, name));
+  const run = async (dir: string, args: string[], act?: (cluster: TestCluster) => unknown) => {
+    await using cluster = await TestCluster.start({ nodes: 1, dir: join(home, dir), args });
+    const db = cluster.connect({ deadlineMs: 60_000 });
+    await act?.(cluster);
+    const { index } = await db.exec("CREATE TABLE IF NOT EXISTS t (a); INSERT INTO t VALUES (1)");
+    await db.archived(index);
+    return { index, id: `${(await db.status()).nodes[0]?.status?.clusterId}` };
+  };
+  const first = await run("first", ["--archive", url("a")], ({ admin }) =>
+    admin.addUser("app", "write"),
+  );
+  const restore = (dir: string, ...point: string[]) =>
+    balsa("restore", url("a"), ...point, "--node", `1=${join(home, dir, "node1")}`, "--json");
+  const point = ["--cluster", first.id, "--index", `${first.index}`];
+  const isMarked = () => existsSync(join(home, "a", "left"));
+  return { home, url, run, restore, point, isMarked };
+}
+
+test("a recovered cluster marks the location that its predecessor used", async () => {
+  const { home, url, run, restore, point, isMarked } = await archiveFirstCluster();
+  const recover = () => balsa("recover", "--dir", join(home, "first", "node1"), "--yes");
+  expect([(await recover()).code, (await recover()).code]).toEqual([0, 0]);
+  await run("first", ["--archive", url("b")], () => expect.poll(isMarked).toBe(true));
+  expect((await restore("new", "--latest")).err).toContain("has moved its backup");
+  expect(JSON.parse((await restore("new", ...point)).out).revoked).toEqual(["user app (write)"]);
+});
+
+test.for(["ran beside the old one", "has moved its archive", "has another key"] as const)(
+  "a user stays removed if the rebuilt cluster %s",
+  async (how) => {
+    const { home, url, run, restore, point, isMarked } = await archiveFirstCluster();
+    expect(await restore("second", "--latest")).toMatchObject({ code: 0 });
+    const [here, key] = [["--archive", url("a")], join(home, "key")];
+    writeFileSync(key, `${randomBytes(32).toString("hex")}\n`, { mode: 0o600 });
+    const remove = ({ admin }: TestCluster) => admin.removeUser("app");
+    if (how === "has another key") await run("second", [...here, "--archive-key", key], remove);
+    else if (how === "ran beside the old one") {
+      await run("second", here, remove);
+      await run("first", here);
+    } else {
+      await run("second", here);
+      await run("second", ["--archive", url("b")], async (cluster) => {
+        await remove(cluster);
+        await expect.poll(isMarked).toBe(true);
+      });
+    }
+    const { out, err } = await restore("third", ...point);
+    expect(JSON.parse(out).revoked).toEqual(["user app (write)"]);
+    expect(err.includes("no user or token was restored")).toBe(how !== "ran beside the old one");
+  },
+);
