@@ -15,7 +15,7 @@ import { extractDatabase } from "../engine/shared/copies/export-database.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
 import { describeError, type Operation, OperatorError } from "../model/operator.ts";
-import { foldCase, nameAt, tokenize, wordOf } from "../model/tokenizer.ts";
+import { foldCase, isOperator, nameAt, tokenize, unquote, wordOf } from "../model/tokenizer.ts";
 import type { LogIndex } from "../raft/entry.ts";
 import { restorePast } from "./past-database.ts";
 import type { RestoreTask } from "./restore.ts";
@@ -51,8 +51,8 @@ export async function keepCounters(
 ): Promise<void> {
   const own = countedTables(path);
   let current = await currentCounters(db, task.database);
-  if (own.length === 0 && (current ?? []).length === 0) return;
-  if (current !== null) {
+  const hasCounters = own.length > 0 || (current ?? []).length > 0;
+  if (hasCounters && current !== null) {
     await stopWrites();
     current = await currentCounters(db, task.database);
   }
@@ -60,9 +60,12 @@ export async function keepCounters(
     const text = `some AUTOINCREMENT ids may be handed out again, unless you raise them in sqlite_sequence: ${why}`;
     operation.onEvent({ kind: "warning", text });
   };
-  if ((await task.flush()) === null) warn("the archive lacks the cluster's latest writes");
+  if (hasCounters && (await task.flush()) === null)
+    warn("the archive lacks the cluster's latest writes");
   const tables = [...own, ...(current ?? []).map(([table]) => table)];
-  const history = await readHistory(task, index, tables, warn);
+  const history = await readHistory(task, index, tables);
+  if (!history.hasCounters) return;
+  for (const gap of history.gaps) warn(gap);
   if (current === null && history.isInUse) history.points.push({ kind: "latest" });
   const found = [...(current ?? [])];
   for (const target of history.points)
@@ -73,17 +76,23 @@ export async function keepCounters(
       if (operation.signal.aborted || !isAboutContent(cause)) throw error;
       warn(describeError(error));
     }
-  // The first spelling of a name is that of the rewound file.
-  const counters = new Map(tables.toReversed().map((table) => [foldCase(table), table]));
+  // SQLite looks a counter up by its exact name, which should be that of the rewound file.
+  const known = [...found.map(([table]) => table), ...own];
+  const spellings = new Map([...history.spellings, ...known.map(withFolded)]);
   raise(
     path,
     found.flatMap(([table, id]) =>
-      history.namesOf(table).flatMap((name): Counter[] => {
-        const spelled = counters.get(name);
-        return spelled === undefined ? [] : [[spelled, id]];
-      }),
+      // If a rename is repeated, SQLite uses the first of the two rows, which must be the older name's.
+      history
+        .namesOf(table)
+        .reverse()
+        .map((name): Counter => [spellings.get(name) ?? name, id]),
     ),
   );
+}
+
+function withFolded(name: string): [folded: string, name: string] {
+  return [foldCase(name), name];
 }
 
 function countedTables(path: string): string[] {
@@ -134,7 +143,13 @@ interface History {
   readonly points: RestoreTarget[];
   /** Whether the database has later writes, and the last of them has not dropped it. */
   readonly isInUse: boolean;
-  /** Returns the names that a table has had, in folded case. */
+  /** Whether any table has had a counter. */
+  readonly hasCounters: boolean;
+  /** Describes the entries that could not be read. */
+  readonly gaps: readonly string[];
+  /** The names that later writes have given to tables, by their folded case. */
+  readonly spellings: ReadonlyMap<string, string>;
+  /** Returns the names that a table has had, in folded case, beginning with the last. */
   namesOf(table: string): string[];
 }
 
@@ -142,15 +157,17 @@ async function readHistory(
   { archive, database }: CounterTask,
   after: LogIndex,
   tables: readonly string[],
-  warn: (why: string) => void,
 ): Promise<History> {
+  const counted = new Set(tables.map(foldCase));
+  const spellings = new Map<string, string>();
+  const gaps: string[] = [];
   const formerNames = new Map<string, string[]>();
   /** A table of null stands for all of them. */
   const resets: { readonly index: LogIndex; readonly table: string | null }[] = [];
   let [oldest, isInUse]: [LogIndex | null, boolean] = [null, false];
   for await (const event of findWrites(archive, { database, after })) {
     if (event.kind === "gap") {
-      warn(`the archive lacks the entries ${event.first} to ${event.last}`);
+      gaps.push(`the archive lacks the entries ${event.first} to ${event.last}`);
       [oldest, isInUse] = [event.first, true];
     }
     if (event.kind !== "write") continue;
@@ -159,14 +176,25 @@ async function readHistory(
     oldest = index;
     for (const { sql } of event.statements) {
       if (sql === DROPPED_SQL || sql === REPLACED_SQL) resets.push({ index, table: null });
-      if (!/drop|rename|sqlite_sequence/i.test(sql)) continue;
-      const names = tokenize(sql).flatMap((token) => nameAt(sql, token) ?? []);
+      if (!/drop|rename|sqlite_sequence|autoincrement/i.test(sql)) continue;
+      const tokens = tokenize(sql);
+      const names = tokens.flatMap((token) => nameAt(sql, token) ?? []);
+      const noteName = (before: number) => {
+        const token = tokens.slice(0, before).findLast((one) => nameAt(sql, one) !== null);
+        const [folded, name] = withFolded(token === undefined ? "" : unquote(sql, token));
+        spellings.set(folded, name);
+        return folded;
+      };
       const [verb, last = ""] = [names.slice(0, 2).join(" "), names.at(-1)];
       if (names.includes("sqlite_sequence") && names[0] !== "select")
         resets.push({ index, table: null });
       else if (verb === "drop table") resets.push({ index, table: last });
-      else if (verb === "alter table" && names.slice(-3, -1).join(" ") === "rename to")
+      else if (verb === "create table" && names.includes("autoincrement"))
+        counted.add(noteName(tokens.findIndex((token) => isOperator(sql, token, "("))));
+      else if (verb === "alter table" && names.slice(-3, -1).join(" ") === "rename to") {
+        noteName(tokens.length);
         formerNames.set(last, [...(formerNames.get(last) ?? []), names.at(-4) ?? ""]);
+      }
     }
   }
   const namesOf = (table: string) => {
@@ -174,14 +202,13 @@ async function readHistory(
     for (const name of names) for (const former of formerNames.get(name) ?? []) names.add(former);
     return [...names];
   };
-  const counted = new Set(tables.map(foldCase));
   // The state before the oldest write is the rewound one.
   const indexes = resets
     .filter(({ index }) => index !== oldest)
     .filter(({ table }) => table === null || namesOf(table).some((name) => counted.has(name)))
     .map(({ index }) => index - 1);
   const points = [...new Set(indexes)].map((index) => ({ kind: "index", index }) as const);
-  return { points, isInUse, namesOf };
+  return { points, isInUse, hasCounters: counted.size > 0, gaps, spellings, namesOf };
 }
 
 /** SQLite also uses the counter of a table that is created later, as by a repeated migration. */

@@ -5,6 +5,7 @@ import type { Archive } from "../archive/archive.ts";
 import type { RestoreTarget } from "../archive/coverage.ts";
 import type { Restored } from "../archive/restore.ts";
 import { findWrites, REPLACED_SQL } from "../archive/search.ts";
+import { Databases } from "../client/database/databases.ts";
 import type { Database } from "../client/index.ts";
 import { extractDatabase } from "../engine/shared/copies/export-database.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
@@ -12,6 +13,7 @@ import { isMarked } from "../engine/shared/sqlite/page-checksums.ts";
 import { Catalog, catalogPath } from "../engine/shared/tables/catalog.ts";
 import { addChecksumsIn } from "../engine/supervisor/children/add-checksums.ts";
 import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
+import { BalsaError } from "../model/errors.ts";
 import { describeError, type OnEvent, type Operation, OperatorError } from "../model/operator.ts";
 import type { ArchivedWrite } from "../wire/generated/messages.ts";
 import { load } from "./load.ts";
@@ -63,7 +65,7 @@ export async function rewindDatabase(
       await withFileWorker({ dir: dirname(path), extensions, signal, isScratch: true }, (worker) =>
         addChecksumsIn(worker, path),
       );
-    const parts = { db, path, index: result.index, stopWrites: () => pause.begin() };
+    const parts = { db, path, index: result.index, stopWrites: () => pause.begin(identity) };
     if (to === name) await keepCounters(task, parts, operation);
     return result;
   });
@@ -82,16 +84,26 @@ class WritePause {
     [this.#db, this.#name, this.#onEvent] = [db, name, onEvent];
   }
 
-  async begin(): Promise<void> {
+  /** @param identity that of the only database which the rewind may replace */
+  async begin(identity: string | undefined): Promise<void> {
     const { databases } = this.#db;
     const { readOnly = null } = await databases.limits(this.#name, { consistency: "linearizable" });
-    if (readOnly === true) return;
+    if (readOnly === true) {
+      const text =
+        `${this.#name} is already read-only, as after a rewind that was killed, and stays so. ` +
+        `To allow writes, run ${this.#command}`;
+      return this.#onEvent({ kind: "warning", text });
+    }
     const text =
       `${this.#name} is read-only until it is replaced, so that it hands out no more ids. ` +
       `If this command is killed, run ${this.#command}`;
-    this.#onEvent({ kind: "notice", text });
     this.#former = readOnly;
-    await databases.setLimits(this.#name, { readOnly: true });
+    await Databases.stopWrites(databases, this.#name, identity).catch((error) => {
+      // After any other error, the change may have been committed.
+      if (error instanceof BalsaError && error.code === "REFUSED") this.#former = undefined;
+      throw error;
+    });
+    this.#onEvent({ kind: "notice", text });
   }
 
   async end(): Promise<void> {

@@ -168,6 +168,17 @@ export class Databases {
     });
   }
 
+  /**
+   * Makes a database read-only, unless it has another identity than the given one.
+   * @internal
+   */
+  static stopWrites(databases: Databases, name: string, identity?: string): Promise<void> {
+    const change = { ...limitsChange(name, { readOnly: true }), identity };
+    return databases.#run("onOwner", name, {}, async (owner, steps) => {
+      await owner.write(encodeCatalogChange(change), steps);
+    });
+  }
+
   async #isUntrusted(name: string, options: CallOptions): Promise<boolean> {
     try {
       const limits = await this.limits(name, { ...options, consistency: "linearizable" });

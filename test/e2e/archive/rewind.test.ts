@@ -242,12 +242,43 @@ test.for([
   expect(await shop.prepare(NEXT_ID).get()).toEqual({ id: how === "was renamed" ? 43 : 42 });
 });
 
-test("a rewind keeps the counter of a later table, for when it is created again", async () => {
-  const shop = await createShop("migrated");
+test.for([
+  ["kept", "SELECT 1"],
+  ["renamed", "ALTER TABLE bill RENAME TO invoice"],
+  ["removed", "DROP TABLE bill"],
+] as const)("a rewind keeps the counter of a later table that was %s", async ([how, later]) => {
+  const name = `later-${how}`;
+  const shop = await createShop(name);
   const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}; INSERT INTO bill VALUES (41)`);
-  await run("database", "rewind", "migrated", "--before", `${index}`, "--replace", "--yes");
+  await shop.exec(later);
+  await run("database", "rewind", name, "--before", `${index}`, "--replace", "--yes");
   await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
   expect(await shop.prepare(NEXT_ID).get()).toEqual({ id: 42 });
+  if (how !== "renamed") return;
+  await shop.exec(`DELETE FROM bill; ${later}`);
+  expect(await shop.prepare(NEXT_ID.replace("Bill", "invoice")).get()).toEqual({ id: 43 });
+});
+
+test("a rewind of a read-only database says how to allow writes", async () => {
+  const shop = await createShop("paused");
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
+  await db.databases.setLimits("paused", { readOnly: true });
+  const point = ["--index", `${index}`, "--replace", "--yes"];
+  expect(await run("database", "rewind", "paused", ...point)).toMatchObject({
+    code: 0,
+    err: expect.stringMatching(/already read-only.*database limit paused --read-only off/),
+  });
+  expect(await db.databases.limits("paused")).toEqual({ readOnly: true });
+});
+
+test("a rewind does not pause another database that has taken the name", async () => {
+  const { index } = await (await createShop("taken")).exec(`CREATE TABLE Bill ${COUNTED}`);
+  await db.databases.drop("taken");
+  await db.databases.create("taken");
+  const point = ["--index", `${index}`, "--replace", "--yes"];
+  const { code, err } = await run("database", "rewind", "taken", ...point);
+  expect({ code, err }).toEqual({ code: 1, err: expect.stringContaining("has been reused") });
+  expect(err).not.toContain("read-only");
 });
 
 test("a dropped database that gets its name back keeps its counters", async () => {

@@ -117,14 +117,15 @@ export class Ownership {
       const { id = 0, rebuiltIndex } = this.#parts.catalog.byName(name) ?? {};
       return { change: { verb, name }, id, rebuiltIndex };
     }
+    const present = verb === "create" ? undefined : this.#parts.catalog.identityOf(name);
+    if (move === undefined && present !== undefined && present !== (identity ?? present))
+      throw otherDatabase(name);
     if (verb === "limit") return this.#planLimits(change, context.timeMs);
     if ((verb === "move") !== (move !== undefined))
       throw new BalsaError("INVALID_ARGUMENT", "the field move belongs to the verb move");
     if (identity !== undefined && !/^[\w-]{1,64}$/.test(identity))
       throw new BalsaError("INVALID_ARGUMENT", 'an identity has 1 to 64 letters, digits and "-"');
     if (move === undefined) {
-      const present = verb === "create" ? undefined : this.#parts.catalog.identityOf(name);
-      if (present !== undefined && present !== (identity ?? present)) throw otherDatabase(name);
       if (present !== undefined && this.#parts.catalog.limits.inEffect(name).protected === true)
         throw databaseProtected(name);
       const isUnplaced = verb === "create" && change.placed !== true && !isStagingName(name);
