@@ -39,7 +39,7 @@ export interface NodeDeparture {
   readonly to: string | null;
 }
 
-/** Marks the archives of the node's cluster and of those it was recovered from. @throws a store error */
+/** Marks the archives of the node's cluster and of its predecessors. @throws a store error */
 export async function markDeparture(
   { cluster, archivedAs, node, index, from, to }: NodeDeparture,
   credentials?: ArchiveCredentials,

@@ -82,7 +82,7 @@ export async function keepCounters(
   raise(
     path,
     found.flatMap(([table, id]) =>
-      // If a rename is repeated, SQLite uses the first of the two rows, which must be the older name's.
+      // A repeated rename leaves two rows. SQLite uses the first, which must be the older name's.
       history
         .namesOf(table)
         .reverse()
