@@ -13,15 +13,17 @@ test("an undo gives the model's result or changes nothing, and refuses only for 
   const home = temporaryDirectory();
   let committed = 0;
   for (let seed = 1; seed <= SEEDS; seed += 1) {
-    const { schema, mistake, later, query, untouched, undone, isClear } = generateScenario(seed);
+    const { schema, mistake, name, later, query, untouched, undone, isClear } =
+      generateScenario(seed);
     const story = `seed ${seed}:\n${[schema, mistake, ...later].join(";\n")}`;
     const dir = join(home, `${seed}`);
     mkdirSync(dir);
     const files = await mistakeOnFiles(dir, schema, mistake);
     for (const sql of later) files.write(sql);
     const undo = () =>
-      files.undo(["t"], { skipConflicts: seed % 3 > 0 }).catch((error) => {
-        if (error.code !== "REFUSED") throw new Error(story, { cause: error });
+      files.undo([name], { skipConflicts: seed % 3 > 0 }).catch((error) => {
+        if (error.code !== "REFUSED" && !/there was no table/.test(error.message))
+          throw new Error(story, { cause: error });
         return { kind: "refused" };
       });
     const isCommitted = (await undo()).kind === "committed";

@@ -19,6 +19,8 @@ interface Row {
 export interface Scenario {
   readonly schema: string;
   readonly mistake: string;
+  /** The name that the table has in the end. */
+  readonly name: string;
   readonly later: readonly string[];
   /** Returns all rows of the table, under the names that it has in the end. */
   readonly query: string;
@@ -191,14 +193,17 @@ class Table {
     return `ALTER TABLE ${old} RENAME TO ${this.name}; ${decoy}`;
   };
 
-  /** Copies the table with its columns in another order, and sometimes with two names swapped. */
+  /** Copies the table with its columns reversed, and sometimes swaps names or edits the copy. */
   rebuild = () => {
     this.columns.reverse();
     const source = `SELECT ${this.list} FROM ${this.name}`;
     if (this.below(2) === 0) this.swapNames();
     this.hasDropped = true;
-    return `${this.create("copy")}; INSERT INTO copy ${source}; DROP TABLE ${this.name};
-      ALTER TABLE copy RENAME TO ${this.name}`;
+    const edit = this.below(3) === 0 ? this.update().replace(this.name, "copy") : "";
+    const rename = `ALTER TABLE copy RENAME TO ${this.name}`;
+    const copyBack = `${this.create()}; INSERT INTO ${this.name} SELECT ${this.list} FROM copy; DROP TABLE copy`;
+    return `${this.create("copy")}; INSERT INTO copy ${source}; ${edit}; DROP TABLE ${this.name};
+      ${this.pick([rename, copyBack])}`;
   };
 
   valuesOf(rows: readonly Pick<Row, "key" | "cells">[]): Cell[][] {
@@ -259,6 +264,7 @@ export function generateScenario(seed: number): Scenario {
   return {
     schema,
     mistake: statements.join(";"),
+    name: table.name,
     later,
     query: `SELECT ${table.list} FROM ${table.name} ORDER BY id`,
     untouched,

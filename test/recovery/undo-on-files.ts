@@ -47,6 +47,8 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
         replica.exec("COMMIT");
       }
       source.state = tracker.flush();
+      const { doubt: reason } = source.state;
+      if (reason !== null) source.gap = { reason, isReplaced: false };
     },
   };
   const write = (sql: string) => {

@@ -225,3 +225,84 @@ test.each([
   const steps = new Undo({ range: { first: 2, last: 2 } } as UndoTarget, onEvent);
   await expect(steps.write(failing, await preview(["items"]), {}, signal)).rejects.toThrow(message);
 });
+
+const STAFF = `CREATE TABLE u (id INTEGER PRIMARY KEY, org, name, pos, b); CREATE INDEX i ON u (org, name);
+  INSERT INTO u VALUES (1, 1, 'z', 1, 0), (2, 1, 'm', 2, 0), (3, 1, 'a', 3, 0)`;
+
+test("a trigger that reads the clock overwrites neither old nor later values", async () => {
+  const schema = `${STAFF}; CREATE TRIGGER stamp AFTER UPDATE OF b ON u WHEN new.b = 0
+    BEGIN UPDATE u SET pos = CURRENT_TIMESTAMP WHERE id = new.id; END`;
+  const since = "UPDATE u SET pos = 9 WHERE id = 2";
+  const { undo, values } = await prepare(schema, "UPDATE u SET b = 1", since);
+  expect((await undo(["u"])).kind).toBe("blocked");
+  await undo(["u"], { prefer: "current" });
+  expect(values("SELECT pos + b FROM u ORDER BY id")).toEqual([1, 9, 3]);
+});
+
+const COPY = "CREATE TABLE c (id INTEGER PRIMARY KEY, org, name, pos, b)";
+const SWAP = "DROP TABLE u; ALTER TABLE c RENAME TO u";
+const DELETE = "DELETE FROM u WHERE id = 1";
+
+test.each([
+  ["changed keys", "", "UPDATE u SET id = id + 10", ""],
+  [
+    "renamed to old",
+    "",
+    DELETE,
+    "ALTER TABLE u RENAME TO old; CREATE TABLE u AS SELECT * FROM old",
+  ],
+  ["updated all of its rows", "", DELETE, "UPDATE u SET pos = (SELECT 100 WHERE 1) * pos"],
+  [
+    "no content to rebuild",
+    `CREATE VIRTUAL TABLE f USING fts5 (x, content = '', contentless_delete = 1);
+     INSERT INTO f (rowid, x) VALUES (1, 'z')`,
+    `DELETE FROM f WHERE rowid = 1; ${DELETE}`,
+    "",
+  ],
+  [
+    "depends on their order",
+    "CREATE UNIQUE INDEX one ON u (pos)",
+    "UPDATE u SET b = 1",
+    "UPDATE OR IGNORE u INDEXED BY i SET pos = 7, b = 1 WHERE org = 1",
+  ],
+  [
+    "has not assigned them",
+    "",
+    "UPDATE u SET b = 7",
+    `${COPY}; INSERT INTO c SELECT * FROM u; UPDATE c SET b = 7 WHERE id = 2; ${SWAP}`,
+  ],
+  [
+    "dropped the columns b",
+    "",
+    "UPDATE u SET b = 1",
+    `${COPY}; INSERT INTO c SELECT id, b, name, pos, org FROM u; ${SWAP}`,
+  ],
+])("an undo is refused with the reason: %s", async (reason, more, wrong, since) => {
+  const { undo } = await prepare(`${STAFF}; ${more}`, wrong, since);
+  await expect(undo(["u"], { skipConflicts: true })).rejects.toThrow(reason);
+});
+
+test.each([
+  ["renames the copy", SWAP],
+  [
+    "copies the rows back",
+    `DROP TABLE u; ${COPY.replace(" c ", " u ")};
+     INSERT INTO u SELECT id, org, name, pos, b FROM c; DROP TABLE c`,
+  ],
+])("empty and equal columns survive a rebuild that %s", async (_, end) => {
+  const list = `"id", "org", "name", "pos", "b"`;
+  const since = `${COPY}; INSERT INTO c (${list}) SELECT ${list} FROM u; ${end}`;
+  const { undo, values } = await prepare(STAFF, `${DELETE}; UPDATE u SET pos = NULL, b = 1`, since);
+  await undo(["u"]);
+  expect(values("SELECT pos + b FROM u ORDER BY id")).toEqual([1, 2, 3]);
+});
+
+test("a full-text index of a generated column is rebuilt", async () => {
+  const schema = `CREATE TABLE doc (id INTEGER PRIMARY KEY, data, title AS (lower(data)));
+    CREATE VIRTUAL TABLE f USING fts5 (title, content = doc, content_rowid = id);
+    INSERT INTO doc VALUES (1, 'Apple')`;
+  const since = "INSERT INTO f (f) VALUES ('rebuild')";
+  const { undo, values } = await prepare(schema, "UPDATE doc SET data = 'oops'", since);
+  await undo(["doc"]);
+  expect(values("SELECT rowid FROM f('apple')")).toEqual([1]);
+});

@@ -5,6 +5,7 @@ import { foldCase, nameAt, tokenize } from "../../model/tokenizer.ts";
 import { contentOf, type DatabaseState } from "./database-state.ts";
 import type { UndoTable } from "./lost-rows.ts";
 import type { TableChange } from "./mistake.ts";
+import { refusal } from "./refusals.ts";
 import { type Trigger, tablesWrittenBy } from "./triggers.ts";
 
 /** What a repair writes to one table. */
@@ -18,12 +19,15 @@ export interface TableWrites {
 /**
  * Returns the indexes to rebuild in the repair's transaction. An index is left to its triggers only
  * if they have also told it of the mistake, because they then reverse what they did.
+ *
+ * @throws BalsaError if an index without content, which cannot be rebuilt, might be left wrong
  */
 export async function indexesToRebuild(
   now: DatabaseState,
   written: readonly TableWrites[],
   changes: readonly TableChange[],
-  triggers: { readonly firing: readonly Trigger[]; readonly suppressed: readonly Trigger[] },
+  triggers: Readonly<Record<"all" | "firing" | "suppressed", readonly Trigger[]>>,
+  trustsIds: boolean,
 ): Promise<string[]> {
   const objects = (await now.query(
     "SELECT name, type, sql FROM sqlite_schema WHERE type IN ('table', 'view')",
@@ -38,17 +42,40 @@ export async function indexesToRebuild(
     const writesIt = (one: Trigger) => tablesWrittenBy(one.sql).includes(foldCase(name));
     const origin = (await now.table(name))?.origin;
     const sawMistake = changes.some(({ before }) => before.origin === origin);
-    const content = contentOf(sql) ?? "";
-    if (content === "") continue;
+    const content = contentOf(sql);
+    if (content === null) continue;
+    const indexed = new Set(namesIn(sql));
+    // A generated column may depend on any other.
+    const writesIndexed = ({ table, columns }: TableWrites) =>
+      columns.some((one) => indexed.has(one)) ||
+      [...table.now.columns.values()].some(
+        (one) => one.isGenerated && indexed.has(foldCase(one.name)),
+      );
+    if (content === "") {
+      // Only its triggers, the mistake or the names of its columns suggest what it indexes.
+      const keepers = triggers.all.filter(writesIt).map(({ table }) => table);
+      const source = written.find((one) =>
+        keepers.length === 0
+          ? sawMistake || writesIndexed(one)
+          : sawMistake &&
+            keepers.includes(foldCase(one.table.now.name)) &&
+            !triggers.firing.some(writesIt),
+      );
+      if (source === undefined || trustsIds) continue;
+      const why = `the full-text index ${name} has no content to rebuild it from, and no trigger would update it`;
+      throw refusal(
+        source.table.now.name,
+        `${why}. Add --trust-ids, and then index the restored rows yourself`,
+      );
+    }
     // The loop also visits the names that it adds.
     const sources = new Set([content]);
     for (const source of sources)
       for (const other of namesIn(views.get(source) ?? "")) sources.add(other);
-    const indexed = new Set(namesIn(sql));
     const affected = written.filter(
-      ({ table, hasInserts, columns }) =>
-        sources.has(foldCase(table.now.name)) &&
-        (hasInserts || views.has(content) || columns.some((one) => indexed.has(one))),
+      (one) =>
+        sources.has(foldCase(one.table.now.name)) &&
+        (one.hasInserts || views.has(content) || writesIndexed(one)),
     );
     const wasDropped = ({ table: { after, changed } }: TableWrites) =>
       after === null || changed.some((id) => !after.columns.has(id));

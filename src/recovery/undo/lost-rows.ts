@@ -147,6 +147,10 @@ class LostRowReader {
   async #check(change: TableChange): Promise<UndoTable> {
     const { before, deleted, obstacle } = change;
     if (obstacle !== null) throw refusal(before.name, `${obstacle}. Leave it out, or ${OTHERWISE}`);
+    if (this.#history.source.state.rekeyed.has(before.origin ?? "")) {
+      const why = "the mistake has changed keys, so the rows would exist under both";
+      throw refusal(before.name, `${why}. Leave it out, or ${OTHERWISE}`);
+    }
     const table = await this.#table(before);
     const needed = (deleted > 0 ? storedColumns(before) : change.columns).filter(
       (id) => id !== ROWID,
@@ -160,7 +164,11 @@ class LostRowReader {
     const doubtful = needed.filter((id) => table.lineage?.columns.get(id)?.isDoubtful);
     if (doubtful.length > 0 && !this.#trustsIds) {
       const why = `a later write has dropped the columns ${listOf(doubtful)}, and others have their names now`;
-      throw refusal(before.name, `${why}. If they mean the same, add --trust-ids`, [before.sql]);
+      throw refusal(
+        before.name,
+        `${why}. If they mean the same, and the migration has not assigned them, add --trust-ids`,
+        [before.sql],
+      );
     }
     return table;
   }

@@ -124,7 +124,7 @@ export class Mistake {
     const after = await this.after.successorOf(before);
     const refused = (obstacle: string) => ({ before, after, ...NO_ROWS, obstacle });
     if (contentOf(before.sql) !== null)
-      return refused("it is a full-text index, which follows from the table that it indexes");
+      return refused("it is a full-text index that does not store its text");
     if (before.key.length === 0 || (after !== null && `${after.key}` !== `${before.key}`)) {
       const why = before.key.length === 0 ? "it has no key" : "its primary key was changed";
       return this.#differs(before, after, () => "1") ? refused(why) : null;

@@ -25,7 +25,7 @@ import {
   type UndoTable,
 } from "./lost-rows.ts";
 import type { Mistake, TableChange } from "./mistake.ts";
-import { justAltered, unknownWrites } from "./refusals.ts";
+import { justAltered, rewritten, unknownWrites } from "./refusals.ts";
 
 /** Why a row, or some of its values, cannot be restored. */
 export type ConflictCause =
@@ -139,6 +139,7 @@ export class Planner {
       await this.#locate(table, rows, now);
     }
     this.#position = end;
+    if (!trustsIds) this.#refuseOutdated();
     const moved = await movedReferences(lost.references, now);
     if (this.#plan !== null && rejected.size === 0 && moved.size === 0) return this.#plan;
     const plan = new Plan(this.#fates);
@@ -147,6 +148,18 @@ export class Planner {
     plan.checkReferences(lost.references, moved, isEnforced === 1n);
     this.#plan = rejected.size === 0 && moved.size === 0 ? plan : null;
     return plan;
+  }
+
+  /** An UPDATE of all rows may have converted them, and has missed the deleted ones. */
+  #refuseOutdated(): void {
+    const { history, lost } = this.inputs;
+    for (const { before, rows } of lost.tables) {
+      const [index] = history.source.state.rewrites.get(before.origin ?? "") ?? [];
+      if (index === undefined) continue;
+      for (const row of rows.values())
+        if (row.isWanted && ["missing", "displaced"].includes(this.#fates.get(row)?.kind ?? ""))
+          throw rewritten(before.name, index);
+    }
   }
 
   #rowsToLocate(table: UndoTable): PastRow[] {

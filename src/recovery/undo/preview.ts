@@ -8,7 +8,7 @@ import type { DatabaseState, TableSchema } from "./database-state.ts";
 import { type Comparison, readLostRows } from "./lost-rows.ts";
 import type { Mistake, TableChange } from "./mistake.ts";
 import { Planner, type UndoPlan } from "./plan.ts";
-import { unknownWrites } from "./refusals.ts";
+import { refusal, unknownWrites } from "./refusals.ts";
 import { consequencesOf } from "./repair.ts";
 import { plannedGroups } from "./row-writer.ts";
 import {
@@ -55,7 +55,7 @@ export async function previewUndo(
   const { gap, state } = history.source;
   const nameOf = ({ origin, name }: TableSchema) =>
     history.lineage?.find((one) => one.origin === origin)?.name ?? foldCase(name);
-  const origins = await originsOf(comparison, tables);
+  const origins = await originsOf(comparison, tables, now);
   if (gap !== null && !trustsIds) throw unknownWrites(gap.reason);
   const isNamed = ({ before }: TableChange) => origins.includes(before.origin);
   const all = await readTriggers(now);
@@ -95,6 +95,7 @@ export async function previewUndo(
 async function originsOf(
   { mistake, changes, history }: Comparison,
   tables: readonly string[],
+  now: DatabaseState,
 ): Promise<(string | null)[]> {
   const origins: string[] = [];
   for (const table of tables) {
@@ -105,6 +106,15 @@ async function originsOf(
         "INVALID_ARGUMENT",
         `there was no table ${table} before the mistake: check the name`,
       );
+    const moved = history.lineage?.find((one) => one.origin === origin && one.exists);
+    if (
+      moved !== undefined &&
+      moved.name !== foldCase(table) &&
+      (await now.table(table)) !== null
+    ) {
+      const why = `it has been renamed to ${moved.name}, and another table has its name now`;
+      throw refusal(table, `${why}. To restore the rows in ${moved.name}, name that table`);
+    }
     origins.push(origin);
   }
   if (tables.length > 0) return origins;

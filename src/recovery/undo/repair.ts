@@ -226,7 +226,7 @@ async function writeGroups(
  */
 export async function consequencesOf(
   now: DatabaseState,
-  { withoutTriggers, changes }: PlanInputs,
+  { withoutTriggers, changes, trustsIds }: PlanInputs,
   groups: readonly WriteGroup[],
 ): Promise<{ triggers: Trigger[]; indexes: string[] }> {
   const all = await readTriggers(now);
@@ -244,7 +244,13 @@ export async function consequencesOf(
     hasInserts: verb === "INSERT",
     columns: columns.map((id) => foldCase(table.now.columns.get(id)?.name ?? id)),
   }));
-  const indexes = await indexesToRebuild(now, written, changes, { firing, suppressed });
+  const indexes = await indexesToRebuild(
+    now,
+    written,
+    changes,
+    { all, firing, suppressed },
+    trustsIds,
+  );
   return { triggers: firing, indexes };
 }
 

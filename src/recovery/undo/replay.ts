@@ -48,7 +48,13 @@ export interface ReplayStart {
 
 export class TrackedReplay implements HistorySource {
   readonly log: RowLog;
-  state: TrackedState = { lineage: [], hasInserts: false };
+  state: TrackedState = {
+    lineage: [],
+    hasInserts: false,
+    rekeyed: new Set(),
+    rewrites: new Map(),
+    doubt: null,
+  };
   gap: HistoryGap | null = null;
   readonly #target: UndoTarget;
   readonly #worker: FileWorker;
@@ -146,6 +152,7 @@ export class TrackedReplay implements HistorySource {
       const state = await this.#worker.run("readTracked", { path: this.#start.path });
       if (state === null) this.gap ??= { reason: "the replay has crashed", isReplaced: false };
       this.state = state ?? this.state;
+      if (state?.doubt != null) this.gap ??= { reason: state.doubt, isReplaced: false };
     }
     if (client.at.index < until) return `the archive lacks entry ${client.at.index + 1}`;
     const { id, fault } =

@@ -268,7 +268,6 @@ export class SideEffects {
     assignment: Assignment,
     { before, after, start, value, isTwoWay, isRestored, isAssigned }: ValueHistory,
   ): "repeated" | "reported" | "conflict" | null {
-    if (assignment === "clock") return "reported";
     const { isComplete } = this.#inputs.history;
     const adds = assignment === "adds";
     if (isRestored) return isSame(start, before) || (adds && isComplete) ? "repeated" : "conflict";

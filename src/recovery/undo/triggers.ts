@@ -22,10 +22,8 @@ export interface Trigger {
   readonly sql: string;
 }
 
-/** How triggers set a column: as in `n = n + 1`, to the current time, or in any other way. */
-export type Assignment = "adds" | "clock" | "other";
-
-const CLOCK = ["current_timestamp", "current_date", "current_time", "now", "unixepoch", "datetime"];
+/** How triggers set a column: as in `n = n + 1`, or in any other way. */
+export type Assignment = "adds" | "other";
 
 /** Lists the triggers in the order of their creation, which decides the order of firing. */
 const TRIGGERS = `SELECT name, lower(tbl_name) AS "table", sql FROM sqlite_schema WHERE type = 'trigger'`;
@@ -91,9 +89,7 @@ export function assignmentOf(
       if (!tablesWrittenBy(sql.slice(start, tokens[at]?.start)).includes(foldCase(table))) continue;
       const parts = expressionOf(words.slice(at + 3));
       if (parts[0] === foldCase(table) && parts[1] === ".") parts.splice(0, 2);
-      const has = (wanted: string[]) => parts.some((part) => wanted.includes(part));
-      if (parts[0] === column && ["+", "-"].includes(parts[1] ?? "")) kinds.add("adds");
-      else kinds.add(has(CLOCK) && !has(["new", "old", "select"]) ? "clock" : "other");
+      kinds.add(parts[0] === column && ["+", "-"].includes(parts[1] ?? "") ? "adds" : "other");
     }
   }
   const [kind = "other"] = kinds;

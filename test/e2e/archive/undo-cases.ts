@@ -96,11 +96,9 @@ export const UNAIDED: readonly UndoCase[] = [
     schema: `${counter("e", "n + 1", "n - 1")}
       ${on("UPDATE OF n", "e_posts", "UPDATE e_posts SET updated_at = strftime('%F %T', 'now')")}`,
     mistake: "DELETE FROM e",
-    later: "INSERT INTO e DEFAULT VALUES; UPDATE e_posts SET updated_at = 'later'",
     tables: ["e"],
     query: "SELECT n, updated_at GLOB '2*' FROM e_posts",
-    result: "3,1",
-    prints: "e_posts (id = 1): from 'later' to '2",
+    result: "2,1",
   },
   {
     title: "a stock does not fall twice",

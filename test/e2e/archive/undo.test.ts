@@ -474,10 +474,11 @@ describe("the replay of the later writes", () => {
   test.each([1, 2, 3, 4, 5, 6, 7, 8])(
     "generated scenario %i gives the model's result, or changes nothing",
     async (seed) => {
-      const { schema, mistake, later, query, untouched, undone, isClear } = generateScenario(seed);
+      const { schema, mistake, name, later, query, untouched, undone, isClear } =
+        generateScenario(seed);
       const { db, undo, rows } = await afterMistake(schema, mistake);
       for (const sql of later) await db.exec(sql);
-      const { code, err } = await undo("t", "--skip-conflicts");
+      const { code, err } = await undo(name, "--skip-conflicts");
       expect(err).not.toContain("not all known");
       expect(await rows(query)).toEqual(code === 0 || isClear ? undone : untouched);
     },

@@ -52,6 +52,10 @@ export interface SchemaChange {
   readonly earlier: Layout;
   readonly layout: Layout;
   readonly isMistake: boolean;
+  readonly copies: {
+    isEdited(table: string): boolean;
+    isCopiedByName(table: string, origin: string, column: string): boolean;
+  };
   /** Returns what a table contained when it was last dropped. */
   contentAtDrop(table: TableLineage): ContentHashes | null;
   content(table: TableLineage): ContentHashes | null;
@@ -202,12 +206,15 @@ function adoptTable(table: TableLineage, name: string, change: SchemaChange): Ta
   const hashes = [...(is?.columns.values() ?? [])];
   for (const [id, column] of columns) {
     const hash = was?.columns.get(column.name);
-    const isCopy =
+    const isDistinct =
       hash !== undefined &&
-      hash === is?.columns.get(column.name) &&
       (table.key.includes(id) || hashes.indexOf(hash) === hashes.lastIndexOf(hash));
+    const isCopy =
+      hash === is?.columns.get(column.name) &&
+      (isDistinct || change.copies.isCopiedByName(name, table.origin, column.name));
     const isAdded = column.isAwaited && table.columns.get(id)?.exists === false;
-    if (!isCopy && !isAdded) columns.set(id, { ...column, isDoubtful: true });
+    if (!(isCopy || isAdded) || change.copies.isEdited(name))
+      columns.set(id, { ...column, isDoubtful: true });
   }
   return { ...successor, isDoubtful: table.isDoubtful || !hasSameKeys };
 }

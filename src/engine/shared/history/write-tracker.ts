@@ -8,6 +8,7 @@ import { quoteName } from "../../../model/tokenizer.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
 import { ROWID_NAMES, type StoredValue } from "../sqlite/table-reader.ts";
 import { DEFINING_VERBS, type StatementShape } from "../statement/statement-shape.ts";
+import { Copies } from "./copies.ts";
 import {
   awaitMissing,
   beginLineage,
@@ -21,6 +22,7 @@ import {
   readLayout,
   type TableLineage,
 } from "./lineage.ts";
+import { outerWords, type Reach, readReach } from "./reach.ts";
 import { keyText, type RowEvent, RowLog, readUndoComment } from "./row-log.ts";
 
 /** A table before the mistake. All names are in lower case. */
@@ -35,6 +37,12 @@ export interface TrackedState {
   readonly lineage: Lineage;
   /** Whether the mistake has an INSERT statement. */
   readonly hasInserts: boolean;
+  /** The origins of the tables in which the mistake has changed a row's key. */
+  readonly rekeyed: ReadonlySet<string>;
+  /** The later writes that have updated all rows of a table, by its origin. */
+  readonly rewrites: ReadonlyMap<string, ReadonlySet<LogIndex>>;
+  /** Why the events may not be those of the cluster's writes, or null. */
+  readonly doubt: string | null;
 }
 
 /** What follows from the schema changes so far. */
@@ -43,8 +51,11 @@ interface SchemaState {
   readonly lineage: Lineage;
   /** The content of the dropped tables, by their origins. */
   readonly dropped: ReadonlyMap<string, ContentHashes | null>;
+  /** The dropped tables whose successors have just been created, and may yet get their rows. */
+  readonly unfilled: Lineage;
 }
 
+const WRITING_WORDS = ["insert", "replace", "update", "delete"];
 const PREFIX = "balsa_track_";
 
 export class WriteTracker {
@@ -59,6 +70,13 @@ export class WriteTracker {
   #watched: ReadonlyMap<string, readonly ColumnId[]> | null = null;
   #hasInserts = false;
   #hasVirtual = false;
+  #doubt: string | null = null;
+  readonly #rekeyed = new Set<string>();
+  readonly #rewrites = new Map<string, Set<LogIndex>>();
+  readonly #copies = new Copies();
+  #reach: { state: SchemaState; of: (shape: StatementShape) => Reach } | null = null;
+  /** How often the running statement has fired each trigger. */
+  readonly #visits = new Map<string, number>();
   /** What the triggers report, by the number that they pass. */
   readonly #sources: { table: string; kind: RowEvent["kind"]; column: ColumnId }[] = [];
   readonly #sourceNumbers = new Map<string, number>();
@@ -73,7 +91,7 @@ export class WriteTracker {
   /** @param layout the schema before the mistake */
   constructor(logPath: string, tables: readonly TrackedTable[], layout: Layout) {
     const lineage = tables.map(({ name, key }) => beginLineage(layout, name, key));
-    this.#enter({ layout, lineage, dropped: new Map() });
+    this.#enter({ layout, lineage, dropped: new Map(), unfilled: [] });
     this.#log = new RowLog(logPath);
     this.#tables = new Map(tables.map((table) => [table.name, table]));
   }
@@ -85,6 +103,13 @@ export class WriteTracker {
     database.function(`${PREFIX}note`, options, (source, ...key) => {
       const { table = "", kind = "insert", column = "" } = this.#sources[Number(source)] ?? {};
       this.#note(table, key as StoredValue[], kind, column);
+    });
+    database.function(`${PREFIX}visit`, (trigger: string) => {
+      this.#visits.set(trigger, (this.#visits.get(trigger) ?? 0) + 1);
+      return 1;
+    });
+    database.function(`${PREFIX}rekey`, (source: number) => {
+      if (this.#watched === null) this.#rekeyed.add(this.#sources[source]?.table ?? "");
     });
     this.#enter(this.#states[this.#current] as SchemaState);
   }
@@ -107,7 +132,13 @@ export class WriteTracker {
   /** Makes the events so far readable. */
   flush(): TrackedState {
     this.#log.commit();
-    return { lineage: this.#state().lineage, hasInserts: this.#hasInserts };
+    return {
+      lineage: this.#state().lineage,
+      hasInserts: this.#hasInserts,
+      rekeyed: this.#rekeyed,
+      rewrites: this.#rewrites,
+      doubt: this.#doubt,
+    };
   }
 
   close(): void {
@@ -125,11 +156,26 @@ export class WriteTracker {
     this.#hasInserts ||= this.#watched === null && shape.insertTarget !== null;
     if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
       return this.#changeSchema(shape, execute);
-    if (shape.insertTarget !== null && shape.allColumns) return this.#copyRows(shape, execute);
+    if (!WRITING_WORDS.some((one) => names.has(one))) return execute();
+    const state = this.#state();
     const comment = readUndoComment(shape.text);
     const isTarget = ({ name, exists }: TableLineage) => exists && name === shape.target;
-    const table = comment === null ? undefined : this.#state().lineage.find(isTarget);
-    if (comment === null || table === undefined) return execute();
+    const table = state.lineage.find(isTarget);
+    if (comment === null || table === undefined) {
+      if (this.#reach?.state !== state)
+        this.#reach = { state, of: readReach(this.#database as Database) };
+      const reach = this.#reach.of(shape);
+      if (this.#watched !== null)
+        this.#copies.noteWrite(shape, reach.words, state.lineage, state.layout);
+      if (table !== undefined && this.#fillsEmpty(shape, table)) this.#copyRows(table, execute);
+      else this.#write(reach, execute);
+      if (table !== undefined && this.#watched !== null && updatesAllRows(shape)) {
+        const known = this.#rewrites.get(table.origin) ?? new Set();
+        this.#rewrites.set(table.origin, known.add(this.#index));
+      }
+      return;
+    }
+    if (verb === "update") this.#rewrites.get(table.origin)?.delete(comment.first);
     const { end } = this.#log;
     this.#undo = { ...comment, table, shape };
     try {
@@ -144,6 +190,22 @@ export class WriteTracker {
     }
   }
 
+  /** A trigger changes the order of the rows, so the result must not depend on that. */
+  #write({ isVolatile, picksRows, words }: Reach, execute: () => void): void {
+    this.#visits.clear();
+    execute();
+    let [inserts, updates] = [0, 0];
+    for (const [trigger, count] of this.#visits)
+      if (trigger.endsWith("insert")) inserts = Math.max(inserts, count);
+      else if (!trigger.endsWith("delete")) updates = Math.max(updates, count);
+    if (
+      (inserts > 1 && isVolatile) ||
+      (picksRows && [...this.#visits.keys()].some((one) => /\d$/.test(one))) ||
+      (updates > 1 && (isVolatile || picksRows || words.has("select")))
+    )
+      this.#doubt ??= `which rows write ${this.#index} has changed depends on their order`;
+  }
+
   #note(table: string, key: readonly StoredValue[], kind: RowEvent["kind"], column: ColumnId) {
     const undo = this.#undo?.table.origin === table ? this.#undo : null;
     // The writes of the triggers that an undo fires count as ordinary ones.
@@ -155,9 +217,10 @@ export class WriteTracker {
     this.#log.add(table, keyText(key, this.#tables.get(table)?.collations ?? []), event);
   }
 
-  #changeSchema({ verb, names, strings }: StatementShape, execute: () => void): void {
+  #changeSchema(shape: StatementShape, execute: () => void): void {
+    const { verb, names, strings } = shape;
     const database = this.#database as Database;
-    const { layout: earlier, lineage, dropped: known } = this.#state();
+    const { layout: earlier, lineage, dropped: known, unfilled: waiting } = this.#state();
     const dropped = new Map(known);
     const named = lineage.filter(
       ({ name, exists }) => exists && (names.has(name) || strings.has(name)),
@@ -167,31 +230,62 @@ export class WriteTracker {
     // The triggers would keep a column from being dropped.
     this.#withoutTriggers(verb === "alter" ? named : [], execute);
     const layout = readLayout(database, earlier);
-    const followed = followChange(lineage, {
+    this.#copies.noteSchemaChange(shape, earlier, layout);
+    const followed = this.#follow(lineage, earlier, { layout, dropped });
+    const unfilled = lineage.flatMap((table, at) => {
+      const { name, sql, exists } = followed[at] as TableLineage;
+      if (table.exists)
+        return waiting.filter(
+          ({ origin }) => origin === table.origin && exists && sql === table.sql,
+        );
+      return exists && name === table.name && !table.isAwaited && this.#watched ? [table] : [];
+    });
+    this.#enter({ layout, lineage: followed, dropped, unfilled });
+  }
+
+  #follow(
+    lineage: Lineage,
+    earlier: Layout,
+    { layout, dropped }: Pick<SchemaState, "layout" | "dropped">,
+  ): Lineage {
+    const database = this.#database as Database;
+    return followChange(lineage, {
       earlier,
       layout,
       isMistake: this.#watched === null,
+      copies: this.#copies,
       contentAtDrop: ({ origin }) => dropped.get(origin) ?? null,
       content: (table) => hashContent(database, table, layout),
       refilled: (table) => this.#noteAll(table, layout),
     });
-    this.#enter({ layout, lineage: followed, dropped });
+  }
+
+  #fillsEmpty({ insertTarget, allColumns, names }: StatementShape, table: TableLineage): boolean {
+    if (insertTarget === null || isVirtual(table) || !names.has("select")) return false;
+    if (!allColumns && !this.#state().unfilled.some(({ origin }) => origin === table.origin))
+      return false;
+    const sql = `SELECT 1 FROM main.${quoteName(table.name)} LIMIT 1`;
+    return this.#database?.prepare(sql).get() === undefined;
   }
 
   /**
    * `INSERT … SELECT *` keeps the rowids if its table is empty and has no trigger, so it must run
-   * without the tracker's. All rows are new then anyway.
+   * without the tracker's. All rows are new then, unless they complete a rebuild.
    */
-  #copyRows({ insertTarget }: StatementShape, execute: () => void): void {
-    const database = this.#database as Database;
-    const { layout, lineage } = this.#state();
-    const table = lineage.find(({ name, exists }) => exists && name === insertTarget);
-    const hasRows = (name: string) =>
-      database.prepare(`SELECT 1 FROM main.${quoteName(name)} LIMIT 1`).get() !== undefined;
-    if (table === undefined || isVirtual(table) || hasRows(table.name)) return execute();
+  #copyRows(table: TableLineage, execute: () => void): void {
+    const state = this.#state();
+    const { layout, lineage } = state;
     this.#withoutTriggers([table], execute);
     this.#setTriggers(lineage, layout);
-    this.#noteAll(table, layout);
+    const dropped = state.unfilled.filter(({ origin }) => origin === table.origin);
+    const [rebuilt] = this.#follow(dropped, layout, state);
+    if (rebuilt === undefined || rebuilt.isDoubtful) this.#noteAll(table, layout);
+    if (rebuilt === undefined) return;
+    this.#enter({
+      ...state,
+      lineage: lineage.map((one) => (one === table ? rebuilt : one)),
+      unfilled: state.unfilled.filter((one) => !dropped.includes(one)),
+    });
   }
 
   /** Unless the statement fails, the caller must create the triggers again. */
@@ -261,10 +355,20 @@ export class WriteTracker {
     const trigger = (suffix: string, event: string, body: string, when = "1"): [string, string] => {
       const name = `${PREFIX}${this.#sourceOf(table.origin, "insert", "")}_${suffix}`;
       const on = `main.${quoteName(table.name)}`;
-      return [name, `TRIGGER ${name} AFTER ${event} ON ${on} WHEN ${when} BEGIN ${body} END`];
+      return [
+        name,
+        `TRIGGER ${name} AFTER ${event} ON ${on} WHEN ${PREFIX}visit('${name}') AND (${when}) BEGIN ${body} END`,
+      ];
     };
     const [inserted, deleted] = [note("insert", "new"), note("delete", "old")];
-    const isMoved = key.map((one) => `old.${one} IS NOT new.${one}`).join(" OR ");
+    const collations = this.#tables.get(table.origin)?.collations ?? [];
+    const isMoved = key
+      .map(
+        (one, at) =>
+          `old.${one} IS NOT new.${one} COLLATE ${quoteName(collations[at] ?? "binary")}`,
+      )
+      .join(" OR ");
+    const moved = `${deleted}${inserted} SELECT ${PREFIX}rekey(${this.#sourceOf(table.origin, "insert", "")});`;
     const assignments = (this.#watched?.get(table.origin) ?? []).flatMap((id, at) => {
       const { name = "", exists = false } = table.columns.get(id) ?? {};
       const event = `UPDATE OF ${quoteName(name)}`;
@@ -273,7 +377,7 @@ export class WriteTracker {
     return [
       trigger("insert", "INSERT", inserted),
       trigger("delete", "DELETE", deleted),
-      trigger("move", `UPDATE OF ${[...key, ...ROWID_NAMES]}`, deleted + inserted, isMoved),
+      trigger("move", `UPDATE OF ${[...key, ...ROWID_NAMES]}`, moved, isMoved),
       ...assignments,
     ];
   }
@@ -284,6 +388,10 @@ export class WriteTracker {
     this.#sourceNumbers.set(id, number);
     return number;
   }
+}
+
+function updatesAllRows({ text, insertTarget, names }: StatementShape): boolean {
+  return insertTarget === null && names.has("update") && !outerWords(text).includes("where");
 }
 
 export function isVirtual({ sql }: { readonly sql: string }): boolean {
