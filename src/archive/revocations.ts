@@ -60,6 +60,11 @@ interface Access {
   readonly databaseTokens: Map<string, string>;
 }
 
+/** Why the end of a history cannot be read. */
+interface UnknownAccess {
+  readonly unknown: string;
+}
+
 const READ_AHEAD = 32;
 const READ_AHEAD_BYTES = 16 * 1024 * 1024;
 const TOKEN_ID_LENGTH = 12;
@@ -98,7 +103,7 @@ async function stillGranted(
   restored: Access,
   task: RevocationTask,
   operation: Operation,
-): Promise<Access | { readonly unknown: string }> {
+): Promise<Access | UnknownAccess> {
   const { archive, index, sequel } = task;
   let kept = restored;
   for (const next of [archive, ...(sequel?.archives ?? [])]) {
@@ -107,7 +112,9 @@ async function stillGranted(
       if (!isOwn && !(await mayContinue(archive, next))) continue;
       if (await sequel?.hasLeft(next))
         return { unknown: `cluster ${next.cluster} has left this location` };
-      kept = intersect(kept, await accessAtEnd(next, isOwn ? index : 0, kept, task, operation));
+      const end = await accessAtEnd(next, isOwn ? index : 0, kept, task, operation);
+      if ("unknown" in end) return end;
+      kept = intersect(kept, end);
     } catch (error) {
       if (isOwn || !(error instanceof ArchiveKeyError || isAboutContent(error))) throw error;
       return { unknown: `the later cluster ${next.cluster} cannot be read (${messageOf(error)})` };
@@ -143,8 +150,8 @@ async function accessAtEnd(
   after: LogIndex,
   known: Access,
   { path: restored, worker, extensions }: RevocationTask,
-  { signal, onEvent }: Operation,
-): Promise<Access> {
+  { signal }: Operation,
+): Promise<Access | UnknownAccess> {
   const path = `${restored}.later`;
   const target = { path, worker, extensions, wants: () => false };
   const { usable, indexes } = await listCopies(archive);
@@ -155,26 +162,22 @@ async function accessAtEnd(
     [access, last] = [readAccess(path), base.index];
     break;
   }
-  const skipTo = (index: LogIndex) => {
-    if (index <= last) return;
-    const entries = `entries ${last + 1} to ${index} of cluster ${archive.cluster}`;
-    const text = `${entries} cannot be read: if they revoked a user or token, revoke it again`;
-    onEvent({ kind: "warning", text });
-  };
+  const gapUntil = (index: LogIndex) => ({
+    unknown: `entries ${last + 1} to ${index} of cluster ${archive.cluster} cannot be read`,
+  });
   let end = indexes.at(-1) ?? 0;
-  // Unlike a roll-forward, this continues after a gap, and reads both sides of a fork.
+  // Unlike a roll-forward, this reads both sides of a fork.
   for await (const ranges of batchesOf(archive.logs(last))) {
     await checkAborted(signal);
     end = Math.max(end, ...ranges.map((range) => range.last));
     for (const object of await Promise.all(ranges.map((range) => readCommands(archive, range)))) {
       if (object === null) continue;
-      skipTo(object.first - 1);
+      if (object.first > last + 1) return gapUntil(object.first - 1);
       for (const { index, command } of object.commands) if (index > after) apply(access, command);
       last = Math.max(last, object.last);
     }
   }
-  skipTo(end);
-  return access;
+  return end > last ? gapUntil(end) : access;
 }
 
 async function* batchesOf(ranges: AsyncIterable<StoredLog>): AsyncGenerator<StoredLog[]> {

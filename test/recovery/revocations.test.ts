@@ -91,13 +91,15 @@ test("a later base copy supplies the revocations, even if their log is lost", as
   expect(await restore()).toEqual(REMAINING);
 });
 
-test("revocations after a gap in the log stay in effect, and the gap is reported", async () => {
+test("no access is restored if a gap in the log may hide a revocation", async () => {
   const { index, set, revoke, restore, loseLog } = await prepare();
-  const lost = await set();
-  await revoke();
+  const lost = await revoke();
+  await set();
   await loseLog(index, lost);
-  const messages = [expect.stringContaining(`warning: entries ${lost} to ${lost} of cluster`)];
-  expect(await restore()).toEqual({ ...REMAINING, messages });
+  const messages = [
+    expect.stringMatching(`to ${lost} of cluster .* no user or token was restored`),
+  ];
+  expect(await restore()).toMatchObject({ users: ["admin admin"], tokens: "", messages });
 });
 
 test("no access is restored if the history continues in an unknown location", async () => {
