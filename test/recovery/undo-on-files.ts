@@ -43,7 +43,11 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
         replica.exec("BEGIN");
         for (const { sql, args } of statements)
           for (const one of splitStatements(sql))
-            tracker.run(shapeOf(one), () => replica.prepare(one.text).run(args));
+            tracker.run(
+              shapeOf(one),
+              () => replica.prepare(one.text).run(args),
+              () => () => {},
+            );
         replica.exec("COMMIT");
       }
       source.state = tracker.flush();

@@ -229,6 +229,14 @@ test.each([
 const STAFF = `CREATE TABLE u (id INTEGER PRIMARY KEY, org, name, pos, b); CREATE INDEX i ON u (org, name);
   INSERT INTO u VALUES (1, 1, 'z', 1, 0), (2, 1, 'm', 2, 0), (3, 1, 'a', 3, 0)`;
 
+test("a later UPDATE whose values depend on the order of its rows is replayed as it ran", async () => {
+  const since = `UPDATE u SET pos = (SELECT max(pos) + 1 FROM u AS x WHERE x.org = u.org) WHERE org = 1;
+    UPDATE u SET b = 1 WHERE pos = 1`;
+  const { undo, values } = await prepare(STAFF, "UPDATE u SET pos = 0, b = 1", since);
+  await undo(["u"], { skipConflicts: true });
+  expect(values("SELECT b FROM u ORDER BY id")).toEqual([0, 0, 1]);
+});
+
 test("a trigger that reads the clock overwrites neither old nor later values", async () => {
   const schema = `${STAFF}; CREATE TRIGGER stamp AFTER UPDATE OF b ON u WHEN new.b = 0
     BEGIN UPDATE u SET pos = CURRENT_TIMESTAMP WHERE id = new.id; END`;

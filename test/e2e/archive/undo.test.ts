@@ -495,6 +495,17 @@ describe("the replay of the later writes", () => {
     expect((await rows("SELECT plan FROM customers")).join()).toBe("x,x,team,");
   });
 
+  test("random values reach the same rows as in the cluster, whatever index an UPDATE uses", async () => {
+    const schema = `CREATE TABLE u (id INTEGER PRIMARY KEY, org, name, token, b); CREATE INDEX i ON u (org, name);
+      INSERT INTO u VALUES (1, 1, 'z', 1, 0), (2, 1, 'm', 2, 0), (3, 1, 'a', 3, 0)`;
+    const { db, undo, rows } = await afterMistake(schema, "UPDATE u SET token = NULL, b = 1");
+    await db.prepare("UPDATE u SET token = hex(randomblob(8)) WHERE org = 1 RETURNING id").all();
+    const token = (await rows("SELECT token FROM u WHERE id = 1")).join();
+    await db.prepare("UPDATE u SET b = 1 WHERE token = ?").run(token);
+    await undo("u", "--skip-conflicts");
+    expect((await rows("SELECT b FROM u ORDER BY id")).join()).toBe("1,0,0");
+  });
+
   test("it is not disturbed by statistics, migrations, savepoints or a table's copy", async () => {
     const schema = `${SHOP} CREATE TABLE tags (name TEXT PRIMARY KEY); CREATE TABLE old (name TEXT PRIMARY KEY);
       INSERT INTO old (rowid, name) VALUES (5, 'a'), (9, 'b')`;

@@ -3,6 +3,7 @@
  * connection that executes them (docs/decisions/undo.md#rows-and-values).
  */
 
+import { isDeepStrictEqual } from "node:util";
 import type { Database } from "better-sqlite3";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
@@ -44,6 +45,9 @@ export interface TrackedState {
   /** Why the events may not be those of the cluster's writes, or null. */
   readonly doubt: string | null;
 }
+
+/** Returns a function that resets what a rollback does not, so a statement can run again. */
+export type MarkStatement = () => () => void;
 
 /** What follows from the schema changes so far. */
 interface SchemaState {
@@ -151,7 +155,7 @@ export class WriteTracker {
   }
 
   /** Executes one statement of the replay. */
-  run(shape: StatementShape, execute: () => void): void {
+  run(shape: StatementShape, execute: () => void, mark: MarkStatement): void {
     const { verb, names } = shape;
     this.#hasInserts ||= this.#watched === null && shape.insertTarget !== null;
     if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
@@ -168,7 +172,7 @@ export class WriteTracker {
       if (this.#watched !== null)
         this.#copies.noteWrite(shape, reach.words, state.lineage, state.layout);
       if (table !== undefined && this.#fillsEmpty(shape, table)) this.#copyRows(table, execute);
-      else this.#write(reach, execute);
+      else this.#write(reach, execute, mark);
       if (table !== undefined && this.#watched !== null && updatesAllRows(shape)) {
         const known = this.#rewrites.get(table.origin) ?? new Set();
         this.#rewrites.set(table.origin, known.add(this.#index));
@@ -190,19 +194,46 @@ export class WriteTracker {
     }
   }
 
-  /** A trigger changes the order of the rows, so the result must not depend on that. */
-  #write({ isVolatile, picksRows, words }: Reach, execute: () => void): void {
+  /**
+   * A trigger makes SQLite visit the rows in another order. If that can matter, the run with the
+   * triggers only supplies the events, and is replaced by one without them, as in the cluster.
+   */
+  #write(reach: Reach, execute: () => void, mark: MarkStatement): void {
+    const database = this.#database as Database;
+    const rewind = mark();
+    let hasFailed = false;
     this.#visits.clear();
-    execute();
+    database.exec(`SAVEPOINT ${PREFIX}`);
+    try {
+      execute();
+    } catch (error) {
+      if (!database.inTransaction) throw error;
+      hasFailed = true;
+    }
     let [inserts, updates] = [0, 0];
     for (const [trigger, count] of this.#visits)
       if (trigger.endsWith("insert")) inserts = Math.max(inserts, count);
       else if (!trigger.endsWith("delete")) updates = Math.max(updates, count);
-    if (
-      (inserts > 1 && isVolatile) ||
-      (picksRows && [...this.#visits.keys()].some((one) => /\d$/.test(one))) ||
-      (updates > 1 && (isVolatile || picksRows || words.has("select")))
-    )
+    const mayHitOthers =
+      (inserts > 1 && reach.isVolatile) ||
+      (updates > 0 && reach.picksRows) ||
+      (updates > 1 && reach.passesValues);
+    if (!hasFailed && !mayHitOthers && updates <= 1) {
+      database.exec(`RELEASE ${PREFIX}`);
+      return;
+    }
+    const { lineage, layout } = this.#state();
+    const tables = lineage.filter(({ name, exists }) => exists && reach.words.has(name));
+    const content = () =>
+      (mayHitOthers ? tables : []).map(
+        (one) => isVirtual(one) || hashContent(database, one, layout),
+      );
+    const tracked = content();
+    database.exec(`ROLLBACK TO ${PREFIX}; RELEASE ${PREFIX}`);
+    rewind();
+    this.#withoutTriggers(tables, execute);
+    this.#setTriggers(lineage, layout);
+    if (hasFailed || !isDeepStrictEqual(tracked, content()))
       this.#doubt ??= `which rows write ${this.#index} has changed depends on their order`;
   }
 

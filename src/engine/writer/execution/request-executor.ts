@@ -529,13 +529,22 @@ export class RequestExecutor {
     resultBytesMax: number,
   ): RequestOutcome {
     const { steps } = executed;
-    const before = this.#values.totalChanges;
+    let before = this.#values.totalChanges;
     const wasDeferring = this.keys.isDeferring;
     this.#isOpen = false;
     this.#writer.start();
     const onlyDeletes = steps.every(({ classified }) => addsNoData(classified));
     const kinds = writeKindsOf(steps, this.#schema.latest);
     let changes: number;
+    /** Lets the tracker run a statement again that it has rolled back. */
+    const rewind = (start: RequestProgress, length: number, totalChanges: number) => {
+      before += this.#values.totalChanges - totalChanges;
+      Object.assign(progress, start);
+      this.#writer.truncate(length);
+      this.#functions.beginStatement((progress.transaction?.statement ?? 0) + progress.index);
+    };
+    const mark = () =>
+      rewind.bind(null, { ...progress }, this.#writer.length, this.#values.totalChanges);
     try {
       if (guarded) this.#space.begin(onlyDeletes);
       if (guarded) this.quota.begin();
@@ -551,7 +560,7 @@ export class RequestExecutor {
         else {
           if (!isCleanup) statementMeter.start(step.text);
           if (this.tracker === null) this.#runStep(step, progress);
-          else this.tracker.run(step.classified.shape, () => this.#runStep(step, progress));
+          else this.tracker.run(step.classified.shape, () => this.#runStep(step, progress), mark);
           statementMeter.succeeded();
         }
         if (!this.#database.inTransaction) {
