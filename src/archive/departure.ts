@@ -112,6 +112,7 @@ export async function requireCurrent(
   throw new BalsaError(
     "REFUSED",
     `${what}, as the object "${key}" records, so this location lacks the latest writes. ` +
-      `To restore its last state anyway, use --index ${lastIndex} (openArchive: index)`,
+      `To restore its last state anyway, use --index ${lastIndex} (openArchive: index). ` +
+      "If only a copy of a node has left, and the cluster has stayed, delete that object",
   );
 }

@@ -46,6 +46,7 @@ export interface RevocationTask extends Pick<CopyTarget, "worker" | "extensions"
   /** The restored main.db, and its last entry. */
   readonly path: string;
   readonly index: LogIndex;
+  readonly timeMs: number;
 }
 
 export interface RemainingAccess {
@@ -109,7 +110,7 @@ async function stillGranted(
   for (const next of [archive, ...(sequel?.archives ?? [])]) {
     const isOwn = next === archive;
     try {
-      if (!isOwn && !(await mayContinue(archive, next))) continue;
+      if (!isOwn && !(await mayContinue(task, next))) continue;
       if (await sequel?.hasLeft(next))
         return { unknown: `cluster ${next.cluster} has left this location` };
       const end = await accessAtEnd(next, isOwn ? index : 0, kept, task, operation);
@@ -124,12 +125,18 @@ async function stillGranted(
 }
 
 /**
- * Whether `other` is a later location of the same cluster, or may be that of a cluster that was
- * rebuilt or recovered from it. Such a cluster continues the log's indexes, which can be listed
- * without its key. Times prove nothing, because both clusters may have run at once.
+ * Whether `other` may have revocations from after the restored point. Where its end cannot be read,
+ * it counts if it may descend from the restored cluster, whose indexes it would then continue.
  */
-async function mayContinue(archive: Archive, other: Archive): Promise<boolean> {
+async function mayContinue(task: RevocationTask, other: Archive): Promise<boolean> {
+  const { archive, sequel, timeMs } = task;
   if (other.cluster === archive.cluster) return (await endMs(other)) >= (await endMs(archive));
+  const lastMs = await endMs(other).catch((error) => {
+    if (error instanceof ArchiveKeyError || isAboutContent(error)) return 0;
+    throw error;
+  });
+  if (lastMs >= timeMs) return true;
+  if (lastMs > 0 && (await sequel?.hasLeft(other)) !== true) return false;
   if (isSuccessor(other.cluster, archive.cluster)) return true;
   return (await firstIndex(other)) > (await firstIndex(archive));
 }

@@ -136,6 +136,12 @@ export class S3Store implements ObjectStore {
   }
 
   async get(key: string): Promise<Buffer> {
+    const content = await this.#get(key);
+    // One empty response must not make an intact object count as damaged.
+    return content.length === 0 ? this.#get(key) : content;
+  }
+
+  async #get(key: string): Promise<Buffer> {
     const content = await this.#request(async (sdk, client, options) => {
       const command = new sdk.GetObjectCommand(this.#objectOf(key));
       let bytes: Uint8Array = new Uint8Array(0);

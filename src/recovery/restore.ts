@@ -121,7 +121,7 @@ export async function restoreCluster(
     withFileWorker({ dir: scratch, extensions, signal, isScratch: true }, async (worker) => {
       const file = join(scratch, RESTORED_FILE);
       const result = await restoreFiles({ ...task, worker, leftovers }, file, operation);
-      const point = { ...task, worker, path: file, index: result.index };
+      const point = { ...task, worker, path: file, index: result.index, timeMs: result.timeMs };
       const { users, revoked } = await applyRevocations(point, operation).catch(failLocally);
       const { databases, lost } = await prepareSeed(worker, file, result.lost);
       restored = { ...result, lost, users: groupTokens(listUsers(users)), revoked };

@@ -113,3 +113,17 @@ test.for(["ran beside the old one", "has moved its archive", "has another key"] 
     expect(err.includes("no user or token was restored")).toBe(how !== "ran beside the old one");
   },
 );
+
+test("a cluster that was abandoned earlier takes no user away, whatever its indexes", async () => {
+  const { url, run, restore, point } = await archiveFirstCluster();
+  const here = ["--archive", url("a")];
+  await restore("abandoned", ...point);
+  const abandoned = await run("abandoned", here);
+  const { id } = await run("first", here, async ({ admin }) => {
+    await admin.addUser("fresh", "read");
+    await admin.removeUser("app");
+  });
+  const revokedIn = async (cluster: string) =>
+    JSON.parse((await restore(cluster, "--cluster", cluster, "--latest")).out).revoked;
+  expect([await revokedIn(id), await revokedIn(abandoned.id)]).toEqual([[], ["user app (write)"]]);
+});

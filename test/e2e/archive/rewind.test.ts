@@ -87,6 +87,18 @@ test("a search finds the latest writes by text, table, database and time", async
   ]);
 });
 
+test("a rename that would lower a counter is refused until the printed UPDATE has run", async () => {
+  const shop = await createShop("renamed");
+  await shop.exec(`CREATE TABLE queue (id INTEGER PRIMARY KEY AUTOINCREMENT);
+    INSERT INTO sqlite_sequence VALUES ('jobs', 2); INSERT INTO queue VALUES (20); DELETE FROM queue`);
+  const rename = () => shop.exec("ALTER TABLE queue RENAME TO jobs");
+  const { code, message } = await rename().catch((error) => error);
+  expect(code).toBe("REFUSED");
+  await shop.exec(/UPDATE .*'/.exec(message)?.[0] ?? "");
+  await rename();
+  expect(await shop.sql`INSERT INTO jobs DEFAULT VALUES RETURNING id`.get()).toEqual({ id: 21 });
+});
+
 test("a search adds up the rows that a transaction has deleted one at a time", async () => {
   const shop = await createShop("loop");
   await shop.transaction(async (tx) => {

@@ -215,6 +215,11 @@ test.each([
   await expect(withKeys().folders()).rejects.toThrow(StoreUnavailable);
 });
 
+test("an object is fetched again after an empty response", async () => {
+  answer = (_request, response) => response.end(received.length === 1 ? "" : CONTENT);
+  expect(await withKeys().get("a")).toEqual(CONTENT);
+});
+
 test("a listing is sorted even if the bucket shuffles its keys across pages and ignores StartAfter", async () => {
   answer = (request, response) => {
     const isFirst = !request.url?.includes("continuation-token");

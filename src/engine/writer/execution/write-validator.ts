@@ -31,6 +31,7 @@ import {
 } from "../../shared/hazards/fts5-index.ts";
 import { candidateIndexes, refuseSubtypeIndexes } from "../../shared/hazards/index-functions.ts";
 import { refuseOldBlobData } from "../../shared/hazards/old-blob-data.ts";
+import { beforeRename } from "../../shared/hazards/stale-counters.ts";
 import { refuseOverShadowTable } from "../../shared/hazards/virtual-tables.ts";
 import { connectionUseOf } from "../../shared/statement/bytecode.ts";
 import { refuseChangedMeaning } from "../../shared/statement/own-data.ts";
@@ -98,6 +99,7 @@ export class WriteValidator {
     const isSchemaChange = changesSchema(prepared);
     const isAlter = isSchemaChange && shape.verb === "alter";
     if (isAlter) refuseRebinding(database, shape);
+    const checkCounters = isAlter && shape.names.has("rename") ? beforeRename(database) : null;
     progress.localRows = this.#localRows(prepared, facts) ?? progress.localRows;
     const mayReadRowid = facts.usesConnectionState || usesConnectionState(prepared);
     if (progress.isRowidInternal && mayReadRowid && connectionUseOf(database, prepared).rowid)
@@ -121,6 +123,7 @@ export class WriteValidator {
       if (!onlyDefines(prepared) || after.mayUseCursorId) refuseCursorIdAsContent(database, after);
       refuseStoredRaise(shape);
       if (isAlter) checkAlteredTable(database, shape);
+      checkCounters?.();
       if (indexes !== null) refuseSubtypeIndexes(database, indexes);
     };
   }
