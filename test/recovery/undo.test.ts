@@ -314,3 +314,46 @@ test("a full-text index of a generated column is rebuilt", async () => {
   await undo(["doc"]);
   expect(values("SELECT rowid FROM f('apple')")).toEqual([1]);
 });
+
+const PLANS = (name: string) => `CREATE TABLE ${name} (id INTEGER PRIMARY KEY, plan, other);`;
+const USERS = `${PLANS("u")} INSERT INTO u VALUES (1, 12, NULL), (2, 30, NULL);`;
+const rebuild = (select: string) =>
+  `${PLANS("new_u")} INSERT INTO new_u ${select}; DROP TABLE u; ALTER TABLE new_u RENAME TO u;`;
+
+test.each(["id, plan, other", "u.id, u.plan AS plan, u.other"])(
+  "a table with an update trigger is followed through a rebuild that selects %s",
+  async (columns) => {
+    const trigger =
+      "CREATE TRIGGER touch AFTER UPDATE OF other ON u BEGIN UPDATE u SET plan = 1; END";
+    const since = rebuild(`SELECT ${columns} FROM u`);
+    const { undo, values } = await prepare(USERS + trigger, "UPDATE u SET plan = 0", since);
+    await undo(["u"]);
+    expect(values("SELECT plan FROM u")).toEqual([12, 30]);
+  },
+);
+
+test.each(["plan * 100", "0", "coalesce(other, 0)"])(
+  "a column that a rebuild fills with %s is another one, although its values are equal",
+  async (value) => {
+    const since = rebuild(`SELECT id, ${value}, other FROM u`);
+    const { undo } = await prepare(USERS, "UPDATE u SET plan = 0", since);
+    await expect(undo(["u"])).rejects.toThrow("--trust-ids");
+  },
+);
+
+test("a full-text index of only some rows is not rebuilt", async () => {
+  const schema = `${USERS} CREATE VIRTUAL TABLE f USING fts5 (plan, content = u, content_rowid = id);
+    CREATE TRIGGER added AFTER INSERT ON u WHEN new.other
+      BEGIN INSERT INTO f (rowid, plan) VALUES (new.id, new.plan); END`;
+  const { undo } = await prepare(schema, "DELETE FROM u WHERE id = 1");
+  await expect(undo(["u"])).rejects.toThrow("selects or computes its text");
+});
+
+test("rows that a faulty rebuild has lost are not added twice to a table that mirrors them", async () => {
+  const triggers = `
+    CREATE TRIGGER added AFTER INSERT ON u BEGIN INSERT INTO f VALUES (new.id); END;
+    CREATE TRIGGER removed AFTER DELETE ON u BEGIN DELETE FROM f WHERE id = old.id; END`;
+  const schema = `${USERS} CREATE TABLE f (id); INSERT INTO f VALUES (1), (2); ${triggers}`;
+  const { undo } = await prepare(schema, rebuild("SELECT * FROM u WHERE id = 1") + triggers);
+  await expect(undo(["u"])).rejects.toThrow("--without-trigger added");
+});

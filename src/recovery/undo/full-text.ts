@@ -1,5 +1,6 @@
 /** Keeps the full-text indexes right whose content an undo restores. */
 
+import { wordsOf } from "../../engine/shared/history/reach.ts";
 import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import { foldCase, nameAt, tokenize } from "../../model/tokenizer.ts";
 import { contentOf, type DatabaseState } from "./database-state.ts";
@@ -20,7 +21,7 @@ export interface TableWrites {
  * Returns the indexes to rebuild in the repair's transaction. An index is left to its triggers only
  * if they have also told it of the mistake, because they then reverse what they did.
  *
- * @throws BalsaError if an index without content, which cannot be rebuilt, might be left wrong
+ * @throws BalsaError if an index that cannot be rebuilt from its content might be left wrong
  */
 export async function indexesToRebuild(
   now: DatabaseState,
@@ -84,7 +85,27 @@ export async function indexesToRebuild(
       triggers.firing.some(writesIt) &&
       !triggers.suppressed.some(writesIt) &&
       !affected.some(wasDropped);
-    if (affected.length > 0 && !isMaintained) indexes.push(name);
+    if (affected[0] === undefined || isMaintained) continue;
+    const selective = triggers.all.find((one) => writesIt(one) && !insertsVerbatim(one));
+    if (selective === undefined) indexes.push(name);
+    else if (!trustsIds)
+      throw refusal(
+        affected[0].table.now.name,
+        `the full-text index ${name} may not match it, and a rebuild would ignore how the trigger ` +
+          `${selective.name} selects or computes its text. Add --trust-ids to leave it to its triggers`,
+      );
   }
   return indexes;
+}
+
+/** Whether a trigger inserts nothing, or only plain values for every row. */
+function insertsVerbatim({ sql }: Trigger): boolean {
+  const words = wordsOf(sql);
+  if (!words.includes("into")) return true;
+  if (words.includes("when") || words.includes("select")) return false;
+  return words.every((word, at) => {
+    if (word !== "values") return true;
+    const list = words.slice(at + 2, words.indexOf(";", at) - 1);
+    return list.every((one) => !/^[-+*/%|(<>=!&~]/.test(one));
+  });
 }

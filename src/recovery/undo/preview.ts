@@ -67,8 +67,11 @@ export async function previewUndo(
   const plan = await planner.plan(now);
   const groups = plannedGroups(lost, plan);
   const { triggers, indexes } = await consequencesOf(now, planner.inputs, groups);
-  const dropped = groups.flatMap(({ table }) =>
-    table.after === null ? [nameOf(table.before)] : [],
+  const replaced = state.lineage.flatMap((one) => (one.wasReplaced === true ? [one.origin] : []));
+  const dropped = groups.flatMap(({ table, verb }) =>
+    table.after === null || (verb === "INSERT" && replaced.includes(table.before.origin))
+      ? [nameOf(table.before)]
+      : [],
   );
   const rebuilt = indexes.map(foldCase);
   const changed = changes.map(({ before }) => nameOf(before));

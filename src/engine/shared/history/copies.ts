@@ -17,6 +17,21 @@ interface Copy {
 const PLAIN_COPY =
   /^insert\0into\0[^\0]+\0(?:\(\0([^()]+)\0\)\0)?select\0(.+)\0from\0([^\0]+)(?:\0;)?$/s;
 
+/** Splits a list of such words at its own commas, and removes the table's name and the aliases. */
+function itemsOf(list: string, table: string): string[] {
+  const items: string[][] = [[]];
+  let depth = 0;
+  for (const word of list.split("\0")) {
+    depth += Number(word === "(") - Number(word === ")");
+    if (word === "," && depth === 0) items.push([]);
+    else items.at(-1)?.push(word);
+  }
+  return items.map((item) => {
+    const start = item[0] === table && item[1] === "." ? 2 : 0;
+    return item.slice(start, item.at(-2) === "as" ? -2 : undefined).join("\0");
+  });
+}
+
 export class Copies {
   /** The tables that may have values which a write has assigned unseen. */
   readonly #edited = new Set<string>();
@@ -44,7 +59,9 @@ export class Copies {
     if (!shape.names.has("select")) return;
     const [, into, selected, source = ""] = PLAIN_COPY.exec(wordsOf(shape.text).join("\0")) ?? [];
     const listOf = (list: string | undefined, table: string) =>
-      list === undefined || list === "*" ? (layout.get(table)?.columns ?? []) : list.split("\0,\0");
+      list === undefined || list === "*"
+        ? (layout.get(table)?.columns ?? [])
+        : itemsOf(list, table);
     const [to, from] = [listOf(into, target), listOf(selected, source)];
     const earlier = this.#copies.get(source);
     const origin = tracked(source)?.origin ?? earlier?.origin;

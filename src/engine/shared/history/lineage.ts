@@ -30,6 +30,8 @@ export interface TableLineage extends Descent {
   readonly origin: string;
   /** Its earlier names, because a rebuild may begin by renaming the old table. */
   readonly aliases: readonly string[];
+  /** Whether the mistake has dropped it, and put another table in its place. */
+  readonly wasReplaced?: boolean;
   readonly sql: string;
   readonly key: readonly ColumnId[];
   readonly columns: ReadonlyMap<ColumnId, Descent>;
@@ -186,7 +188,7 @@ function followTable(table: TableLineage, { earlier, layout, isMistake }: Schema
 
 /**
  * Continues a dropped table with the one that has taken its name. Unless the mistake has dropped
- * it, only the content shows whether that is a faithful copy, and which column is which.
+ * it, a column must have been copied under its own name, and have the same content.
  */
 function adoptTable(table: TableLineage, name: string, change: SchemaChange): TableLineage {
   const { sql = "", columns: names = [] } = change.layout.get(name) ?? {};
@@ -195,7 +197,8 @@ function adoptTable(table: TableLineage, name: string, change: SchemaChange): Ta
   const survivorsFirst = [...columns].sort(([, a], [, b]) => Number(b.exists) - Number(a.exists));
   for (const [id, column] of survivorsFirst)
     columns.set(id, { ...column, exists: free.delete(column.name) });
-  const successor = { ...table, name, exists: true, sql, columns };
+  const wasReplaced = table.wasReplaced === true || change.isMistake;
+  const successor = { ...table, name, exists: true, wasReplaced, sql, columns };
   const [was, is] = [change.contentAtDrop(table), change.content(successor)];
   const hasSameKeys = was !== null && was.keys === is?.keys;
   const isExpected = change.isMistake || table.isAwaited;
@@ -203,15 +206,10 @@ function adoptTable(table: TableLineage, name: string, change: SchemaChange): Ta
   // Without a key, a copied row that has got another rowid would seem to have been deleted.
   const isRenumbered = !hasSameKeys && table.key.includes(ROWID) && is?.keys !== "";
   if (isExpected) return { ...successor, isDoubtful: table.isDoubtful || isRenumbered };
-  const hashes = [...(is?.columns.values() ?? [])];
   for (const [id, column] of columns) {
-    const hash = was?.columns.get(column.name);
-    const isDistinct =
-      hash !== undefined &&
-      (table.key.includes(id) || hashes.indexOf(hash) === hashes.lastIndexOf(hash));
     const isCopy =
-      hash === is?.columns.get(column.name) &&
-      (isDistinct || change.copies.isCopiedByName(name, table.origin, column.name));
+      was?.columns.get(column.name) === is?.columns.get(column.name) &&
+      change.copies.isCopiedByName(name, table.origin, column.name);
     const isAdded = column.isAwaited && table.columns.get(id)?.exists === false;
     if (!(isCopy || isAdded) || change.copies.isEdited(name))
       columns.set(id, { ...column, isDoubtful: true });

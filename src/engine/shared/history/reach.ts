@@ -22,6 +22,7 @@ interface Definition {
   readonly words: readonly string[];
 }
 
+const EVENTS = ["insert", "update", "delete"];
 const VOLATILE = ["random", "randomblob", "last_insert_rowid"];
 
 /** Returns the tokens of SQL, with names and keywords in lower case and without quotes. */
@@ -70,20 +71,35 @@ function reachOf(own: readonly string[], definitions: readonly Definition[]): Re
   const isChild = ({ words: all }: Definition) =>
     all.some((word, at) => word === "references" && words.has(all[at + 1] ?? "")) &&
     (all.includes("cascade") || all.includes("set"));
+  const mayFire = ({ words: all }: Definition) => {
+    const event = all.find((one) => EVENTS.includes(one));
+    const tables = [...reached].filter(({ type }) => type === "table");
+    const replaces = words.has("replace") || tables.some((one) => one.words.includes("replace"));
+    if (replaces || words.has(event ?? "")) return true;
+    // The action of a foreign key can turn one kind of change into the other.
+    return (
+      event !== "insert" && (words.has("update") || words.has("delete")) && tables.some(isChild)
+    );
+  };
   for (let size = -1; size < reached.size; ) {
     size = reached.size;
     for (const one of definitions) {
       if (reached.has(one) || !(words.has(one.table) || isChild(one))) continue;
+      if (one.type === "trigger" && !mayFire(one)) continue;
       reached.add(one);
       for (const word of one.type === "table" ? [one.table] : one.words) words.add(word);
     }
   }
   const isVolatile = VOLATILE.some((one) => words.has(one));
   const hasTriggers = [...reached].some(({ type }) => type === "trigger");
+  // `IN` reads a table if its name follows.
+  const readsTables = [own, ...[...reached].map((one) => one.words)].some((all) =>
+    all.some((word, at) => word === "select" || (word === "in" && all[at + 1] !== "(")),
+  );
   return {
     words,
     isVolatile,
     picksRows: picksRows(own) || [...reached].some((one) => picksRows(one.words)),
-    passesValues: hasTriggers && (isVolatile || words.has("select") || words.has("in")),
+    passesValues: hasTriggers && (isVolatile || readsTables),
   };
 }
