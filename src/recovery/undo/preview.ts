@@ -69,7 +69,7 @@ export async function previewUndo(
   const { triggers, indexes } = await consequencesOf(now, planner.inputs, groups);
   const replaced = state.lineage.flatMap((one) => (one.wasReplaced === true ? [one.origin] : []));
   const dropped = groups.flatMap(({ table, verb }) =>
-    table.after === null || (verb === "INSERT" && replaced.includes(table.before.origin))
+    table.after === null || (verb === "INSERT" && replaced.includes(table.before.origin ?? ""))
       ? [nameOf(table.before)]
       : [],
   );
