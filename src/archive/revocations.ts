@@ -24,7 +24,7 @@ import {
 import type { LogIndex } from "../raft/entry.ts";
 import { messageOf } from "../std/error-message.ts";
 import type { Command } from "../wire/generated/messages.ts";
-import { decodeCommand } from "../wire/log-codec.ts";
+import { commitTimeOf, decodeCommand } from "../wire/log-codec.ts";
 import type { Archive, StoredLog } from "./archive.ts";
 import { listCopies, readRanges } from "./coverage.ts";
 import { ArchiveKeyError } from "./encryption/archive-keys.ts";
@@ -110,12 +110,15 @@ async function stillGranted(
   for (const next of [archive, ...(sequel?.archives ?? [])]) {
     const isOwn = next === archive;
     try {
-      if (!isOwn && !(await mayContinue(task, next))) continue;
+      const relation = isOwn ? "later" : await relationOf(task, next);
+      if (relation === "none") continue;
       if (await sequel?.hasLeft(next))
         return { unknown: `cluster ${next.cluster} has left this location` };
       const end = await accessAtEnd(next, isOwn ? index : 0, kept, task, operation);
       if ("unknown" in end) return end;
-      kept = intersect(kept, end);
+      const start =
+        relation === "ended" ? await accessAt(await endMs(next), task, operation) : null;
+      kept = intersect(kept, start === null ? end : withNewer(end, start, kept));
     } catch (error) {
       if (isOwn || !(error instanceof ArchiveKeyError || isAboutContent(error))) throw error;
       return { unknown: `the later cluster ${next.cluster} cannot be read (${messageOf(error)})` };
@@ -125,20 +128,68 @@ async function stillGranted(
 }
 
 /**
- * Whether `other` may have revocations from after the restored point. Where its end cannot be read,
- * it counts if it may descend from the restored cluster, whose indexes it would then continue.
+ * Whether `other` may have run after the restored point, or descends from the restored cluster but
+ * ended before that point. A descendant continues the indexes, which can be listed without its key.
  */
-async function mayContinue(task: RevocationTask, other: Archive): Promise<boolean> {
+async function relationOf(
+  task: RevocationTask,
+  other: Archive,
+): Promise<"later" | "ended" | "none"> {
   const { archive, sequel, timeMs } = task;
-  if (other.cluster === archive.cluster) return (await endMs(other)) >= (await endMs(archive));
+  if (other.cluster === archive.cluster)
+    return (await endMs(other)) >= (await endMs(archive)) ? "later" : "none";
   const lastMs = await endMs(other).catch((error) => {
     if (error instanceof ArchiveKeyError || isAboutContent(error)) return 0;
     throw error;
   });
-  if (lastMs >= timeMs) return true;
-  if (lastMs > 0 && (await sequel?.hasLeft(other)) !== true) return false;
-  if (isSuccessor(other.cluster, archive.cluster)) return true;
-  return (await firstIndex(other)) > (await firstIndex(archive));
+  if (lastMs >= timeMs) return "later";
+  const descends =
+    isSuccessor(other.cluster, archive.cluster) ||
+    (await firstIndex(other)) > (await firstIndex(archive));
+  if (!descends) return "none";
+  return lastMs === 0 || (await sequel?.hasLeft(other)) ? "later" : "ended";
+}
+
+/** Returns the restored cluster's access at a time, or null if the archive cannot show it. */
+async function accessAt(
+  timeMs: number,
+  { archive, index, path: restored, worker, extensions }: RevocationTask,
+  { signal }: Operation,
+): Promise<Access | null> {
+  const copies = (await listCopies(archive)).usable.filter((one) => one.index <= index);
+  const base = copies.findLast((one) => one.timeMs <= timeMs) ?? copies[0];
+  const [path, fetched] = [`${restored}.later`, () => checkAborted(signal)];
+  const target = { path, worker, extensions, fetched, wants: () => false };
+  if (!base || (await fetchCopy(archive, base, target)).kind !== "fetched") return null;
+  const [access, end] = [readAccess(path), copies[copies.indexOf(base) + 1]?.index ?? index];
+  let last = base.index;
+  for await (const range of archive.logs(last)) {
+    if (last >= end) break;
+    const object = range.first > last + 1 ? null : await readCommands(archive, range);
+    if (object === null) return null;
+    for (const { index: at, command } of object.commands) {
+      if (commitTimeOf(command) > timeMs) return access;
+      if (at > last) apply(access, command);
+    }
+    last = Math.max(last, range.last);
+  }
+  return access;
+}
+
+/**
+ * Adds to another cluster's `end` the users and their tokens that `own` has gained since `start`,
+ * when that one ended. `apply` does not follow the grants of tokens for one database.
+ */
+function withNewer(end: Access, start: Access, own: Access): Access {
+  const newer = <T>(all: { [key: string]: T }, known: object) =>
+    Object.fromEntries(Object.entries(all).filter(([key]) => !Object.hasOwn(known, key)));
+  return {
+    users: {
+      roles: { ...end.users.roles, ...newer(own.users.roles, start.users.roles) },
+      tokens: { ...end.users.tokens, ...newer(own.users.tokens, start.users.tokens) },
+    },
+    databaseTokens: end.databaseTokens,
+  };
 }
 
 async function endMs(archive: Archive): Promise<number> {
@@ -247,7 +298,8 @@ function intersect(own: Access, later: Access): Access {
   });
   const tokens = Object.entries(own.users.tokens).filter(([sha256, { user, expiresMs }]) => {
     const other = later.users.tokens[sha256];
-    return other?.user === user && other.expiresMs === expiresMs;
+    const hasUser = roleOf(later.users, user) !== null;
+    return hasUser && other?.user === user && other.expiresMs === expiresMs;
   });
   return {
     users: { roles: Object.fromEntries(roles), tokens: Object.fromEntries(tokens) },

@@ -127,3 +127,13 @@ test("a cluster that was abandoned earlier takes no user away, whatever its inde
     JSON.parse((await restore(cluster, "--cluster", cluster, "--latest")).out).revoked;
   expect([await revokedIn(id), await revokedIn(abandoned.id)]).toEqual([[], ["user app (write)"]]);
 });
+
+test("a user stays removed if the old cluster has written last", async () => {
+  const { url, run, restore } = await archiveFirstCluster();
+  const here = ["--archive", url("a")];
+  await restore("second", "--latest");
+  await run("second", here, ({ admin }) => admin.removeUser("app"));
+  const { id } = await run("first", here);
+  const { out } = await restore("third", "--cluster", id, "--latest");
+  expect(JSON.parse(out).revoked).toEqual(["user app (write)"]);
+});
