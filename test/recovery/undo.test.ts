@@ -320,12 +320,12 @@ const USERS = `${PLANS("u")} INSERT INTO u VALUES (1, 12, NULL), (2, 30, NULL);`
 const rebuild = (select: string) =>
   `${PLANS("new_u")} INSERT INTO new_u ${select}; DROP TABLE u; ALTER TABLE new_u RENAME TO u;`;
 
-test.each(["id, plan, other", "u.id, u.plan AS plan, u.other"])(
+test.each(["id, plan, other FROM u", "u.id, u.plan AS plan, u.other FROM u ORDER BY id"])(
   "a table with an update trigger is followed through a rebuild that selects %s",
   async (columns) => {
     const trigger =
       "CREATE TRIGGER touch AFTER UPDATE OF other ON u BEGIN UPDATE u SET plan = 1; END";
-    const since = rebuild(`SELECT ${columns} FROM u`);
+    const since = rebuild(`SELECT ${columns}`);
     const { undo, values } = await prepare(USERS + trigger, "UPDATE u SET plan = 0", since);
     await undo(["u"]);
     expect(values("SELECT plan FROM u")).toEqual([12, 30]);
@@ -341,12 +341,25 @@ test.each(["plan * 100", "0", "coalesce(other, 0)"])(
   },
 );
 
-test("a full-text index of only some rows is not rebuilt", async () => {
-  const schema = `${USERS} CREATE VIRTUAL TABLE f USING fts5 (plan, content = u, content_rowid = id);
-    CREATE TRIGGER added AFTER INSERT ON u WHEN new.other
-      BEGIN INSERT INTO f (rowid, plan) VALUES (new.id, new.plan); END`;
-  const { undo } = await prepare(schema, "DELETE FROM u WHERE id = 1");
+const INDEXED = `${USERS} CREATE VIRTUAL TABLE f USING fts5 (plan, content = u, content_rowid = id);
+  INSERT INTO f (f) VALUES ('rebuild');`;
+const indexing = (event: string, value = "plan") =>
+  `CREATE TRIGGER t${event.length} AFTER ${event} BEGIN INSERT INTO f (rowid, plan) VALUES (new.id, new.${value}); END;`;
+
+test.each([
+  indexing("INSERT ON u WHEN new.other"),
+  indexing("INSERT ON u", "other"),
+  "CREATE TRIGGER t AFTER UPDATE ON u WHEN new.other BEGIN DELETE FROM f WHERE rowid = old.id; END",
+])("a full-text index is not rebuilt beside %s", async (trigger) => {
+  const { undo } = await prepare(INDEXED + trigger, "DELETE FROM u WHERE id = 1");
   await expect(undo(["u"])).rejects.toThrow("selects or computes its text");
+});
+
+test("a full-text index is rebuilt after a faulty rebuild that has also added a row", async () => {
+  const triggers = indexing("INSERT ON u") + indexing("UPDATE ON u WHEN old.plan IS NOT new.plan");
+  const wrong = `${rebuild("SELECT * FROM u WHERE id = 1")} ${triggers} INSERT INTO u VALUES (3, 5, 0)`;
+  const { preview } = await prepare(INDEXED + triggers, wrong);
+  expect((await preview(["u"])).indexes).toEqual(["f"]);
 });
 
 test("rows that a faulty rebuild has lost are not added twice to a table that mirrors them", async () => {

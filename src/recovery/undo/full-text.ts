@@ -13,6 +13,8 @@ import { type Trigger, tablesWrittenBy } from "./triggers.ts";
 export interface TableWrites {
   readonly table: UndoTable;
   readonly hasInserts: boolean;
+  /** Whether the mistake has dropped the table, and put another in its place. */
+  readonly wasReplaced: boolean;
   /** The updated columns' present names, in lower case. */
   readonly columns: readonly string[];
 }
@@ -78,34 +80,40 @@ export async function indexesToRebuild(
         sources.has(foldCase(one.table.now.name)) &&
         (one.hasInserts || views.has(content) || writesIndexed(one)),
     );
-    const wasDropped = ({ table: { after, changed } }: TableWrites) =>
-      after === null || changed.some((id) => !after.columns.has(id));
+    const wasDropped = ({ table: { after, changed }, wasReplaced }: TableWrites) =>
+      after === null || wasReplaced || changed.some((id) => !after.columns.has(id));
     const isMaintained =
       sawMistake &&
       triggers.firing.some(writesIt) &&
       !triggers.suppressed.some(writesIt) &&
       !affected.some(wasDropped);
     if (affected[0] === undefined || isMaintained) continue;
-    const selective = triggers.all.find((one) => writesIt(one) && !insertsVerbatim(one));
+    const selective = triggers.all.find((one) => writesIt(one) && !isVerbatim(one, foldCase(name)));
     if (selective === undefined) indexes.push(name);
     else if (!trustsIds)
       throw refusal(
         affected[0].table.now.name,
         `the full-text index ${name} may not match it, and a rebuild would ignore how the trigger ` +
-          `${selective.name} selects or computes its text. Add --trust-ids to leave it to its triggers`,
+          `${selective.name} selects or computes its text. Add --trust-ids, and then index the restored rows yourself`,
       );
   }
   return indexes;
 }
 
-/** Whether a trigger inserts nothing, or only plain values for every row. */
-function insertsVerbatim({ sql }: Trigger): boolean {
-  const words = wordsOf(sql);
-  if (!words.includes("into")) return true;
-  if (words.includes("when") || words.includes("select")) return false;
-  return words.every((word, at) => {
-    if (word !== "values") return true;
-    const list = words.slice(at + 2, words.indexOf(";", at) - 1);
-    return list.every((one) => !/^[-+*/%|(<>=!&~]/.test(one));
+/** In words that are joined by spaces: a test for a changed column, and an insert. */
+const IS_CHANGED = /^(?:old|new) \. (\S+) (?:is not|<>|!=|< >|! =) (?:old|new) \. \1$/;
+const INSERT = / into (\S+) (?:\( ([^()]*) \) )?(.*?) ;/g;
+
+/** Whether a trigger treats all rows alike, and indexes each column under its own name. */
+function isVerbatim({ sql }: Trigger, index: string): boolean {
+  const text = wordsOf(sql).join(" ");
+  const conditions = / when (.*?) begin /.exec(text)?.[1]?.split(" or ") ?? [];
+  if (!conditions.every((one) => IS_CHANGED.test(one))) return false;
+  return [...text.matchAll(INSERT)].every(([, table, list = "", source = ""]) => {
+    const values = /^values \( (.*) \)$/.exec(source)?.[1]?.split(" , ") ?? [];
+    const isOwn = (column: string, at: number) =>
+      [index, "rowid", "docid"].includes(column) ||
+      values[at]?.replace(/^(old|new) \. /, "") === column;
+    return table !== index || (values.length > 0 && list.split(" , ").every(isOwn));
   });
 }

@@ -226,7 +226,7 @@ async function writeGroups(
  */
 export async function consequencesOf(
   now: DatabaseState,
-  { withoutTriggers, changes, trustsIds }: PlanInputs,
+  { withoutTriggers, changes, trustsIds, history }: PlanInputs,
   groups: readonly WriteGroup[],
 ): Promise<{ triggers: Trigger[]; indexes: string[] }> {
   const all = await readTriggers(now);
@@ -242,6 +242,9 @@ export async function consequencesOf(
   const written = groups.map(({ table, verb, columns }) => ({
     table,
     hasInserts: verb === "INSERT",
+    wasReplaced: history.source.state.lineage.some(
+      (one) => one.wasReplaced === true && one.origin === table.before.origin,
+    ),
     columns: columns.map((id) => foldCase(table.now.columns.get(id)?.name ?? id)),
   }));
   const indexes = await indexesToRebuild(

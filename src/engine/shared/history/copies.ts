@@ -15,7 +15,7 @@ interface Copy {
 
 /** The words of `INSERT INTO a (x, y) SELECT x, y FROM b`, joined by NUL. */
 const PLAIN_COPY =
-  /^insert\0into\0[^\0]+\0(?:\(\0([^()]+)\0\)\0)?select\0(.+)\0from\0([^\0]+)(?:\0;)?$/s;
+  /^insert\0into\0[^\0]+\0(?:\(\0([^()]+)\0\)\0)?select\0(.+)\0from\0([^\0]+)(?:\0order\0by\0[^()]+?)?(?:\0;)?$/s;
 
 /** Splits a list of such words at its own commas, and removes the table's name and the aliases. */
 function itemsOf(list: string, table: string): string[] {
@@ -59,9 +59,9 @@ export class Copies {
     if (!shape.names.has("select")) return;
     const [, into, selected, source = ""] = PLAIN_COPY.exec(wordsOf(shape.text).join("\0")) ?? [];
     const listOf = (list: string | undefined, table: string) =>
-      list === undefined || list === "*"
-        ? (layout.get(table)?.columns ?? [])
-        : itemsOf(list, table);
+      itemsOf(list ?? "*", table).flatMap((one) =>
+        one === "*" ? (layout.get(table)?.columns ?? []) : one,
+      );
     const [to, from] = [listOf(into, target), listOf(selected, source)];
     const earlier = this.#copies.get(source);
     const origin = tracked(source)?.origin ?? earlier?.origin;
