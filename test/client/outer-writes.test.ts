@@ -210,6 +210,8 @@ test.each(ORIGINS)(
   "a Prisma read from %s waits for an earlier write that a transaction blocks",
   async (_origin, issue) => {
     const orm = await prisma();
+    // The adapter reads the schema when it first meets a table.
+    await orm.send("SELECT * FROM t");
     const { order, release } = holdWrites();
     let done: Promise<unknown> | undefined;
     await orm.transaction(async () => {

@@ -87,7 +87,7 @@ describe("a write sent to a follower", () => {
   test("a follower forwards the options of a write", async () => {
     const { leader, client } = await pair();
     await execute(client, { write_options: { foreign_keys: true } });
-    expect(leader.executes[0]?.writeOptions).toEqual({ foreignKeys: true });
+    expect(leader.executes[0]?.writeOptions).toEqual({ foreignKeys: true, outsideUtc: true });
   });
 
   test("a write that turns foreign keys off outside a transaction is refused", async () => {

@@ -1,7 +1,7 @@
 /**
- * Keeps a rename from lowering an AUTOINCREMENT counter. A rewind leaves rows in sqlite_sequence for
- * tables that do not exist yet. If another table takes such a name, SQLite uses the first of the two
- * rows.
+ * Keeps a rename from lowering an AUTOINCREMENT counter. A rewind leaves rows in sqlite_sequence
+ * for tables that do not exist yet. If another table takes such a name, SQLite uses the first of
+ * the two rows.
  */
 
 import type { Database } from "better-sqlite3";
