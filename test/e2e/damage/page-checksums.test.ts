@@ -71,6 +71,8 @@ test("new, imported, forked, rewound and restored databases have checksums, and 
   await db.databases.create("forked", { from: "main" });
   const run = async (...args: string[]) => expect(await balsa(...args)).toMatchObject({ code: 0 });
   await run("database", "import", "imported", file, ...at);
+  // The first base copy must precede the write that the rewind leaves out.
+  await db.archived(db.seenIndex);
   const { index } = await db.sql`INSERT INTO payment VALUES ('last')`.run();
   await db.archived(index);
   await run(
