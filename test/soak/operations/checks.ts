@@ -79,17 +79,25 @@ async function checkRestore(operator: Operator): Promise<void> {
   await requireRestored(operator, number, ["--context", copy]);
 }
 
-/** Requires that `balsa restore --latest` produces the app's writes up to a number. */
+/**
+ * Requires that `balsa restore --latest` produces the app's writes up to a number.
+ * @param hasLeft whether it must be refused instead, and name an index that does
+ */
 export async function requireRestored(
   operator: Operator,
   number: number,
   flags: string[],
+  hasLeft = false,
 ): Promise<void> {
   const path = join(operator.newDirectory("restored"), "app.db");
   // A recovery or a rebuild adds a cluster to the archive, and `restore` then asks for its id.
   const [node] = await settled(operator);
-  const target = ["--latest", "--database", "main", "--cluster", `${node?.clusterId}`];
-  const { code, out, err } = await operator.attempt("restore", ...flags, path, ...target);
+  const target = ["--database", "main", "--cluster", `${node?.clusterId}`];
+  const restore = (...point: string[]) =>
+    operator.attempt("restore", ...flags, path, ...point, ...target);
+  const latest = await restore("--latest");
+  const index = /use --index (\d+)/.exec(latest.err)?.[1] ?? "none";
+  const { code, out, err } = hasLeft ? await restore("--index", index) : latest;
   expect(code, out + err).toBe(0);
   const file = new Sqlite(path, { readonly: true });
   const count = file.prepare("SELECT count(*) FROM writes WHERE number <= ?").pluck().get(number);

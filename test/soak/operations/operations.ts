@@ -250,7 +250,7 @@ async function rotateSecrets(op: Operator): Promise<void> {
   expect(hosts.code, "the exit status with the old CA's certificate").not.toBe(0);
   const keys = ["--archive-key", join(site.folder, "former-archives.key")];
   const flags = [...keys, "--context", site.folder, `file://${old.archive}`];
-  await requireRestored(op, old.number, flags);
+  await requireRestored(op, old.number, flags, true);
 }
 
 export const OPERATIONS: { readonly [name: string]: (op: Operator) => Promise<void> } = {
