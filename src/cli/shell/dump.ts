@@ -2,6 +2,7 @@
 
 import { isUtf8 } from "node:buffer";
 import { BalsaError, type Database } from "../../client/index.ts";
+import { BLOB_VIEW, BLOB_VIEW_NAME, OLD_LIMIT } from "../../model/blob-view.ts";
 import { foldCase, quoteName, quoteText, tokenize, wordOf } from "../../model/tokenizer.ts";
 import { realText } from "../../std/real-text.ts";
 import { isPrintable, linesOf } from "../../std/terminal-text.ts";
@@ -139,8 +140,14 @@ async function dump(
       print(`INSERT INTO "sqlite_sequence" VALUES(${key},${literalOf(seq, encoding)});\n`);
   }
   // Views, triggers and indexes follow in the order of their creation.
-  for (const { kind, sql } of objects) if (kind !== "table") print(sql);
+  for (const one of objects)
+    if (one.kind !== "table") print(isOldBlobView(one) ? `${BLOB_VIEW};\n` : one.sql);
   print("COMMIT;\n");
+}
+
+/** The view of releases before 0.5.0 gives NULL for a large blob. */
+function isOldBlobView({ kind, name, sql }: Definition): boolean {
+  return kind === "view" && foldCase(name) === BLOB_VIEW_NAME && sql.includes(OLD_LIMIT);
 }
 
 function hasCounter({ sql }: Definition): boolean {

@@ -212,6 +212,19 @@ function ignoresTails(): boolean {
   }
 }
 
+test("a dump replaces the blob view of 0.4.0, which gives NULL for a large blob", async () => {
+  const name = await importEdited(
+    `CREATE TABLE db_blob (id, name, type, size, content); CREATE TABLE db_blob_chunk (content, part, data);
+    INSERT INTO db_blob VALUES (1, 'large', NULL, 7000000, 1); INSERT INTO db_blob_chunk VALUES (1, 0, x'0102');
+    CREATE VIEW db_blob_value AS SELECT CASE WHEN size <= 6291456 THEN x'' END AS data FROM db_blob;
+    CREATE TRIGGER own INSTEAD OF DELETE ON db_blob_value BEGIN DELETE FROM db_blob; END`,
+    "",
+  );
+  const uses =
+    "SELECT hex(data) FROM db_blob_value; DELETE FROM db_blob_value; SELECT count(*) FROM db_blob;";
+  expect(sqlite3(`${name}-copy`, (await shell(name, ".dump")) + uses)).toBe("0102\n0\n");
+});
+
 test.each([".dump", ".schema"])("no schema text in %s becomes a command", async (command) => {
   const tails = `
     UPDATE sqlite_schema SET sql = sql || ';\n.print injected\n' WHERE name IN ('t', 'v_star');
