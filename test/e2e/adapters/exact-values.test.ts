@@ -5,31 +5,17 @@ import { relations, sql } from "drizzle-orm";
 import { integer, numeric, sqliteTable, text } from "drizzle-orm/sqlite-core";
 import knex from "knex";
 import { EntitySchema } from "typeorm";
-import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
-import type { Database } from "../../../src/client/index.ts";
+import { beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { clusterFetch } from "../../../src/libsql/index.ts";
-import { TestCluster } from "../../../src/testing/cluster.ts";
 import { drizzle } from "../../../src/toolkit/adapters/drizzle/index.ts";
 import { knexClient } from "../../../src/toolkit/adapters/knex/index.ts";
 import sqlite3 from "../../../src/toolkit/adapters/sqlite3/index.ts";
 import { BalsaDataSource } from "../../../src/toolkit/adapters/typeorm/index.ts";
-import { clear } from "../../compat/clear.ts";
 import { PAIRS } from "./drivers.ts";
-import { fileOf, installOrms, prismaClient, sequelizeOn, TOOLS, type Tool } from "./tools.ts";
+import { COUPON, cluster, db } from "./orm-cluster.ts";
+import { fileOf, prismaClient, sequelizeOn, TOOLS, type Tool } from "./tools.ts";
 
 const LARGE = 2n ** 53n + 1n;
-const COUPON =
-  "CREATE TABLE Coupon (id INTEGER PRIMARY KEY, expires DATETIME, issued DATETIME DEFAULT CURRENT_TIMESTAMP, price DECIMAL)";
-
-let cluster: TestCluster;
-let db: Database;
-
-beforeAll(async () => {
-  [cluster] = await Promise.all([TestCluster.start({ nodes: 1 }), installOrms()]);
-  db = cluster.connect();
-}, 600_000);
-afterAll(() => cluster.stop());
-beforeEach(() => clear(db).then(() => {}));
 
 describe("an integer beyond 2^53", () => {
   beforeEach(async () => {

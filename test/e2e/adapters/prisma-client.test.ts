@@ -1,29 +1,12 @@
 /** Tests nested transactions, batched reads and unhandled errors with Prisma's own client. */
 
-import { afterAll, beforeAll, beforeEach, describe, expect, onTestFinished, test } from "vitest";
-import type { Database } from "../../../src/client/index.ts";
+import { beforeEach, describe, expect, onTestFinished, test } from "vitest";
 import { nextTurn } from "../../../src/std/timers.ts";
-import { TestCluster } from "../../../src/testing/cluster.ts";
-import { clear } from "../../compat/clear.ts";
 import { gate } from "../../support/runner/gate.ts";
-import { installOrms, prismaClient } from "./tools.ts";
-
-const COUPON =
-  "CREATE TABLE Coupon (id INTEGER PRIMARY KEY, expires DATETIME, issued DATETIME DEFAULT CURRENT_TIMESTAMP, price DECIMAL)";
-const VISIT =
-  "CREATE TABLE Visit (id INTEGER PRIMARY KEY, at DATETIME UNIQUE, expires TEXT, couponId INT)";
+import { COUPON, cluster, db, VISIT } from "./orm-cluster.ts";
+import { prismaClient } from "./tools.ts";
 
 type Client = Awaited<ReturnType<typeof prismaClient>>;
-
-let cluster: TestCluster;
-let db: Database;
-
-beforeAll(async () => {
-  [cluster] = await Promise.all([TestCluster.start({ nodes: 1 }), installOrms()]);
-  db = cluster.connect();
-}, 600_000);
-afterAll(() => cluster.stop());
-beforeEach(() => clear(db).then(() => {}));
 
 describe("a nested $transaction that fails", () => {
   const add = (tx: Client, id: number) => tx.coupon.create({ data: { id } });

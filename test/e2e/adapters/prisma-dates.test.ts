@@ -1,31 +1,21 @@
 /** Tests dates in several formats with Prisma's own client. */
 
-import { afterAll, beforeAll, beforeEach, describe, expect, test, vi } from "vitest";
-import type { Database } from "../../../src/client/index.ts";
-import { TestCluster } from "../../../src/testing/cluster.ts";
+import { describe, expect, test, vi } from "vitest";
 import { DateColumns } from "../../../src/toolkit/adapters/prisma/date-columns.ts";
+import { DateScans } from "../../../src/toolkit/adapters/prisma/date-scans.ts";
 import { executeWithDates } from "../../../src/toolkit/adapters/prisma/dates.ts";
-import { clear } from "../../compat/clear.ts";
-import { installOrms, prismaClient } from "./tools.ts";
-
-const COUPON =
-  "CREATE TABLE Coupon (id INTEGER PRIMARY KEY, expires DATETIME, issued DATETIME DEFAULT CURRENT_TIMESTAMP, price DECIMAL)";
-const VISIT =
-  "CREATE TABLE Visit (id INTEGER PRIMARY KEY, at DATETIME UNIQUE, expires TEXT, couponId INT)";
-
-let cluster: TestCluster;
-let db: Database;
-
-beforeAll(async () => {
-  [cluster] = await Promise.all([TestCluster.start({ nodes: 1 }), installOrms()]);
-  db = cluster.connect();
-}, 600_000);
-afterAll(() => cluster.stop());
-beforeEach(() => clear(db).then(() => {}));
+import { COUPON, cluster, db, VISIT } from "./orm-cluster.ts";
+import { prismaClient } from "./tools.ts";
 
 const numbers = (count: number) =>
   `WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < ${count})`;
 const ids = (rows: { id: number }[]) => rows.map(({ id }) => id).join("");
+
+async function newScans(format?: "unixepoch-ms"): Promise<DateScans> {
+  const dates = new DateColumns(db, format);
+  await dates.refresh();
+  return new DateScans(dates);
+}
 
 describe("Prisma's dates", () => {
   const at = (hour: number) => new Date(Date.UTC(2026, 0, 5, hour));
@@ -218,20 +208,18 @@ describe("Prisma's dates", () => {
   test("leave a join alone if its large tables share one format", async () => {
     await db.exec(`${COUPON}; ${VISIT}; ${numbers(2000)} INSERT INTO Visit (at) SELECT id FROM n;
       INSERT INTO Coupon (expires) SELECT at FROM Visit`);
-    const dates = new DateColumns(db);
-    await dates.refresh();
+    const dates = await newScans();
     const sql = "SELECT 1 FROM Coupon c JOIN Visit v ON v.at = c.expires";
     expect(await executeWithDates({ sql, args: [] }, dates, async (sent) => sent)).toBe(sql);
   });
 
-  const sent = async (dates: DateColumns, sql: string, ...args: unknown[]) =>
+  const sent = async (dates: DateScans, sql: string, ...args: unknown[]) =>
     executeWithDates({ sql, args }, dates, async (text) => text);
 
   test("leave a join of small tables alone only while they share one format", async () => {
     await db.exec(`${COUPON}; ${VISIT}; ${numbers(500)} INSERT INTO Visit (at) SELECT id FROM n;
       INSERT INTO Coupon (expires) SELECT at FROM Visit`);
-    const dates = new DateColumns(db);
-    await dates.refresh();
+    const dates = await newScans();
     const sql = "SELECT count(*) FROM Coupon c JOIN Visit v ON v.at = c.expires";
     expect(await sent(dates, sql)).toBe(sql);
     await db.exec("UPDATE Coupon SET expires = '1970-01-01T00:00:00.250Z' WHERE id = 250");
@@ -243,20 +231,149 @@ describe("Prisma's dates", () => {
     ).toBe(500);
   });
 
-  test("do not rescan a large column of text that ends in Z", async () => {
-    await db.exec(`${COUPON}; CREATE INDEX by_date ON Coupon (expires); ${numbers(2000)}
-      INSERT INTO Coupon (expires) SELECT '${at(1).toISOString()}' FROM n`);
-    const dates = new DateColumns(db);
-    await dates.refresh();
-    const keyset = "SELECT id FROM Coupon WHERE (expires, id) > (?, 5)";
-    expect(await sent(dates, keyset, at(1))).toBe(keyset);
+  test("scan a column again only after a write", async () => {
+    await db.exec(`${COUPON}; INSERT INTO Coupon (expires) VALUES (${iso(1)})`);
+    const dates = await newScans();
     const read = vi.spyOn(dates, "read");
-    await sent(
-      dates,
-      "WITH q AS (SELECT ? AS t) SELECT id FROM Coupon, q WHERE expires > t",
-      at(1),
-    );
-    expect(read.mock.calls.filter(([sql]) => sql.includes("count(*)"))).toEqual([]);
+    const scans = async () => {
+      await sent(dates, "SELECT max(expires) FROM Coupon");
+      return read.mock.calls.filter(([sql]) => sql.includes("count(*)")).length;
+    };
+    expect([await scans(), await scans()]).toEqual([1, 1]);
+    await db.exec("UPDATE Coupon SET price = 1");
+    expect([await scans(), await scans()]).toEqual([2, 2]);
+  });
+
+  /** The visit N is N hours after the first of the day, and has the coupon N % 2. */
+  const visits = (key: string, format: (hour: number) => string) => {
+    const time = `(${+at(0)} + id * 3600000)`;
+    const text = format === iso ? "%Y-%m-%dT%H:%M:%f+00:00" : "%Y-%m-%d %H:%M:%S";
+    const value = format === ms ? time : `strftime('${text}', ${time} / 1000, 'unixepoch')`;
+    return `${COUPON}; ${VISIT.replace(" UNIQUE", "")}; CREATE UNIQUE INDEX by_key ON Visit (${key});
+      ${numbers(2000)} INSERT INTO Visit (id, at, couponId) SELECT id, ${value}, id % 2 FROM n`;
+  };
+  const shifted = (hours: number, offset: string) => (hour: number) =>
+    `'${at(hour + hours)
+      .toISOString()
+      .replace("Z", offset)}'`;
+  const [east, west] = [shifted(14, "+14:00"), shifted(-12, "-12:00")];
+  const plain = (hour: number) => `datetime(${iso(hour)})`;
+  const FORMATS = { iso, ms, plain, east, west };
+  const CHANGES = (["iso", "ms", "plain"] as const).flatMap((old) =>
+    (Object.keys(FORMATS) as (keyof typeof FORMATS)[]).flatMap((odd) =>
+      odd === old ? [] : ["at", "couponId, at"].map((key) => [old, key, odd] as const),
+    ),
+  );
+
+  test.each(CHANGES)(
+    "are exact at once when a row amid %s in a key on (%s) becomes %s",
+    async (old, key, odd) => {
+      await db.exec(visits(key, FORMATS[old]));
+      const prisma = await prismaClient(cluster.url);
+      const [where, hour] = [{ couponId: 1 }, 1001];
+      const unique = key === "at" ? { at: at(hour) } : { couponId_at: { ...where, at: at(hour) } };
+      const create = { id: 0, ...where, at: at(hour) };
+      const run = async (client: typeof prisma, visit = client.visit) => [
+        (await visit.findUnique({ where: unique }))?.id,
+        // Prisma's upsert needs the model's key on `at` alone.
+        key === "at"
+          ? (await visit.upsert({ where: unique, create, update: { expires: "" } })).id
+          : (await visit.update({ where: unique, data: { expires: "" } })).id,
+        await visit.count({ where: { at: { gte: at(hour), lte: at(hour + 1) } } }),
+        ...(await Promise.all(
+          [
+            { where, orderBy: { at: "asc" }, skip: 499 },
+            { where, orderBy: { at: "desc" }, skip: 498 },
+            { where, orderBy: { at: "asc" }, cursor: { id: hour - 2 } },
+            { where, orderBy: { at: "desc" }, cursor: { id: hour } },
+            { where: { ...where, at: { gt: at(hour - 3) } }, orderBy: { at: "asc" } },
+            { where: { ...where, at: { lt: at(hour + 3) } }, orderBy: { at: "desc" } },
+          ].map((query) => visit.findMany({ ...query, take: 2 }).then(ids)),
+        )),
+        ids(await client.$queryRawUnsafe(KEYSET, at(hour))),
+      ];
+      const expected = await run(prisma);
+      const [up, down] = ["9991001", "10031001"];
+      expect(expected).toEqual([hour, hour, 2, up, down, up, "1001999", up, down, "10011002"]);
+      const change = `UPDATE Visit SET at = ${FORMATS[odd](hour)} WHERE id = ${hour}`;
+      const undone = prisma.$transaction(
+        async (tx: typeof prisma) => {
+          await tx.$executeRawUnsafe(change);
+          expect(await run(tx)).toEqual(expected);
+          await tx.visit.create({ data: create });
+        },
+        { timeout: 60_000 },
+      );
+      await expect(undone).rejects.toMatchObject({ code: "P2002" });
+      await db.exec(change);
+      expect(await run(prisma)).toEqual(expected);
+      await expect(prisma.visit.create({ data: create })).rejects.toMatchObject({ code: "P2002" });
+    },
+  );
+  const KEYSET = "SELECT id FROM Visit WHERE (at, id) > (?, 0) ORDER BY at LIMIT 2";
+
+  test.each(["at", "couponId, at"])(
+    "notice another format in the middle of a key on (%s), also before its commit",
+    async (key) => {
+      await db.exec(`${visits(key, iso)};
+        INSERT INTO Coupon (expires) SELECT at FROM Visit WHERE id % 100 = 1`);
+      const prisma = await prismaClient(cluster.url);
+      const run = async (client: typeof prisma) => {
+        const find = (sql: string, ...args: Date[]) =>
+          client.$queryRawUnsafe(sql, ...args).then(ids, String);
+        return [
+          await find("SELECT count(*) AS id FROM Coupon c JOIN Visit v ON v.at = c.expires"),
+          await find("SELECT id FROM Visit ORDER BY at LIMIT 1 OFFSET 1000"),
+          await find("SELECT id, at FROM Visit ORDER BY 2 LIMIT 1"),
+          await find("WITH q AS (SELECT ? AS t) SELECT id FROM Visit, q WHERE at = t", at(1001)),
+        ];
+      };
+      expect(await run(prisma)).toEqual(["20", "1001", "1", "1001"]);
+      const change = `UPDATE Visit SET at = ${east(1001)} WHERE id = 1001`;
+      const refused = expect.stringContaining("several formats");
+      await prisma.$transaction(async (tx: typeof prisma) => {
+        await tx.$executeRawUnsafe(change);
+        expect(await run(tx)).toEqual(["20", "1001", refused, refused]);
+      });
+      expect(await run(prisma)).toEqual(["20", "1001", refused, refused]);
+    },
+  );
+
+  test("collide with the row of their own key when other rows spell the instant differently", async () => {
+    await db.exec(`${visits("couponId, at", iso)};
+      INSERT INTO Visit (id, at, couponId) VALUES (0, ${ms(1001)}, 0)`);
+    const { visit } = await prismaClient(cluster.url);
+    for (const couponId of [0, 1]) {
+      const data = [couponId, 2].map((one) => ({ id: -1 - one, couponId: one, at: at(1001) }));
+      await expect(visit.createMany({ data })).rejects.toMatchObject({ code: "P2002" });
+    }
+    const moved = visit.update({ where: { id: 2 }, data: { at: at(1001) } });
+    await expect(moved).rejects.toThrow("several formats");
+  });
+
+  test.each(
+    [iso, ms].flatMap((format) => ["at", "couponId, at"].map((key) => [key, format] as const)),
+  )("need no scan for lookups, pages and inserts by a key on (%s) (%#)", async (key, format) => {
+    await db.exec(visits(key, format));
+    const dates = await newScans();
+    const steps: unknown[] = [];
+    const explain = async (sql: string, args: readonly unknown[] = []) => {
+      const plan = db.prepare(`EXPLAIN QUERY PLAN ${sql}`).all([...args] as string[]);
+      steps.push(...(await plan).map(({ detail }) => detail));
+      return dates.dates.read(sql, args);
+    };
+    vi.spyOn(dates, "read").mockImplementation(explain);
+    const from = `SELECT * FROM Visit WHERE ${key === "at" ? "" : "couponId = 1 AND"}`;
+    for (const sql of [
+      `${from} at = ?`,
+      `${from} at < ? ORDER BY at DESC LIMIT 9`,
+      `${from} (at, id) > (?, 0) ORDER BY at LIMIT 9`,
+      `${from} at >= (SELECT at FROM Visit WHERE id = 9) AND ? NOT NULL ORDER BY at LIMIT 9`,
+    ])
+      await executeWithDates({ sql, args: [at(1001)] }, dates, explain);
+    const sql = "INSERT INTO Visit (couponId, at) VALUES (?, ?)";
+    await executeWithDates({ sql, args: [1, at(1001)] }, dates, async () => {});
+    expect(steps.filter((step) => /SCAN Visit|ANY\(/.test(`${step}`))).toEqual([]);
   });
 
   test("notice at once that a new row of a large table has another format", async () => {
@@ -332,12 +449,11 @@ describe("Prisma's dates", () => {
 
   test("meet a TEXT column in the format of timestampFormat", async () => {
     await db.exec(`${VISIT}; INSERT INTO Visit (id, expires) VALUES (1, ${ms(1)}), (2, ${ms(4)})`);
-    const dates = new DateColumns(db, "unixepoch-ms");
-    await dates.refresh();
+    const dates = await newScans("unixepoch-ms");
     const given = { sql: "SELECT id FROM Visit WHERE expires > ?", args: [at(3)] };
-    expect(await executeWithDates(given, dates, (sql, args) => dates.read(sql, args))).toEqual([
-      [2],
-    ]);
+    expect(
+      await executeWithDates(given, dates, (sql, args) => dates.read(sql, args)),
+    ).toMatchObject({ rows: [[2]] });
   });
 
   test("can sort a raw UNION", async () => {
@@ -586,8 +702,7 @@ describe("Prisma's dates", () => {
       `${COUPON}; CREATE INDEX by_date ON Coupon (expires);
       ${numbers(2000)} INSERT INTO Coupon (expires) SELECT id FROM n`,
     );
-    const dates = new DateColumns(db);
-    await dates.refresh();
+    const dates = await newScans();
     const order = operator === "=" ? "" : "ORDER BY Coupon.expires LIMIT 9";
     const given = {
       sql: `SELECT * FROM Coupon WHERE Coupon.expires ${operator} ? ${order}`,

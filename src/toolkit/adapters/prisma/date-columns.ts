@@ -1,9 +1,9 @@
 /**
- * Finds the date columns of a database, and the formats that they hold. A sample decides how dates
- * are written, and a scan of all rows decides how far a query can rely on an index.
+ * Finds the date columns of a database. A sample of each decides how dates are written, but never
+ * how they are compared.
  */
 
-import type { Database } from "../../../client/index.ts";
+import type { Database, QueryResult } from "../../../client/index.ts";
 import { outsideScopes } from "../../../client/tracking/transaction-scope.ts";
 import { foldCase, quoteName } from "../../../model/tokenizer.ts";
 import type { BindValue, Value } from "../../../model/value.ts";
@@ -18,27 +18,12 @@ export interface DateColumn {
   readonly hasRowid: boolean;
   /** Whether the column is in an index, and if so, whether one begins with it. */
   readonly index: "none" | "first" | "later";
-  /** Whether the column is part of a unique key. */
-  readonly isKey: boolean;
+  /** The columns of each unique key that includes this one. */
+  readonly keys: readonly (readonly string[])[];
   /** The table and the name of the column that its foreign key refers to. */
   readonly parent: readonly [string, string] | null;
   /** The formats in the sample, which omits views. See `formatOf`. */
   readonly formats: readonly string[];
-}
-
-/** What is known about all rows of a column. */
-export interface ColumnScan {
-  readonly formats: readonly string[];
-  readonly rows: number;
-  readonly isLarge: boolean;
-}
-
-interface ScanState {
-  /** The result of the last scan that has succeeded. */
-  result: ColumnScan | null;
-  dueAtMs: number;
-  /** Resolves when the first scan ends, and is null afterwards. */
-  first: Promise<void> | null;
 }
 
 /** The names that `formatOf` gives to the formats that the adapter writes. */
@@ -52,13 +37,8 @@ const SAMPLE_ROWS = 16;
 const SAMPLES_PER_BATCH = 200;
 const REFRESH_MS = 10_000;
 const DEADLINE_MS = 2_000;
-/** A smaller table is fast enough without relying on a scan, which can be out of date. */
-const LARGE_ROWS = 1_000;
 /** Limits the total length of the statements that are remembered as unaffected. */
 const UNAFFECTED_LENGTH_MAX = 1_000_000;
-const SCAN_ROWS_PER_QUERY = 50_000;
-/** The time until a scan is repeated, as a multiple of its duration. */
-const SCAN_PAUSE_FACTOR = 500;
 
 const IS_DATE = "upper(c.type) IN ('DATETIME', 'TIMESTAMP', 'DATE')";
 /** Prisma's history has milliseconds in any database, and Balsa's tables are not models. */
@@ -66,8 +46,9 @@ const COLUMNS = `
   SELECT t.name, c.name, c.cid, t.wr, (
     SELECT min(k.seqno + i.partial) FROM pragma_index_list(t.name) i, pragma_index_info(i.name) k
     WHERE k.name = c.name), (
-    SELECT max(i."unique") FROM pragma_index_list(t.name) i, pragma_index_info(i.name) k
-    WHERE k.name = c.name), (
+    SELECT json_group_array(json((SELECT json_group_array(name) FROM pragma_index_info(i.name))))
+    FROM pragma_index_list(t.name) i, pragma_index_info(i.name) k
+    WHERE i."unique" AND k.name = c.name), (
     SELECT json_array(f."table", coalesce(f."to",
       (SELECT p.name FROM pragma_table_info(f."table") p WHERE p.pk = f.seq + 1)))
     FROM pragma_foreign_key_list(t.name) f WHERE f."from" = c.name)
@@ -77,24 +58,21 @@ const COLUMNS = `
 
 const VIEWS = "SELECT name, sql FROM sqlite_schema WHERE type = 'view'";
 /** A view has no rowid, and may use an index of its tables. */
-const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, 0, NULL, ${IS_DATE} FROM pragma_table_info(?1) c`;
+const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, '[]', NULL, ${IS_DATE} FROM pragma_table_info(?1) c`;
 
 const ALL_COLUMNS = `SELECT t.name, c.name FROM pragma_table_list t, pragma_table_info(t.name) c
   WHERE t.schema = 'main' AND t.type = 'table'`;
 
-type Found = [string, string, number, number, number | null, number | null, string | null];
+type Found = [string, string, number, number, number | null, string, string | null];
 
 export class DateColumns {
-  /** Work that all statements must wait for, so that they stay in order, or null. */
+  /** A sample that all statements must wait for, so that they stay in order, or null. */
   pending: Promise<unknown> | null = null;
   readonly #db: Database;
   /** The application's `timestampFormat`. */
   readonly option: TimestampFormat | undefined;
   /** What a sample has seen or looked for: "table.", and "table.column" for any type. */
   readonly #known = new Set<string>();
-  readonly #scans = new Map<string, ScanState>();
-  /** The format that the adapter last wrote to each column, which a scan may have missed. */
-  readonly #written = new Map<string, string>();
   #byTable = new Map<string, DateColumn[]>();
   #views = new Map<string, string>();
   /** The statements that use no date column under the current sample, and their total length. */
@@ -151,77 +129,17 @@ export class DateColumns {
     return formatIn([root]) ?? this.option ?? formatIn(others) ?? "iso8601";
   }
 
-  noteWrite(column: DateColumn): void {
-    this.#written.set(keyOf(column), FORMAT_NAMES[this.formatFor(column)]);
-  }
-
   /** Starts a sample if the table or its column is new, as after a migration. */
   expect(table: string, name = ""): void {
     if (this.#known.has(`${table}.${name}`)) return;
     this.#known.add(`${table}.${name}`);
-    if (this.pending === null) this.hold(this.refresh());
-  }
-
-  /** Makes `work` pending. Nothing else may be. */
-  hold(work: Promise<unknown>): void {
-    const release = () => (this.pending = null);
-    this.pending = work.then(release, release);
-  }
-
-  /** Returns the formats of all rows, or null if they are unknown. Starts a scan if one is due. */
-  scanned(column: DateColumn): ColumnScan | null {
-    const { result } = this.#scanOf(column);
-    if (result === null) return null;
-    const formats = result.formats.concat(column.formats, this.#written.get(keyOf(column)) ?? []);
-    return { ...result, formats: [...new Set(formats)] };
-  }
-
-  /** Returns the column's first scan, or null if it has ended. */
-  firstScan(column: DateColumn): Promise<void> | null {
-    return this.#scanOf(column).first;
-  }
-
-  /**
-   * Repeats a column's scan now, unless its table is large and a new sample agrees with the last
-   * scan. If that fails, its formats are unknown.
-   */
-  async confirm(column: DateColumn): Promise<void> {
-    const state = this.#scanOf(column);
-    const last = state.result;
-    try {
-      const sample = last?.isLarge ? await this.read(sampleOf(column)) : null;
-      if (sample?.every(([format]) => last?.formats.includes(`${format}`))) return;
-      state.result = await this.#scan(column);
-    } catch {
-      state.result = null;
-    }
-  }
-
-  /** Like `recentFormats`, but scans a large table too unless it is uniform. */
-  async currentFormats(column: DateColumn): Promise<readonly string[]> {
-    await this.firstScan(column);
-    const formats = this.scanned(column)?.isLarge ? await this.recentFormats(column) : [];
-    return isUniform(formats) ? formats : (await this.#scan(column)).formats;
-  }
-
-  /** Returns the formats of all rows, after `confirm`. */
-  async recentFormats(column: DateColumn): Promise<readonly string[]> {
-    await (this.firstScan(column) ?? this.confirm(column));
-    return this.scanned(column)?.formats ?? column.formats;
-  }
-
-  /** Returns the formats of all rows, from a new scan. */
-  async scanFormats(column: DateColumn): Promise<readonly string[]> {
-    const result = await this.#scan(column);
-    const state = this.#scans.get(keyOf(column));
-    if (state !== undefined) state.result = result;
-    return result.formats;
+    this.pending ??= this.refresh().then(() => (this.pending = null));
   }
 
   /** Runs a query outside any transaction. */
-  read(sql: string, args: readonly unknown[] = []): Promise<Value[][]> {
+  read(sql: string, args: readonly unknown[] = []): Promise<QueryResult<Value[]>> {
     const statement = this.#db.prepare(sql).raw();
-    return outsideScopes(() => statement.all(args as BindValue[])) as Promise<Value[][]>;
+    return outsideScopes(() => statement.query(args as BindValue[]));
   }
 
   /** Takes a new sample. If that fails, the previous one stays. */
@@ -268,43 +186,7 @@ export class DateColumns {
       this.#known.add(foldCase(`${table}.${name}`)).add(foldCase(`${table}.`));
     return columns;
   }
-
-  #scanOf(column: DateColumn): ScanState {
-    const key = keyOf(column);
-    const state = this.#scans.get(key) ?? { result: null, dueAtMs: 0, first: null };
-    const startMs = performance.now();
-    if (startMs < state.dueAtMs) return state;
-    state.dueAtMs = Infinity;
-    const scan = async () => {
-      state.result = await this.#scan(column).catch(() => null);
-      const pauseMs = state.result ? (performance.now() - startMs) * SCAN_PAUSE_FACTOR : 0;
-      state.dueAtMs = performance.now() + Math.max(REFRESH_MS, pauseMs);
-      state.first = null;
-    };
-    const ended = scan();
-    if (!this.#scans.has(key)) state.first = ended;
-    this.#scans.set(key, state);
-    return state;
-  }
-
-  async #scan({ table, name, hasRowid }: DateColumn): Promise<ColumnScan> {
-    const page = hasRowid ? `WHERE _rowid_ > ? ORDER BY 1 LIMIT ${SCAN_ROWS_PER_QUERY}` : "";
-    const sql = `SELECT count(*), max(id), group_concat(DISTINCT ${formatOf("value")}) FROM (
-      SELECT ${hasRowid ? "_rowid_" : 0} AS id, ${quoteName(name)} AS value
-      FROM ${quoteName(table)} ${page})`;
-    const formats: string[] = [];
-    for (let [rows, after]: [number, unknown] = [0, -Number.MAX_VALUE]; ; ) {
-      const [[count, last, found] = []] = await this.read(sql, hasRowid ? [after] : []);
-      if (typeof found === "string") formats.push(...found.split(","));
-      [rows, after] = [rows + Number(count), last];
-      if (!hasRowid || Number(count) < SCAN_ROWS_PER_QUERY)
-        return { formats: [...new Set(formats)], rows, isLarge: rows > LARGE_ROWS };
-    }
-  }
 }
-
-/** Whether the formats are a single one in which applications write dates with milliseconds. */
-export const isUniform = (formats: Iterable<string>) => /^(?:ms|T24|T29)$/.test(`${[...formats]}`);
 
 const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
 
@@ -317,29 +199,21 @@ function formatIn(columns: readonly DateColumn[]): TimestampFormat | null {
   return own.every((one) => one === "ms") ? "unixepoch-ms" : null;
 }
 
-function toColumn([
-  table,
-  name,
-  position,
-  withoutRowid,
-  inIndex,
-  isUnique,
-  parent,
-]: Found): DateColumn {
+function toColumn([table, name, position, withoutRowid, inIndex, keys, parent]: Found): DateColumn {
   return {
     table: foldCase(table),
     name: foldCase(name),
     position,
     hasRowid: withoutRowid === 0,
     index: inIndex === null ? "none" : inIndex === 0 ? "first" : "later",
-    isKey: isUnique === 1,
+    keys: JSON.parse(foldCase(keys)),
     parent: parent === null ? null : JSON.parse(foldCase(parent)),
     formats: [],
   };
 }
 
 /** SQL for "ms", IRREGULAR, or the character after the day and the length of a text in UTC. */
-function formatOf(value: string): string {
+export function formatOf(value: string): string {
   return `CASE WHEN ${value} IS NULL THEN NULL WHEN typeof(${value}) != 'text' THEN 'ms'
     WHEN length(${value}) != 10 AND (${value} NOT GLOB '????-??-??[T ]??:??:??*'
       OR substr(${value}, 20) GLOB '*[+-]*' AND ${value} NOT GLOB '*+00:00') THEN '${IRREGULAR}'
@@ -357,7 +231,7 @@ export function spelled(date: Date, format: string): BindValue {
 }
 
 /** Reads both ends of the table and of the column's index. Numbers sort before any text. */
-export function sampleOf({ table, name, hasRowid, index }: DateColumn): string {
+function sampleOf({ table, name, hasRowid, index }: DateColumn): string {
   const column = quoteName(name);
   const from = `SELECT ${column} AS value FROM ${quoteName(table)}`;
   const orders = [

@@ -5,14 +5,9 @@
 
 import { types } from "node:util";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
-import { quoteName, quoteText, type Token } from "../../../model/tokenizer.ts";
-import {
-  type DateColumn,
-  type DateColumns,
-  IRREGULAR,
-  isUniform,
-  sampleOf,
-} from "./date-columns.ts";
+import type { Token } from "../../../model/tokenizer.ts";
+import type { DateColumn, DateColumns } from "./date-columns.ts";
+import { fragment, instant, isPageMixed, type Operand, rangeOf } from "./date-ranges.ts";
 import {
   BEFORE,
   type ColumnReference,
@@ -24,7 +19,6 @@ import { toValue } from "./values.ts";
 
 /** A replacement for the tokens from the current one up to `end`. */
 type Edit = Fragment & { readonly end: number };
-type Operand = Pick<ColumnReference, "sql" | "column">;
 /** A name, a value, or `coalesce` of those. `instant` is null unless it can be a date. */
 interface Expression extends Edit {
   readonly start: number;
@@ -48,52 +42,62 @@ const SWAPPED = new Map(
 );
 const AFTER_KEY = words("asc desc nulls limit is having order , ) ; ");
 const COMPOUND = words("union intersect except");
-/** Greater than any date in milliseconds, and less than any text. */
-const NUMBER_MAX = 9e18;
-/** More than any offset from UTC. */
-const MARGIN_MS = 15 * 3_600_000;
-/** Tables up to this size are joined fast enough without an index. */
-const FEW_ROWS = 100;
-const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-02"), Date.parse("9999-12-31")];
+/** The words of a query whose rows are not simply those of its FROM and WHERE. */
+const REGROUPING = words("distinct all group having window");
+
+/** The shortcuts that a rewritten statement may take. */
+export interface Shortcuts {
+  /** An index sorts a page. The statement then fails with SQLITE_MISMATCH if that is not exact. */
+  readonly sortsByIndex: boolean;
+  /** Columns are compared with each other as they are, so the caller must check `joins`. */
+  readonly keepsJoins: boolean;
+}
 
 export class DateComparisons {
-  /** The columns that may be left as they are, depending on their scans. */
-  readonly candidates: DateColumn[] = [];
-  /** The columns that are left as they are, whose formats must be confirmed first. */
-  readonly unconfirmed = new Set<DateColumn>();
+  /** The columns of each comparison that is left as it is. They must share a regular format. */
+  readonly joins: (readonly DateColumn[])[] = [];
   /** The positions of the tokens that are converted, or left alone because of their formats. */
   readonly handled = new Set<number>();
   /** False if the parameters for an index would exceed the limit. */
   #hasRoom = true;
+  #isChanged = false;
   readonly #statement: DateStatement;
   readonly #dates: DateColumns;
   /** The positions of the columns that subqueries select for a comparison with an instant. */
   readonly #selected = new Set<number>();
-  /** The position of the number of rows in the last LIMIT, or -1 if no index may sort. */
-  readonly #limitAt: number = -1;
-  /** The columns that are sorted by their stored values, and the format of each. */
-  readonly #sorted = new Map<DateColumn, string>();
+  readonly #shortcuts: Shortcuts;
+  /** The check for each LIMIT whose rows an index sorts, by the position of its number. */
+  readonly #pages = new Map<number, Fragment>();
 
-  /**
-   * @param maySortByIndex lets the index of a column with a single format sort a page of rows. The
-   *   statement then repeats the column's sample, and fails with SQLITE_MISMATCH if it differs.
-   */
-  constructor(statement: DateStatement, dates: DateColumns, maySortByIndex: boolean) {
+  constructor(statement: DateStatement, dates: DateColumns, shortcuts: Shortcuts) {
     this.#statement = statement;
     this.#dates = dates;
-    const at = statement.words.lastIndexOf("limit") + 1;
-    const hasLimit = at > 0 && Number(statement.values.get(at) ?? this.#word(at)) >= 0;
-    if (maySortByIndex && hasLimit && this.#word(at + 1) !== ",") this.#limitAt = at;
+    this.#shortcuts = shortcuts;
+  }
+
+  get sortsByIndex(): boolean {
+    return this.#pages.size > 0;
   }
 
   /** Returns the new statement, or null if nothing has to change. */
   rewrite(): Fragment | null {
+    const query = this.#render(0, this.#statement.tokens.length);
+    if (this.#hasRoom && query.args.length > DEFAULT_LIMITS.parameters) {
+      this.#hasRoom = false;
+      this.#pages.clear();
+      return this.rewrite();
+    }
+    return this.#isChanged ? query : null;
+  }
+
+  /** Rewrites the tokens from `start` up to `end`. */
+  #render(start: number, end: number): Fragment {
     const { sql, tokens, values } = this.#statement;
     const args: unknown[] = [];
-    let [text, from, isChanged] = ["", 0, false];
-    for (let at = 0; at < tokens.length; at += 1) {
+    let [text, from] = ["", tokens[start]?.start];
+    for (let at = start; at < end; at += 1) {
       const found = this.#editAt(at);
-      isChanged ||= found !== null;
+      this.#isChanged ||= found !== null;
       const edit =
         found ?? (values.has(at) ? { sql: "?", args: [values.get(at)], end: at + 1 } : null);
       if (edit === null) continue;
@@ -102,22 +106,19 @@ export class DateComparisons {
       at = edit.end - 1;
       from = (tokens[at] as Token).end;
     }
-    if (this.#hasRoom && args.length > DEFAULT_LIMITS.parameters) {
-      this.#hasRoom = false;
-      return this.rewrite();
-    }
-    return isChanged ? { sql: text + sql.slice(from), args } : null;
+    return { sql: text + sql.slice(from, tokens[end - 1]?.end), args };
   }
 
   #editAt(at: number): Edit | null {
     const statement = this.#statement;
-    if (at === this.#limitAt) return this.#checkedLimit(at);
+    const page = this.#pages.get(at);
+    if (page !== undefined) return { ...page, end: at + 1 };
     if (!BEFORE.has(this.#word(at - 1))) return null;
     // In `SET a = ?, b = ?`, these are assignments.
     if (statement.clauses[at - 1] === "set" && this.#word(at - 1) === ",") return null;
     const edit = this.#simpleEditAt(at);
     if (edit !== null) this.#handle(at, edit.end);
-    return edit ?? this.#rows(at);
+    return edit ?? this.#columnWithQuery(at) ?? this.#rows(at);
   }
 
   #handle(start: number, end: number): void {
@@ -130,9 +131,9 @@ export class DateComparisons {
     if (this.#word(at + 1) === "(") return this.#aggregate(at);
     const found = statement.reference(at);
     if (found === null) return null;
-    if (this.#selected.has(at) || (this.#isKey(found) && !this.#sortsByIndex(found)))
+    if (this.#selected.has(at) || (this.#isKey(found) && !this.#sortsPage(at, found)))
       return { sql: instant(found.sql), args: [], end: found.end };
-    return this.#columnWithDates(found) ?? this.#columnWithQuery(found);
+    return this.#columnWithDates(found);
   }
 
   /** Whether a date is a key of ORDER BY or GROUP BY, where the query allows an expression. */
@@ -143,27 +144,40 @@ export class DateComparisons {
     return clauses[end - 1] === "order" && !words.some((word) => COMPOUND.has(word));
   }
 
-  /** Decides whether to leave a column as it is, so that its index sorts it. */
-  #sortsByIndex({ column, end }: ColumnReference): boolean {
-    if (column === undefined || column.index === "none" || end >= this.#limitAt) return false;
-    this.candidates.push(column);
-    const [format, ...others] = regularFormats(column, this.#dates) ?? [];
-    // Any client's next write adds a date that sorts differently from text with a space.
-    if (format === undefined || others.length > 0 || format[0] === " ") return false;
-    this.#sorted.set(column, format);
-    this.handled.add(end - 1);
+  /** Leaves the first key of a plain query with a LIMIT as it is, so that its index sorts it. */
+  #sortsPage(at: number, key: ColumnReference): boolean {
+    const statement = this.#statement;
+    if (!this.#shortcuts.sortsByIndex || !this.#hasRoom || this.#word(at - 2) !== "order")
+      return false;
+    if (key.column === undefined || key.column.index === "none") return false;
+    // The check would probably fail, and it repeats the query's conditions.
+    if (key.column.formats.length > 1 || statement.words.includes("random")) return false;
+    const level = statement.queryAround(at);
+    const [select = -1] = level;
+    const limit = level.find((one) => this.#word(one) === "limit") ?? -1;
+    if (select < 0 || limit < 0 || level.some((one) => REGROUPING.has(this.#word(one))))
+      return false;
+    const hasOffset = this.#word(limit + 2) === "offset";
+    const [count, offset] = [this.#count(limit + 1), hasOffset ? this.#count(limit + 3) : 0n];
+    if (
+      count === null ||
+      offset === null ||
+      !/^[);]?$/.test(this.#word(limit + (hasOffset ? 4 : 2)))
+    )
+      return false;
+    const rows = this.#render(select + 1, at - 2);
+    const end = { sql: "?", args: [count + offset] };
+    const isMixed = isPageMixed(key, rows, end, this.#word(key.end) === "desc");
+    // SQLite evaluates a limit once, and fails if it is not a number.
+    this.#pages.set(limit + 1, fragment`iif(${isMixed}, 'mixed', ${{ sql: "?", args: [count] }})`);
+    this.handled.add(key.end - 1);
     return true;
   }
 
-  /** SQLite evaluates a limit once, and fails if it is not a number. */
-  #checkedLimit(at: number): Edit | null {
-    if (this.#sorted.size === 0) return null;
-    const changes = [...this.#sorted].map(
-      ([column, format]) =>
-        `EXISTS (SELECT 1 FROM (${sampleOf(column)}) WHERE format != ${quoteText(format)})`,
-    );
-    const args = [this.#statement.values.get(at) ?? Number(this.#word(at))];
-    return { sql: `iif(${changes.join(" OR ")}, 'mixed', ?)`, args, end: at + 1 };
+  /** Returns the value of a token that is a number of rows, or null. */
+  #count(at: number): bigint | null {
+    const text = `${this.#statement.values.get(at) ?? this.#word(at)}`;
+    return /^\d{1,18}$/.test(text) ? BigInt(text) : null;
   }
 
   /** `? < column` */
@@ -206,16 +220,29 @@ export class DateComparisons {
   }
 
   /** `column < (SELECT other FROM …)`, as for a cursor. */
-  #columnWithQuery(left: ColumnReference): Edit | null {
+  #columnWithQuery(at: number): Edit | null {
+    const left = this.#statement.reference(at);
+    if (left === null) return null;
     const { column, end } = left;
     if (column === undefined || !SWAPPED.has(this.#word(end))) return null;
     if (this.#word(end + 1) !== "(" || this.#word(end + 2) !== "select") return null;
     const other = this.#statement.reference(end + 3);
     if (other?.column === undefined || this.#word(other.end) !== "from") return null;
-    this.#handle(end + 3, other.end);
-    if (column === other.column && this.#sortsByIndex(left)) return null;
+    this.#handle(at, end);
     this.#selected.add(end + 3);
-    return { sql: instant(left.sql), args: [], end };
+    const after = this.#statement.closing(end + 1) + 1;
+    if (!this.#endsOperand(after) || this.#statement.words.includes("random"))
+      return { sql: instant(left.sql), args: [], end };
+    const query = this.#render(end + 1, after);
+    const exact = fragment`${instant(left.sql)} ${this.#word(end)} ${query}`;
+    return { ...allOf([this.#range(left, this.#word(end), query), exact]), end: after };
+  }
+
+  /** Returns a condition for the column's index that `column operator ms` implies, or null. */
+  #range(operand: Operand, operator: string, ms: Fragment): Fragment | null {
+    if (!this.#hasRoom || (operand.column?.index ?? "none") === "none") return null;
+    if (!/^(?:[<>=]=?)$/.test(operator)) return null;
+    return rangeOf(operand, operator[0] === "<" ? null : ms, operator[0] === ">" ? null : ms);
   }
 
   /** `a < b` or `a BETWEEN b AND c`, each an expression or a row of them such as `(at, id)`. */
@@ -244,30 +271,37 @@ export class DateComparisons {
       ),
     ) as [Fragment, ...Fragment[]];
     const operator = this.#statement.words.slice(first.end, verb + 1).join(" ");
-    return {
+    const exact = {
       sql: `${left.sql} ${operator} ${right.map(({ sql }) => sql).join(" AND ")}`,
       args: [left, ...right].flatMap(({ args }) => args),
-      end: last.end,
     };
+    const [head, ...others] = rows.map(([item]) => item) as [Expression, ...Expression[]];
+    const ranges = (converts[0] && verb === first.end ? others : []).flatMap((other, place) => {
+      const sign = isBetween ? (place === 0 ? ">=" : "<=") : this.#word(verb);
+      return [this.#bound(head, sign, other), this.#bound(other, SWAPPED.get(sign) ?? "", head)];
+    });
+    return { ...allOf([...ranges, exact]), end: last.end };
   }
 
-  /** Converts dates, unless they share one format and need an index. Null if they are no dates. */
+  /** Like `#range`, if one expression is a column and the other has none. */
+  #bound(one: Expression, operator: string, other: Expression): Fragment | null {
+    const isColumn = this.#word(one.start + 1) !== "(";
+    if (!isColumn || other.columns.length > 0 || other.instant === null) return null;
+    return this.#range({ sql: one.sql, column: one.columns[0] }, operator, other.instant);
+  }
+
+  /** Converts dates, unless columns need an index to meet. Null if they are no dates. */
   #treatmentOf(compared: readonly Expression[], operator: string): "convert" | "keep" | null {
     if (compared.some(({ instant }) => instant === null)) return null;
     const hasDate = compared.some(({ args }) => args.some(types.isDate));
     const columns = compared.flatMap((each) => each.columns);
     if (!columns.every((column) => column !== undefined)) return hasDate ? "convert" : null;
-    if (columns.length < 2 && !hasDate) return null;
+    if (hasDate) return "convert";
+    if (columns.length < 2) return null;
     // SQLite builds an index of its own for a join.
-    const isJoin = !hasDate && SWAPPED.get(operator) === "=";
-    if (!isJoin && columns.every(({ index }) => index === "none")) return "convert";
-    this.candidates.push(...columns);
-    const scans = columns.map((column) => this.#dates.scanned(column));
-    const formats = new Set(scans.flatMap((scan) => scan?.formats ?? IRREGULAR));
-    if (formats.size > 1 || formats.has(IRREGULAR)) return "convert";
-    if (hasDate && !(isUniform(formats) && scans.some((scan) => scan?.isLarge))) return "convert";
-    if (scans.every((scan) => (scan?.rows ?? 0) <= FEW_ROWS)) return "convert";
-    for (const column of columns) this.unconfirmed.add(column);
+    const isJoin = SWAPPED.get(operator) === "=" || columns.some(({ index }) => index !== "none");
+    if (!isJoin || !this.#shortcuts.keepsJoins) return "convert";
+    this.joins.push(columns);
     return "keep";
   }
 
@@ -359,15 +393,12 @@ function listOf(call: string, items: readonly Fragment[]): Fragment {
   return { sql, args: items.flatMap(({ args }) => args) };
 }
 
-/** SQL for the milliseconds of a date in any format. */
-export function instant(column: string): string {
-  return `iif(typeof(${column}) = 'text', coalesce(round(unixepoch(${column}, 'subsec') * 1000), ${column}), ${column})`;
-}
-
-/** Returns the formats of a large table's column if each sorts like its instants, or null. */
-function regularFormats(column: DateColumn, dates: DateColumns): readonly string[] | null {
-  const scan = dates.scanned(column);
-  return scan?.isLarge && !scan.formats.includes(IRREGULAR) ? scan.formats : null;
+function allOf(conditions: readonly (Fragment | null)[]): Fragment {
+  const all = conditions.flatMap((one) => one ?? []);
+  return {
+    sql: `(${all.map(({ sql }) => sql).join(" AND ")})`,
+    args: all.flatMap(({ args }) => args),
+  };
 }
 
 /**
@@ -382,14 +413,13 @@ export function comparison(
 ): Fragment {
   const { column } = operand;
   const exact = exactComparison(operand, test, dates);
-  // The text of a year beyond these does not sort with the others.
-  const isExtreme = instants.some((ms) => ms < FIRST_MS || ms > LAST_MS);
-  if (column?.index === "none" || isExtreme || /^(?:not|<>|!=)/.test(test.sql)) return exact;
-  const low = test.sql[0] === "<" ? null : instants.reduce((one, other) => Math.min(one, other));
-  const high = test.sql[0] === ">" ? null : instants.reduce((one, other) => Math.max(one, other));
-  const isRegular = column !== undefined && regularFormats(column, dates) !== null;
-  const range = rangeOf(operand, low, high, isRegular ? 0 : MARGIN_MS);
-  return { sql: `((${range.sql}) AND ${exact.sql})`, args: [...range.args, ...exact.args] };
+  if (column?.index === "none" || /^(?:not|<>|!=)/.test(test.sql)) return exact;
+  const bound = (pick: typeof Math.min) => ({
+    sql: "?",
+    args: [BigInt(instants.reduce((one, other) => pick(one, other)))],
+  });
+  const low = test.sql[0] === "<" ? null : bound(Math.min);
+  return allOf([rangeOf(operand, low, test.sql[0] === ">" ? null : bound(Math.max)), exact]);
 }
 
 /** Outside a date column, text that is no date, such as a month, meets the date unconverted. */
@@ -402,46 +432,5 @@ function exactComparison({ sql, column }: Operand, test: Fragment, dates: DateCo
   return {
     sql: `iif(${isOther}, ${sql} ${test.sql}, ${asInstants})`,
     args: [...texts, ...test.args],
-  };
-}
-
-/**
- * A condition that an index can serve, and that includes each spelling of the dates between the
- * bounds. SQLite sorts numbers before text, and within a day, a space before "T".
- *
- * @param marginMs how far the text of a date may be from its time in UTC
- */
-function rangeOf(
-  { sql: name, column }: Operand,
-  low: number | null,
-  high: number | null,
-  marginMs: number,
-): Fragment {
-  const second = (ms: number) => new Date(ms).toISOString().slice(0, 19);
-  const day = low === null ? "" : second(low - marginMs).slice(0, 10);
-  const last = high === null ? "~" : `${second(high + marginMs)}~`;
-  if (low !== null && low === high && marginMs === 0) {
-    const texts = [second(low), last].flatMap((text) => [text.replace("T", " "), text]);
-    const sql = `${name} IN (?, ?) OR ${name} BETWEEN ? AND ? OR ${name} BETWEEN ? AND ?`;
-    return { sql, args: [BigInt(low), day, texts[0], texts[2], texts[1], texts[3]] };
-  }
-  if (column?.index === "first" && (low === null || high === null)) {
-    // A single range lets the index sort too. It includes the other type only if that has a match.
-    const own = quoteName(column.name);
-    const find = `SELECT ${own} FROM ${quoteName(column.table)} WHERE ${own} BETWEEN`;
-    return high === null
-      ? {
-          sql: `${name} >= coalesce((${find} ? AND ${NUMBER_MAX} ORDER BY 1 LIMIT 1), ?)`,
-          args: [low, day],
-        }
-      : {
-          sql: `${name} <= coalesce((${find} '' AND ? ORDER BY 1 DESC LIMIT 1), ?)`,
-          args: [last, high],
-        };
-  }
-  const numbers = [low ?? -NUMBER_MAX, high ?? NUMBER_MAX];
-  return {
-    sql: `${name} BETWEEN ? AND ? OR ${name} BETWEEN ? AND ?`,
-    args: [...numbers, day, last],
   };
 }

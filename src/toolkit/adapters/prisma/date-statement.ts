@@ -203,6 +203,20 @@ export class DateStatement {
     return { sql, owner: first.table, column: this.#column(first.table, name) };
   }
 
+  /**
+   * Returns the positions of the token's SELECT and what follows it, outside parentheses. Returns
+   * none if the query could refer to the rows of another.
+   */
+  queryAround(at: number): number[] {
+    const select = this.#scopes[at] ?? -1;
+    const depth = this.#depths[select];
+    const isTable = depth === 2 && this.word(select - 2) === "from";
+    if (depth !== this.#depths[at] || (depth !== 1 && !isTable)) return [];
+    return [...this.words.keys()].filter(
+      (one) => this.#scopes[one] === select && this.#depths[one] === depth,
+    );
+  }
+
   /** Returns the tables that a `*` selects, with null for a subquery or a table of WITH. */
   tablesOf(star: number): (string | null)[] {
     const qualifier = this.word(star - 1) === "." && this.name(star - 2);
@@ -222,6 +236,25 @@ export class DateStatement {
     for (let at = start; this.word(at) === (at === start ? "(" : ","); at += 2)
       columns.push(this.assignedColumn(at + 1));
     return columns;
+  }
+
+  /** Returns the values of the other plain parameters in a row of VALUES, by their columns. */
+  rowAround(at: number): Map<string, unknown> {
+    const row = new Map<string, unknown>();
+    if (!this.#written?.isInsert || this.#depths[at] !== 2 || this.#scopes[at] !== -1) return row;
+    const list = this.#written.end;
+    let start = at;
+    while (this.#depths[start - 1] !== 1) start -= 1;
+    if (this.word(list) !== "(" || !/^(?:values|,)$/.test(this.word(start - 1))) return row;
+    if (this.clauses[start - 1] !== "") return row;
+    for (let [one, place] = [start, 0]; (this.#depths[one] ?? 1) > 1; one += 1) {
+      if (this.#depths[one] !== 2) continue;
+      if (this.word(one) === ",") place += 1;
+      const isPlain = /^[(,]$/.test(this.word(one - 1)) && /^[),]$/.test(this.word(one + 1));
+      if (isPlain && one !== at && this.values.has(one))
+        row.set(this.name(list + 1 + 2 * place) ?? "", this.values.get(one));
+    }
+    return row;
   }
 
   /** Whether the token begins `name = …` in a SET clause. */

@@ -15,7 +15,9 @@ import {
   IRREGULAR,
   spelled,
 } from "./date-columns.ts";
-import { comparison, DateComparisons, instant } from "./date-comparisons.ts";
+import { comparison, DateComparisons, type Shortcuts } from "./date-comparisons.ts";
+import { fragment, instant } from "./date-ranges.ts";
+import type { DateScans } from "./date-scans.ts";
 import { DateStatement, type Fragment } from "./date-statement.ts";
 import { type DateTarget, targetsOf } from "./date-targets.ts";
 import { type StoredUse, storedUses } from "./stored-dates.ts";
@@ -26,74 +28,99 @@ const CANDIDATE = /\b(?:order|group)\s+by\b|\b(?:min|max)\(|[<>=]\s*[`"(a-z]|\bb
 const TWO_USES =
   "a Date in this query is passed to a date function, which needs text, and also meets dates " +
   "that are stored as milliseconds: bind the Date separately for each use";
+const MEETS_SEVERAL =
+  "a Date in this query meets dates that are stored in several formats: " +
+  "compare it directly with a column";
+const KEY_HAS_SEVERAL =
+  "a unique key holds this Date in several formats: write each of the key's columns in an INSERT";
+const DEPENDS_ON_SEVERAL =
+  "this query, or a view that it reads, depends on dates that are stored in several formats: " +
+  "compare the column itself with a Date, sort by its own name";
 
-/**
- * @param given each Date in its `args` must be a separate object
- * @param maySortByIndex see `DateComparisons`
- */
+type Formats = ReadonlyMap<DateColumn, readonly string[]>;
+type Plan = ReturnType<typeof plan>;
+
+/** @param given each Date in its `args` must be a separate object */
 export async function executeWithDates<T>(
   given: Fragment,
-  dates: DateColumns,
+  scans: DateScans,
   execute: (sql: string, args: readonly BindValue[]) => Promise<T>,
-  maySortByIndex = true,
+  shortcuts: Shortcuts = { sortsByIndex: true, keepsJoins: true },
 ): Promise<T> {
-  while (dates.pending !== null) await dates.pending;
-  let planned = plan(given, dates, maySortByIndex);
-  const scans = planned.candidates.flatMap((column) => dates.firstScan(column) ?? []);
-  if (dates.pending !== null || scans.length > 0) {
-    await Promise.all(scans);
-    return await executeWithDates(given, dates, execute, maySortByIndex);
-  }
-  if (planned.unconfirmed.length > 0) {
-    const work = Promise.all(planned.unconfirmed.map((column) => dates.confirm(column)));
-    if (routeOf(given.sql) !== "read") dates.hold(work);
-    await work;
-    planned = plan(given, dates, maySortByIndex);
-  }
-  const { query, targets, candidates, uses } = planned;
-  const args = [...query.args];
-  const lookups = keysToLookUp(args, targets, dates);
-  if (lookups.size > 0) {
-    const work = Promise.all([...lookups].map((each) => useStoredKeys(...each, args, dates)));
-    if (dates.pending === null) dates.hold(work);
-    await work;
-  }
-  const work = formatsToMeet(
-    args.flatMap((value) => targets.get(value) ?? []),
-    dates,
-  );
-  if (work !== null && dates.pending === null && routeOf(query.sql) !== "read") dates.hold(work);
-  const formats = work && (await work);
-  const values = args.map((value) => {
-    const target = types.isDate(value) ? targets.get(value) : undefined;
-    if (target?.kind === "write") {
-      dates.noteWrite(target.column);
-      return toValue(value, dates.formatFor(target.column));
-    }
-    const format = target && !Number.isNaN(Number(value)) && formats?.get(target);
-    if (format === "ms" && dates.option === "unixepoch-ms") return toValue(value, dates.option);
-    if (format === "ms" && target?.isParsed) throw new BalsaError("REFUSED", TWO_USES);
-    return format ? spelled(value as Date, format) : toValue(value, dates.option ?? "iso8601");
+  const { dates } = scans;
+  const retry = (change: Partial<Shortcuts>) =>
+    executeWithDates(given, scans, execute, { ...shortcuts, ...change });
+  while (dates.pending !== null || scans.pending !== null) await (dates.pending ?? scans.pending);
+  const isRead = routeOf(given.sql) === "read";
+  let planned = plan(given, dates, {
+    ...shortcuts,
+    sortsByIndex: shortcuts.sortsByIndex && isRead,
   });
-  const checked = uses.length > 0 ? checkUses(uses, dates) : null;
-  if (checked !== null && routeOf(query.sql) !== "read") {
-    if (dates.pending === null) dates.hold(checked);
-    await checked;
+  if (dates.pending !== null) return await retry({});
+  const { joins, targets, uses } = planned;
+  const met = [...targets.values()].flatMap((one) => (one.kind === "meet" ? one.columns : []));
+  const needed = [...joins.flat(), ...met];
+  let [formats, stored]: [Formats, ReadonlyMap<unknown, unknown>] = [new Map(), new Map()];
+  const keys = keysToLookUp(planned, dates);
+  if (needed.length > 0 || keys.size > 0 || (!isRead && uses.length > 0)) {
+    const work = Promise.all([
+      formatsOf(needed, isRead ? [] : uses, scans),
+      storedKeys(keys, scans),
+    ]);
+    if (!isRead) scans.hold(work);
+    [formats, stored] = await work;
+    if (joins.some((columns) => sharedFormat(columns, formats) === IRREGULAR))
+      planned = plan(given, dates, { sortsByIndex: planned.sortsByIndex, keepsJoins: false });
+    if (!isRead) checkUses(uses, formats);
   }
+  const values = planned.query.args.map(
+    (value) => (stored.get(value) as BindValue) ?? bound(value, targets.get(value), formats, dates),
+  );
+  let result: T;
   try {
-    const result = execute(query.sql, values);
-    if (checked !== null) await Promise.allSettled([result, checked]).then(() => checked);
-    return await result;
+    scans.note(given.sql);
+    result = await execute(planned.query.sql, values);
   } catch (error) {
     const isMismatch = error instanceof SqlError && error.code === "SQLITE_MISMATCH";
-    if (!isMismatch || !maySortByIndex || candidates.length === 0) throw error;
-    return await executeWithDates(given, dates, execute, false);
+    if (!isMismatch || !planned.sortsByIndex) throw error;
+    return await retry({ sortsByIndex: false });
   }
+  if (!isRead || needed.length + uses.length === 0) return result;
+  // The read may have seen a format that was committed while it was on its way.
+  const after = await formatsOf(needed, uses, scans);
+  checkUses(uses, after);
+  const isSame = needed.every((column) => `${after.get(column)}` === `${formats.get(column)}`);
+  return isSame ? result : await retry({});
 }
 
-function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
+/** Returns the value that is sent for a parameter. */
+function bound(
+  value: unknown,
+  target: DateTarget | undefined,
+  formats: Formats,
+  dates: DateColumns,
+): BindValue {
+  if (target?.kind === "write") return toValue(value, dates.formatFor(target.column));
+  const [column] = target?.columns ?? [];
+  if (target === undefined || column === undefined || Number.isNaN(Number(value)))
+    return toValue(value, dates.option ?? "iso8601");
+  const format = sharedFormat(target.columns, formats) ?? FORMAT_NAMES[dates.formatFor(column)];
+  if (format === IRREGULAR) throw severalFormats(MEETS_SEVERAL, target.columns, formats);
+  if (format === "ms" && dates.option === "unixepoch-ms") return toValue(value, dates.option);
+  if (format === "ms" && target.isParsed) throw new BalsaError("REFUSED", TWO_USES);
+  return spelled(value as Date, format);
+}
+
+function plan(given: Fragment, dates: DateColumns, shortcuts: Shortcuts) {
   const noTargets = new Map<unknown, DateTarget>();
-  const none = { query: given, targets: noTargets, candidates: [], unconfirmed: [], uses: [] };
+  const none = {
+    query: given,
+    statement: null,
+    targets: noTargets,
+    joins: [],
+    uses: [],
+    sortsByIndex: false,
+  };
   const hasDate = given.args.some(types.isDate);
   if (!hasDate && dates.isUnaffected(given.sql)) return none;
   const statement = new DateStatement(given, dates);
@@ -102,79 +129,52 @@ function plan(given: Fragment, dates: DateColumns, maySortByIndex: boolean) {
   if (/^(?:create|alter|drop|pragma)$/.test(verb ?? "") && !isCopy) return none;
   const isEditable = statement.isUnderstood && !isCopy;
   const mayChange = isEditable && (hasDate || CANDIDATE.test(given.sql));
-  const isRead = routeOf(given.sql) === "read";
-  const comparisons = new DateComparisons(statement, dates, maySortByIndex && isRead);
+  const comparisons = new DateComparisons(statement, dates, shortcuts);
   const query = (mayChange && comparisons.rewrite()) || given;
-  const targets = isEditable && query.args.some(types.isDate) ? targetsOf(statement) : noTargets;
-  const { candidates, unconfirmed, handled } = comparisons;
+  const sent = new Set<unknown>(query.args.filter(types.isDate));
+  const all = isEditable && sent.size > 0 ? targetsOf(statement) : noTargets;
+  const targets = new Map([...all].filter(([date]) => sent.has(date)));
+  const { joins, sortsByIndex, handled } = comparisons;
   const uses = storedUses(statement, dates, handled);
   if (!mayChange && uses.length === 0) dates.noteUnaffected(given.sql);
-  return { query, targets, candidates, unconfirmed: [...unconfirmed], uses };
+  return { query, statement, targets, joins, uses, sortsByIndex };
 }
+
+/** Reads the current formats of some columns, and of those in `uses`. */
+async function formatsOf(
+  columns: readonly DateColumn[],
+  uses: readonly StoredUse[],
+  scans: DateScans,
+): Promise<Formats> {
+  const exact = new Set([...columns, ...columnsOf(uses.filter(({ isParsed }) => !isParsed))]);
+  const read = async (one: DateColumn) => [one, await scans.formats(one, !exact.has(one))] as const;
+  return new Map(await Promise.all([...new Set([...exact, ...columnsOf(uses)])].map(read)));
+}
+
+const columnsOf = (uses: readonly StoredUse[]) => uses.flatMap(({ columns }) => [...columns]);
 
 /** @throws BalsaError REFUSED if a use would confuse the stored formats */
-async function checkUses(uses: readonly StoredUse[], dates: DateColumns): Promise<void> {
-  const formats = new Map<DateColumn, readonly string[]>();
-  const formatsOf = (column: DateColumn) => formats.get(column) ?? [];
-  const isMixed = ({ columns, isParsed }: StoredUse) => {
-    const found = [...columns].flatMap(formatsOf);
+function checkUses(uses: readonly StoredUse[], formats: Formats): void {
+  const mixed = uses.filter(({ columns, isParsed }) => {
+    const found = [...columns].flatMap((column) => formats.get(column) ?? []);
     return new Set(isParsed ? found.map((format) => `${format === "ms"}`) : found).size > 1;
-  };
-  const columnsOf = (some: readonly StoredUse[]) => [
-    ...new Set(some.flatMap(({ columns }) => [...columns])),
-  ];
-  const findMixed = async (some: readonly StoredUse[], read: "recentFormats" | "scanFormats") => {
-    await Promise.all(columnsOf(some).map(async (one) => formats.set(one, await dates[read](one))));
-    return some.filter(isMixed);
-  };
-  const suspects = await findMixed(uses, "recentFormats");
-  if (suspects.length === 0) return;
-  const mixed = await findMixed(suspects, "scanFormats");
-  // The dates have been converted since the sample.
-  if (mixed.length === 0) return dates.refresh();
-  throw severalFormats(
-    "this query, or a view that it reads, depends on dates that are stored in several formats: " +
-      "compare the column itself with a Date, sort by its own name",
-    columnsOf(mixed),
-    formatsOf,
-  );
-}
-
-/** Finds the format for each target that dates meet as they are. Returns null if there is none. */
-function formatsToMeet(targets: readonly DateTarget[], dates: DateColumns) {
-  const met = [...new Set(targets)].filter((target) => target.kind === "meet");
-  if (met.length === 0) return null;
-  const columns = [...new Set(met.flatMap((target) => target.columns))];
-  return Promise.all(columns.map((column) => dates.currentFormats(column))).then((found) => {
-    const formatsOf = (column: DateColumn) => found[columns.indexOf(column)] ?? [];
-    return new Map(met.map((target) => [target, sharedFormat(target.columns, formatsOf, dates)]));
   });
+  if (mixed.length > 0) throw severalFormats(DEPENDS_ON_SEVERAL, columnsOf(mixed), formats);
 }
 
-/** @throws BalsaError REFUSED if the columns have several formats */
-function sharedFormat(
-  columns: readonly DateColumn[],
-  formatsOf: (column: DateColumn) => readonly string[],
-  dates: DateColumns,
-): string | undefined {
-  const [format, ...others] = new Set(columns.flatMap(formatsOf));
-  if (others.length === 0 && format !== IRREGULAR)
-    return format ?? (columns[0] && FORMAT_NAMES[dates.formatFor(columns[0])]);
-  throw severalFormats(
-    "a Date in this query meets dates that are stored in several formats: " +
-      "compare it directly with a column",
-    columns,
-    formatsOf,
-  );
+/** Returns IRREGULAR if the columns have several formats, and undefined if they have no dates. */
+function sharedFormat(columns: readonly DateColumn[], formats: Formats): string | undefined {
+  const [format, other] = new Set(columns.flatMap((column) => formats.get(column) ?? []));
+  return other === undefined ? format : IRREGULAR;
 }
 
 function severalFormats(
   problem: string,
   columns: readonly DateColumn[],
-  formatsOf: (column: DateColumn) => readonly string[],
+  formats: Formats,
 ): BalsaError {
   const updates = [...new Set(columns)]
-    .filter((column) => formatsOf(column).some((one) => one !== FORMAT_NAMES.iso8601))
+    .filter((column) => formats.get(column)?.some((one) => one !== FORMAT_NAMES.iso8601))
     .map(({ table, name }) => {
       const column = quoteName(name);
       const text = `strftime('%Y-%m-%dT%H:%M:%f+00:00', ${instant(column)} / 1000.0, 'unixepoch')`;
@@ -184,40 +184,62 @@ function severalFormats(
   return new BalsaError("REFUSED", `${problem}, ${advice}`);
 }
 
-/** Returns the positions of the dates for each unique key that may hold another format. */
-function keysToLookUp(
-  args: readonly unknown[],
-  targets: ReadonlyMap<unknown, DateTarget>,
-  dates: DateColumns,
-): Map<DateColumn, number[]> {
-  const keys = new Map<DateColumn, number[]>();
-  for (const [at, value] of args.entries()) {
-    if (!types.isDate(value) || Number.isNaN(value.getTime())) continue;
-    const target = targets.get(value);
-    const column = target?.kind === "write" ? dates.rootOf(target.column) : null;
-    if (!column?.isKey) continue;
-    if (`${dates.scanned(column)?.formats}` === FORMAT_NAMES[dates.formatFor(column)]) continue;
-    if (!keys.has(column)) keys.set(column, []);
-    keys.get(column)?.push(at);
+/** The dates that are written to a key, each with the values of its row that are known. */
+type KeyDates = Map<Date, ReadonlyMap<string, unknown>>;
+
+/** Finds the dates that are written to a unique key, or to a foreign key that refers to one. */
+function keysToLookUp({ statement, targets }: Plan, dates: DateColumns): Map<DateColumn, KeyDates> {
+  const keys = new Map<DateColumn, KeyDates>();
+  if (statement === null || targets.size === 0) return keys;
+  for (const [at, date] of statement.values) {
+    const target = targets.get(date);
+    if (target?.kind !== "write" || Number.isNaN(Number(date))) continue;
+    const column = dates.rootOf(target.column);
+    if (column.keys.length === 0) continue;
+    const row = column === target.column ? statement.rowAround(at) : new Map();
+    keys.set(column, (keys.get(column) ?? new Map()).set(date, row));
   }
   return keys;
 }
 
-/** Replaces each date that the column already holds with its stored value, so that they collide. */
-async function useStoredKeys(
-  column: DateColumn,
-  places: readonly number[],
-  args: unknown[],
-  dates: DateColumns,
-): Promise<void> {
-  const wanted = places.map((at) => Number(args[at]));
-  const sql = quoteName(column.name);
-  const test = { sql: `in (${wanted})`, args: [] };
-  const where = comparison({ sql, column }, test, wanted, dates);
-  const rows = await dates.read(
-    `SELECT DISTINCT ${instant(sql)}, ${sql} FROM ${quoteName(column.table)} WHERE ${where.sql}`,
-    where.args,
-  );
-  const stored = new Map(rows.map(([ms, value]) => [Number(ms), value]));
-  for (const at of places) args[at] = stored.get(Number(args[at])) ?? args[at];
+/** Returns the stored value of each date that its key already holds, so that they collide. */
+async function storedKeys(
+  keys: ReadonlyMap<DateColumn, KeyDates>,
+  scans: DateScans,
+): Promise<Map<unknown, unknown>> {
+  const stored = new Map<unknown, unknown>();
+  const lookUp = async (column: DateColumn, written: KeyDates) => {
+    const rows = [...written.values()];
+    // The other columns of the key tell its rows apart, and let its index serve the query.
+    const others = (column.keys[0] ?? []).filter(
+      (name) =>
+        column.keys.every((key) => key.includes(name)) &&
+        rows.every((row) => /^(?:string|number|bigint)$/.test(typeof row.get(name))),
+    );
+    const wanted = [...written.keys()].map(Number);
+    const sql = quoteName(column.name);
+    const test = { sql: "in (SELECT value FROM json_each(?))", args: [`[${wanted}]`] };
+    const where = others.reduce(
+      (condition, name) => {
+        const args = [...new Set(rows.map((row) => row.get(name)))];
+        const list = { sql: `${args.map(() => "?")}`, args };
+        return fragment`${condition} AND ${quoteName(name)} IN (${list})`;
+      },
+      comparison({ sql, column }, test, wanted, scans.dates),
+    );
+    const selected = [sql, instant(sql), ...others.map(quoteName)];
+    const query = fragment`SELECT DISTINCT ${`${selected}`} FROM ${quoteName(column.table)} WHERE ${where}`;
+    const found = new Map<string, unknown[]>();
+    for (const [value, ...key] of (await scans.read(query.sql, query.args)).rows)
+      found.set(key.join("\0"), [...(found.get(key.join("\0")) ?? []), value]);
+    for (const [date, row] of written) {
+      const key = [Number(date), ...others.map((name) => row.get(name))];
+      const [value, other] = found.get(key.join("\0")) ?? [];
+      if (other !== undefined)
+        throw severalFormats(KEY_HAS_SEVERAL, [column], new Map([[column, [IRREGULAR]]]));
+      stored.set(date, value);
+    }
+  };
+  await Promise.all([...keys].map((each) => lookUp(...each)));
+  return stored;
 }

@@ -17,6 +17,7 @@ import { performance } from "../../../std/timers.ts";
 import { batchedLevels } from "./batched-reads.ts";
 import { CallbackDetector, hasCallback } from "./callback-detector.ts";
 import { DateColumns } from "./date-columns.ts";
+import { DateScans } from "./date-scans.ts";
 import { executeWithDates } from "./dates.ts";
 import { toPrismaError } from "./errors.ts";
 import { hasLateQuery } from "./late-queries.ts";
@@ -46,8 +47,6 @@ export interface PrismaBalsaOptions {
   readonly shadowDatabaseUrl?: string | undefined;
 }
 
-/** Converts a query for Balsa, and executes it. */
-type Translate = (query: Query, execute: Execute) => ReturnType<Execute>;
 type Execute = (sql: string, args: readonly BindValue[]) => Promise<StatementResult<Value[]>>;
 
 /**
@@ -88,10 +87,7 @@ export class PrismaBalsa {
     const db = this.#connect().with({ integers: "bigint" });
     const dates = new DateColumns(db, this.#format);
     await dates.refresh();
-    return new PrismaConnection(db, ({ sql, args, argTypes }, execute) => {
-      const parsed = args.map((value, at) => parseArgument(value, argTypes[at]?.scalarType));
-      return executeWithDates({ sql, args: parsed }, dates, execute);
-    });
+    return new PrismaConnection(db, new DateScans(dates));
   }
 }
 
@@ -122,9 +118,9 @@ class PrismaConnection extends Queryable {
   /** Shared by all queries, because Prisma's SQLite adapter uses a single connection. */
   readonly #tracker: ConnectionTracker;
   readonly #callbacks: CallbackDetector;
-  readonly #translate: Translate;
+  readonly #scans: DateScans;
 
-  constructor(db: Database, translate: Translate) {
+  constructor(db: Database, scans: DateScans) {
     const tracker = new ConnectionTracker();
     const callbacks = new CallbackDetector();
     tracker.order.hasCallback = hasCallback;
@@ -133,9 +129,9 @@ class PrismaConnection extends Queryable {
       executeAutocommit(new SqlConnection(db, { tracker }), sql, args);
     super((query) => {
       callbacks.checkWrite(query.sql);
-      return callbacks.runOuter(() => translate(query, execute));
+      return callbacks.runOuter(() => translate(query, scans, execute));
     });
-    this.#translate = translate;
+    this.#scans = scans;
     this.#callbacks = callbacks;
     this.#db = db;
     this.#tracker = tracker;
@@ -163,7 +159,7 @@ class PrismaConnection extends Queryable {
         tracker: this.#tracker,
       });
       await mapErrors(connection.query("BEGIN"));
-      return new PrismaTransaction(connection, this.#translate, this.#callbacks);
+      return new PrismaTransaction(connection, this.#scans, this.#callbacks);
     });
   }
 
@@ -181,10 +177,11 @@ class PrismaTransaction extends Queryable {
   readonly #callbacks: CallbackDetector;
   readonly #nested = new NestedTransactions((sql) => this.#send(sql));
 
-  constructor(connection: SqlConnection, translate: Translate, callbacks: CallbackDetector) {
+  constructor(connection: SqlConnection, outer: DateScans, callbacks: CallbackDetector) {
+    const scans = outer.inTransaction((sql, args) => connection.queryRaw(sql, args));
     super((query) => {
       this.idleSince = Infinity;
-      const result = translate(query, (sql, args) =>
+      const result = translate(query, scans, (sql, args) =>
         this.#nested.note(sql, connection.queryRaw(sql, args), () => batchedLevels(this)),
       );
       return result.finally(() => (this.idleSince = performance.now()));
@@ -241,6 +238,16 @@ class PrismaTransaction extends Queryable {
   async #send(sql: string): Promise<void> {
     await mapErrors(this.#connection.query(sql));
   }
+}
+
+/** Converts a query for Balsa, and executes it. */
+function translate(
+  { sql, args, argTypes }: Query,
+  scans: DateScans,
+  execute: Execute,
+): ReturnType<Execute> {
+  const parsed = args.map((value, at) => parseArgument(value, argTypes[at]?.scalarType));
+  return executeWithDates({ sql, args: parsed }, scans, execute);
 }
 
 /**

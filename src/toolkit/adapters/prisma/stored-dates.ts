@@ -4,7 +4,7 @@
  */
 
 import type { DateColumn, DateColumns } from "./date-columns.ts";
-import { instant } from "./date-comparisons.ts";
+import { instant } from "./date-ranges.ts";
 import { BEFORE, DateStatement, words } from "./date-statement.ts";
 import { COMPARISONS, DATE_FUNCTIONS, SEPARATORS } from "./date-targets.ts";
 
