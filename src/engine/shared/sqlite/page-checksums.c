@@ -19,25 +19,30 @@ SQLITE_EXTENSION_INIT3
 typedef struct {
   /* The number of the page, or MARK for the first. */
   uint32_t number;
-  /* Zero, except for a Checkpoint's. */
-  uint32_t witness;
+  /* In the WAL, see stamp_for(). Only the checkpoint of another program copies it to the file. */
+  uint32_t stamp;
   /* XXH64 of all bytes before the trailer, with the number of the page as its seed. */
   uint64_t checksum;
-  /* See replace_trailer(), and Checkpoint for the first page of a file. */
+  /* In the WAL, see replace_trailer(). In the file, the salt and the frames of a Checkpoint. */
   uint32_t balance[2];
 } Trailer;
 
-/* The record of a file's last checkpoint, in the trailer of its first page. */
+/* A checkpoint. The first page of a file has the last one, in place of its stamp and balance. */
 typedef struct {
   /*
-   * Zero if the checkpoint has copied the whole WAL. Otherwise, this page has yet to be copied, and
-   * has the salt in its trailer until then, because other programs do not update the record.
+   * PARTIAL until the whole WAL is copied, and then the page of its first frame, or zero for the
+   * first page. Another program that copies the WAL again overwrites that page with a stamped one.
    */
   uint32_t witness;
   /* The file may have pages from this many frames of the WAL with this salt. */
   uint32_t salt, frames;
 } Checkpoint;
 
+#define PARTIAL 1
+/* Set in every salt, to tell the stamp of a first page from a witness. */
+#define SALT_BIT 0x80000000u
+/* Stamps do not count further, so that those of different WALs rarely overlap. */
+#define STAMPED_FRAMES_MAX (1u << 22)
 /* These bytes cannot occur in UTF-8, with which the first page of other files usually ends. */
 #define MARK 0xc1a5fbc0u
 /* The mark of a file whose checksums are valid until any program writes to it. */
@@ -50,6 +55,7 @@ typedef struct {
 #define AUTO_VACUUM_OFFSET 52
 #define WAL_HEADER_BYTES 32
 #define FRAME_HEADER_BYTES 24
+#define FRAME_SALT_OFFSET 12
 /* Of nBackfillAttempted in the WAL index, in words. */
 #define ATTEMPTED_FRAMES_OFFSET 32
 /* Stores the CheckedFile of a database in its argument. Other layers pass unknown codes on. */
@@ -85,9 +91,9 @@ typedef struct CheckedFile {
   /* The file is known to be at least this long. */
   sqlite3_int64 known_bytes;
 
-  /* Of a WAL: the page that follows the header that was written last. */
+  /* Of a WAL: the page that follows the header that was written last, and the salt. */
   sqlite3_int64 next_offset;
-  uint32_t next_number;
+  uint32_t next_number, salt;
 } CheckedFile;
 
 /* From hooks.c. */
@@ -378,46 +384,95 @@ static int read_trailer(CheckedFile *database, uint32_t number, Trailer *trailer
          read_plain(database, trailer, sizeof *trailer, trailer_offset(database, number)) == SQLITE_OK;
 }
 
-/* Returns 0 if the file has no checksums, and therefore no record. */
+/* Identifies a frame. The first page has only the salt, because it replaces the record. */
+static uint32_t stamp_for(uint32_t salt, uint32_t number, uint32_t frame) {
+  return salt + (number == 1 ? 0 : frame < STAMPED_FRAMES_MAX ? frame : STAMPED_FRAMES_MAX);
+}
+
+/* Returns the frame from which another program has copied a page but the first, or zero. */
+static uint32_t stamped_frame(Trailer trailer, uint32_t salt) {
+  return trailer.stamp != 0 && trailer.stamp - salt <= STAMPED_FRAMES_MAX ? trailer.stamp - salt : 0;
+}
+
+/*
+ * Returns 0 if the file has no checksums, and therefore no record. If another program has
+ * overwritten the record, the checkpoint is a partial one without frames.
+ */
 static int read_checkpoint(CheckedFile *database, Checkpoint *checkpoint) {
-  Trailer first, witness;
+  Trailer first;
   if (database->wal == NULL || !read_trailer(database, 1, &first) || first.number != MARK) return 0;
-  const int is_partial = first.witness == 1 ||
-                         (read_trailer(database, first.witness, &witness) && witness.witness == (first.balance[0] | 1));
-  *checkpoint = (Checkpoint){is_partial ? first.witness : 0, first.balance[0], first.balance[1]};
+  *checkpoint = first.stamp & SALT_BIT ? (Checkpoint){PARTIAL, first.stamp, 0} : (Checkpoint){first.stamp, first.balance[0], first.balance[1]};
   return 1;
 }
 
-/* Adds its part of the record to a trailer. Returns 0 if that page has none. */
-static int add_checkpoint(Trailer *trailer, uint32_t number, Checkpoint checkpoint) {
-  if (number == 1 && trailer->number == MARK)
-    *trailer = (Trailer){MARK, checkpoint.witness, trailer->checksum, {checkpoint.salt, checkpoint.frames}};
-  else if (number != 1 && number == checkpoint.witness) trailer->witness = checkpoint.salt | 1;
-  else return 0;
-  return 1;
+/* Replaces the stamp of a page with the checkpoint that copies it. */
+static Trailer with_checkpoint(Trailer trailer, uint32_t number, Checkpoint checkpoint) {
+  if (trailer.number != (number == 1 ? MARK : number)) return trailer;
+  return (Trailer){trailer.number, number == 1 ? checkpoint.witness : 0, trailer.checksum, {checkpoint.salt, checkpoint.frames}};
 }
 
 static int write_checkpoint(CheckedFile *database, Checkpoint checkpoint) {
   const uint32_t numbers[] = {checkpoint.witness, 1};
   int status = SQLITE_OK;
-  for (int at = checkpoint.witness <= 1; at < 2 && status == SQLITE_OK; at++) {
-    Trailer trailer;
-    if (read_trailer(database, numbers[at], &trailer) && add_checkpoint(&trailer, numbers[at], checkpoint))
+  for (int at = checkpoint.witness <= PARTIAL; at < 2 && status == SQLITE_OK; at++) {
+    Trailer found;
+    if (!read_trailer(database, numbers[at], &found)) continue;
+    const Trailer trailer = with_checkpoint(found, numbers[at], checkpoint);
+    if (__builtin_memcmp(&trailer, &found, sizeof found) != 0)
       status = database->wrapped->xWrite(database->file, &trailer, sizeof trailer, trailer_offset(database, numbers[at]));
   }
   return status;
 }
 
+/* Whether the last checkpoint was complete, and no other program has copied its WAL again. */
+static int is_settled(CheckedFile *database, Checkpoint last) {
+  Trailer witness;
+  return last.witness != PARTIAL && !(read_trailer(database, last.witness, &witness) && stamped_frame(witness, last.salt) != 0);
+}
+
+/*
+ * Reads the trailers of all pages. Raises the frames of `last` to those that any page records, and
+ * returns whether another program has copied at least as many.
+ */
+static int was_completed(CheckedFile *database, Checkpoint *last) {
+  const int has_record = last->frames != 0;
+  uint32_t copied = 0;
+  Trailer trailer;
+  for (uint32_t number = 2; read_trailer(database, number, &trailer); number++) {
+    if (stamped_frame(trailer, last->salt) > copied) copied = stamped_frame(trailer, last->salt);
+    if (trailer.stamp == 0 && trailer.balance[0] == last->salt && trailer.balance[1] > last->frames) last->frames = trailer.balance[1];
+  }
+  /* Otherwise, it has copied only the first page, whose frame is unknown. */
+  return copied == 0 ? !has_record : copied >= last->frames || copied == STAMPED_FRAMES_MAX;
+}
+
+/* Returns the number of valid frames if the WAL is that of the checkpoint, and otherwise -1. */
+static sqlite3_int64 frames_in_wal(CheckedFile *database, Checkpoint last) {
+  IndexHeader index;
+  if (index_of(database) == NULL || !copy_index(database, index_of(database), &index)) return UINT32_MAX;
+  return (index.salt | SALT_BIT) == last.salt ? (sqlite3_int64)index.frames : -1;
+}
+
 /* How a WAL relates to the last checkpoint. With the last two, file and WAL match no commit. */
-typedef enum { INTACT, UNNEEDED, BEHIND_THE_FILE, LOST_FRAMES } WalState;
+typedef enum { INTACT, COPIED_BY_OTHERS, UNNEEDED, BEHIND_THE_FILE, LOST_FRAMES } WalState;
 
 /* SQLite takes a damaged frame for the end of the WAL, as after a power cut. */
 static WalState state_of_wal(CheckedFile *database) {
   Checkpoint last;
-  IndexHeader index;
-  if (!read_checkpoint(database, &last) || index_of(database) == NULL || !copy_index(database, index_of(database), &index)) return INTACT;
-  if (index.salt == last.salt ? index.frames >= last.frames : last.witness == 0) return INTACT;
-  return last.witness != 0 ? LOST_FRAMES : index.frames == 0 ? UNNEEDED : BEHIND_THE_FILE;
+  if (!read_checkpoint(database, &last)) return INTACT;
+  sqlite3_int64 frames = frames_in_wal(database, last);
+  if (last.frames != 0 && frames >= last.frames) return INTACT;
+  if (is_settled(database, last)) return frames < 0 || last.frames == 0 ? INTACT : frames == 0 ? UNNEEDED : BEHIND_THE_FILE;
+  const int is_complete = was_completed(database, &last);
+  /* A checkpoint may have run during the scan. */
+  frames = frames_in_wal(database, last);
+  return frames >= last.frames ? INTACT : frames <= 0 && is_complete ? COPIED_BY_OTHERS : LOST_FRAMES;
+}
+
+/* Forgets a WAL that the file no longer needs, before later checkpoints overwrite its stamps. */
+static int clear_checkpoint(CheckedFile *database) {
+  const int status = write_checkpoint(database, (Checkpoint){0});
+  return status == SQLITE_OK ? database->wrapped->xSync(database->file, SQLITE_SYNC_NORMAL) : status;
 }
 
 /* Prevents checkpoints, and the deletion of the WAL. */
@@ -433,16 +488,11 @@ static void keep_files(CheckedFile *database) {
 static void record_checkpoint(CheckedFile *database) {
   Checkpoint last = {0}, *checkpoint = &database->checkpoint;
   IndexHeader *shared, index;
-  Trailer trailer;
   *checkpoint = last;
   if (state_of_wal(database) >= BEHIND_THE_FILE) return keep_files(database);
   if (!read_checkpoint(database, &last) || (shared = index_of(database)) == NULL || !copy_index(database, shared, &index)) return;
-  *checkpoint = (Checkpoint){1, index.salt, ((uint32_t *)shared)[ATTEMPTED_FRAMES_OFFSET]};
-  for (uint32_t frame = index.frames; frame > 0; frame--) {
-    checkpoint->witness = number_in_wal(database->wal, offset_in_wal(database, frame));
-    if (read_trailer(database, checkpoint->witness, &trailer)) break;
-  }
-  if (__builtin_memcmp(checkpoint, &last, sizeof last) != 0) write_checkpoint(database, *checkpoint);
+  *checkpoint = (Checkpoint){PARTIAL, index.salt | SALT_BIT, ((uint32_t *)shared)[ATTEMPTED_FRAMES_OFFSET]};
+  write_checkpoint(database, *checkpoint);
 }
 
 /*
@@ -451,14 +501,15 @@ static void record_checkpoint(CheckedFile *database) {
  */
 static int check_wal(CheckedFile *database) {
   const WalState state = state_of_wal(database);
-  if (state == INTACT) return !database->has_checksums || expose_lost_pages(database);
+  if (state == COPIED_BY_OTHERS) clear_checkpoint(database);
+  if (state <= COPIED_BY_OTHERS) return !database->has_checksums || expose_lost_pages(database);
   thread.damage[0] = 0;
   sqlite3_file *wal = database->wal->file;
   if (state != LOST_FRAMES && wal->pMethods->xTruncate(wal, 0) == SQLITE_OK && wal->pMethods->xSync(wal, SQLITE_SYNC_NORMAL) == SQLITE_OK) {
     /* The next reader finds the index invalid, and rebuilds it. */
     __builtin_memset(index_of(database), 0, 2 * sizeof(IndexHeader));
     /* The next WAL may get the same salt. */
-    return write_checkpoint(database, (Checkpoint){0}) == SQLITE_OK;
+    return clear_checkpoint(database) == SQLITE_OK;
   }
   keep_files(database);
   return 0;
@@ -472,7 +523,10 @@ static int truncate_checked(sqlite3_file *file, sqlite3_int64 size) {
   int status = checked == checked->database ? fill_gap(checked, size) : SQLITE_OK;
   /* A checkpoint has copied the whole WAL. SQLite syncs the file before it reuses the WAL. */
   Checkpoint last;
-  if (status == SQLITE_OK && read_checkpoint(checked, &last)) status = write_checkpoint(checked, (Checkpoint){0, last.salt, last.frames});
+  if (status == SQLITE_OK && read_checkpoint(checked, &last)) {
+    const uint32_t first = number_in_wal(checked->wal, offset_in_wal(checked, 1));
+    status = write_checkpoint(checked, (Checkpoint){first == 1 || first & SALT_BIT ? 0 : first, last.salt, last.frames});
+  }
   checked->known_bytes = 0;
   return status == SQLITE_OK ? checked->wrapped->xTruncate(file, size) : status;
 }
@@ -531,10 +585,13 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
   if (is_wal && length == FRAME_HEADER_BYTES) {
     checked->next_offset = offset + length;
     checked->next_number = big_endian(page);
+    /* Once a transaction has rewritten a frame, its headers have neither salt nor checksum. */
+    if ((word_at(page + 8) | word_at(page + 16)) != 0) checked->salt = (uint32_t)word_at(page + FRAME_SALT_OFFSET) | SALT_BIT;
+  } else if (is_wal && offset == 0) {
+    if (state_of_wal(database) == COPIED_BY_OTHERS) clear_checkpoint(database);
   } else if (is_page_size(length) && database->is_checkpointing) {
-    Trailer trailer = trailer_of(page, length);
-    if (database->checkpoint.frames != 0 && add_checkpoint(&trailer, offset / length + 1, database->checkpoint))
-      replace_trailer(page, length, trailer, 0);
+    if (database->checkpoint.frames != 0)
+      replace_trailer(page, length, with_checkpoint(trailer_of(page, length), offset / length + 1, database->checkpoint), 0);
   } else if (is_page_size(length)) {
     const int is_first_page = is_wal ? is_first(page) : offset == 0;
     /* The copy of a file with checksums has them too. */
@@ -548,7 +605,9 @@ static int write_checked(sqlite3_file *file, const void *data, int length, sqlit
       if (number == 0 || (is_first_page && !has_room(page))) return SQLITE_IOERR_WRITE;
       if (number == 1) read_header(database, page);
       const int suspends = number == 1 && database->change == SUSPENDING;
-      replace_trailer(page, length, suspends ? suspended_trailer(page, length) : trailer_for(page, length, number), is_wal);
+      Trailer trailer = suspends ? suspended_trailer(page, length) : trailer_for(page, length, number);
+      if (is_wal && !suspends) trailer.stamp = stamp_for(checked->salt, number, offset / (FRAME_HEADER_BYTES + length) + 1);
+      replace_trailer(page, length, trailer, is_wal);
     }
   }
   if (!is_wal && is_page_size(length)) {

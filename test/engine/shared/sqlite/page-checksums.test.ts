@@ -89,8 +89,8 @@ function change(file: string, edit: (bytes: Buffer) => unknown): void {
 }
 
 /** Returns a copy of the database as a crash would leave it. */
-function crashed(): string {
-  const copy = join(dir, "crashed.db");
+function crashed(name = "crashed"): string {
+  const copy = join(dir, `${name}.db`);
   rmSync(`${copy}-shm`, { force: true });
   for (const suffix of ["", "-wal"]) copyFileSync(path + suffix, copy + suffix);
   return copy;
@@ -338,20 +338,90 @@ test("a file is intact after the WAL that followed a discarded one has been clos
   expect(contentOf(copy)).toBe(expected);
 });
 
-test.each(["after a crash", "beside the writer"])(
-  "another program may complete a partial checkpoint %s",
-  (when) => {
+/** Checkpoints files in a process that knows nothing of the checksums. */
+function checkpointInPlainSqlite(files: string[], mode = "TRUNCATE"): void {
+  const program = `for (const file of process.argv.slice(1))
+    require("better-sqlite3")(file).exec("PRAGMA wal_checkpoint(${mode})").close()`;
+  execFileSync(process.execPath, ["-e", program, ...files]);
+}
+
+/** Changes a row's pages, but not the first page. */
+const overwrite = (id: number) => `UPDATE t SET body = randomblob(length(body)) WHERE id = ${id}`;
+
+test.each(
+  ["no", "a partial", "a complete"].flatMap((checkpoint) =>
+    [0, 1, 3, null].map((first) => [checkpoint, first] as const),
+  ),
+)(
+  "another program's checkpoint after %s one and a crash never mixes commits (first page in commit %s)",
+  (checkpoint, first) => {
     const writer = create().exec("PRAGMA wal_checkpoint(TRUNCATE)");
-    // The first page is not among the changed ones.
-    const change = (id: number) => `UPDATE t SET body = randomblob(length(body)) WHERE id = ${id}`;
-    writer.exec(change(1));
+    const commits = [content(writer)];
+    for (const [at, id] of [1, 30, 1, 100, 50].entries()) {
+      if (at === 4 && checkpoint === "a partial")
+        open.push(openConnection(path).exec("BEGIN; PRAGMA schema_version"));
+      writer.exec(`BEGIN; ${overwrite(id)}; ${at === first ? "PRAGMA user_version = 1" : ""}; END`);
+      commits.push(content(writer));
+    }
+    if (checkpoint !== "no") writer.pragma("wal_checkpoint(PASSIVE)");
+    const frames = (readFileSync(`${path}-wal`).length - 32) / (PAGE + 24);
+    const damaged = Array.from({ length: frames }, (_, frame) => {
+      const copy = crashed(`frame-${frame}`);
+      flipByte(`${copy}-wal`, 32 + frame * (PAGE + 24) + 100);
+      return copy;
+    });
+    const intact = crashed();
+    checkpointInPlainSqlite([intact, ...damaged]);
+    const commitIn = (copy: string) => {
+      const read = outcomeOf(copy);
+      const isKept = withDatabaseFile(copy, {}, checkWal);
+      expect([outcomeOf(copy), isKept]).toEqual([read, read !== "SQLITE_CORRUPT"]);
+      return isKept ? commits.indexOf(read) : "refused";
+    };
+    expect(commitIn(intact)).toBe(5);
+    const found = damaged.map(commitIn);
+    expect(found).not.toContain(-1);
+    expect(found.includes("refused")).toBe(checkpoint !== "no");
+    // That frame was not copied, as after a power cut.
+    if (checkpoint === "a partial") expect(found.at(-1)).toBe(4);
+  },
+);
+
+test("no sequence of checkpoints by the writer and by other programs looks like damage", () => {
+  const random = randomOf(seed);
+  const below = (count: number) => Math.floor(random() * count);
+  const writer = create("PRAGMA cache_size = 2");
+  for (let step = 0; step < 60; step += 1) {
+    const write = () =>
+      writer.exec(
+        `BEGIN; ${below(3) === 0 ? `PRAGMA user_version = ${step}` : ""}; ${overwrite(1 + 7 * below(17))}; END`,
+      );
+    write();
     const reader = openConnection(path).exec("BEGIN; PRAGMA schema_version");
-    writer.exec(`${change(30)}; PRAGMA wal_checkpoint(PASSIVE)`);
+    if (below(2) === 0) write();
+    else reader.exec("END");
+    const who = below(3);
+    if (who === 0) writer.pragma("wal_checkpoint(PASSIVE)");
+    if (who === 1) checkpointInPlainSqlite([path], "PASSIVE");
+    reader.close();
+    expect(contentOf(path)).toBe(content(writer));
+  }
+});
+
+test.each(["after a crash", "beside the writer"])(
+  "another program may complete a partial checkpoint %s, and copy the next WAL",
+  (when) => {
+    const writer = create().exec(`PRAGMA wal_checkpoint(TRUNCATE); ${overwrite(1)}`);
+    const reader = openConnection(path).exec("BEGIN; PRAGMA schema_version");
+    writer.exec(`${overwrite(30)}; PRAGMA wal_checkpoint(PASSIVE)`);
     reader.close();
     const file = when === "after a crash" ? crashed() : path;
-    const program = `require("better-sqlite3")(process.argv[1]).pragma("wal_checkpoint(TRUNCATE)")`;
-    execFileSync(process.execPath, ["-e", program, file]);
+    checkpointInPlainSqlite([file]);
     expect(contentOf(file)).toBe(content(writer));
+    const next = file === path ? writer : openConnection(file);
+    open.push(next.exec(overwrite(30)));
+    checkpointInPlainSqlite([file]);
+    expect(contentOf(file)).toBe(content(next));
     expect(withDatabaseFile(file, {}, checkWal)).toBe(true);
   },
 );
