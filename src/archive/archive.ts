@@ -394,9 +394,14 @@ function logFolder(index: LogIndex): string {
  */
 export function isLost(error: unknown): boolean {
   if (error instanceof ObjectMissing || error instanceof ObjectNotAuthentic) return true;
-  const { code, name, syscall } = error as NodeJS.ErrnoException;
-  const isUnreadable = syscall === "read" && (code === "EIO" || code === "EISDIR");
-  return isUnreadable || [code, name].includes("InvalidObjectState");
+  const { code, syscall } = error as NodeJS.ErrnoException;
+  return (syscall === "read" && (code === "EIO" || code === "EISDIR")) || isInColdStorage(error);
+}
+
+/** Whether a store error means that the object must be restored in the bucket first. */
+export function isInColdStorage(error: unknown): boolean {
+  const { code, name } = (error ?? {}) as NodeJS.ErrnoException;
+  return [code, name].includes("InvalidObjectState");
 }
 
 /** Whether a top-level folder of a store is a cluster's archive. */

@@ -11,6 +11,7 @@ import {
   type Archive,
   ArchiveDamaged,
   type ForkMark,
+  isInColdStorage,
   MANIFEST,
   type StoredLog,
 } from "./archive.ts";
@@ -67,6 +68,8 @@ export interface ListedCopies {
    * a copy rethrows the error.
    */
   readonly unreadable: readonly { readonly index: LogIndex; readonly error: Error }[];
+  /** Indexes of the copies whose manifest is in cold storage. */
+  readonly cold: readonly LogIndex[];
   readonly forks: readonly ForkMark[];
   /**
    * The last key of any copy, including one that is still being uploaded. Null if there are no
@@ -133,6 +136,7 @@ export async function listCopies(
   ];
   const [indexes, damaged, forks]: [LogIndex[], string[], ForkMark[]] = [[], [], []];
   const unreadable: ListedCopies["unreadable"][number][] = [];
+  const cold: LogIndex[] = [];
   // A manifest sorts after its pieces.
   const sizes = new Map<string, StoredObject>();
   const listed = new Map<string, ListedCopy>();
@@ -156,6 +160,7 @@ export async function listCopies(
     indexes.push(index);
     if (isError(manifest)) {
       if (!(manifest instanceof ArchiveDamaged)) unreadable.push({ index, error: manifest });
+      if (isInColdStorage(manifest.cause)) cold.push(index);
       // Retention may have removed the manifest since it was listed.
       if (!(manifest.cause instanceof ObjectMissing)) damaged.push(manifest.message);
     } else {
@@ -185,7 +190,7 @@ export async function listCopies(
   // Without a key for any copy, the archive must not look empty or damaged.
   const locked = unreadable.findLast(({ error }) => error instanceof ArchiveKeyError);
   if (locked !== undefined && usable.length === 0) throw locked.error;
-  return { start, manifests, usable, complete, indexes, damaged, unreadable, forks, lastKey };
+  return { start, manifests, usable, complete, indexes, damaged, unreadable, cold, forks, lastKey };
 }
 
 /**

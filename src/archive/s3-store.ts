@@ -198,8 +198,9 @@ export class S3Store implements ObjectStore {
       for (let at = 0; at < items.length; at += PROBES_IN_FLIGHT) {
         const some = items.slice(at, at + PROBES_IN_FLIGHT);
         const cold = options.findsCold ? await Promise.all(some.map((it) => this.#isCold(it))) : [];
-        yield* some.map(({ Key, Size = 0, ETag = "" }, position): StoredObject => {
-          const object = { key: Key.slice(root.length), version: ETag.replaceAll('"', "") };
+        yield* some.map(({ Key, Size = 0, ETag = "", LastModified }, position): StoredObject => {
+          const [key, version] = [Key.slice(root.length), ETag.replaceAll('"', "")];
+          const object = { key, version, storedMs: LastModified?.getTime() };
           return cold[position]
             ? { ...object, bytes: 0, isCold: true }
             : { ...object, bytes: Size };

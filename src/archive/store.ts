@@ -8,6 +8,8 @@ export interface StoredObject {
   readonly version: string;
   /** Set if the object cannot be read because it is in cold storage. Its `bytes` are then 0. */
   readonly isCold?: true;
+  /** When the object was stored, by the store's clock. Only stores with cold storage report it. */
+  readonly storedMs?: number | undefined;
 }
 
 export interface ListOptions {

@@ -59,6 +59,7 @@ export const PROBLEMS = {
     severity: "critical",
     title: "The database is not copied to the archive",
   },
+  ARCHIVE_RETENTION_FAILING: { severity: "warning", title: "Expired backups are not removed" },
   ARCHIVE_GAP: { severity: "critical", title: "The archive has lost objects" },
   ARCHIVE_FORKED: { severity: "critical", title: "Two clusters use one archive" },
 

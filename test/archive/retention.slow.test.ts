@@ -225,3 +225,56 @@ test.each([new Error("EIO"), null])(
     expect(await keys()).toEqual(before);
   },
 );
+
+/** Gives the store upload times, and a rule that moves all manifests to cold storage after 15 days. */
+function freezeManifests() {
+  const store = cluster.store as MemoryStore;
+  const times = new Map([...store.objects.keys()].map((key) => [key, cluster.nowMs]));
+  const [put, get, list] = [store.put.bind(store), store.get.bind(store), store.list.bind(store)];
+  vi.spyOn(store, "put").mockImplementation((key, content) => {
+    times.set(key, cluster.nowMs);
+    return put(key, content);
+  });
+  vi.spyOn(store, "list").mockImplementation(async function* (...range) {
+    for await (const object of list(...range)) yield { ...object, storedMs: times.get(object.key) };
+  });
+  const cold = vi.spyOn(store, "get").mockImplementation(async (key) => {
+    if (!key.endsWith(".json") || cluster.nowMs - (times.get(key) ?? 0) < 15 * DAY_MS)
+      return get(key);
+    throw Object.assign(new Error("it is in cold storage"), { code: "InvalidObjectState" });
+  });
+  return { thaw: () => cold.mockRestore() };
+}
+
+test("retention goes by the listing while the manifests of the oldest copies are in cold storage", async () => {
+  const { thaw } = freezeManifests();
+  cluster.keepMs = 20 * DAY_MS;
+  cluster.node(1).restart();
+  await days(40);
+  await cluster.pass(2_000);
+  const timeMs = cluster.nowMs - cluster.keepMs;
+  // The images that cold copies need are kept too.
+  expect(await removeExpired(cluster.archive, cluster.keepMs)).toBeLessThan(timeMs);
+  thaw();
+  const { manifests } = await listCopies(cluster.archive);
+  expect(manifests[0]?.timeMs).toBeGreaterThan(timeMs - 11 * DAY_MS);
+  expect(await firstLog()).toBe((manifests[0]?.index ?? 0) + 1);
+  expect((await cluster.restore({ kind: "time", timeMs })).timeMs).toBeLessThanOrEqual(timeMs);
+});
+
+test("a node reports that it cannot remove expired objects, until it can", async () => {
+  const codes = () =>
+    cluster
+      .node(1)
+      .archiver.problems()
+      .map(({ code }) => code);
+  cluster.keepMs = DAY_MS;
+  cluster.node(1).restart();
+  const remove = vi.spyOn(cluster.store, "remove").mockRejectedValue(new Error("access denied"));
+  await days(5);
+  await cluster.pass(2_000);
+  expect(codes()).toEqual(["ARCHIVE_RETENTION_FAILING"]);
+  remove.mockRestore();
+  await days(2);
+  expect(codes()).toEqual([]);
+});

@@ -227,6 +227,15 @@ groups:
           description: "`balsa status` shows the details and how to fix the problem."
           runbook_url: "docs/operating/runbooks.md#the-database-is-not-copied-to-the-archive"
 
+      - alert: BalsaArchiveRetentionFailing
+        expr: "balsa_problem{code=\"ARCHIVE_RETENTION_FAILING\"} > 0"
+        for: 5s
+        labels: { severity: warning }
+        annotations:
+          summary: "Expired backups are not removed (reported by {{ $labels.instance }})"
+          description: "`balsa status` shows the details and how to fix the problem."
+          runbook_url: "docs/operating/runbooks.md#expired-backups-are-not-removed"
+
       - alert: BalsaArchiveGap
         expr: "balsa_problem{code=\"ARCHIVE_GAP\"} > 0"
         for: 5s

@@ -30,7 +30,7 @@ export function forkMarkerText(forks: readonly ForkMark[]): string {
  */
 export function archiveProblems(
   { environment, intervalMs, status }: ArchiverParts,
-  { monitor: { situation, view, age }, bases, copyDueSinceMs }: ArchiveWriter,
+  { monitor: { situation, view, age }, bases, copyDueSinceMs, retentionFailure }: ArchiveWriter,
   failure: { readonly message: string; readonly isKey: boolean } | null,
 ): Problem[] {
   const { base, forks } = view.copies;
@@ -53,6 +53,12 @@ export function archiveProblems(
     const hours = Math.floor(copyAgeMs / HOUR_MS);
     const message = `node ${node} found no base copy in the archive from the last ${hours} hours`;
     found.push(problem("ARCHIVE_COPY_FAILING", message, "check the followers' logs"));
+  }
+  // The node that has made a later copy reports its own attempt.
+  if (retentionFailure !== null && retentionFailure.index === base?.index) {
+    const message = `node ${node} cannot remove expired objects from the archive: ${retentionFailure.message}`;
+    const fix = "remove the cause; the next base copy is followed by another attempt";
+    found.push(problem("ARCHIVE_RETENTION_FAILING", message, fix));
   }
   if (situation.kind === "needsCopy" && situation.loss !== null) {
     const message = `node ${node} found that the latest writes cannot be restored: ${situation.loss}`;

@@ -77,6 +77,8 @@ export class ArchiveWriter {
   copyDueSinceMs: number | null = null;
   /** Whether expired objects are being removed in the background. */
   isRemoving = false;
+  /** Why retention has failed after the base copy at `index`, or null if it has succeeded. */
+  retentionFailure: { readonly index: number; readonly message: string } | null = null;
   #freedAtMs = Number.NEGATIVE_INFINITY;
 
   /**
@@ -331,6 +333,7 @@ export class ArchiveWriter {
     const archive = this.#background;
     if (this.isRemoving || this.#lifecycle.phase !== "running") return;
     this.isRemoving = true;
+    this.retentionFailure = null;
     try {
       const beginsMs = keepMs > 0 ? await removeExpired(archive, keepMs) : 0;
       await removeUnusedImages(archive, this.#parts, beginsMs);
@@ -339,6 +342,8 @@ export class ArchiveWriter {
       const message =
         "cannot remove expired objects from the archive; will retry after the next base copy";
       logger.warn({ error: messageOf(error) }, message);
+      const index = this.monitor.view.copies.base?.index ?? 0;
+      if (keepMs > 0) this.retentionFailure = { index, message: messageOf(error) };
     }
     this.isRemoving = false;
   }

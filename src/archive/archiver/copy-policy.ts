@@ -10,7 +10,7 @@ import { type BaseManifest, storedBytes } from "../base-copy.ts";
 const DAY_MS = 86_400_000;
 /** Limits on the copies that one restore reads, and on how long one object stays in use. */
 const CHAIN_COPIES_MAX = 16;
-const CHAIN_MS_MAX = 7 * DAY_MS;
+export const CHAIN_MS_MAX = 7 * DAY_MS;
 /** Minimum time before an early copy. Each one reads and checks all databases. */
 const EARLY_MS_MIN = 2 * 3_600_000;
 /**

@@ -5,12 +5,14 @@
  * make everything look old, so each run removes only a few copies.
  */
 
+import type { LogIndex } from "../../raft/entry.ts";
 import { parseImageName } from "../../wire/image-codec.ts";
-import type { Archive } from "../archive.ts";
-import { type BaseManifest, chainStart } from "../base-copy.ts";
+import { type Archive, MANIFEST } from "../archive.ts";
+import { type BaseManifest, chainStart, damagedIds } from "../base-copy.ts";
 import { type ListedCopies, listCopies, requireReadable, timeOfCopy } from "../coverage.ts";
 import { parseMark } from "../image-marks.ts";
 import type { ArchiverParts } from "./archiver-parts.ts";
+import { CHAIN_MS_MAX } from "./copy-policy.ts";
 
 /** Minimum number of complete full copies to keep. */
 const BASES_MIN = 2;
@@ -21,6 +23,9 @@ const BASES_MIN = 2;
 const REMOVED_MAX = 2;
 /** Grace period for restores that started just before their target expired. */
 const GRACE_MS = 86_400_000;
+
+/** The oldest copy to keep, and the log time from which images are needed. */
+type Beginning = Pick<BaseManifest, "index" | "timeMs">;
 
 /**
  * Returns the oldest copy needed to restore every point in the last `keepMs`, or null if nothing
@@ -56,6 +61,37 @@ async function firstToKeep(
 }
 
 /**
+ * Like `firstToKeep`, by the times in the listing. Those do not show where a chain begins, so this
+ * keeps all copies that the oldest needed one can build on.
+ * @returns null unless one of those has its manifest in cold storage
+ * @throws Error if they may be the last that have a database intact
+ */
+async function firstAmongCold(
+  archive: Archive,
+  { complete, cold }: ListedCopies,
+  keepMs: number,
+): Promise<Beginning | null> {
+  const copies: { readonly index: LogIndex; readonly storedMs: number }[] = [];
+  for await (const { key, storedMs = Number.NaN } of archive.baseObjects())
+    if (key.endsWith(`/${MANIFEST}`)) copies.push({ index: archive.baseIndexOf(key), storedMs });
+  // A forward jump of either clock alone removes nothing.
+  const nowMs = Math.min(complete.at(-1)?.timeMs ?? 0, copies.at(-1)?.storedMs ?? 0);
+  const needed = copies.findLast(({ storedMs }) => storedMs <= nowMs - keepMs - GRACE_MS);
+  // An upload takes time, so a chain's manifests may be further apart than its copies.
+  const timeMs = (needed?.storedMs ?? 0) - CHAIN_MS_MAX - GRACE_MS;
+  const index = copies.find(({ storedMs }) => !(storedMs < timeMs))?.index ?? 0;
+  if (!cold.some((one) => one >= index)) return null;
+  if (
+    needed === undefined ||
+    complete.some((one) => one.index >= index && damagedIds(one).length === 0)
+  )
+    return { index, timeMs: Math.max(0, timeMs) };
+  throw new Error(
+    "all readable copies have a damaged database, and the others are in cold storage",
+  );
+}
+
+/**
  * Returns the position of the oldest copy that a restore from the last one needs. A database that
  * is damaged in the last copy is restored from the newest one that has it intact. Failing that,
  * `--keep-damaged` uses the newest one that has it whole.
@@ -84,13 +120,16 @@ async function oldestSource(archive: Archive, bases: readonly BaseManifest[]): P
 /**
  * Removes expired objects. Damaged copies do not count as starting points. An interrupted run is
  * completed by the next one.
- * @returns the log time of the oldest remaining copy
+ * @returns a log time before which no image is needed
  */
 export async function removeExpired(archive: Archive, keepMs: number): Promise<number> {
   const copies = await listCopies(archive);
   requireReadable(copies);
   // After a fork, the newer copies may belong to the wrong cluster.
-  const first = copies.forks.length > 0 ? null : await firstToKeep(archive, copies, keepMs);
+  if (copies.forks.length > 0) return 0;
+  const first =
+    (copies.cold.length > 0 ? await firstAmongCold(archive, copies, keepMs) : null) ??
+    (await firstToKeep(archive, copies, keepMs));
   if (first === null) return copies.manifests[0]?.timeMs ?? 0;
   const expired: string[] = [];
   for await (const { key } of archive.baseObjects()) {
