@@ -27,6 +27,8 @@ export interface CounterTask extends RestoreTask {
   readonly database: string;
   /** See `PastArchive.flush`. */
   flush(): Promise<number | null>;
+  /** Whether to continue with a warning if the archive does not show the highest ids. */
+  readonly allowReusedIds?: boolean | undefined;
 }
 
 export interface CounterParts {
@@ -43,7 +45,10 @@ const HAS_COUNTERS = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'
 const COUNTERS =
   "SELECT CAST(name AS TEXT), CAST(seq AS INTEGER) FROM sqlite_sequence WHERE name NOT NULL AND seq NOT NULL";
 
-/** Raises the counters in the rewound file to the highest values that they have had since. */
+/**
+ * Raises the counters in the rewound file to the highest values that they have had since.
+ * @throws OperatorError REFUSED if the archive does not show those
+ */
 export async function keepCounters(
   task: CounterTask,
   { db, path, index, stopWrites }: CounterParts,
@@ -56,16 +61,19 @@ export async function keepCounters(
     await stopWrites();
     current = await currentCounters(db, task.database);
   }
-  const warn = (why: string) => {
-    const text = `some AUTOINCREMENT ids may be handed out again, unless you raise them in sqlite_sequence: ${why}`;
-    operation.onEvent({ kind: "warning", text });
+  const doubt = (why: string) => {
+    const text = `some AUTOINCREMENT ids may be handed out again, because ${why}`;
+    if (task.allowReusedIds === true) return operation.onEvent({ kind: "warning", text });
+    const remedy =
+      "Pass --allow-reused-ids, and raise the counters in sqlite_sequence before the app writes again";
+    throw new OperatorError("REFUSED", `nothing was changed: ${text}. ${remedy}`);
   };
   if (hasCounters && (await task.flush()) === null)
-    warn("the archive lacks the cluster's latest writes");
+    doubt("the archive lacks the cluster's latest writes");
   const tables = [...own, ...(current ?? []).map(([table]) => table)];
   const history = await readHistory(task, index, tables);
   if (!history.hasCounters) return;
-  for (const gap of history.gaps) warn(gap);
+  for (const gap of history.gaps) doubt(gap);
   if (current === null && history.isInUse) history.points.push({ kind: "latest" });
   const found = [...(current ?? [])];
   for (const target of history.points)
@@ -74,7 +82,7 @@ export async function keepCounters(
     } catch (error) {
       const cause = error instanceof OperatorError ? (error.cause ?? error) : error;
       if (operation.signal.aborted || !isAboutContent(cause)) throw error;
-      warn(describeError(error));
+      doubt(`an earlier state cannot be restored: ${describeError(error)}`);
     }
   // SQLite looks a counter up by its exact name, which should be that of the rewound file.
   const known = [...found.map(([table]) => table), ...own];

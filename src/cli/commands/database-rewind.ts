@@ -23,6 +23,7 @@ import { type TargetOptions, targetOf, targetOptions } from "./restore.ts";
 
 interface RewindOptions extends LoadOptions, TargetOptions, PastOptions {
   readonly as?: string;
+  readonly allowReusedIds?: boolean;
 }
 
 const NAME_LENGTH_MAX = 63;
@@ -38,6 +39,10 @@ export function defineRewind(command: Command, output: Output): void {
       new Option("--replace", "replace the database's content instead, after asking").conflicts(
         "as",
       ),
+    )
+    .option(
+      "--allow-reused-ids",
+      "continue if the archive does not show the highest AUTOINCREMENT ids",
     )
     .option("--yes", "do not ask");
   pastOptions(command).action((name) => rewind(name, command, output));

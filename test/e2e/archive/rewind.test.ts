@@ -4,6 +4,7 @@ import { mkdirSync, mkdtempSync, readdirSync, renameSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 import { afterAll, beforeAll, expect, onTestFinished, test, vi } from "vitest";
+import { Archive, ArchiveDamaged } from "../../../src/archive/archive.ts";
 import * as outputs from "../../../src/cli/output.ts";
 import type { Database } from "../../../src/client/index.ts";
 import { removeDirectory } from "../../../src/std/files.ts";
@@ -270,6 +271,41 @@ test.for([
   await shop.exec(`DELETE FROM bill; ${later}`);
   expect(await shop.prepare(NEXT_ID.replace("Bill", "invoice")).get()).toEqual({ id: 43 });
 });
+
+test("a rewind is refused if a gap in the archive may hide ids, unless that is allowed", async () => {
+  const shop = await createShop("gap");
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
+  await shop.archived(index);
+  const logs = () =>
+    readdirSync(archive, { recursive: true, encoding: "utf8" }).filter((one) =>
+      /log.*gz$/.test(one),
+    );
+  const before = logs();
+  await shop.archived((await shop.exec("INSERT INTO bill VALUES (41)")).index);
+  const lost = logs().filter((one) => !before.includes(one));
+  // The node would upload a deleted object again.
+  const { readLog } = Archive.prototype;
+  const spy = vi.spyOn(Archive.prototype, "readLog").mockImplementation(async function (
+    this: Archive,
+    range,
+  ) {
+    if (lost.includes(this.logKey(range))) throw new ArchiveDamaged("it is lost");
+    return readLog.call(this, range);
+  });
+  onTestFinished(() => spy.mockRestore());
+  await shop.exec("DROP TABLE bill");
+  await expectRefusal("gap", index, "the archive lacks the entries");
+});
+
+async function expectRefusal(name: string, index: number, reason: string): Promise<void> {
+  const rewind = (...flags: string[]) =>
+    run("database", "rewind", name, "--index", `${index}`, "--replace", "--yes", ...flags);
+  const refused = expect.stringMatching(`nothing was changed.*${reason}.*--allow-reused-ids`);
+  expect(await rewind()).toMatchObject({ code: 1, err: refused });
+  await expect(db.database(name).exec(NEXT_ID)).rejects.toThrow("no such table");
+  const warned = expect.stringMatching(`warning: some AUTOINCREMENT.*${reason}`);
+  expect(await rewind("--allow-reused-ids")).toMatchObject({ code: 0, err: warned });
+}
 
 test("a rewind of a read-only database says how to allow writes", async () => {
   const shop = await createShop("paused");
