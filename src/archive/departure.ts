@@ -16,15 +16,20 @@ import { planRestore, type RestoreTarget } from "./coverage.ts";
 import { openStore } from "./open-store.ts";
 import { REAL_CLOCK, RetryingStore } from "./retrying-store.ts";
 import type { ArchiveCredentials } from "./s3-store.ts";
+import { findWrites } from "./search.ts";
 import { ObjectMissing, type ObjectStore } from "./store.ts";
 
 export const MOVED = "moved-to";
+/** How far the clock of a recovered node may be behind those of its former cluster. */
+const SKEW_MS_MAX = 60_000;
 
 export interface DepartureMark {
   /** The key of the mark. */
   readonly key: string;
   /** The new location, or null if there is none. Any writer to the store can have forged it. */
   readonly to: string | null;
+  /** Whether a recovered node has left, but its former cluster has archived writes since. */
+  readonly isOutdated: boolean;
 }
 
 /** A node's change of location. */
@@ -52,8 +57,8 @@ export async function markDeparture(
     if (from === null) return;
     const store = openStore(from, credentials);
     for (const id of await lineageIn(store)) {
-      // A predecessor's log says nothing about its successor, so its mark never expires.
-      const text = `${to ?? ""}\n${id === cluster ? index : ""}\n`;
+      // A predecessor's indexes say nothing about its successor.
+      const text = `${to ?? ""}\n${id === cluster ? index : `\n${Date.now()}`}\n`;
       await store.put(`left/${id}/${node}`, Buffer.from(text), true);
     }
   } finally {
@@ -67,7 +72,7 @@ export async function markDeparture(
   }
 }
 
-/** Returns null unless the cluster has left the location at `url`. @throws a store error */
+/** Returns null unless the cluster or a successor has left the location at `url`. @throws a store error */
 export async function findDeparture(
   url: string,
   archive: Archive,
@@ -76,16 +81,39 @@ export async function findDeparture(
   const store = new RetryingStore(openStore(url, credentials), REAL_CLOCK);
   const keys = [MOVED];
   for await (const { key } of store.list(`left/${archive.cluster}/`)) keys.push(key);
+  let outdated: DepartureMark | null = null;
   for (const key of keys) {
     const text = await store.get(key).catch((error) => {
       if (error instanceof ObjectMissing) return null;
       throw error;
     });
     if (text === null) continue;
-    const [to, index] = text.toString().split("\n");
-    if (key === MOVED || !(await reaches(archive, Number(index)))) return { key, to: to || null };
+    const [to, index, timeMs] =
+      key === MOVED ? text.toString().split("\n", 1) : text.toString().split("\n");
+    if (await reaches(archive, Number(index))) continue;
+    const mark = { key, to: to || null, isOutdated: await hasWriteAfter(archive, Number(timeMs)) };
+    if (!mark.isOutdated) return mark;
+    outdated = mark;
   }
-  return null;
+  return outdated;
+}
+
+/** Unlike other entries, a client's write does not come from merely starting the old nodes. */
+async function hasWriteAfter(archive: Archive, timeMs: number): Promise<boolean> {
+  if (!(timeMs > 0)) return false;
+  for await (const { kind } of findWrites(archive, { sinceMs: timeMs + SKEW_MS_MAX }))
+    if (kind === "write") return true;
+  return false;
+}
+
+/** Describes a mark, its effects and its remedy, for the commands that check an archive. */
+export function departureWarning({ key, to, isOutdated }: DepartureMark): string {
+  const where = to === null ? "this location" : `this location for ${JSON.stringify(to)}`;
+  const refusal = isOutdated ? "" : "--latest is refused, and ";
+  return (
+    `the object "${key}" records that a node has left ${where}, so ${refusal}a restored cluster ` +
+    "gets no users or tokens. If only a copy of a node has left, delete that object"
+  );
 }
 
 async function reaches(archive: Archive, index: LogIndex): Promise<boolean> {
@@ -102,7 +130,7 @@ export async function requireCurrent(
   credentials?: ArchiveCredentials,
 ): Promise<void> {
   const departure = target.kind === "latest" && (await findDeparture(url, archive, credentials));
-  if (!departure) return;
+  if (!departure || departure.isOutdated) return;
   const { key, to } = departure;
   const { lastIndex } = await planRestore(archive, target);
   const what =

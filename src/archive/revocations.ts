@@ -66,6 +66,13 @@ interface UnknownAccess {
   readonly unknown: string;
 }
 
+/** How another archive's history relates to the restored one. */
+interface Relation {
+  /** It has none of the restored cluster's grants after this time. Null if it may have all. */
+  readonly partedMs: number | null;
+}
+
+const LATER: Relation = { partedMs: null };
 const READ_AHEAD = 32;
 const READ_AHEAD_BYTES = 16 * 1024 * 1024;
 const TOKEN_ID_LENGTH = 12;
@@ -110,14 +117,14 @@ async function stillGranted(
   for (const next of [archive, ...(sequel?.archives ?? [])]) {
     const isOwn = next === archive;
     try {
-      const relation = isOwn ? "later" : await relationOf(task, next);
-      if (relation === "none") continue;
+      const relation = isOwn ? LATER : await relationOf(task, next);
+      if (relation === null) continue;
       if (await sequel?.hasLeft(next))
         return { unknown: `cluster ${next.cluster} has left this location` };
       const end = await accessAtEnd(next, isOwn ? index : 0, kept, task, operation);
       if ("unknown" in end) return end;
-      const start =
-        relation === "ended" ? await accessAt(await endMs(next), task, operation) : null;
+      const { partedMs } = relation;
+      const start = partedMs === null ? null : await accessAt(partedMs, kept, task, operation);
       kept = intersect(kept, start === null ? end : withNewer(end, start, kept));
     } catch (error) {
       if (isOwn || !(error instanceof ArchiveKeyError || isAboutContent(error))) throw error;
@@ -128,31 +135,35 @@ async function stillGranted(
 }
 
 /**
- * Whether `other` may have run after the restored point, or descends from the restored cluster but
- * ended before that point. A descendant continues the indexes, which can be listed without its key.
+ * Returns null unless `other` may have run after the restored point, or descends from the restored
+ * cluster. A descendant continues the indexes, which can be listed without its key.
  */
-async function relationOf(
-  task: RevocationTask,
-  other: Archive,
-): Promise<"later" | "ended" | "none"> {
+async function relationOf(task: RevocationTask, other: Archive): Promise<Relation | null> {
   const { archive, sequel, timeMs } = task;
   if (other.cluster === archive.cluster)
-    return (await endMs(other)) >= (await endMs(archive)) ? "later" : "none";
+    return (await endMs(other)) >= (await endMs(archive)) ? LATER : null;
   const lastMs = await endMs(other).catch((error) => {
     if (error instanceof ArchiveKeyError || isAboutContent(error)) return 0;
     throw error;
   });
-  if (lastMs >= timeMs) return "later";
   const descends =
     isSuccessor(other.cluster, archive.cluster) ||
-    (await firstIndex(other)) > (await firstIndex(archive));
-  if (!descends) return "none";
-  return lastMs === 0 || (await sequel?.hasLeft(other)) ? "later" : "ended";
+    (!isSuccessor(archive.cluster, other.cluster) &&
+      (await firstIndex(other)) > (await firstIndex(archive)));
+  // Any other cluster had parted from this one by its oldest copy.
+  if (!descends) return lastMs >= timeMs ? { partedMs: 0 } : null;
+  const hasEnded = lastMs > 0 && lastMs < timeMs && !(await sequel?.hasLeft(other));
+  return hasEnded ? { partedMs: lastMs } : LATER;
 }
 
-/** Returns the restored cluster's access at a time, or null if the archive cannot show it. */
+/**
+ * Returns the restored cluster's access at a time, or in its oldest copy if that is later, or null
+ * if the archive cannot show it.
+ * @param own its tokens of single databases count as old, because `apply` does not follow their grants
+ */
 async function accessAt(
   timeMs: number,
+  own: Access,
   { archive, index, path: restored, worker, extensions }: RevocationTask,
   { signal }: Operation,
 ): Promise<Access | null> {
@@ -161,7 +172,9 @@ async function accessAt(
   const [path, fetched] = [`${restored}.later`, () => checkAborted(signal)];
   const target = { path, worker, extensions, fetched, wants: () => false };
   if (!base || (await fetchCopy(archive, base, target)).kind !== "fetched") return null;
-  const [access, end] = [readAccess(path), copies[copies.indexOf(base) + 1]?.index ?? index];
+  if (base.timeMs > timeMs) return readAccess(path);
+  const access = { ...readAccess(path), databaseTokens: new Map(own.databaseTokens) };
+  const end = copies[copies.indexOf(base) + 1]?.index ?? index;
   let last = base.index;
   for await (const range of archive.logs(last)) {
     if (last >= end) break;
@@ -177,18 +190,21 @@ async function accessAt(
 }
 
 /**
- * Adds to another cluster's `end` the users and their tokens that `own` has gained since `start`,
- * when that one ended. `apply` does not follow the grants of tokens for one database.
+ * Adds to another cluster's `end` what `own` has gained since `start`. The two had parted by then,
+ * so the other has never had those grants, and cannot have revoked them.
  */
 function withNewer(end: Access, start: Access, own: Access): Access {
   const newer = <T>(all: { [key: string]: T }, known: object) =>
     Object.fromEntries(Object.entries(all).filter(([key]) => !Object.hasOwn(known, key)));
   return {
     users: {
-      roles: { ...end.users.roles, ...newer(own.users.roles, start.users.roles) },
-      tokens: { ...end.users.tokens, ...newer(own.users.tokens, start.users.tokens) },
+      roles: { ...newer(own.users.roles, start.users.roles), ...end.users.roles },
+      tokens: { ...newer(own.users.tokens, start.users.tokens), ...end.users.tokens },
     },
-    databaseTokens: end.databaseTokens,
+    databaseTokens: new Map([
+      ...[...own.databaseTokens].filter(([sha256]) => !start.databaseTokens.has(sha256)),
+      ...end.databaseTokens,
+    ]),
   };
 }
 

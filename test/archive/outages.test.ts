@@ -53,7 +53,7 @@ test("the check for a former location waits for the end of an outage", async () 
   const open = vi.spyOn(stores, "openStore").mockReturnValue(store);
   onTestFinished(() => open.mockRestore());
   const found = await findDeparture("file:///old", new Archive(store, CLUSTER));
-  expect(found).toEqual({ key: "moved-to", to: "file:///new" });
+  expect(found).toEqual({ key: "moved-to", to: "file:///new", isOutdated: false });
 });
 
 test("a base copy keeps its pieces through an outage of a minute", async () => {

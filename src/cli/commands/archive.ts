@@ -14,6 +14,7 @@ import {
   requireReadable,
   timeOfCopy,
 } from "../../archive/coverage.ts";
+import { departureWarning, findDeparture } from "../../archive/departure.ts";
 import { engineDifferences, ownEngine } from "../../archive/engine-identity.ts";
 import { findingIn } from "../../archive/fetch-copy.ts";
 import { type ArchiveStatus, readStatus, unrestorableText } from "../../archive/status.ts";
@@ -23,6 +24,7 @@ import { learnNames } from "../../engine/shared/sqlite/extension-names.ts";
 import type { Extension, ExtensionOptions } from "../../model/extension.ts";
 import { verifyInScratch } from "../../recovery/archive-checks.ts";
 import {
+  archiveUrl,
   type ClusterOption,
   chooseArchive,
   clusterOption,
@@ -84,6 +86,7 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
   let status: ExitCode = EXIT.ok;
   for (const archive of await archivesOf(url, options)) {
     const coverage = await readStatus(archive, options.all === true ? undefined : RECENT_DAYS);
+    await warnOfDeparture(url, archive, options, output);
     if (hasProblems(coverage)) status = EXIT.failed;
     if (options.json === true) found.push(statusOf(archive, coverage));
     else output.out([statusText(archive, coverage), indented(statusNotes(coverage))]);
@@ -92,6 +95,17 @@ async function showStatus(url: Url, options: ArchiveOptions, output: Output): Pr
   else
     output.out("based on object names and sizes only; balsa archive verify checks the contents\n");
   return status;
+}
+
+/** A former location is intact, so its mark does not change the exit status. */
+async function warnOfDeparture(
+  url: Url,
+  archive: Archive,
+  options: ArchiveOptions,
+  output: Output,
+): Promise<void> {
+  const mark = await findDeparture(archiveUrl(url, options), archive);
+  if (mark !== null) output.err(`warning: ${departureWarning(mark)}\n`);
 }
 
 function statusOf({ cluster }: Archive, { parts, unchecked, ...problems }: ArchiveStatus): object {
@@ -198,6 +212,7 @@ async function verify(url: Url, options: ArchiveOptions, output: Output): Promis
     for (const archive of archives) {
       const found = await verifyInScratch({ archive, scratch, extensions }, { signal, onEvent });
       output.out([statusText(archive, found), indented(checkedLines(found, extensions))]);
+      await warnOfDeparture(url, archive, options, output);
       if (hasProblems(found)) status = EXIT.failed;
     }
     return status;

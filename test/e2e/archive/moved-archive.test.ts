@@ -1,7 +1,7 @@
 /** Tests restores from a location that a node has left because its `--archive` was changed. */
 
 import { randomBytes } from "node:crypto";
-import { existsSync, mkdirSync, writeFileSync } from "node:fs";
+import { existsSync, mkdirSync, readFileSync, writeFileSync } from "node:fs";
 import { join } from "node:path";
 import { expect, test } from "vitest";
 import { openArchive } from "../../../src/archive/open-archive.ts";
@@ -82,11 +82,27 @@ async function archiveFirstCluster() {
 
 test("a recovered cluster marks the location that its predecessor used", async () => {
   const { home, url, run, restore, point, isMarked } = await archiveFirstCluster();
+  // The first write may be only in the first base copy.
+  await run("first", ["--archive", url("a")]);
   const recover = () => balsa("recover", "--dir", join(home, "first", "node1"), "--yes");
   expect([(await recover()).code, (await recover()).code]).toEqual([0, 0]);
   await run("first", ["--archive", url("b")], () => expect.poll(isMarked).toBe(true));
   expect((await restore("new", "--latest")).err).toContain("has moved its backup");
   expect(JSON.parse((await restore("new", ...point)).out).revoked).toEqual(["user app (write)"]);
+  const warned = { code: 0, err: expect.stringMatching(/"left\/.*--latest is refused/) };
+  for (const check of ["status", "verify"])
+    expect(await balsa("archive", check, url("a"))).toMatchObject(warned);
+
+  // If only a copy of a node was recovered, the former cluster has writes that are later than the mark.
+  const mark = join(home, "a", "left", `${point[1]}`, "1");
+  const earlier = (timeMs: string) => `${Number(timeMs) - 3_600_000}\n`;
+  writeFileSync(mark, readFileSync(mark, "utf8").replace(/\d+\n$/, earlier));
+  expect(JSON.parse((await restore("latest", "--latest")).out).revoked).toEqual([
+    "user app (write)",
+  ]);
+  expect((await balsa("archive", "status", url("a"))).err).toContain(
+    "so a restored cluster gets no users",
+  );
 });
 
 test.for(["ran beside the old one", "has moved its archive", "has another key"] as const)(
@@ -136,4 +152,24 @@ test("a user stays removed if the old cluster has written last", async () => {
   const { id } = await run("first", here);
   const { out } = await restore("third", "--cluster", id, "--latest");
   expect(JSON.parse(out).revoked).toEqual(["user app (write)"]);
+});
+
+test("a rebuilt cluster keeps its own users and tokens if the old cluster has written last", async () => {
+  const { url, run, restore } = await archiveFirstCluster();
+  const here = ["--archive", url("a")];
+  await restore("second", "--latest");
+  await run("second", here);
+  const { id } = await run("second", here, async (cluster) => {
+    const { admin } = cluster;
+    await cluster.connect({ deadlineMs: 60_000 }).databases.create("acme");
+    await admin.addUser("fresh", "read");
+    for (const user of ["fresh", "app"]) await admin.addToken(user);
+    await admin.addDatabaseToken("acme", "read");
+  });
+  await run("first", here, ({ admin }) => admin.removeUser("app"));
+  const { out } = await restore("third", "--cluster", id, "--latest");
+  expect(JSON.parse(out).revoked).toEqual([
+    "user app (write)",
+    expect.stringMatching(/^token .* app$/),
+  ]);
 });
