@@ -72,7 +72,10 @@ export async function markDeparture(
   }
 }
 
-/** Returns null unless the cluster or a successor has left the location at `url`. @throws a store error */
+/**
+ * Returns null unless the cluster or a successor has left the location at `url`.
+ * @throws a store error
+ */
 export async function findDeparture(
   url: string,
   archive: Archive,

@@ -159,7 +159,7 @@ async function relationOf(task: RevocationTask, other: Archive): Promise<Relatio
 /**
  * Returns the restored cluster's access at a time, or in its oldest copy if that is later, or null
  * if the archive cannot show it.
- * @param own its tokens of single databases count as old, because `apply` does not follow their grants
+ * @param own supplies the tokens of single databases, whose grants `apply` does not follow
  */
 async function accessAt(
   timeMs: number,

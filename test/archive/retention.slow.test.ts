@@ -226,7 +226,7 @@ test.each([new Error("EIO"), null])(
   },
 );
 
-/** Gives the store upload times, and a rule that moves all manifests to cold storage after 15 days. */
+/** Gives the store upload times, and moves all manifests to cold storage after 15 days. */
 function freezeManifests() {
   const store = cluster.store as MemoryStore;
   const times = new Map([...store.objects.keys()].map((key) => [key, cluster.nowMs]));

@@ -93,7 +93,7 @@ test("a recovered cluster marks the location that its predecessor used", async (
   for (const check of ["status", "verify"])
     expect(await balsa("archive", check, url("a"))).toMatchObject(warned);
 
-  // If only a copy of a node was recovered, the former cluster has writes that are later than the mark.
+  // If only a copy of a node was recovered, the former cluster writes after the mark.
   const mark = join(home, "a", "left", `${point[1]}`, "1");
   const earlier = (timeMs: string) => `${Number(timeMs) - 3_600_000}\n`;
   writeFileSync(mark, readFileSync(mark, "utf8").replace(/\d+\n$/, earlier));
