@@ -5,7 +5,7 @@
 
 import { databaseNameOf, isStagingName } from "../model/databases.ts";
 import { OPTIMIZE_PROCEDURE } from "../model/pragma.ts";
-import { foldCase, nameAt, splitStatements, tokenize } from "../model/tokenizer.ts";
+import { foldCase, nameAt, splitStatements, tokenize, wordOf } from "../model/tokenizer.ts";
 import type { Entry, LogIndex } from "../raft/entry.ts";
 import { nextTurn, performance } from "../std/timers.ts";
 import type {
@@ -186,6 +186,24 @@ function sentOf(batch: Uint8Array, changes: number | undefined): SentStatements 
   return { statements: statements.flatMap(split), changes };
 }
 
+/** Whether a statement can itself delete or overwrite data. Triggers are not considered. */
+export function mayLoseData(sql: string): boolean {
+  const words = tokenize(sql).flatMap((token) => wordOf(sql, token) ?? []);
+  // The search shows a comment for a database that was dropped or replaced.
+  if (words.length === 0) return true;
+  if (words[0] === "create") return false;
+  // The words DELETE and UPDATE also occur in the actions of a new column's foreign key.
+  const phrases =
+    words[0] === "alter" ? /\bdrop\b/ : /^(drop table|replace)\b|\b(delete|update|replace into)\b/;
+  return phrases.test(words.join(" "));
+}
+
+/** Whether the log's count of changed rows may include some of this statement's. */
+export function mayCountRows(sql: string): boolean {
+  const [first] = tokenize(sql);
+  return ["insert", "replace", "update", "delete", "with"].includes(wordOf(sql, first) ?? "");
+}
+
 /** Collects the matching statements of one write, from its last step to its first. */
 class WriteMatch {
   /** Null while no statement has matched. */
@@ -195,9 +213,12 @@ class WriteMatch {
   readonly #head: Pick<ArchivedWrite, "index" | "timeMs" | "database" | "user">;
   /** How each savepoint around the current step has ended. */
   readonly #endings: LoggedStep["kind"][] = [];
-  /** The rows of all matching steps, and of the largest. */
+  /** The most rows that the matching steps can have changed. */
   #rows = 0;
-  #largest = 0;
+  /** The rows that matching statements are known to have changed, and those that can lose data. */
+  readonly #known = { all: 0, lost: 0 };
+  /** Whether the statement that is shown can lose data, and the rows of its step. */
+  #shown = { mayLose: false, rows: 0 };
 
   constructor(
     matcher: StatementMatcher,
@@ -220,19 +241,27 @@ class WriteMatch {
 
   add({ statements, changes }: SentStatements): this {
     const matching = statements.filter((one) => this.#matcher.matches(one));
-    const [first] = matching;
+    const losing = matching.filter(({ sql }) => mayLoseData(sql));
+    const first = losing[0] ?? matching[0];
     if (first === undefined) return this;
     const matches = this.statements.push(...matching);
-    // The statement that changed the most rows is the likeliest mistake.
-    const isLargest = this.write === null || (changes ?? 0) >= this.#largest;
-    this.#largest = Math.max(this.#largest, changes ?? 0);
-    // The log has no count below two.
+    // The log has one count for all of these statements, and none below two.
+    const rows = changes ?? 0;
+    const counted = (all: readonly BoundStatement[]) =>
+      rows === 0 ? 0 : all.filter(({ sql }) => mayCountRows(sql)).length;
+    const total = counted(statements);
+    if (counted(matching) === total) this.#known.all += rows;
+    if (counted(losing) === total) this.#known.lost += rows;
     this.#rows += changes ?? 1;
+    const mayLose = losing.length > 0;
+    const isLikeliest = mayLose === this.#shown.mayLose ? rows >= this.#shown.rows : mayLose;
+    if (isLikeliest) this.#shown = { mayLose, rows };
     this.write = {
-      ...(isLargest
+      ...(isLikeliest
         ? { ...this.#head, ...this.#matcher.show(first) }
         : (this.write as ArchivedWrite)),
       changes: this.#rows > 1 ? this.#rows : undefined,
+      changesMin: this.#shown.mayLose ? this.#known.lost : this.#known.all,
       matches,
     };
     return this;

@@ -500,6 +500,7 @@ export interface ConsoleWrite {
   sql: string;
   parameters?: string | undefined;
   changes?: number | undefined;
+  changesMin: number;
   matches: number;
 }
 

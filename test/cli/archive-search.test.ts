@@ -1,8 +1,8 @@
 /** Tests for which statements the search suggests an undo. */
 
 import { expect, test } from "vitest";
-import { DROPPED_SQL } from "../../src/archive/search.ts";
-import { mayLoseData } from "../../src/cli/commands/archive-search.ts";
+import { DROPPED_SQL, mayLoseData } from "../../src/archive/search.ts";
+import { likeliestMistakes } from "../../src/cli/commands/archive-search.ts";
 
 test.each([
   "DELETE FROM t",
@@ -22,3 +22,17 @@ test.each([
   "INSERT INTO t VALUES ('delete', replace('a', 'b', 'c'))",
   "DROP INDEX i",
 ])("%s loses no data", (sql) => expect(mayLoseData(sql)).toBe(false));
+
+const write = (index: number, sql: string, changesMin = 0, changes?: number) => {
+  return { index, timeMs: 0, database: "main", user: "", matches: 1, sql, changesMin, changes };
+};
+
+test.each([
+  ["a smaller DELETE", write(2, "DELETE FROM t", 3, 3), [1]],
+  ["a larger INSERT", write(2, "INSERT INTO t SELECT * FROM u", 50, 50), [1]],
+  ["a DELETE in a larger script", write(2, "DELETE FROM t", 0, 50), [1, 2]],
+  ["a DROP, which has no count", write(2, "DROP TABLE t"), [1, 2]],
+])("a DELETE of five rows remains a candidate beside %s", (_, other, indexes) => {
+  const found = likeliestMistakes([write(1, "DELETE FROM t", 5, 5), other]);
+  expect(found.map(({ index }) => index)).toEqual(indexes);
+});

@@ -2,9 +2,8 @@
 
 import { type Command, InvalidArgumentError } from "commander";
 import { formatTime } from "../../archive/coverage.ts";
-import { DROPPED_SQL, searchPage } from "../../archive/search.ts";
+import { DROPPED_SQL, mayCountRows, mayLoseData, searchPage } from "../../archive/search.ts";
 import { failLocally } from "../../model/operator.ts";
-import { tokenize, wordOf } from "../../model/tokenizer.ts";
 import { EARLIER_CLUSTERS } from "../../recovery/select-archive.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import type {
@@ -43,7 +42,8 @@ const COLUMNS = [right("WRITE"), "TIME", "DATABASE", "USER", right("ROWS"), "SQL
 const HELP_END = `
 Example: balsa archive search delete --table orders --since 2h
 ROWS adds up the write's calls that have a matching statement, without triggers and cascades.
-A call counts as at least one row, and a total of one is not shown.`;
+It is an upper limit, shown with <=, if those calls have other writes, or at most one row each.
+A total of at most one is not shown.`;
 
 export function defineSearch(command: Command, output: Output): void {
   command
@@ -57,7 +57,7 @@ export function defineSearch(command: Command, output: Output): void {
     .option("--until <time>", "a time, or an age", parseMoment)
     .option(
       "--min-rows <n>",
-      "only writes whose ROWS is at least this",
+      "only writes whose ROWS may be at least this",
       parseInteger(2, 2 ** 53 - 1),
     )
     .option("--limit <n>", "maximum number of writes", parseInteger(1, 1_000_000), 20)
@@ -122,43 +122,46 @@ async function showWrites(
   output.out(formatTable(COLUMNS, writes.flatMap(rowsOf)));
   if (before !== undefined)
     output.err("older writes may match too; see --min-rows, --until and --limit\n");
-  const suspects = writes.filter(({ sql }) => mayLoseData(sql));
-  if (suspects.length === 0) return;
-  // An app's own writes often match too, and are newer than the mistake.
-  const largest = suspects.reduce((one, other) =>
-    (other.changes ?? 0) > (one.changes ?? 0) ? other : one,
-  );
+  const [likeliest, ...others] = likeliestMistakes(writes);
+  if (likeliest === undefined) return;
   const which = writes.length > 1 ? "If the mistake is write" : "To undo write";
-  output.err(`${which} ${largest.index}, run:\n`);
-  output.err(`  ${undoCommand(largest, command)}\n`);
+  if (others.length === 0)
+    return output.err(`${which} ${likeliest.index}, run:\n  ${undoCommand(likeliest, command)}\n`);
+  output.err("The log does not show which write has lost the most rows. Choose one, and run:\n");
+  const commands = [likeliest, ...others].map((one) => undoCommand(one, command, "WRITE"));
+  for (const line of new Set(commands)) output.err(`  ${line}\n`);
 }
 
-/** Whether a statement can itself delete or overwrite data. Triggers are not considered. */
-export function mayLoseData(sql: string): boolean {
-  const words = tokenize(sql).flatMap((token) => wordOf(sql, token) ?? []);
-  // The search shows a comment for a database that was dropped or replaced.
-  if (words.length === 0) return true;
-  if (words[0] === "create") return false;
-  // The words DELETE and UPDATE also occur in the actions of a new column's foreign key.
-  const phrases =
-    words[0] === "alter" ? /\bdrop\b/ : /^(drop table|replace)\b|\b(delete|update|replace into)\b/;
-  return phrases.test(words.join(" "));
+/**
+ * Returns the writes that may have lost the most rows. An app's own writes often match too, and
+ * the log does not have the rows of each statement, so there can be several.
+ */
+export function likeliestMistakes(writes: readonly ArchivedWrite[]): ArchivedWrite[] {
+  const suspects = writes.filter(({ sql }) => mayLoseData(sql));
+  const known = suspects.reduce((most, { changesMin }) => Math.max(most, changesMin), 0);
+  // SQLite does not count the rows of a dropped table or column.
+  return suspects.filter(({ sql, changes = 1 }) => changes >= known || !mayCountRows(sql));
 }
 
 function rowsOf(write: ArchivedWrite): string[][] {
-  const { index, timeMs, database, user, changes, matches, parameters } = write;
+  const { index, timeMs, database, user, changes, changesMin, matches, parameters } = write;
   const sql = cellText(write.sql.replace(/\s+/g, " "));
   const shown = sql.length > SQL_SHOWN ? `${sql.slice(0, SQL_SHOWN)}…` : sql;
   const more = matches > 1 ? `  (and ${matches - 1} more)` : "";
-  const row = [`${index}`, formatTime(timeMs), database, user || "-", `${changes ?? ""}`];
+  const count = changes === undefined ? "" : `${changesMin < changes ? "<=" : ""}${changes}`;
+  const row = [`${index}`, formatTime(timeMs), database, user || "-", count];
   const rows = [[...row, shown + more]];
   return parameters === undefined ? rows : [...rows, [...row.map(() => ""), cellText(parameters)]];
 }
 
-function undoCommand({ database, index, sql }: ArchivedWrite, command: Command): string {
+function undoCommand(
+  { database, index, sql }: ArchivedWrite,
+  command: Command,
+  write = `${index}`,
+): string {
   const flags = connectionFlags(command, /^--(context|url|endpoints|tls-|archive|cluster)/);
   const name = shellWord(database);
-  if (sql === DROPPED_SQL) return `${PROGRAM} database rewind ${name} --before ${index}${flags}`;
+  if (sql === DROPPED_SQL) return `${PROGRAM} database rewind ${name} --before ${write}${flags}`;
   const { table } = command.opts<SearchOptions>();
-  return `${PROGRAM} database undo ${name} ${index}${table === undefined ? "" : ` ${shellWord(table)}`}${flags}`;
+  return `${PROGRAM} database undo ${name} ${write}${table === undefined ? "" : ` ${shellWord(table)}`}${flags}`;
 }

@@ -2163,6 +2163,8 @@ function ArchivedWrite$encode(m,w,q){
     w.uint32(56).uint64(m.changes)
   if(m.matches)
     w.uint32(64).uint32(m.matches)
+  if(m.changesMin)
+    w.uint32(72).uint64(m.changesMin)
   return w
 }
 function ArchivedWrite$decode(r,l,e,n){
@@ -2179,7 +2181,7 @@ function ArchivedWrite$decode(r,l,e,n){
     l=r.len
     r.len=c
   }
-  m={index:0,timeMs:0,database:"",user:"",sql:"",parameters:undefined,changes:undefined,matches:0}
+  m={index:0,timeMs:0,database:"",user:"",sql:"",parameters:undefined,changes:undefined,matches:0,changesMin:0}
   while(r.pos<c){
     var t=r.tag()
     switch(t){
@@ -2213,6 +2215,10 @@ function ArchivedWrite$decode(r,l,e,n){
       }
       case 64:{
         m.matches=r.uint32()
+        break
+      }
+      case 72:{
+        m.changesMin=r.uint64()
         break
       }
       default:

@@ -369,13 +369,15 @@ export interface ArchivedWrite {
   readonly database: string;
   /** empty if the connection did not need credentials */
   readonly user: string;
-  /** the matching statement that changed the most rows, or else the first; may be cut */
+  /** the matching statement that is likeliest to have lost data; may be cut */
   readonly sql: string;
   readonly parameters?: string | undefined;
   /** the rows of the matching requests, each at least one, if more than one */
   readonly changes?: number | undefined;
   /** the number of matching statements */
   readonly matches: number;
+  /** how many of those rows statements like `sql` are known to have changed */
+  readonly changesMin: number;
 }
 
 /** A period that can be restored. Times are Unix milliseconds. */

@@ -132,6 +132,19 @@ test("a search matches whole words, and its advice is for the largest write", as
   expect(err).toContain(`balsa database undo words ${index} orders --endpoints`);
 });
 
+test("a search suggests no write for rows that its other statements have changed", async () => {
+  const shop = await createShop("script");
+  await shop.exec("DELETE FROM orders WHERE rowid <= 2");
+  await shop.exec("INSERT INTO orders VALUES (1), (2), (3); DELETE FROM orders WHERE 0");
+  await shop.transaction(async (tx) => {
+    for (let count = 0; count < 4; count += 1) await tx.exec("DELETE FROM orders WHERE 0");
+  });
+  await db.archived(shop.seenIndex);
+  const { out, err } = await run("archive", "search", "delete", "--database", "script");
+  expect(out).toMatch(/ <=4 +DELETE.*\n.* <=3 +DELETE.*\n.* 2 +DELETE/);
+  expect(err).toContain("balsa database undo script WRITE --endpoints");
+});
+
 test("a search returns each write once across pages, and reports what the archive lacks", async () => {
   const shop = await createShop("paged");
   const indexes: number[] = [];

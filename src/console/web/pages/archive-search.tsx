@@ -96,6 +96,7 @@ function WriteRow({
   database,
   user,
   changes,
+  changesMin,
   sql,
   parameters,
   matches,
@@ -106,7 +107,9 @@ function WriteRow({
       <td>{formatDate(timeMs)}</td>
       <td>{database}</td>
       <td>{user}</td>
-      <td class="number">{changes === undefined ? "" : formatCount(changes)}</td>
+      <td class="number">
+        {changes === undefined ? "" : `${changesMin < changes ? "≤ " : ""}${formatCount(changes)}`}
+      </td>
       <td class="wide">
         <code>{sql}</code> {matches > 1 && <span class="muted">and {matches - 1} more</span>}
         {parameters !== undefined && <div class="muted">{parameters}</div>}
