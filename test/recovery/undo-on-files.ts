@@ -37,6 +37,7 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
     log: new RowLog(join(dir, "rows")),
     state: tracker.flush(),
     gap: null as HistoryGap | null,
+    isReplaying: false,
     async catchUp() {
       for (const statements of pending.splice(0)) {
         tracker.applying(index++);
@@ -53,6 +54,7 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
       source.state = tracker.flush();
       const { doubt: reason } = source.state;
       if (reason !== null) source.gap = { reason, isReplaced: false };
+      return 0;
     },
   };
   const write = (sql: string) => {

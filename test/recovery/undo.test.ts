@@ -1,8 +1,9 @@
 /** Tests the comparison, the plan, the triggers and the repair of an undo on plain SQLite files. */
 
-import { expect, onTestFinished, test } from "vitest";
+import { expect, onTestFinished, test, vi } from "vitest";
 import { BalsaError } from "../../src/model/errors.ts";
 import { OperatorError } from "../../src/model/operator.ts";
+import { catchUpUnderLock } from "../../src/recovery/undo/catch-up.ts";
 import { repair } from "../../src/recovery/undo/repair.ts";
 import type { UndoTarget } from "../../src/recovery/undo/replay.ts";
 import { Undo } from "../../src/recovery/undo/undo.ts";
@@ -123,6 +124,36 @@ test("a write of the same value just before the lock is a conflict", async () =>
   const db = beforeLock(files, "UPDATE orders SET state = 'x' WHERE id = 2");
   await repair(db, planner, { skipConflicts: true });
   expect(files.values("SELECT state FROM orders")).toEqual(["paid", "x", "open"]);
+});
+
+test.each([
+  [[9_000, 4_000, 4_000, 2_000, 500], "committed"],
+  [[9_000, 4_000, 4_000, 5_000, 6_000], expect.stringContaining("faster than this command")],
+])("after rounds of %j ms, the lock is taken only if the replay has caught up", async (ms, end) => {
+  const { preview, db, source } = await prepare(SHOP, "DELETE FROM items");
+  const { planner } = await preview(["items"]);
+  const rounds = [0, ...ms];
+  source.catchUp = async () => rounds.shift() ?? 0;
+  const leftAtLock: number[] = [];
+  const transaction = (run: never) => {
+    leftAtLock.push(rounds.length);
+    return db.transaction(run);
+  };
+  const outcome = repair(Object.assign(Object.create(db), { transaction }), planner, {});
+  expect(await outcome.then(({ kind }) => kind, String)).toEqual(end);
+  expect(leftAtLock).toEqual(end === "committed" ? [0] : []);
+});
+
+test.each([
+  [true, "faster than this command can replay"],
+  [false, "the archive has not delivered"],
+])("a timeout under the lock names its cause if isReplaying is %s", async (isReplaying, cause) => {
+  const { db, source } = await prepare(SHOP, "DELETE FROM items");
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  const catchUp = () => new Promise<number>(() => vi.runOnlyPendingTimers());
+  const stuck = { ...source, isReplaying, catchUp };
+  await expect(db.transaction((tx) => catchUpUnderLock(tx, stuck))).rejects.toThrow(cause);
 });
 
 test("columns that swap their places just before the lock stop the repair", async () => {

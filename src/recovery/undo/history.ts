@@ -28,8 +28,14 @@ export interface HistorySource {
   readonly log: RowLog;
   readonly state: TrackedState;
   readonly gap: HistoryGap | null;
-  /** Replays all writes so far. @throws BalsaError if the database has been dropped */
-  catchUp(): Promise<void>;
+  /** Whether `catchUp` is executing writes, rather than waiting for the archive. */
+  readonly isReplaying: boolean;
+  /**
+   * Replays all writes so far.
+   * @returns the milliseconds that it has spent executing them
+   * @throws BalsaError if the database has been dropped
+   */
+  catchUp(): Promise<number>;
 }
 
 /** What is known about one key. A write that an undo has since reversed does not count. */

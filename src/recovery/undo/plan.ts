@@ -1,6 +1,6 @@
 /**
  * Compares the lost rows with their history and the present, and decides which values to write and
- * which are conflicts. Under the lock, it looks again only at the rows that were written meanwhile.
+ * which are conflicts. Under the lock, it checks only the rows written since the previous plan.
  */
 
 import { isDeepStrictEqual } from "node:util";

@@ -7,6 +7,7 @@ import { OperatorError } from "../../model/operator.ts";
 import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { groupsOf } from "../../std/groups.ts";
+import { catchUpBeforeLock, catchUpUnderLock } from "./catch-up.ts";
 import { DatabaseState, hasWords, isLimit, isSame } from "./database-state.ts";
 import { indexesToRebuild } from "./full-text.ts";
 import type { WriteHistory } from "./history.ts";
@@ -58,8 +59,6 @@ type Writes = UndoPlan["writes"];
 
 /** Each further attempt leaves out the rows that SQLite has rejected, and their children. */
 const ATTEMPTS_MAX = 10;
-/** How long other writes may wait for the archive to deliver the last ones before the lock. */
-const CATCH_UP_MS_MAX = 5_000;
 /** Setting a value back can fire triggers that change others. */
 const SET_BACKS_MAX = 3;
 
@@ -94,11 +93,11 @@ export async function repair(
   const { inputs } = planner;
   const { history } = inputs;
   const rejected: Rejections = new Map();
-  // This leaves only the writes of the next moments for the time under the lock.
   await history.source.catchUp();
   if (history.isComplete) await planner.plan(stateIn(db, history));
+  await catchUpBeforeLock(history.source);
   const attempt = async (tx: Transaction): Promise<RepairOutcome> => {
-    await catchUpUnderLock(tx, history);
+    await catchUpUnderLock(tx, history.source);
     const now = stateIn(tx, history);
     const plan = await planner.plan(now, rejected);
     if (plan.writes.size === 0 || (plan.conflicts.length > 0 && skipConflicts !== true))
@@ -157,22 +156,6 @@ export async function repair(
   }
   const [message] = [...rejected.values()].slice(-1);
   throw new OperatorError("REFUSED", `nothing was changed, because rows keep failing: ${message}`);
-}
-
-/** Replays the writes that have preceded the transaction. */
-async function catchUpUnderLock(tx: Transaction, { source }: WriteHistory): Promise<void> {
-  // A read takes the lock, and waits until the earlier writes have committed.
-  await tx.prepare("SELECT count(*) FROM sqlite_schema").all();
-  let timer: NodeJS.Timeout | undefined;
-  const timeout = new Promise<never>((_, reject) => {
-    const why = "the archive has not delivered the latest writes in time";
-    const error = new OperatorError(
-      "REFUSED",
-      `nothing was changed, because ${why}: repeat the command`,
-    );
-    timer = setTimeout(reject, CATCH_UP_MS_MAX, error);
-  });
-  await Promise.race([source.catchUp(), timeout]).finally(() => clearTimeout(timer));
 }
 
 /** Whether the table may store other values than it is given, even without triggers. */

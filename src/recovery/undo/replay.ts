@@ -19,6 +19,7 @@ import { isStagingName } from "../../model/databases.ts";
 import type { KnownExtension } from "../../model/extension.ts";
 import { type OnEvent, OperatorError } from "../../model/operator.ts";
 import type { Entry, LogIndex } from "../../raft/entry.ts";
+import { performance } from "../../std/timers.ts";
 import { mayBecome } from "../../wire/catalog-codec.ts";
 import { decodeCommand } from "../../wire/log-codec.ts";
 import type { PastArchive } from "../past-database.ts";
@@ -56,6 +57,8 @@ export class TrackedReplay implements HistorySource {
     doubt: null,
   };
   gap: HistoryGap | null = null;
+  isReplaying = false;
+  #replayMs = 0;
   readonly #target: UndoTarget;
   readonly #worker: FileWorker;
   readonly #start: ReplayStart;
@@ -111,8 +114,9 @@ export class TrackedReplay implements HistorySource {
     this.state = (await this.#worker.run("readTracked", { path, watched })) ?? this.state;
   }
 
-  async catchUp(): Promise<void> {
-    if (this.gap !== null) return;
+  async catchUp(): Promise<number> {
+    if (this.gap !== null) return 0;
+    this.#replayMs = 0;
     const { past } = this.#target;
     const isCurrent = (await past.flush()) !== null;
     // The log ends early at a missing object, which only a listing of the later ones shows.
@@ -121,6 +125,7 @@ export class TrackedReplay implements HistorySource {
     const behind = isCurrent ? null : "this archive does not have the cluster's latest writes";
     const reason = (await this.#advance(end)) ?? behind;
     if (reason !== null) this.gap ??= { reason, isReplaced: false };
+    return this.#replayMs;
   }
 
   close(): void {
@@ -137,7 +142,7 @@ export class TrackedReplay implements HistorySource {
         const entries = object.entries.filter(({ index }) => index <= until);
         if (this.#endsHistory(entries)) return null;
         this.#guard.admit(entries);
-        const mismatch = await client.apply(entries);
+        const mismatch = await this.#apply(entries);
         if (mismatch !== null) return `the replay of write ${mismatch.index} has other effects`;
         const progress = { done: client.at.index - from, total: until - from, unit: "entries" };
         this.#onEvent({
@@ -160,6 +165,17 @@ export class TrackedReplay implements HistorySource {
     if (id !== this.#id)
       this.gap ??= { reason: "the database has been replaced or moved", isReplaced: true };
     return fault == null ? null : `the writes cannot be replayed: ${fault.reason}`;
+  }
+
+  async #apply(entries: readonly Entry[]) {
+    const startMs = performance.now();
+    this.isReplaying = true;
+    try {
+      return await this.#client.apply(entries);
+    } finally {
+      this.isReplaying = false;
+      this.#replayMs += performance.now() - startMs;
+    }
   }
 
   /**
