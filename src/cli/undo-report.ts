@@ -129,7 +129,7 @@ export function triggerLines(changes: readonly TriggerChange[]): string[] {
   return [...groupsOf(changes, kindOf).values()].flatMap((group) => {
     const { row, column, isSetBack } = group[0] as TriggerChange;
     const name = `${cellText(row.table.now.name)}.${namesText(row.table.now, [column])}`;
-    const result = isSetBack ? "it was set back" : "THE TRIGGER'S VALUE REMAINS";
+    const result = isSetBack ? "it was set back" : "its addition remains";
     const examples = group.slice(0, EXAMPLES_MAX).map((one) => {
       return `  ${keyText(one.row)}: from ${valueText(one.was)} to ${valueText(one.value)}`;
     });

@@ -401,3 +401,53 @@ test("rows that a faulty rebuild has lost are not added twice to a table that mi
   const { undo } = await prepare(schema, rebuild("SELECT * FROM u WHERE id = 1") + triggers);
   await expect(undo(["u"])).rejects.toThrow("--without-trigger added");
 });
+
+const TOUCH = `CREATE TRIGGER touch AFTER UPDATE ON u
+  BEGIN UPDATE u SET other = random() WHERE id = new.id; END;`;
+
+test("a value that a trigger overwrites in every update is restored, and the trigger stays", async () => {
+  const { undo, rows, values } = await prepare(USERS + TOUCH, "UPDATE u SET plan = 0");
+  expect((await undo(["u"])).kind).toBe("committed");
+  expect(rows("SELECT plan, other FROM u").join(" ")).toBe("12, 30,");
+  expect(values("SELECT name FROM sqlite_schema WHERE type = 'trigger'")).toEqual(["touch"]);
+});
+
+test("a trigger that also copies the value that it overwrites blocks the repair", async () => {
+  const copying = TOUCH.replace("END", "UPDATE latest SET at = new.other; END");
+  const schema = `${USERS} CREATE TABLE latest (at); ${copying}`;
+  const { undo, values } = await prepare(schema, "UPDATE u SET plan = 0");
+  expect((await undo(["u"])).kind).toBe("blocked");
+  expect(values("SELECT plan FROM u")).toEqual([0, 0]);
+});
+
+test.each(["random()", "n + 1"])(
+  "a value in another table that the mistake's trigger has set to %s gets its old one",
+  async (value) => {
+    const schema = `${USERS} CREATE TABLE s (n); INSERT INTO s VALUES (7);
+      CREATE TRIGGER t AFTER UPDATE ON u BEGIN UPDATE s SET n = ${value}; END`;
+    const { undo, values } = await prepare(schema, "UPDATE u SET plan = 0");
+    expect((await undo(["u"])).kind).toBe("committed");
+    expect(values("SELECT n FROM s")).toEqual([7]);
+  },
+);
+
+test.each([
+  ["", "committed", 2],
+  ["INSERT INTO u VALUES (3, 0, 0)", "blocked", 3],
+])("a counter does not count the rows twice that a rebuild has lost: %s", async (more, kind, n) => {
+  const triggers = `CREATE TRIGGER up AFTER INSERT ON u BEGIN UPDATE s SET n = n + 1; END;
+    CREATE TRIGGER down AFTER DELETE ON u BEGIN UPDATE s SET n = n - 1; END;`;
+  const schema = `${USERS} CREATE TABLE s (n); INSERT INTO s VALUES (2); ${triggers}`;
+  const wrong = rebuild("SELECT * FROM u WHERE id = 1") + triggers + more;
+  const { undo, values } = await prepare(schema, wrong);
+  expect((await undo(["u"])).kind).toBe(kind);
+  await undo(["u"], { prefer: "current" });
+  expect(values("SELECT n FROM s UNION SELECT count(*) FROM u")).toEqual([n]);
+});
+
+test("a table is followed through a rebuild that fills a new column with SELECT *, 0", async () => {
+  const since = rebuild("SELECT *, 0 FROM u").replace("other)", "other, age NOT NULL)");
+  const { undo, values } = await prepare(USERS, "UPDATE u SET plan = 0", since);
+  await undo(["u"]);
+  expect(values("SELECT plan + age FROM u")).toEqual([12, 30]);
+});

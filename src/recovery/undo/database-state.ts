@@ -4,6 +4,7 @@
  */
 
 import { type ColumnId, type Lineage, ROWID } from "../../engine/shared/history/lineage.ts";
+import { startsOf, wordsOf } from "../../engine/shared/history/reach.ts";
 import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import {
   moduleOf,
@@ -12,14 +13,7 @@ import {
 } from "../../engine/shared/sqlite/table-reader.ts";
 import { BalsaError } from "../../model/errors.ts";
 import { PARAMETERS_MAX } from "../../model/limits.ts";
-import {
-  foldCase,
-  isOperator,
-  nameAt,
-  quoteName,
-  tokenize,
-  wordOf,
-} from "../../model/tokenizer.ts";
+import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { groupsOf } from "../../std/groups.ts";
 
@@ -307,16 +301,19 @@ export function keyCollations({ key, collations }: TableSchema): string[] {
 /** Returns the `content` option of a full-text table that does not store its own text, or null. */
 export function contentOf(sql: string): string | null {
   if (!isVirtual({ sql }) || !/^fts[45]$/i.test(moduleOf(sql) ?? "")) return null;
-  const tokens = tokenize(sql);
-  const option = tokens.findIndex(
-    (token, at) => nameAt(sql, token) === "content" && isOperator(sql, tokens[at + 1], "="),
-  );
-  return option < 0 ? null : (nameAt(sql, tokens[option + 2]) ?? "");
+  return optionOf(sql, "content");
+}
+
+/** Returns an option of a virtual table in lower case, or null if it has none. */
+export function optionOf(sql: string, name: string): string | null {
+  const words = wordsOf(sql);
+  const [at] = startsOf(words, [name, "="]);
+  if (at === undefined) return null;
+  return [",", ")"].includes(words[at + 2] ?? ")") ? "" : (words[at + 2] as string);
 }
 
 export function hasWords({ sql }: TableSchema, ...wanted: readonly string[]): boolean {
-  const words = tokenize(sql).map((token) => wordOf(sql, token));
-  return words.some((_, start) => wanted.every((word, at) => words[start + at] === word));
+  return startsOf(wordsOf(sql), wanted).length > 0;
 }
 
 /** Returns the columns that a write can set. */

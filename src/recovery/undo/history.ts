@@ -84,6 +84,11 @@ export class WriteHistory {
     });
   }
 
+  /** Whether the mistake has dropped a table, and put another in its place. */
+  wasReplaced({ origin }: TableSchema): boolean {
+    return this.source.state.lineage.some((one) => one.origin === origin && one.wasReplaced);
+  }
+
   /** Looks up rows of a table, as it was before the mistake. */
   of(table: TableSchema, keys: readonly StoredRow[]): RowHistory[] {
     const { log, gap } = this.source;

@@ -67,9 +67,8 @@ export async function previewUndo(
   const plan = await planner.plan(now);
   const groups = plannedGroups(lost, plan);
   const { triggers, indexes } = await consequencesOf(now, planner.inputs, groups);
-  const replaced = state.lineage.flatMap((one) => (one.wasReplaced === true ? [one.origin] : []));
   const dropped = groups.flatMap(({ table, verb }) =>
-    table.after === null || (verb === "INSERT" && replaced.includes(table.before.origin ?? ""))
+    table.after === null || (verb === "INSERT" && history.wasReplaced(table.before))
       ? [nameOf(table.before)]
       : [],
   );

@@ -24,7 +24,7 @@ import {
   type WriteGroup,
 } from "./row-writer.ts";
 import { type ChangedValue, type SideEffect, SideEffects } from "./side-effects.ts";
-import { dropTriggers, readTriggers, type Trigger } from "./triggers.ts";
+import { dropTriggers, onlyOverwrites, readTriggers, type Trigger } from "./triggers.ts";
 
 export interface TriggerChange extends ChangedValue {
   /** Whether the earlier value was written again, and has stayed. */
@@ -130,12 +130,13 @@ export async function repair(
     const { differences, missing } = await verify(now, writes);
     const ignored = "a trigger or an ON CONFLICT clause rejects the row";
     stopIfAny(new Map(missing.map((row) => [row, ignored])));
-    const changes = await setBack(tx, now, writes, differences);
+    const { changes, remaining } = await setBack(tx, now, writes, differences);
     // Setting values back fires triggers too.
     if (differences.length > 0) effects = await sideEffects.read(writes);
     for (const one of effects)
       if (one.kind === "reported") changes.push({ ...one, isSetBack: false });
     effects = effects.filter(({ kind }) => kind !== "reported");
+    effects = effects.concat(remaining.filter(({ row }) => row.isWanted));
     if (effects.length > 0 && prefer !== "trigger")
       throw new Rollback({ kind: "blocked", plan, effects, triggers });
     await sideEffects.stop();
@@ -225,9 +226,7 @@ export async function consequencesOf(
   const written = groups.map(({ table, verb, columns }) => ({
     table,
     hasInserts: verb === "INSERT",
-    wasReplaced: history.source.state.lineage.some(
-      (one) => one.wasReplaced === true && one.origin === table.before.origin,
-    ),
+    wasReplaced: history.wasReplaced(table.before),
     columns: columns.map((id) => foldCase(table.now.columns.get(id)?.name ?? id)),
   }));
   const indexes = await indexesToRebuild(
@@ -260,7 +259,8 @@ async function verify(now: DatabaseState, expected: Writes) {
 
 /**
  * Writes the values that triggers have changed again, as long as that leaves fewer of them. A
- * restored counter, for example, already includes the rows whose triggers have just raised it.
+ * restored counter, for example, already includes the rows whose triggers have just raised it. A
+ * trigger that overwrites a value again, as one for `updated_at` does, is off after the first round.
  *
  * @throws BalsaError if it was a column's new type that has changed a value
  */
@@ -269,7 +269,7 @@ async function setBack(
   state: DatabaseState,
   expected: Writes,
   found: readonly ChangedValue[],
-): Promise<TriggerChange[]> {
+): Promise<{ changes: TriggerChange[]; remaining: (SideEffect & ChangedValue)[] }> {
   const changes = new Map<PastRow, Map<ColumnId, TriggerChange>>();
   const note = (change: TriggerChange) =>
     changes.set(change.row, (changes.get(change.row) ?? new Map()).set(change.column, change));
@@ -282,17 +282,40 @@ async function setBack(
       if (changes.get(row)?.has(column) !== true) note({ ...difference, isSetBack: true });
       writes.set(row, [...(writes.get(row) ?? []), column]);
     }
+    const createTriggers = await dropTriggers(
+      tx,
+      round === 0 ? [] : await overwriters(state, changes),
+    );
     await new RowWriter(tx, null).write(updateGroups(writes.keys(), writes));
+    await createTriggers();
     ({ differences } = await verify(state, expected));
     if (round > 0 && differences.length >= length) break;
   }
   for (const difference of differences) {
     const { before, now } = difference.row.table;
     const [was, is] = [before, now].map(({ columns }) => columns.get(difference.column));
-    note({ ...difference, isSetBack: false });
+    changes.get(difference.row)?.delete(difference.column);
     if (foldCase(was?.type ?? "") === foldCase(is?.type ?? "")) continue;
     const why = `the type ${is?.type} of its column ${is?.name} would convert the values`;
     throw refusal(now.name, `${why}. Give it the type that it had: ${was?.type || "none"}`);
   }
-  return [...changes.values()].flatMap((ofRow) => [...ofRow.values()]);
+  return {
+    changes: [...changes.values()].flatMap((ofRow) => [...ofRow.values()]),
+    remaining: differences.map((one) => ({ ...one, kind: "repeated" })),
+  };
+}
+
+/** Returns the triggers, in lower case, that can be off while these columns are set back. */
+async function overwriters(
+  state: DatabaseState,
+  changes: ReadonlyMap<PastRow, ReadonlyMap<ColumnId, unknown>>,
+): Promise<string[]> {
+  const all = await readTriggers(state);
+  return [...groupsOf(changes, ([row]) => row.table.now)].flatMap(([{ name, columns }, rows]) => {
+    const ids = new Set(rows.flatMap(([, ofRow]) => [...ofRow.keys()]));
+    const names = [...ids].map((id) => foldCase(columns.get(id)?.name ?? id));
+    return all.flatMap((one) =>
+      onlyOverwrites(one, foldCase(name), names) ? foldCase(one.name) : [],
+    );
+  });
 }

@@ -41,7 +41,7 @@ export interface ChangedValue {
 }
 
 export type SideEffect =
-  /** `repeated`: the earlier value already included the restored rows. */
+  /** `repeated`: `was` is the right value, for example a count that included the restored rows. */
   | ({ readonly kind: "repeated" | "reported" | "conflict" } & ChangedValue)
   /** The key is null if a `REPLACE` has deleted rows to free a unique value. */
   | { readonly kind: "deleted"; readonly table: TableSchema; readonly key: StoredRow | null };
@@ -54,9 +54,9 @@ interface WatchedTable extends UndoTable {
   readonly count: number | null;
 }
 
-/** A row with the values that it had when the repair began. */
+/** A row with the values to set back, which are at first those that the repair has found. */
 interface WatchedRow extends PastRow {
-  readonly start: StoredRow;
+  readonly start: StoredValue[];
 }
 
 /** One value over time. It is undefined where its row or column did not exist. */
@@ -85,8 +85,13 @@ export class SideEffects {
   readonly #firing: readonly Trigger[];
   /** Whether the mistake's effects on a counter may have cancelled out, but the repair's do not. */
   readonly #isUnbalanced: boolean;
+  /** Whether a restored table was dropped, which has fired no trigger that the repair reverses. */
+  readonly #wasDropped: boolean;
+  /** Whether the repair restores all that the mistake has lost, other than triggers' values. */
+  #isWhole: boolean;
   /** The triggers that the repair does not fire, such as those for a DELETE. */
   #others: readonly Trigger[] = [];
+  readonly #restored: Set<TableSchema>;
   readonly #tables: WatchedTable[] = [];
   readonly #cleanup: string[] = [];
 
@@ -94,7 +99,7 @@ export class SideEffects {
     tx: Transaction,
     now: DatabaseState,
     inputs: PlanInputs,
-    { conflicts }: UndoPlan,
+    { conflicts, writes }: UndoPlan,
     firing: readonly Trigger[],
   ) {
     this.#tx = tx;
@@ -102,6 +107,13 @@ export class SideEffects {
     this.#inputs = inputs;
     this.#firing = firing;
     this.#isUnbalanced = inputs.hasInserts || conflicts.some(({ row }) => !row.isDeleted);
+    this.#restored = new Set();
+    for (const { table } of writes.keys()) this.#restored.add(table.before);
+    this.#wasDropped = inputs.changes.some(
+      ({ before, after }) =>
+        this.#restored.has(before) && (after === null || inputs.history.wasReplaced(before)),
+    );
+    this.#isWhole = !inputs.hasInserts && conflicts.length === 0;
   }
 
   /** Also covers the triggers that setting a value back can fire, and the cascades of deletes. */
@@ -150,6 +162,13 @@ export class SideEffects {
       const states = { before: now, after: now, now, lineage: undefined };
       await this.#watch({ ...states, columns, changed: columns, rows, read, log, count });
     }
+    this.#isWhole &&= this.#inputs.changes.every(
+      ({ before, deleted, changed }) =>
+        this.#restored.has(before) ||
+        isVirtual(before) ||
+        (deleted === 0 &&
+          (changed === 0 || this.#tables.some(({ now }) => now.origin === before.origin))),
+    );
   }
 
   async #watch(table: WatchedTable): Promise<void> {
@@ -258,20 +277,28 @@ export class SideEffects {
           isRestored: past?.restored != null || past?.restoredColumns.includes(column) === true,
           isAssigned: past?.successor != null || past?.assigned.includes(column) === true,
         });
-        return kind === null ? [] : [{ kind, row, column, was: start, value }];
+        if (kind !== "original")
+          return kind === null ? [] : [{ kind, row, column, was: start, value }];
+        const was = before?.get(column) ?? null;
+        row.start[position] = was;
+        return [{ kind: "repeated", row, column, was, value }];
       });
     });
   }
 
-  /** Returns null for a change that reverses the mistake's own. */
+  /**
+   * Returns null for a change that reverses the mistake's own, and `original` if the value from
+   * before the mistake is the right one.
+   */
   #kindOf(
     assignment: Assignment,
     { before, after, start, value, isTwoWay, isRestored, isAssigned }: ValueHistory,
-  ): "repeated" | "reported" | "conflict" | null {
+  ): "repeated" | "original" | "reported" | "conflict" | null {
     const { isComplete } = this.#inputs.history;
     const adds = assignment === "adds";
     if (isRestored) return isSame(start, before) || (adds && isComplete) ? "repeated" : "conflict";
-    if (adds && isTwoWay && this.#isUnbalanced) return "reported";
+    const addition = this.#wasDropped ? "conflict" : "reported";
+    if (adds && isTwoWay && this.#isUnbalanced) return addition;
     if (before !== undefined && isSame(before, after))
       return (isSame(start, before) || adds) && !this.#isUnbalanced ? "repeated" : "conflict";
     const isUntouched = isSame(start, after) && !isAssigned;
@@ -281,9 +308,10 @@ export class SideEffects {
     if (lost !== 0 && Math.abs(lost - gained) <= ROUNDING * Math.max(...reals))
       // A gap in the log can hide an earlier undo.
       return isUntouched || isComplete ? null : "reported";
+    if (isUntouched && this.#isWhole && before !== undefined) return "original";
     const overshoots =
       before !== undefined && lost * gained >= 0 && Math.abs(gained) > Math.abs(lost);
-    return (adds ? !overshoots : isUntouched) ? "reported" : "conflict";
+    return adds && !overshoots ? addition : "conflict";
   }
 
   /** Reads the columns that an undo would restore, if the table had the same key in that state. */

@@ -1,15 +1,9 @@
 /** The triggers that an undo fires: what they would do wrong, and how to keep one from firing. */
 
 import type { Transaction } from "../../client/index.ts";
+import { startsOf, wordsOf } from "../../engine/shared/history/reach.ts";
 import { OperatorError } from "../../model/operator.ts";
-import {
-  foldCase,
-  isOperator,
-  nameAt,
-  quoteName,
-  tokenize,
-  wordOf,
-} from "../../model/tokenizer.ts";
+import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import type { DatabaseState, TableSchema } from "./database-state.ts";
 import type { TableChange } from "./mistake.ts";
@@ -41,59 +35,74 @@ const UPDATES = ["", " or abort", " or fail", " or ignore", " or rollback"].map(
 const WRITES = [...DELETES, "into", ...UPDATES];
 
 /** Returns the tables, in lower case, whose names follow one of these phrases. */
-function tablesAfter(sql: string, phrases: readonly string[]): string[] {
-  const tokens = tokenize(sql);
-  const words = tokens.map((token) => wordOf(sql, token));
+function tablesAfter(words: readonly string[], phrases: readonly string[]): string[] {
   return phrases.flatMap((phrase) => {
     const wanted = phrase.split(" ");
-    return words.flatMap((_, start) => {
-      if (!wanted.every((word, at) => words[start + at] === word)) return [];
+    return startsOf(words, wanted).flatMap((start) => {
       const at = start + wanted.length;
       if (words[at] === "or" && wanted.at(-1) === "update") return [];
-      const hasSchema = isOperator(sql, tokens[at + 1], ".");
-      return nameAt(sql, tokens[hasSchema ? at + 2 : at]) ?? [];
+      return words[words[at + 1] === "." ? at + 2 : at] ?? [];
     });
   });
 }
 
 /** Returns the tables, in lower case, that a trigger deletes rows from. */
 export function tablesDeletedBy(sql: string): string[] {
-  return tablesAfter(sql, DELETES);
+  return tablesAfter(wordsOf(sql), DELETES);
 }
 
 /** Returns the tables, in lower case, that a trigger inserts into. */
 function tablesInsertedBy(sql: string): string[] {
-  return tablesAfter(sql, ["into"]);
+  return tablesAfter(wordsOf(sql), ["into"]);
 }
 
 /** Returns the tables, in lower case, that a trigger writes. */
 export function tablesWrittenBy(sql: string): string[] {
-  return tablesAfter(sql, WRITES);
+  return tablesAfter(wordsOf(sql), WRITES);
+}
+
+/** Divides a trigger's words into its header and its statements. */
+function statementsOf({ sql }: Trigger): string[][] {
+  const statements: string[][] = [[]];
+  for (const word of wordsOf(sql))
+    if (word === ";" || word === "begin") statements.push([]);
+    else statements.at(-1)?.push(word);
+  return statements;
+}
+
+/** Returns the expressions that a statement assigns to a column. Names are in lower case. */
+function assignedBy(words: readonly string[], table: string, column: string): string[][] {
+  if (!tablesAfter(words, WRITES).includes(table)) return [];
+  const starts = ["set", ","].flatMap((word) => startsOf(words, [word, column, "="]));
+  return starts.map((at) => expressionOf([...words.slice(at + 3), ";"]));
 }
 
 /** Recognizes only the usual spellings, and only if all of the column's assignments agree. */
 export function assignmentOf(
   triggers: readonly Trigger[],
-  table: string,
+  tableName: string,
   name: string,
 ): Assignment {
-  const [column, kinds] = [foldCase(name), new Set<Assignment>()];
-  for (const { sql } of triggers) {
-    const tokens = tokenize(sql);
-    const words = tokens.map((one) => nameAt(sql, one) ?? sql.slice(one.start, one.end));
-    let start = 0;
-    for (const [at, word] of words.entries()) {
-      if (word === ";" || word === "begin") start = tokens[at]?.end ?? 0;
-      if (!["set", ","].includes(word) || words[at + 1] !== column || words[at + 2] !== "=")
-        continue;
-      if (!tablesWrittenBy(sql.slice(start, tokens[at]?.start)).includes(foldCase(table))) continue;
-      const parts = expressionOf(words.slice(at + 3));
-      if (parts[0] === foldCase(table) && parts[1] === ".") parts.splice(0, 2);
-      kinds.add(parts[0] === column && ["+", "-"].includes(parts[1] ?? "") ? "adds" : "other");
-    }
-  }
-  const [kind = "other"] = kinds;
-  return kinds.size > 1 ? "other" : kind;
+  const [table, column] = [foldCase(tableName), foldCase(name)];
+  const all = triggers.flatMap(statementsOf).flatMap((one) => assignedBy(one, table, column));
+  const adds = (parts: readonly string[]) => {
+    const [first, sign = ""] = parts.slice(parts[0] === table && parts[1] === "." ? 2 : 0);
+    return first === column && ["+", "-"].includes(sign);
+  };
+  return all.length > 0 && all.every(adds) ? "adds" : "other";
+}
+
+/**
+ * Whether a trigger assigns one of these columns, and passes none of them on to another table, so
+ * that they can be written without it.
+ */
+export function onlyOverwrites(trigger: Trigger, table: string, columns: readonly string[]) {
+  const [, ...statements] = statementsOf(trigger);
+  const isElsewhere = (words: string[]) => tablesAfter(words, WRITES).some((one) => one !== table);
+  return (
+    statements.some((words) => columns.some((one) => assignedBy(words, table, one).length > 0)) &&
+    !statements.filter(isElsewhere).some((words) => columns.some((one) => words.includes(one)))
+  );
 }
 
 /** Returns the words up to the end of the assignment that they begin. */

@@ -338,7 +338,7 @@ describe("triggers", () => {
     expect(out).toContain("Triggers that will fire: added, edited\n");
     expect(out).toContain("totals (triggers write to it)");
     expect(out).toMatch(/authors.posts in 1 row, and it was set back:\n.* from 2 to 4\n/);
-    expect(out).toMatch(/posts.version in 1 row, .* REMAINS:\n.* from 8 to 9\n/);
+    expect(await rows("SELECT version FROM posts")).toEqual([[2], [8]]);
     const query =
       "SELECT posts, n, words.rowid FROM authors, totals, words WHERE words MATCH 'blue'";
     expect(await rows(query)).toEqual([[2, 2, 2]]);

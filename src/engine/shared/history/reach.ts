@@ -8,6 +8,8 @@ import type { StatementShape } from "../statement/statement-shape.ts";
 export interface Reach {
   /** The words of the statement and of its views and triggers, including their tables. */
   readonly words: ReadonlySet<string>;
+  /** The tables whose triggers it may fire. */
+  readonly triggered: ReadonlySet<string | null>;
   /** Whether it may draw random values, or read what its own earlier rows have set. */
   readonly isVolatile: boolean;
   /** Whether the order of an UPDATE's rows can decide which of them it writes. */
@@ -28,6 +30,11 @@ const VOLATILE = ["random", "randomblob", "last_insert_rowid"];
 /** Returns the tokens of SQL, with names and keywords in lower case and without quotes. */
 export function wordsOf(sql: string): string[] {
   return tokenize(sql).map((one) => nameAt(sql, one) ?? sql.slice(one.start, one.end));
+}
+
+/** Returns the positions at which a phrase begins. */
+export function startsOf(words: readonly string[], phrase: readonly string[]): number[] {
+  return [...words.keys()].filter((start) => phrase.every((one, at) => words[start + at] === one));
 }
 
 /** Returns the words outside of parentheses. */
@@ -91,15 +98,18 @@ function reachOf(own: readonly string[], definitions: readonly Definition[]): Re
     }
   }
   const isVolatile = VOLATILE.some((one) => words.has(one));
-  const hasTriggers = [...reached].some(({ type }) => type === "trigger");
+  const triggered = new Set(
+    [...reached].flatMap((one) => (one.type === "trigger" ? one.table : [])),
+  );
   // `IN` reads a table if its name follows.
   const readsTables = [own, ...[...reached].map((one) => one.words)].some((all) =>
     all.some((word, at) => word === "select" || (word === "in" && all[at + 1] !== "(")),
   );
   return {
     words,
+    triggered,
     isVolatile,
     picksRows: picksRows(own) || [...reached].some((one) => picksRows(one.words)),
-    passesValues: hasTriggers && (isVolatile || readsTables),
+    passesValues: triggered.size > 0 && (isVolatile || readsTables),
   };
 }

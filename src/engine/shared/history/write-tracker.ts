@@ -36,7 +36,7 @@ export interface TrackedTable {
 
 export interface TrackedState {
   readonly lineage: Lineage;
-  /** Whether the mistake has an INSERT statement. */
+  /** Whether the mistake has an INSERT statement that may fire a trigger. */
   readonly hasInserts: boolean;
   /** The origins of the tables in which the mistake has changed a row's key. */
   readonly rekeyed: ReadonlySet<string>;
@@ -157,7 +157,6 @@ export class WriteTracker {
   /** Executes one statement of the replay. */
   run(shape: StatementShape, execute: () => void, mark: MarkStatement): void {
     const { verb, names } = shape;
-    this.#hasInserts ||= this.#watched === null && shape.insertTarget !== null;
     if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
       return this.#changeSchema(shape, execute);
     if (!WRITING_WORDS.some((one) => names.has(one))) return execute();
@@ -169,6 +168,7 @@ export class WriteTracker {
       if (this.#reach?.state !== state)
         this.#reach = { state, of: readReach(this.#database as Database) };
       const reach = this.#reach.of(shape);
+      this.#hasInserts ||= this.#watched === null && reach.triggered.has(shape.insertTarget);
       if (this.#watched !== null)
         this.#copies.noteWrite(shape, reach.words, state.lineage, state.layout);
       if (table !== undefined && this.#fillsEmpty(shape, table)) this.#copyRows(table, execute);
