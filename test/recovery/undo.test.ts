@@ -339,7 +339,7 @@ test.each([
 test("a full-text index of a generated column is rebuilt", async () => {
   const schema = `CREATE TABLE doc (id INTEGER PRIMARY KEY, data, title AS (lower(data)));
     CREATE VIRTUAL TABLE f USING fts5 (title, content = doc, content_rowid = id);
-    INSERT INTO doc VALUES (1, 'Apple')`;
+    INSERT INTO doc VALUES (1, 'Apple'); INSERT INTO f (f) VALUES ('rebuild')`;
   const since = "INSERT INTO f (f) VALUES ('rebuild')";
   const { undo, values } = await prepare(schema, "UPDATE doc SET data = 'oops'", since);
   await undo(["doc"]);
@@ -450,4 +450,42 @@ test("a table is followed through a rebuild that fills a new column with SELECT 
   const { undo, values } = await prepare(USERS, "UPDATE u SET plan = 0", since);
   await undo(["u"]);
   expect(values("SELECT plan + age FROM u")).toEqual([12, 30]);
+});
+
+const POSTS =
+  "CREATE TABLE p (id INTEGER PRIMARY KEY, body); INSERT INTO p VALUES (1, 'red'), (2, 'tan');";
+const [ALL_POSTS, LOSE_POST] = ["SELECT id, body FROM p", "DELETE FROM p WHERE id = 1;"];
+const indexOf = (module: string, select: string) =>
+  `${POSTS} CREATE VIRTUAL TABLE f USING ${module}; INSERT INTO f (rowid, body) ${select}`;
+
+test.each(
+  ["fts5 (body, content = p, content_rowid = id)", "fts4 (body, content=p)"].flatMap((module) => [
+    [module, `${ALL_POSTS} WHERE id = 1`, "", "had the text of all rows"],
+    [module, "SELECT id, 'other' FROM p", "", "had the text of all rows"],
+    [module, ALL_POSTS, "INSERT INTO p VALUES (3, 'draft')", "left out of it"],
+    [module, ALL_POSTS, "", "committed"],
+  ]),
+)(
+  "an index %s of %s is rebuilt only if it has all rows: %s",
+  async (module, select, since, end) => {
+    const { undo } = await prepare(indexOf(module, select), LOSE_POST, since);
+    expect(await undo(["p"]).then(({ kind }) => kind, String)).toContain(end);
+  },
+);
+
+test("an index with its own text must be restored with its table", async () => {
+  const wrong = `${LOSE_POST} DELETE FROM f WHERE rowid = 1`;
+  const { undo, values } = await prepare(indexOf("fts5 (body)", ALL_POSTS), wrong);
+  await expect(undo(["p"])).rejects.toThrow("Name f too");
+  await undo(["p", "f"]);
+  expect(values("SELECT p.body FROM f('red') JOIN p ON id = f.rowid")).toEqual(["red"]);
+});
+
+test.each([
+  [1, "First undo the write"],
+  [2, "committed"],
+])("an index with its own text that has since lost entry %i gives: %s", async (id, end) => {
+  const since = `DELETE FROM f WHERE rowid = ${id}`;
+  const { undo } = await prepare(indexOf("fts5 (body)", ALL_POSTS), LOSE_POST, since);
+  expect(await undo(["p"]).then(({ kind }) => kind, String)).toContain(end);
 });

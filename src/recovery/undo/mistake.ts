@@ -10,7 +10,7 @@ import {
 import type { TrackedTable } from "../../engine/shared/history/write-tracker.ts";
 import { openDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { FILE_TABLES } from "../../engine/shared/sqlite/own-tables.ts";
-import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import { moduleOf, type StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import type { Extension } from "../../model/extension.ts";
 import { foldCase, isOperator, quoteName, tokenize } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
@@ -79,6 +79,8 @@ export class Mistake {
   /** The earlier file, to which the later one is attached as `later`. */
   readonly #both: File;
   readonly #later: File;
+  /** The indexes that have passed their check, which is too slow to repeat under the lock. */
+  readonly #matching = new Set<string>();
 
   /** @param lineage as of the end of the mistake */
   constructor(
@@ -176,6 +178,23 @@ export class Mistake {
     const { from, isDeleted } = joinSql(before, after);
     const condition = kind === "deleted" ? isDeleted : `NOT ${isDeleted}`;
     return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
+  }
+
+  /** Whether a full-text index with external content had the text of all rows, and no other. */
+  hadMatchingIndex({ name, sql }: TableSchema): boolean {
+    const index = quoteName(name);
+    const [columns, rank] = /^fts5$/i.test(moduleOf(sql) ?? "") ? [", rank", ", 1"] : ["", ""];
+    try {
+      if (!this.#matching.has(name))
+        this.#both.exec(
+          `INSERT INTO main.${index} (${index}${columns}) VALUES ('integrity-check'${rank})`,
+        );
+    } catch (error) {
+      if (/^SQLITE_(CORRUPT|ERROR)/.test(`${(error as { code?: string }).code}`)) return false;
+      throw error;
+    }
+    this.#matching.add(name);
+    return true;
   }
 
   /** Returns the statements that would create a table as it was, and keep its old ids unused. */

@@ -210,7 +210,7 @@ async function writeGroups(
  */
 export async function consequencesOf(
   now: DatabaseState,
-  { withoutTriggers, changes, trustsIds, history }: PlanInputs,
+  inputs: PlanInputs,
   groups: readonly WriteGroup[],
 ): Promise<{ triggers: Trigger[]; indexes: string[] }> {
   const all = await readTriggers(now);
@@ -221,21 +221,9 @@ export async function consequencesOf(
       if (name !== undefined) names.add(name);
     }
   const reached = all.filter(({ name }) => names.has(name));
-  const suppressed = reached.filter(({ name }) => withoutTriggers.includes(foldCase(name)));
+  const suppressed = reached.filter(({ name }) => inputs.withoutTriggers.includes(foldCase(name)));
   const firing = reached.filter((one) => !suppressed.includes(one));
-  const written = groups.map(({ table, verb, columns }) => ({
-    table,
-    hasInserts: verb === "INSERT",
-    wasReplaced: history.wasReplaced(table.before),
-    columns: columns.map((id) => foldCase(table.now.columns.get(id)?.name ?? id)),
-  }));
-  const indexes = await indexesToRebuild(
-    now,
-    written,
-    changes,
-    { all, firing, suppressed },
-    trustsIds,
-  );
+  const indexes = await indexesToRebuild(now, inputs, groups, { all, firing, suppressed });
   return { triggers: firing, indexes };
 }
 

@@ -123,7 +123,8 @@ export const UNAIDED: readonly UndoCase[] = [
   {
     title: "a full-text index of a dropped column is rebuilt",
     schema: `CREATE TABLE h (${ID}, body); INSERT INTO h (body) VALUES ('fox');
-      CREATE VIRTUAL TABLE h_words USING fts5(body, content = 'h', content_rowid = id)`,
+      CREATE VIRTUAL TABLE h_words USING fts5(body, content = 'h', content_rowid = id);
+      INSERT INTO h_words (h_words) VALUES ('rebuild')`,
     mistake: "ALTER TABLE h DROP COLUMN body",
     later: "ALTER TABLE h ADD COLUMN body",
     tables: ["h"],
