@@ -4,6 +4,7 @@
  */
 
 import { ROWID } from "../../engine/shared/history/lineage.ts";
+import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import { quoteName } from "../../model/tokenizer.ts";
 import { shellWord } from "../../std/shell-command.ts";
 import {
@@ -36,7 +37,7 @@ export async function requireIndexedText(
 ): Promise<void> {
   const before = await inputs.mistake.before.table(origin);
   const index = before && (await now.successorOf(before));
-  const sources = groups.filter(({ table }) => table.before !== before);
+  const sources = groups.filter(({ table }) => !isVirtual(table.before));
   if (before === null || index === null || sources[0] === undefined) return;
   const ofInputs = known.get(inputs) ?? new Map<string, StoredRow[]>();
   const rows = () => sources.flatMap((group) => group.rows);
@@ -52,14 +53,13 @@ export async function requireIndexedText(
     const present = await now.find(index, page, columns);
     if (earlier.every((row, at) => row?.every((one, id) => isSame(one, present[at]?.[id]))))
       continue;
-    const isMistakes = inputs.changes.some((one) => one.before === before);
-    const advice = isMistakes
-      ? `Name ${shellWord(index.name)} too`
+    const advice = inputs.changes.some((one) => one.before === before)
+      ? `Name ${shellWord(index.name)} too, with --trust-ids if its entries were updated`
       : "First undo the write that has changed it";
     throw refusal(
       sources[0].table.now.name,
       `the full-text index ${index.name} no longer has its earlier text, and no trigger would update it. ` +
-        `${advice}, or add --trust-ids, and then index the restored rows yourself`,
+        `${advice}. To index the restored rows yourself instead, add --trust-ids`,
     );
   }
 }

@@ -28,6 +28,7 @@ import {
   readTriggers,
   type Trigger,
   tablesDeletedBy,
+  tablesInsertedBy,
   tablesWrittenBy,
 } from "./triggers.ts";
 
@@ -162,13 +163,12 @@ export class SideEffects {
       const states = { before: now, after: now, now, lineage: undefined };
       await this.#watch({ ...states, columns, changed: columns, rows, read, log, count });
     }
-    this.#isWhole &&= this.#inputs.changes.every(
-      ({ before, deleted, changed }) =>
-        this.#restored.has(before) ||
-        isVirtual(before) ||
-        (deleted === 0 &&
-          (changed === 0 || this.#tables.some(({ now }) => now.origin === before.origin))),
-    );
+    const refilled = texts.flatMap(tablesInsertedBy);
+    this.#isWhole &&= this.#inputs.changes.every(({ before, deleted, changed }) => {
+      if (this.#restored.has(before) || isVirtual(before) || deleted + changed === 0) return true;
+      const watched = this.#tables.find(({ now }) => now.origin === before.origin);
+      return watched && (deleted === 0 || refilled.includes(foldCase(watched.now.name)));
+    });
   }
 
   async #watch(table: WatchedTable): Promise<void> {

@@ -52,7 +52,7 @@ export function tablesDeletedBy(sql: string): string[] {
 }
 
 /** Returns the tables, in lower case, that a trigger inserts into. */
-function tablesInsertedBy(sql: string): string[] {
+export function tablesInsertedBy(sql: string): string[] {
   return tablesAfter(wordsOf(sql), ["into"]);
 }
 
