@@ -91,6 +91,8 @@ export function conflictText({ row, cause }: Conflict): string {
     }
     case "deleted":
       return `${start} the row has since been deleted`;
+    case "missed":
+      return `${start} write ${cause.write} would have updated or deleted the row`;
     case "reused":
       return `${start} another row has this key now`;
     case "doubtful":

@@ -45,6 +45,8 @@ class Table {
   columns: Column[] = NAMES.slice(0, 3).map((name) => ({ name }));
   rows: Row[] = [];
   hasDropped = false;
+  /** The rows that the mistake has deleted, as long as no later statement would have matched them. */
+  absent: Row[] = [];
   /** The keys that rows have had since this was cleared. */
   readonly usedKeys = new Set<number>();
   readonly isKeyRowid: boolean;
@@ -81,6 +83,7 @@ class Table {
       [`id > ${key}`, (row) => row.key > key],
       [`${column.name} = ${value}`, (row) => row.cells.get(column) === value],
     ]);
+    this.absent = this.absent.filter((row) => !test(row));
     return [`WHERE ${sql}`, this.rows.filter(test)];
   }
 
@@ -148,6 +151,7 @@ class Table {
   /** A row that gets another key counts as a new one. */
   move = () => {
     const [from, to] = [this.below(KEY_MAX), this.below(KEY_MAX)];
+    this.absent = this.absent.filter(({ key }) => key !== from);
     const at = this.rows.findIndex(({ key }) => key === from);
     if (at >= 0 && this.rows.every(({ key }) => key !== to)) {
       this.rows[at] = { ...(this.rows[at] as Row), key: to };
@@ -226,6 +230,7 @@ export function generateScenario(seed: number): Scenario {
   while ([...before].every(isIntact)) statements.push(table.pick([update, update, remove])());
   const after = snapshot();
   table.usedKeys.clear();
+  table.absent = [...before].flatMap(([row, cells]) => (after.has(row) ? [] : { ...row, cells }));
   for (const { assigned } of table.rows) assigned.clear();
 
   const writes = [
@@ -251,7 +256,9 @@ export function generateScenario(seed: number): Scenario {
   for (const [row, cells] of before) {
     if (!after.has(row)) {
       const isTaken = table.rows.some(({ key }) => key === row.key);
-      if (isTaken || (!table.isKeyRowid && table.usedKeys.has(row.key))) hasConflict = true;
+      const isMissed = table.absent.every(({ key }) => key !== row.key);
+      if (isTaken || isMissed || (!table.isKeyRowid && table.usedKeys.has(row.key)))
+        hasConflict = true;
       else revived.push({ key: row.key, cells });
       continue;
     }

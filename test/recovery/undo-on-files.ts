@@ -45,7 +45,10 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
         for (const { sql, args } of statements)
           for (const one of splitStatements(sql))
             tracker.run(
-              shapeOf(one),
+              {
+                classified: { shape: shapeOf(one) },
+                args: { kind: "positional", values: args as never[] },
+              },
               () => replica.prepare(one.text).run(args),
               () => () => {},
             );
@@ -57,16 +60,20 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
       return 0;
     },
   };
-  const write = (sql: string) => {
-    now.exec(sql);
-    pending.push([{ sql, args: [] }]);
+  const write = (sql: string, ...args: unknown[]) => {
+    if (args.length === 0) now.exec(sql);
+    else now.prepare(sql).run(args);
+    pending.push([{ sql, args }]);
   };
   write(wrong);
   await source.catchUp();
   const history = new WriteHistory(source, { first: MISTAKE, last: MISTAKE });
   const mistake = new Mistake({ before, after: copy(now.name, "after.db") }, history.lineage, []);
   const changes = await mistake.changes(async () => {});
-  tracker.endMistake(new Map(changes.map((one) => [foldCase(one.before.name), one.columns])));
+  tracker.endMistake(
+    new Map(changes.map((one) => [foldCase(one.before.name), one.columns])),
+    mistake.saveDeleted(changes, join(dir, "deleted.db")),
+  );
   const db = asDatabase(now, (statements) => pending.push(statements));
   const preview = async (named: string[], choices: Partial<UndoChoices> = {}) => {
     await source.catchUp();

@@ -290,7 +290,6 @@ test.each([
     DELETE,
     "ALTER TABLE u RENAME TO old; CREATE TABLE u AS SELECT * FROM old",
   ],
-  ["updated all of its rows", "", DELETE, "UPDATE u SET pos = (SELECT 100 WHERE 1) * pos"],
   [
     "no content to rebuild",
     `CREATE VIRTUAL TABLE f USING fts5 (x, content = '', contentless_delete = 1);

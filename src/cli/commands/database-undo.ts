@@ -205,6 +205,8 @@ function refuseConflicts(conflicts: readonly Conflict[], { trustIds }: UndoOptio
     kinds.has("doubtful") &&
       trustIds !== true &&
       'To treat those that "may be" other rows as the earlier ones, add --trust-ids.',
+    kinds.has("missed") &&
+      "To restore rows as they were, and repeat the writes that have missed them yourself, add --trust-ids.",
     kinds.has("rejected") &&
       "If a trigger has violated the constraint, for example by raising a counter, add --without-trigger.",
     conflicts.some(isFilled) &&

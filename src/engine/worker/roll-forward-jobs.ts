@@ -4,6 +4,7 @@ import type { KnownExtension } from "../../model/extension.ts";
 import type { Quarantine, QuarantineRequest } from "../../model/quarantine.ts";
 import type { DigestMismatch, Verdict } from "../../ports/engine.ts";
 import type { Entry, EntryId } from "../../raft/entry.ts";
+import type { AbsentRows } from "../shared/history/absent-rows.ts";
 import type { ColumnId, Layout } from "../shared/history/lineage.ts";
 import {
   type TrackedState,
@@ -110,9 +111,10 @@ export function trackRollForward(
 export function readTracked(job: {
   path: string;
   watched?: ReadonlyMap<string, readonly ColumnId[]>;
+  absent?: AbsentRows | null;
 }): TrackedState | null {
   const tracker = rollForwards.get(job.path)?.tracked?.tracker;
-  if (job.watched !== undefined) tracker?.endMistake(job.watched);
+  if (job.watched !== undefined) tracker?.endMistake(job.watched, job.absent ?? null);
   return tracker?.flush() ?? null;
 }
 

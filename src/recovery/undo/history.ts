@@ -4,7 +4,12 @@
  */
 
 import type { ColumnId, Lineage } from "../../engine/shared/history/lineage.ts";
-import { keyText, type RowEvent, type RowLog } from "../../engine/shared/history/row-log.ts";
+import {
+  keyText,
+  MISSES_MAX,
+  type RowEvent,
+  type RowLog,
+} from "../../engine/shared/history/row-log.ts";
 import type { TrackedState } from "../../engine/shared/history/write-tracker.ts";
 import { foldCase } from "../../model/tokenizer.ts";
 import type { LogIndex } from "../../raft/entry.ts";
@@ -53,6 +58,8 @@ export interface RowHistory {
   readonly restoredColumns: readonly ColumnId[];
   /** The columns that were assigned after the mistake. */
   readonly assigned: readonly ColumnId[];
+  /** A write that would have updated or deleted the row, if the mistake had not deleted it. */
+  readonly missedBy: LogIndex | null;
 }
 
 export class WriteHistory {
@@ -91,11 +98,12 @@ export class WriteHistory {
 
   /** Looks up rows of a table, as it was before the mistake. */
   of(table: TableSchema, keys: readonly StoredRow[]): RowHistory[] {
-    const { log, gap } = this.source;
+    const { log, gap, state } = this.source;
+    const undone = state.undone.get(foldCase(table.name));
     const collations = keyCollations(table);
     const texts = keys.map((key) => keyText(key, collations));
     const all = log.eventsOf(foldCase(table.name), texts);
-    return all.map((events) => this.#summarize(gap?.isReplaced ? [] : events));
+    return all.map((events) => this.#summarize(gap?.isReplaced ? [] : events, undone));
   }
 
   /** Returns a test for the keys with events after a position of the log, or null if none has. */
@@ -105,12 +113,17 @@ export class WriteHistory {
     return keys.size === 0 ? null : (key) => keys.has(keyText(key, collations));
   }
 
-  #summarize(all: readonly RowEvent[]): RowHistory {
+  /** @param reversed the later writes that have been undone in the row's table */
+  #summarize(all: readonly RowEvent[], reversed: ReadonlySet<LogIndex> | undefined): RowHistory {
+    const miss = all
+      .filter(({ kind }) => kind === "miss")
+      .find(({ index }, at) => at === MISSES_MAX - 1 || reversed?.has(index) !== true);
     const { first, last } = this.range;
     const isUndo = ({ index, undone }: RowEvent) => index > last && undone >= first;
     let events: RowEvent[] = [];
     for (const event of all) {
       const { kind, column, undone } = event;
+      if (kind === "miss") continue;
       // An undo takes its row or value back to the time before the write that it reverses.
       if (isUndo(event) && kind !== "move")
         events = events.filter(
@@ -127,11 +140,11 @@ export class WriteHistory {
       else if (event.kind === "assign") {
         assigned.push(event.column);
         if (isUndo(event)) restoredColumns.push(event.column);
-      } else if (isUndo(event)) result.restored = event.kind;
+      } else if (isUndo(event)) result.restored = event.kind === "move" ? "move" : "insert";
       else if (event.index <= last)
         [result.isRefilled, isDeleted] = [result.isRefilled || isDeleted, false];
       else result.successor = isDeleted ? "new" : "replacement";
     }
-    return { ...result, assigned, restoredColumns };
+    return { ...result, assigned, restoredColumns, missedBy: miss?.index ?? null };
   }
 }

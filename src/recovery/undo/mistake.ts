@@ -1,6 +1,11 @@
 /** Finds what a mistake has changed, by comparing the database before it with the one after it. */
 
 import {
+  ABSENT,
+  type AbsentRows,
+  type AbsentTable,
+} from "../../engine/shared/history/absent-rows.ts";
+import {
   type ColumnId,
   type Layout,
   type Lineage,
@@ -10,10 +15,12 @@ import {
 import type { TrackedTable } from "../../engine/shared/history/write-tracker.ts";
 import { openDatabaseFile } from "../../engine/shared/sqlite/database-file.ts";
 import { FILE_TABLES } from "../../engine/shared/sqlite/own-tables.ts";
+import { openConnection } from "../../engine/shared/sqlite/page-checksums.ts";
 import { moduleOf, type StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import type { Extension } from "../../model/extension.ts";
 import { foldCase, isOperator, quoteName, tokenize } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
+import { groupsOf } from "../../std/groups.ts";
 import {
   columnSql,
   contentOf,
@@ -47,6 +54,9 @@ const NO_ROWS = { deleted: 0, changed: 0, inserted: 0, columns: [], obstacle: nu
 
 /** The widest table needs two queries, because SQLite limits the aggregates in one. */
 const COUNTED_MAX = 1_000;
+
+/** SQLite's limit on the columns of a table, which the rowid can exceed. */
+const COLUMNS_MAX = 2_000;
 
 const TABLES = `SELECT name, type FROM pragma_table_list
   WHERE schema = 'main' AND type <> 'view' AND name NOT GLOB 'sqlite_*' ORDER BY name`;
@@ -175,9 +185,51 @@ export class Mistake {
     const key = before.key.map((id) => columnSql(before, id, "b"));
     if (after === null)
       return this.before.select(key, `FROM main.${quoteName(before.name)} AS b ORDER BY ${key}`);
-    const { from, isDeleted } = joinSql(before, after);
-    const condition = kind === "deleted" ? isDeleted : `NOT ${isDeleted}`;
-    return this.before.select(key, `${from} AND ${condition} ORDER BY ${key}`);
+    return this.before.select(key, `${rowsSql(before, after, kind)} ORDER BY ${key}`);
+  }
+
+  /** Copies the deleted rows to a new file, with their tables' indexes. Returns null if none are. */
+  saveDeleted(changes: readonly TableChange[], path: string): AbsentRows | null {
+    const losses = changes.filter(({ deleted }) => deleted > 0);
+    if (losses.length === 0) return null;
+    // ATTACH does not create a file for this connection.
+    openConnection(path).close();
+    this.#both.prepare(`ATTACH ? AS ${ABSENT}`).run(path);
+    this.#both.exec(`PRAGMA ${ABSENT}.synchronous = OFF`);
+    const tables = new Map(
+      losses.map((one, at) => [foldCase(one.before.name), this.#saveTable(one, `${ABSENT}_${at}`)]),
+    );
+    this.#both.exec(`DETACH ${ABSENT}`);
+    return { path, tables };
+  }
+
+  #saveTable({ before, after }: TableChange, name: string): AbsentTable {
+    const ids = [...new Set([...before.key, ...before.columns.keys()])].slice(0, COLUMNS_MAX);
+    const columns = new Map(ids.map((id, at) => [id, `c${at}`]));
+    const list = [...columns].map(([id, column]) => `${columnSql(before, id, "b")} AS ${column}`);
+    const rows =
+      after === null
+        ? `FROM main.${quoteName(before.name)} AS b`
+        : rowsSql(before, after, "deleted");
+    this.#both.exec(`CREATE TABLE ${ABSENT}.${name} AS SELECT ${list} ${rows}`);
+    const indexed = this.#both
+      .prepare<[string], { index: string; name: string; coll: string }>(
+        `SELECT list.name AS "index", info.name, coll FROM pragma_index_list(?, 'main') AS list,
+           pragma_index_xinfo(list.name, 'main') AS info WHERE key AND info.name NOT NULL`,
+      )
+      .all(before.name);
+    const indexes = [...groupsOf(indexed, ({ index }) => index).values()].map((parts) =>
+      parts.map(
+        (one) => `${columns.get(foldCase(one.name)) ?? "c0"} COLLATE ${quoteName(one.coll)}`,
+      ),
+    );
+    if (before.isKeyRowid) {
+      indexes.push(["c0"]);
+      columns.set(ROWID, "c0");
+    }
+    for (const [at, parts] of indexes.entries())
+      this.#both.exec(`CREATE INDEX ${ABSENT}.${name}_${at} ON ${name} (${parts})`);
+    return { name, columns };
   }
 
   /** Whether a full-text index with external content had the text of all rows, and no other. */
@@ -239,6 +291,12 @@ function stateOf(file: File, lineage: Lineage | null): DatabaseState {
     return last.all(args);
   };
   return new DatabaseState(query, lineage, true);
+}
+
+/** Returns the FROM and WHERE clauses for the rows `b` that the mistake has deleted or changed. */
+function rowsSql(before: TableSchema, after: TableSchema, kind: "deleted" | "changed"): string {
+  const { from, isDeleted } = joinSql(before, after);
+  return `${from} AND ${kind === "deleted" ? "" : "NOT "}${isDeleted}`;
 }
 
 /**

@@ -8,6 +8,7 @@ import { type ColumnId, ROWID } from "../../engine/shared/history/lineage.ts";
 import { KNOWN_COLLATIONS } from "../../engine/shared/history/row-log.ts";
 import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
+import type { LogIndex } from "../../raft/entry.ts";
 import { groupsOf } from "../../std/groups.ts";
 import {
   type DatabaseState,
@@ -25,7 +26,7 @@ import {
   type UndoTable,
 } from "./lost-rows.ts";
 import type { Mistake, TableChange } from "./mistake.ts";
-import { justAltered, rewritten, unknownWrites } from "./refusals.ts";
+import { justAltered, unknownWrites } from "./refusals.ts";
 
 /** Why a row, or some of its values, cannot be restored. */
 export type ConflictCause =
@@ -36,6 +37,8 @@ export type ConflictCause =
       readonly now: StoredValue;
     }
   | { readonly kind: "deleted" }
+  /** A later write would have updated or deleted the row, if it had been there. */
+  | { readonly kind: "missed"; readonly write: LogIndex }
   /** Another row has the key. */
   | { readonly kind: "reused" }
   /** The row that has the key may be another one. */
@@ -80,7 +83,10 @@ type RowFate =
       readonly columns: readonly ColumnId[];
       readonly conflicts: readonly ConflictCause[];
     }
+  | { readonly kind: "missed"; readonly write: LogIndex }
   | { readonly kind: "missing" | "displaced" | "deleted" | "reused" | "doubtful" };
+
+type SharedKind = Exclude<RowFate["kind"], "missed">;
 
 /** A row's `columns` before and after the mistake, and now. Null stands for no row. */
 interface RowStates {
@@ -139,7 +145,6 @@ export class Planner {
       await this.#locate(table, rows, now);
     }
     this.#position = end;
-    if (!trustsIds) this.#refuseOutdated();
     const moved = await movedReferences(lost.references, now);
     if (this.#plan !== null && rejected.size === 0 && moved.size === 0) return this.#plan;
     const plan = new Plan(this.#fates);
@@ -148,18 +153,6 @@ export class Planner {
     plan.checkReferences(lost.references, moved, isEnforced === 1n);
     this.#plan = rejected.size === 0 && moved.size === 0 ? plan : null;
     return plan;
-  }
-
-  /** An UPDATE of all rows may have converted them, and has missed the deleted ones. */
-  #refuseOutdated(): void {
-    const { history, lost } = this.inputs;
-    for (const { before, rows } of lost.tables) {
-      const [index] = history.source.state.rewrites.get(before.origin ?? "") ?? [];
-      if (index === undefined) continue;
-      for (const row of rows.values())
-        if (row.isWanted && ["missing", "displaced"].includes(this.#fates.get(row)?.kind ?? ""))
-          throw rewritten(before.name, index);
-    }
   }
 
   #rowsToLocate(table: UndoTable): PastRow[] {
@@ -191,7 +184,12 @@ export class Planner {
     const { table } = row;
     // A rebuild that the user vouches for may have inserted each row again.
     const successor = table.lineage?.isDoubtful === true ? null : history.successor;
-    if (after === null) return this.#share(this.#fateOfDeleted(row, before, now, history));
+    if (after === null) {
+      const kind = this.#fateOfDeleted(row, before, now, history);
+      const isInserted = row.isWanted && (kind === "missing" || kind === "displaced");
+      if (!isInserted || trustsIds || history.missedBy === null) return this.#share(kind);
+      return { kind: "missed", write: history.missedBy };
+    }
     if (now === null) return this.#share("deleted");
     if (successor === "new") return this.#share("reused");
     const isIntact = isSameRow(before, now);
@@ -217,7 +215,7 @@ export class Planner {
     before: StoredRow,
     now: StoredRow | null,
     { restored, successor }: RowHistory,
-  ): RowFate["kind"] {
+  ): SharedKind {
     const { history, trustsIds } = this.inputs;
     const { table } = row;
     const { key, isKeyRowid } = table.now;
@@ -235,7 +233,7 @@ export class Planner {
     return mayBeNew && !trustsIds ? "doubtful" : "present";
   }
 
-  #share(kind: RowFate["kind"], columns: readonly ColumnId[] = []): RowFate {
+  #share(kind: SharedKind, columns: readonly ColumnId[] = []): RowFate {
     const id = columns.length === 0 ? kind : columns.map((one) => `\0${one}`).join("");
     const fate = this.#shared.get(id) ?? { kind, columns, conflicts: [] };
     this.#shared.set(id, fate);
@@ -279,7 +277,8 @@ class Plan implements UndoPlan {
       } else if (fate.kind === "missing" || fate.kind === "displaced") {
         this.writes.set(row, row.columns);
         if (fate.kind === "displaced") this.displaced.add(row);
-      } else this.conflicts.push({ row, cause: { kind: fate.kind } });
+      } else
+        this.conflicts.push({ row, cause: fate.kind === "missed" ? fate : { kind: fate.kind } });
     }
   }
 
@@ -326,6 +325,7 @@ class Plan implements UndoPlan {
       if (!parent.isWanted) return "notNamed";
       return writes === undefined ? "skipped" : null;
     }
+    if (kind === "missed") return "skipped";
     if (kind !== "present") return kind === "deleted" ? "missing" : kind;
     const movesBack = writes?.some((id) => reference.parentColumns.includes(id)) === true;
     return moved.has(reference) && !movesBack ? "missing" : null;

@@ -19,14 +19,6 @@ export function refusal(table: string, why: string, schema: readonly string[] = 
   return new OperatorError("REFUSED", [`${message}. It was:\n`, lines]);
 }
 
-export function rewritten(table: string, index: number): OperatorError {
-  const why = `write ${index} has since updated all of its rows, which the deleted ones have missed`;
-  return refusal(
-    table,
-    `${why}. To get them back as they were, and update them yourself, add --trust-ids`,
-  );
-}
-
 export function justAltered(table: string): OperatorError {
   const message = `nothing was changed, because the table ${table} was just altered`;
   return new OperatorError("REFUSED", `${message}: repeat the command`);

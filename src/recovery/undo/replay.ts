@@ -10,6 +10,7 @@ import { readLog } from "../../archive/log-reader.ts";
 import { type AcceptedRisks, isAboutContent, type Restored } from "../../archive/restore.ts";
 import { RollForwardClient } from "../../engine/offline/roll-forward-client.ts";
 import { catalogOf } from "../../engine/shared/data-dir/pack.ts";
+import type { AbsentRows } from "../../engine/shared/history/absent-rows.ts";
 import type { ColumnId, Layout } from "../../engine/shared/history/lineage.ts";
 import { RowLog } from "../../engine/shared/history/row-log.ts";
 import type { TrackedState, TrackedTable } from "../../engine/shared/history/write-tracker.ts";
@@ -53,7 +54,7 @@ export class TrackedReplay implements HistorySource {
     lineage: [],
     hasInserts: false,
     rekeyed: new Set(),
-    rewrites: new Map(),
+    undone: new Map(),
     doubt: null,
   };
   gap: HistoryGap | null = null;
@@ -108,10 +109,13 @@ export class TrackedReplay implements HistorySource {
     if (problem !== null) throw new OperatorError("REFUSED", `nothing was changed: ${problem}`);
   }
 
-  /** @param watched the columns that the mistake has changed, by table */
-  async endMistake(watched: ReadonlyMap<string, readonly ColumnId[]>): Promise<void> {
+  /** See `WriteTracker.endMistake`. */
+  async endMistake(
+    watched: ReadonlyMap<string, readonly ColumnId[]>,
+    absent: AbsentRows | null,
+  ): Promise<void> {
     const { path } = this.#start;
-    this.state = (await this.#worker.run("readTracked", { path, watched })) ?? this.state;
+    this.state = (await this.#worker.run("readTracked", { path, watched, absent })) ?? this.state;
   }
 
   async catchUp(): Promise<number> {

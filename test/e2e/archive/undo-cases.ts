@@ -167,7 +167,7 @@ export const BLOCKED: readonly UndoCase[] = [
   {
     title: "a later row is not changed",
     schema: `CREATE TABLE c (${ID}, is_default); INSERT INTO c VALUES (1, 1);
-      ${on("INSERT", "c", "UPDATE c SET is_default = 0 WHERE id <> new.id")}`,
+      ${on("INSERT", "c", "UPDATE c SET is_default = 0 WHERE id <> new.id", "new.id = 1")}`,
     mistake: "DELETE FROM c",
     later: "INSERT INTO c VALUES (2, 1)",
     tables: ["c"],
@@ -189,7 +189,7 @@ export const BLOCKED: readonly UndoCase[] = [
   {
     title: "a later row is not deleted, and neither is its child",
     schema: `CREATE TABLE e (${ID}); CREATE TABLE e_uses (${ID}, e REFERENCES e ON DELETE CASCADE);
-      INSERT INTO e VALUES (1); ${on("INSERT", "e", "DELETE FROM e WHERE id <> new.id")}`,
+      INSERT INTO e VALUES (1); ${on("INSERT", "e", "DELETE FROM e WHERE id <> new.id", "new.id = 1")}`,
     mistake: "DELETE FROM e",
     later: "INSERT INTO e VALUES (2); INSERT INTO e_uses VALUES (5, 2)",
     tables: ["e"],

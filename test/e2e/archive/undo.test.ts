@@ -495,6 +495,18 @@ describe("the replay of the later writes", () => {
     expect((await rows("SELECT plan FROM customers")).join()).toBe("x,x,team,");
   });
 
+  test("a deleted row that a later statement's parameters would have matched is a conflict", async () => {
+    const { db, undo, rows } = await afterMistake(SHOP, "DELETE FROM orders");
+    await db.prepare("UPDATE orders SET day = day * :by WHERE day > :day").run({ by: 24, day: 20 });
+    await db.prepare("UPDATE orders SET day = ?2 WHERE id = ?1").run(2, 3);
+    await db.prepare("DELETE FROM orders WHERE id = ?").run(7);
+    const { code, out } = await undo("orders");
+    expect(code).toBe(1);
+    expect(out).toMatch(/orders \(id = 1\): write \d+ would have updated or deleted the row/);
+    await undo("orders", "--skip-conflicts");
+    expect(await rows("SELECT id FROM orders")).toEqual([[3]]);
+  });
+
   test("random values reach the same rows as in the cluster, whatever index an UPDATE uses", async () => {
     const schema = `CREATE TABLE u (id INTEGER PRIMARY KEY, org, name, token, b); CREATE INDEX i ON u (org, name);
       INSERT INTO u VALUES (1, 1, 'z', 1, 0), (2, 1, 'm', 2, 0), (3, 1, 'a', 3, 0)`;

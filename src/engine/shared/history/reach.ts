@@ -37,16 +37,6 @@ export function startsOf(words: readonly string[], phrase: readonly string[]): n
   return [...words.keys()].filter((start) => phrase.every((one, at) => words[start + at] === one));
 }
 
-/** Returns the words outside of parentheses. */
-export function outerWords(sql: string): string[] {
-  let depth = 0;
-  return tokenize(sql).flatMap((token) => {
-    const text = foldCase(sql.slice(token.start, token.end));
-    depth += Number(text === "(") - Number(text === ")");
-    return depth === 0 ? [text] : [];
-  });
-}
-
 function picksRows(words: readonly string[]): boolean {
   const where = words.indexOf("where");
   return words.some(

@@ -12,13 +12,19 @@ import type { ColumnId } from "./lineage.ts";
 
 export interface RowEvent {
   readonly index: LogIndex;
-  /** `move`: an undo has restored the row under another rowid. */
-  readonly kind: "insert" | "delete" | "assign" | "move";
+  /**
+   * `move`: an undo has restored the row under another rowid. `miss`: a statement would have
+   * updated or deleted the row, if the mistake had not deleted it.
+   */
+  readonly kind: "insert" | "delete" | "assign" | "move" | "miss";
   /** The assigned column, or "" for the other kinds. */
   readonly column: ColumnId;
   /** If an undo has caused the event, the first write that it has reversed, and otherwise 0. */
   readonly undone: LogIndex;
 }
+
+/** The most writes that are recorded as missing one row. */
+export const MISSES_MAX = 3;
 
 /** The collations for which `keyText` is right. */
 export const KNOWN_COLLATIONS = ["binary", "nocase", "rtrim"];

@@ -7,8 +7,10 @@ import { isDeepStrictEqual } from "node:util";
 import type { Database } from "better-sqlite3";
 import { quoteName } from "../../../model/tokenizer.ts";
 import type { LogIndex } from "../../../raft/entry.ts";
+import type { BoundArgs } from "../../../wire/statement-codec.ts";
 import { ROWID_NAMES, type StoredValue } from "../sqlite/table-reader.ts";
 import { DEFINING_VERBS, type StatementShape } from "../statement/statement-shape.ts";
+import { ABSENT, type AbsentRows, Probes } from "./absent-rows.ts";
 import { Copies } from "./copies.ts";
 import {
   awaitMissing,
@@ -23,8 +25,8 @@ import {
   readLayout,
   type TableLineage,
 } from "./lineage.ts";
-import { outerWords, type Reach, readReach } from "./reach.ts";
-import { keyText, type RowEvent, RowLog, readUndoComment } from "./row-log.ts";
+import { type Reach, readReach } from "./reach.ts";
+import { keyText, MISSES_MAX, type RowEvent, RowLog, readUndoComment } from "./row-log.ts";
 
 /** A table before the mistake. All names are in lower case. */
 export interface TrackedTable {
@@ -40,14 +42,20 @@ export interface TrackedState {
   readonly hasInserts: boolean;
   /** The origins of the tables in which the mistake has changed a row's key. */
   readonly rekeyed: ReadonlySet<string>;
-  /** The later writes that have updated all rows of a table, by its origin. */
-  readonly rewrites: ReadonlyMap<string, ReadonlySet<LogIndex>>;
+  /** The later writes that an undo has reversed in a table, by its origin. */
+  readonly undone: ReadonlyMap<string, ReadonlySet<LogIndex>>;
   /** Why the events may not be those of the cluster's writes, or null. */
   readonly doubt: string | null;
 }
 
 /** Returns a function that resets what a rollback does not, so a statement can run again. */
 export type MarkStatement = () => () => void;
+
+/** A statement of the replay, with its parameters. */
+interface TrackedStep {
+  readonly classified: { readonly shape: StatementShape };
+  readonly args: BoundArgs;
+}
 
 /** What follows from the schema changes so far. */
 interface SchemaState {
@@ -76,7 +84,11 @@ export class WriteTracker {
   #hasVirtual = false;
   #doubt: string | null = null;
   readonly #rekeyed = new Set<string>();
-  readonly #rewrites = new Map<string, Set<LogIndex>>();
+  readonly #undone = new Map<string, Set<LogIndex>>();
+  #absent: AbsentRows | null = null;
+  #probes: { state: SchemaState; all: Probes } | null = null;
+  /** The writes that have missed each absent row. */
+  readonly #misses = new Map<string, LogIndex[]>();
   readonly #copies = new Copies();
   #reach: { state: SchemaState; of: (shape: StatementShape) => Reach } | null = null;
   /** How often the running statement has fired each trigger. */
@@ -115,7 +127,17 @@ export class WriteTracker {
     database.function(`${PREFIX}rekey`, (source: number) => {
       if (this.#watched === null) this.#rekeyed.add(this.#sources[source]?.table ?? "");
     });
+    database.function(`${PREFIX}miss`, options, (source, ...key) => {
+      this.#noteMiss(this.#sources[Number(source)]?.table ?? "", key as StoredValue[]);
+    });
+    this.#attachAbsent();
     this.#enter(this.#states[this.#current] as SchemaState);
+  }
+
+  #attachAbsent(): void {
+    this.#probes = null;
+    if (this.#absent !== null && this.#database?.open === true)
+      this.#database.prepare(`ATTACH ? AS ${ABSENT}`).run(this.#absent.path);
   }
 
   /**
@@ -126,9 +148,13 @@ export class WriteTracker {
     return this.#hasVirtual;
   }
 
-  /** @param watched the columns that the mistake has changed, by table */
-  endMistake(watched: ReadonlyMap<string, readonly ColumnId[]>): void {
-    this.#watched = watched;
+  /**
+   * @param watched the columns that the mistake has changed, by table
+   * @param absent null if it has deleted no row
+   */
+  endMistake(watched: ReadonlyMap<string, readonly ColumnId[]>, absent: AbsentRows | null): void {
+    [this.#watched, this.#absent] = [watched, absent];
+    this.#attachAbsent();
     const state = this.#state();
     this.#enter({ ...state, lineage: state.lineage.map(awaitMissing) });
   }
@@ -140,7 +166,7 @@ export class WriteTracker {
       lineage: this.#state().lineage,
       hasInserts: this.#hasInserts,
       rekeyed: this.#rekeyed,
-      rewrites: this.#rewrites,
+      undone: this.#undone,
       doubt: this.#doubt,
     };
   }
@@ -155,7 +181,11 @@ export class WriteTracker {
   }
 
   /** Executes one statement of the replay. */
-  run(shape: StatementShape, execute: () => void, mark: MarkStatement): void {
+  run(
+    { classified: { shape }, args }: TrackedStep,
+    execute: () => void,
+    mark: MarkStatement,
+  ): void {
     const { verb, names } = shape;
     if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
       return this.#changeSchema(shape, execute);
@@ -171,15 +201,15 @@ export class WriteTracker {
       this.#hasInserts ||= this.#watched === null && reach.triggered.has(shape.insertTarget);
       if (this.#watched !== null)
         this.#copies.noteWrite(shape, reach.words, state.lineage, state.layout);
+      this.#currentProbes()?.run(shape, args);
       if (table !== undefined && this.#fillsEmpty(shape, table)) this.#copyRows(table, execute);
       else this.#write(reach, execute, mark);
-      if (table !== undefined && this.#watched !== null && updatesAllRows(shape)) {
-        const known = this.#rewrites.get(table.origin) ?? new Set();
-        this.#rewrites.set(table.origin, known.add(this.#index));
-      }
       return;
     }
-    if (verb === "update") this.#rewrites.get(table.origin)?.delete(comment.first);
+    this.#undone.set(
+      table.origin,
+      (this.#undone.get(table.origin) ?? new Set()).add(comment.first),
+    );
     const { end } = this.#log;
     this.#undo = { ...comment, table, shape };
     try {
@@ -248,6 +278,28 @@ export class WriteTracker {
     this.#log.add(table, keyText(key, this.#tables.get(table)?.collations ?? []), event);
   }
 
+  #noteMiss(table: string, key: readonly StoredValue[]): void {
+    const id = `${table}\0${keyText(key, [])}`;
+    const writes = this.#misses.get(id) ?? [];
+    if (this.#undo !== null || writes.length === MISSES_MAX || writes.includes(this.#index)) return;
+    this.#misses.set(id, [...writes, this.#index]);
+    this.#note(table, key, "miss", "");
+  }
+
+  #currentProbes(): Probes | null {
+    const state = this.#states[this.#current] as SchemaState;
+    if (this.#absent === null) return null;
+    if (this.#probes?.state !== state) {
+      const report = (origin: string, key: readonly string[]) =>
+        `${PREFIX}miss(${this.#sourceOf(origin, "miss", "")}, ${key})`;
+      this.#probes = {
+        state,
+        all: new Probes(this.#database as Database, this.#absent, state, report),
+      };
+    }
+    return this.#probes.all;
+  }
+
   #changeSchema(shape: StatementShape, execute: () => void): void {
     const { verb, names, strings } = shape;
     const database = this.#database as Database;
@@ -259,7 +311,8 @@ export class WriteTracker {
     if (verb === "drop")
       for (const table of named) dropped.set(table.origin, hashContent(database, table, earlier));
     // The triggers would keep a column from being dropped.
-    this.#withoutTriggers(verb === "alter" ? named : [], execute);
+    if (verb === "alter") this.#withoutTriggers(named, execute, false);
+    else execute();
     const layout = readLayout(database, earlier);
     this.#copies.noteSchemaChange(shape, earlier, layout);
     const followed = this.#follow(lineage, earlier, { layout, dropped });
@@ -320,13 +373,10 @@ export class WriteTracker {
   }
 
   /** Unless the statement fails, the caller must create the triggers again. */
-  #withoutTriggers(tables: Lineage, execute: () => void): void {
+  #withoutTriggers(tables: Lineage, execute: () => void, keepsProbes = true): void {
     const { layout, lineage } = this.#state();
-    if (tables.length > 0)
-      this.#setTriggers(
-        lineage.filter((one) => !tables.includes(one)),
-        layout,
-      );
+    const others = lineage.filter((one) => !tables.includes(one));
+    this.#setTriggers(others, layout, keepsProbes);
     try {
       execute();
     } catch (error) {
@@ -360,9 +410,11 @@ export class WriteTracker {
   }
 
   /** Creates and drops triggers until exactly these tables have theirs. */
-  #setTriggers(tables: Lineage, layout: Layout): void {
+  #setTriggers(tables: Lineage, layout: Layout, hasProbes = true): void {
     const database = this.#database as Database;
     const wanted = new Map(tables.flatMap((table) => this.#triggersOf(table, layout)));
+    for (const [at, twin] of ((hasProbes && this.#currentProbes()?.triggers) || []).entries())
+      wanted.set(`${PREFIX}probe_${at}`, `TRIGGER ${PREFIX}probe_${at} ${twin}`);
     const existing = database
       .prepare<[], [string, string]>(
         `SELECT name, sql FROM temp.sqlite_schema WHERE type = 'trigger' AND name GLOB '${PREFIX}*'`,
@@ -419,10 +471,6 @@ export class WriteTracker {
     this.#sourceNumbers.set(id, number);
     return number;
   }
-}
-
-function updatesAllRows({ text, insertTarget, names }: StatementShape): boolean {
-  return insertTarget === null && names.has("update") && !outerWords(text).includes("where");
 }
 
 export function isVirtual({ sql }: { readonly sql: string }): boolean {
