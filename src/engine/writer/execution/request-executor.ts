@@ -560,7 +560,7 @@ export class RequestExecutor {
         else {
           if (!isCleanup) statementMeter.start(step.text);
           if (this.tracker === null) this.#runStep(step, progress);
-          else this.tracker.run(step.classified.shape, () => this.#runStep(step, progress), mark);
+          else this.tracker.run(step, () => this.#runStep(step, progress), mark);
           statementMeter.succeeded();
         }
         if (!this.#database.inTransaction) {
