@@ -92,12 +92,12 @@ export const UNAIDED: readonly UndoCase[] = [
     isSilentOn: "d_posts (id",
   },
   {
-    title: "a trigger sets a parent's updated_at",
+    title: "a parent's updated_at that the mistake's trigger has set is empty again",
     schema: `${counter("e", "n + 1", "n - 1")}
       ${on("UPDATE OF n", "e_posts", "UPDATE e_posts SET updated_at = strftime('%F %T', 'now')")}`,
     mistake: "DELETE FROM e",
     tables: ["e"],
-    query: "SELECT n, updated_at GLOB '2*' FROM e_posts",
+    query: "SELECT n, updated_at IS NULL FROM e_posts",
     result: "2,1",
   },
   {
