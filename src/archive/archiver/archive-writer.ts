@@ -297,7 +297,7 @@ export class ArchiveWriter {
 
   /**
    * Removes the leftovers of interrupted uploads, because they may be what fills the archive. It
-   * runs within a round, so no base copy starts meanwhile. Never rejects.
+   * runs within a round, so no base copy can start until it ends. Never rejects.
    */
   async freeSpace(): Promise<void> {
     const { environment, status } = this.#parts;
