@@ -45,7 +45,7 @@ class Table {
   columns: Column[] = NAMES.slice(0, 3).map((name) => ({ name }));
   rows: Row[] = [];
   hasDropped = false;
-  /** The rows that the mistake has deleted, as long as no later statement would have matched them. */
+  /** The rows that the mistake has deleted, and that no later statement would have matched. */
   absent: Row[] = [];
   /** The keys that rows have had since this was cleared. */
   readonly usedKeys = new Set<number>();

@@ -188,7 +188,7 @@ export class Mistake {
     return this.before.select(key, `${rowsSql(before, after, kind)} ORDER BY ${key}`);
   }
 
-  /** Copies the deleted rows to a new file, with their tables' indexes. Returns null if none are. */
+  /** Copies the deleted rows to a new file, with their indexes. Returns null if there are none. */
   saveDeleted(changes: readonly TableChange[], path: string): AbsentRows | null {
     const losses = changes.filter(({ deleted }) => deleted > 0);
     if (losses.length === 0) return null;

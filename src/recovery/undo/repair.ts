@@ -248,7 +248,7 @@ async function verify(now: DatabaseState, expected: Writes) {
 /**
  * Writes the values that triggers have changed again, as long as that leaves fewer of them. A
  * restored counter, for example, already includes the rows whose triggers have just raised it. A
- * trigger that overwrites a value again, as one for `updated_at` does, is off after the first round.
+ * trigger that overwrites a value again, such as `updated_at`, is off after the first round.
  *
  * @throws BalsaError if it was a column's new type that has changed a value
  */
