@@ -33,7 +33,7 @@ export type SearchEvent =
   | {
       readonly kind: "write";
       readonly write: ArchivedWrite;
-      /** All of its statements that match. */
+      /** All of its statements that match, in the order in which they ran. */
       readonly statements: readonly BoundStatement[];
     }
   /** The archive lacks these entries, so they were not searched. */
@@ -113,7 +113,7 @@ export async function* findWrites(
       }
       const { write = null, statements = [] } = open?.parts === 0 ? open.found : {};
       if (open?.parts === 0) open = null;
-      if (write !== null) yield { kind: "write", write, statements };
+      if (write !== null) yield { kind: "write", write, statements: statements.toReversed() };
       const isTurnOver = performance.now() > turnEndMs;
       if (open === null && (write !== null || isTurnOver)) yield { kind: "position", before };
       if (!isTurnOver) continue;
@@ -244,7 +244,7 @@ class WriteMatch {
     const losing = matching.filter(({ sql }) => mayLoseData(sql));
     const first = losing[0] ?? matching[0];
     if (first === undefined) return this;
-    const matches = this.statements.push(...matching);
+    const matches = this.statements.push(...matching.toReversed());
     // The log has one count for all of these statements, and none below two.
     const rows = changes ?? 0;
     const counted = (all: readonly BoundStatement[]) =>

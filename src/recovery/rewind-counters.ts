@@ -3,7 +3,8 @@
  * (docs/decisions/backups.md#what-a-restore-brings-back).
  *
  * A counter only grows until a write drops its table, sets it, or replaces the database. Its
- * highest value is therefore the current one, or the one just before such a write.
+ * highest value is therefore the current one, or the one just before such a write, unless that
+ * write has itself inserted rows first (hidden-ids.ts).
  */
 
 import { rm } from "node:fs/promises";
@@ -17,6 +18,7 @@ import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
 import { describeError, type Operation, OperatorError } from "../model/operator.ts";
 import { foldCase, isOperator, nameAt, tokenize, unquote, wordOf } from "../model/tokenizer.ts";
 import type { LogIndex } from "../raft/entry.ts";
+import { filledAndReset, reachOf } from "./hidden-ids.ts";
 import { restorePast } from "./past-database.ts";
 import type { RestoreTask } from "./restore.ts";
 
@@ -71,9 +73,9 @@ export async function keepCounters(
   if (hasCounters && (await task.flush()) === null)
     doubt("the archive lacks the cluster's latest writes");
   const tables = [...own, ...(current ?? []).map(([table]) => table)];
-  const history = await readHistory(task, index, tables);
+  const history = await readHistory(task, index, tables, triggersIn(path));
   if (!history.hasCounters) return;
-  for (const gap of history.gaps) doubt(gap);
+  for (const why of history.doubts) doubt(why);
   if (current === null && history.isInUse) history.points.push({ kind: "latest" });
   const found = [...(current ?? [])];
   for (const target of history.points)
@@ -110,6 +112,11 @@ function countedTables(path: string): string[] {
   )
     .filter(([, sql]) => tokenize(sql).some((token) => wordOf(sql, token) === "autoincrement"))
     .map(([name]) => name);
+}
+
+function triggersIn(path: string): string[] {
+  const select = "SELECT sql FROM sqlite_schema WHERE type = 'trigger'";
+  return withDatabaseFile(path, {}, (file) => file.prepare<[], string>(select).pluck().all());
 }
 
 /** @returns null if the database has been dropped, or is out of service */
@@ -153,8 +160,8 @@ interface History {
   readonly isInUse: boolean;
   /** Whether any table has had a counter. */
   readonly hasCounters: boolean;
-  /** Describes the entries that could not be read. */
-  readonly gaps: readonly string[];
+  /** Describes the entries that may hide ids. */
+  readonly doubts: readonly string[];
   /** The names that later writes have given to tables, by their folded case. */
   readonly spellings: ReadonlyMap<string, string>;
   /** Returns the names that a table has had, in folded case, beginning with the last. */
@@ -165,17 +172,19 @@ async function readHistory(
   { archive, database }: CounterTask,
   after: LogIndex,
   tables: readonly string[],
+  triggers: string[],
 ): Promise<History> {
   const counted = new Set(tables.map(foldCase));
   const spellings = new Map<string, string>();
-  const gaps: string[] = [];
+  const doubts: string[] = [];
+  const resetting = new Map<LogIndex, string[]>();
   const formerNames = new Map<string, string[]>();
   /** A table of null stands for all of them. */
   const resets: { readonly index: LogIndex; readonly table: string | null }[] = [];
   let [oldest, isInUse]: [LogIndex | null, boolean] = [null, false];
   for await (const event of findWrites(archive, { database, after })) {
     if (event.kind === "gap") {
-      gaps.push(`the archive lacks the entries ${event.first} to ${event.last}`);
+      doubts.push(`the archive lacks the entries ${event.first} to ${event.last}`);
       [oldest, isInUse] = [event.first, true];
     }
     if (event.kind !== "write") continue;
@@ -184,7 +193,7 @@ async function readHistory(
     oldest = index;
     for (const { sql } of event.statements) {
       if (sql === DROPPED_SQL || sql === REPLACED_SQL) resets.push({ index, table: null });
-      if (!/drop|rename|sqlite_sequence|autoincrement/i.test(sql)) continue;
+      if (!/drop|rename|sqlite_sequence|autoincrement|trigger/i.test(sql)) continue;
       const tokens = tokenize(sql);
       const names = tokens.flatMap((token) => nameAt(sql, token) ?? []);
       const noteName = (before: number) => {
@@ -197,6 +206,7 @@ async function readHistory(
       if (names.includes("sqlite_sequence") && names[0] !== "select")
         resets.push({ index, table: null });
       else if (verb === "drop table") resets.push({ index, table: last });
+      else if (verb === "create trigger") triggers.push(sql);
       else if (verb === "create table" && names.includes("autoincrement"))
         counted.add(noteName(tokens.findIndex((token) => isOperator(sql, token, "("))));
       else if (verb === "alter table" && names.slice(-3, -1).join(" ") === "rename to") {
@@ -204,19 +214,31 @@ async function readHistory(
         formerNames.set(last, [...(formerNames.get(last) ?? []), names.at(-4) ?? ""]);
       }
     }
+    if (resets.at(-1)?.index === index)
+      resetting.set(
+        index,
+        event.statements.map(({ sql }) => sql),
+      );
   }
   const namesOf = (table: string) => {
     const names = new Set([foldCase(table)]);
     for (const name of names) for (const former of formerNames.get(name) ?? []) names.add(former);
     return [...names];
   };
+  const isCounted = (table: string) => namesOf(table).some((name) => counted.has(name));
+  const reach = reachOf(triggers, namesOf);
+  for (const [index, write] of resetting)
+    for (const table of filledAndReset(write, reach).filter(isCounted))
+      doubts.push(
+        `write ${index} may have inserted rows into ${table} before it discarded that counter`,
+      );
   // The state before the oldest write is the rewound one.
   const indexes = resets
     .filter(({ index }) => index !== oldest)
-    .filter(({ table }) => table === null || namesOf(table).some((name) => counted.has(name)))
+    .filter(({ table }) => table === null || isCounted(table))
     .map(({ index }) => index - 1);
   const points = [...new Set(indexes)].map((index) => ({ kind: "index", index }) as const);
-  return { points, isInUse, hasCounters: counted.size > 0, gaps, spellings, namesOf };
+  return { points, isInUse, hasCounters: counted.size > 0, doubts, spellings, namesOf };
 }
 
 /** SQLite also uses the counter of a table that is created later, as by a repeated migration. */

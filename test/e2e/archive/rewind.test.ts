@@ -310,6 +310,16 @@ test("a rewind is refused if a gap in the archive may hide ids, unless that is a
   await expectRefusal("gap", index, "the archive lacks the entries");
 });
 
+test("a rewind is refused if one transaction has inserted rows and then dropped their table", async () => {
+  const shop = await createShop("hidden");
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
+  await shop.transaction(async (tx) => {
+    await tx.prepare(NEXT_ID).get();
+    await tx.exec("DROP TABLE bill");
+  });
+  await expectRefusal("hidden", index, "may have inserted rows into bill");
+});
+
 async function expectRefusal(name: string, index: number, reason: string): Promise<void> {
   const rewind = (...flags: string[]) =>
     run("database", "rewind", name, "--index", `${index}`, "--replace", "--yes", ...flags);

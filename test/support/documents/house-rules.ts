@@ -262,6 +262,7 @@ const ARROWS: { readonly [module: string]: Arrows } = {
       "client",
       "server/convert-directory.ts",
       "server/start-checks.ts",
+      "toolkit/migrate/statements.ts",
       "wire/catalog-codec.ts",
       "wire/log-codec.ts",
     ],
