@@ -1,24 +1,14 @@
 /** Tests dates in several formats with Prisma's own client. */
 
 import { describe, expect, test, vi } from "vitest";
-import { DateColumns } from "../../../src/toolkit/adapters/prisma/date-columns.ts";
-import { DateScans } from "../../../src/toolkit/adapters/prisma/date-scans.ts";
 import { executeWithDates } from "../../../src/toolkit/adapters/prisma/dates.ts";
 import { COUPON, cluster, db, VISIT } from "./orm-cluster.ts";
+import { at, iso, newScans, numbers, sent } from "./prisma-date-samples.ts";
 import { prismaClient } from "./tools.ts";
 
-const numbers = (count: number) =>
-  `WITH RECURSIVE n(id) AS (SELECT 1 UNION ALL SELECT id + 1 FROM n WHERE id < ${count})`;
 const ids = (rows: { id: number }[]) => rows.map(({ id }) => id).join("");
 
-async function newScans(format?: "unixepoch-ms"): Promise<DateScans> {
-  const dates = new DateColumns(db, format);
-  await dates.refresh();
-  return new DateScans(dates);
-}
-
 describe("Prisma's dates", () => {
-  const at = (hour: number) => new Date(Date.UTC(2026, 0, 5, hour));
   /** The row with the id N expires at N o'clock. */
   const ROWS = `INSERT INTO Coupon (id, expires) VALUES (1, '2026-01-05T01:00:00.000+00:00'),
     (2, ${at(2).getTime()}), (3, '2026-01-05 03:00:00'), (4, '2026-01-05T04:00:00.000Z'),
@@ -157,7 +147,6 @@ describe("Prisma's dates", () => {
     expect(await prisma.visit.count()).toBe(7);
   });
 
-  const iso = (hour: number) => `'${at(hour).toISOString().replace("Z", "+00:00")}'`;
   const spaced = (hour: number) => `'2026-01-05 0${hour}:00:00'`;
   const ms = (hour: number) => `${+at(hour)}`;
 
@@ -212,9 +201,6 @@ describe("Prisma's dates", () => {
     const sql = "SELECT 1 FROM Coupon c JOIN Visit v ON v.at = c.expires";
     expect(await executeWithDates({ sql, args: [] }, dates, async (sent) => sent)).toBe(sql);
   });
-
-  const sent = async (dates: DateScans, sql: string, ...args: unknown[]) =>
-    executeWithDates({ sql, args }, dates, async (text) => text);
 
   test("leave a join of small tables alone only while they share one format", async () => {
     await db.exec(`${COUPON}; ${VISIT}; ${numbers(500)} INSERT INTO Visit (at) SELECT id FROM n;
@@ -348,7 +334,98 @@ describe("Prisma's dates", () => {
       await expect(visit.createMany({ data })).rejects.toMatchObject({ code: "P2002" });
     }
     const moved = visit.update({ where: { id: 2 }, data: { at: at(1001) } });
-    await expect(moved).rejects.toThrow("several formats");
+    await expect(moved).rejects.toThrow("give a value for couponid in the same write");
+    const move = (couponId: number) =>
+      visit.update({ where: { id: 2 }, data: { at: at(1001), couponId } });
+    for (const couponId of [0, 1])
+      await expect(move(couponId)).rejects.toMatchObject({ code: "P2002" });
+    await move(2);
+    await visit.createMany({
+      data: [
+        { id: -1, at: at(1001) },
+        { id: -2, at: at(1001), couponId: null },
+      ],
+    });
+    await visit.create({ data: { id: -3, at: at(1001) } });
+    expect(await visit.count({ where: { at: at(1001) } })).toBe(6);
+  });
+
+  const MILLISECONDS = `${COUPON}; ${VISIT}; INSERT INTO Visit (id, at, expires)
+    VALUES (1, ${ms(1)}, '2026-06-01'), (2, ${Date.UTC(2999, 0)}, '2026-06-01')`;
+
+  test.each([
+    ["at < datetime('now')"],
+    ["CURRENT_TIMESTAMP > at"],
+    ["at < ?", "2026-06-01"],
+    ["at BETWEEN '2026-01-01' AND '2026-06-01'"],
+    ["at LIKE '2026%'"],
+    ["at < expires"],
+    ["(at, id) < ('2026-06-01', 0)"],
+    ["coalesce(at, 0) < coalesce(NULL, strftime('%Y-%m-%d', 'now'))"],
+    ["at < (SELECT date('now'))"],
+    ["id IN (WITH q AS (SELECT date('now') t) SELECT id FROM Visit, q WHERE at < q.t)"],
+    ["id IN (SELECT id FROM (SELECT id, at due FROM Visit) WHERE due < date('now'))"],
+    ["date(at) = '2026-01-05'"],
+    ["strftime('%Y', coalesce(at, 0)) = '2026'"],
+  ])("refuse to treat milliseconds as text in %s", async (condition, ...args) => {
+    await db.exec(MILLISECONDS);
+    const prisma = await prismaClient(cluster.url);
+    const run = () => prisma.$executeRawUnsafe(`DELETE FROM Visit WHERE ${condition}`, ...args);
+    const { message } = await run().catch((error: Error) => error);
+    expect(message).toContain("stored as milliseconds as text");
+    await db.exec(/UPDATE .*;/.exec(message)?.[0] ?? "no advice");
+    await run();
+    expect(ids(await prisma.visit.findMany())).toBe("2");
+  });
+
+  test("allow raw queries that treat milliseconds as numbers", async () => {
+    await db.exec(MILLISECONDS);
+    const prisma = await prismaClient(cluster.url);
+    for (const condition of [
+      "datetime(at / 1000, 'unixepoch') < datetime('now')",
+      "date(at / 1000, 'auto') = '2026-01-05'",
+      "date(at / 86400000.0 + 2440587.5) = '2026-01-05'",
+      "date('1970-01-01', (at / 1000) || ' seconds') = '2026-01-05'",
+      "at < unixepoch('2026-06-01') * 1000",
+      "at < strftime('%s', '2026-06-01') * 1000",
+      "at < strftime('%s', 'now') || '000'",
+      "at / 1000 < unixepoch(expires)",
+      `at < '${ms(2)}' AND at != '' AND expires > '2026-01-01'`,
+      `(at, expires) < (${ms(2)}, '2026-01-01')`,
+      "iif(typeof(at) = 'text', date(at), date(at / 1000, 'unixepoch')) = '2026-01-05'",
+    ])
+      expect(
+        ids(await prisma.$queryRawUnsafe(`SELECT id FROM Visit WHERE ${condition}`)),
+        condition,
+      ).toBe("1");
+  });
+
+  test("are distinct as instants", async () => {
+    await db.exec(`${COUPON}; INSERT INTO Coupon (id, issued) VALUES (1, ${iso(1)}), (2, ${ms(1)}),
+      (3, ${spaced(1)}), (4, ${east(1)}), (5, ${spaced(2)}), (6, ${ms(2)})`);
+    const { coupon } = await prismaClient(cluster.url);
+    expect(
+      await coupon.findMany({ distinct: ["issued"], select: { id: true, issued: true } }),
+    ).toEqual([
+      { id: 1, issued: at(1) },
+      { id: 5, issued: at(2) },
+    ]);
+  });
+
+  test.each([
+    "INSERT OR IGNORE INTO Visit (at) SELECT issued FROM Coupon",
+    "INSERT OR IGNORE INTO Visit (id, at) SELECT * FROM (SELECT 2, issued FROM Coupon)",
+    "INSERT OR IGNORE INTO Visit SELECT * FROM Coupon",
+    "INSERT OR IGNORE INTO Visit (id, at) VALUES (2, (SELECT issued FROM Coupon))",
+    "UPDATE OR IGNORE Visit SET at = issued FROM Coupon WHERE at IS NULL",
+  ])("are copied to a unique key only in its format by %s", async (sql) => {
+    await db.exec(`${COUPON}; ${VISIT}; INSERT INTO Coupon VALUES (2, ${ms(1)}, ${spaced(1)}, 0);
+      INSERT INTO Visit (id, at) VALUES (1, ${iso(1)}), (3, NULL)`);
+    const prisma = await prismaClient(cluster.url);
+    const { message } = await prisma.$executeRawUnsafe(sql).catch((error: Error) => error);
+    expect(message).toContain("copies dates to a unique key");
+    await db.exec(/UPDATE .*;/.exec(message)?.[0] ?? "no advice");
+    expect(await prisma.$executeRawUnsafe(sql)).toBe(0);
   });
 
   test.each(
@@ -695,24 +772,5 @@ describe("Prisma's dates", () => {
     });
     expect(latest.id).toBe(101);
     expect(ids(await prisma.coupon.findMany({ where: { expires: at(3) } }))).toBe("101");
-  });
-
-  test.each(["<", ">", "="])("still use an index for %s", async (operator) => {
-    await db.exec(
-      `${COUPON}; CREATE INDEX by_date ON Coupon (expires);
-      ${numbers(2000)} INSERT INTO Coupon (expires) SELECT id FROM n`,
-    );
-    const dates = await newScans();
-    const order = operator === "=" ? "" : "ORDER BY Coupon.expires LIMIT 9";
-    const given = {
-      sql: `SELECT * FROM Coupon WHERE Coupon.expires ${operator} ? ${order}`,
-      args: [at(1)],
-    };
-    const plan = await executeWithDates(given, dates, (sql, args) =>
-      db.prepare(`EXPLAIN QUERY PLAN ${sql}`).all([...args]),
-    );
-    const steps = plan.filter(({ parent }) => parent === 0).map(({ detail }) => detail);
-    expect(steps.join()).toMatch(/SEARCH Coupon USING INDEX|MULTI-INDEX OR/);
-    expect(steps.join()).not.toMatch(/SCAN|TEMP B-TREE/);
   });
 });

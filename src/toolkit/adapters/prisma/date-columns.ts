@@ -1,6 +1,5 @@
 /**
- * Finds the date columns of a database. A sample of each decides how dates are written, but never
- * how they are compared.
+ * Finds the date columns of a database. A sample of each decides how dates are written.
  */
 
 import type { Database, QueryResult } from "../../../client/index.ts";
@@ -18,6 +17,8 @@ export interface DateColumn {
   readonly hasRowid: boolean;
   /** Whether the column is in an index, and if so, whether one begins with it. */
   readonly index: "none" | "first" | "later";
+  /** The columns before this one in each index that has all rows. */
+  readonly prefixes: readonly (readonly string[])[];
   /** The columns of each unique key that includes this one. */
   readonly keys: readonly (readonly string[])[];
   /** The table and the name of the column that its foreign key refers to. */
@@ -35,7 +36,7 @@ const CURRENT_TIMESTAMP = " 19";
 /** The rows that are sampled at each end of a table. */
 const SAMPLE_ROWS = 16;
 const SAMPLES_PER_BATCH = 200;
-const REFRESH_MS = 10_000;
+export const REFRESH_MS = 10_000;
 const DEADLINE_MS = 2_000;
 /** Limits the total length of the statements that are remembered as unaffected. */
 const UNAFFECTED_LENGTH_MAX = 1_000_000;
@@ -51,22 +52,28 @@ const COLUMNS = `
     WHERE i."unique" AND k.name = c.name), (
     SELECT json_array(f."table", coalesce(f."to",
       (SELECT p.name FROM pragma_table_info(f."table") p WHERE p.pk = f.seq + 1)))
-    FROM pragma_foreign_key_list(t.name) f WHERE f."from" = c.name)
+    FROM pragma_foreign_key_list(t.name) f WHERE f."from" = c.name), (
+    SELECT json_group_array(json((
+      SELECT json_group_array(name) FROM pragma_index_info(i.name) WHERE seqno < k.seqno)))
+    FROM pragma_index_list(t.name) i, pragma_index_info(i.name) k
+    WHERE NOT i.partial AND k.name = c.name)
   FROM pragma_table_list t, pragma_table_info(t.name) c
   WHERE t.schema = 'main' AND t.type = 'table' AND t.name != '_prisma_migrations'
     AND t.name NOT GLOB 'db_*' AND ${IS_DATE}`;
 
 const VIEWS = "SELECT name, sql FROM sqlite_schema WHERE type = 'view'";
 /** A view has no rowid, and may use an index of its tables. */
-const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, '[]', NULL, ${IS_DATE} FROM pragma_table_info(?1) c`;
+const VIEW_COLUMNS = `SELECT ?1, c.name, c.cid, 1, 1, '[]', NULL, '[]', ${IS_DATE} FROM pragma_table_info(?1) c`;
 
-const ALL_COLUMNS = `SELECT t.name, c.name FROM pragma_table_list t, pragma_table_info(t.name) c
+const ALL_COLUMNS = `SELECT t.name, c.name, c.type LIKE '%text%' OR c.type LIKE '%char%',
+    c.dflt_value IS NULL AND NOT c.pk
+  FROM pragma_table_list t, pragma_table_info(t.name) c
   WHERE t.schema = 'main' AND t.type = 'table'`;
 
-type Found = [string, string, number, number, number | null, string, string | null];
+type Found = [string, string, number, number, number | null, string, string | null, string];
 
 export class DateColumns {
-  /** A sample that all statements must wait for, so that they stay in order, or null. */
+  /** A sample or a scan that all statements must wait for, so that they stay in order, or null. */
   pending: Promise<unknown> | null = null;
   readonly #db: Database;
   /** The application's `timestampFormat`. */
@@ -74,10 +81,14 @@ export class DateColumns {
   /** What a sample has seen or looked for: "table.", and "table.column" for any type. */
   readonly #known = new Set<string>();
   #byTable = new Map<string, DateColumn[]>();
+  /** The columns of any type, by "table.column". */
+  #declared = new Map<string, { readonly isText: boolean; readonly defaultsToNull: boolean }>();
   #views = new Map<string, string>();
   /** The statements that use no date column under the current sample, and their total length. */
   #unaffected = { texts: new Set<string>(), length: 0 };
   #refreshAtMs = 0;
+  /** The sample that `expect` has started, until it ends. */
+  #expected: Promise<unknown> | null = null;
 
   constructor(db: Database, option?: TimestampFormat) {
     this.#db = db;
@@ -112,6 +123,10 @@ export class DateColumns {
     return this.#known.has(`${table}.${name}`);
   }
 
+  declared(table: string, name: string) {
+    return this.#declared.get(`${table}.${name}`);
+  }
+
   /** Follows foreign keys to the column whose stored values this one must repeat. */
   rootOf(column: DateColumn): DateColumn {
     const path = new Set([column]);
@@ -133,7 +148,16 @@ export class DateColumns {
   expect(table: string, name = ""): void {
     if (this.#known.has(`${table}.${name}`)) return;
     this.#known.add(`${table}.${name}`);
-    this.pending ??= this.refresh().then(() => (this.pending = null));
+    this.#expected ??= this.refresh().then(() => (this.#expected = null));
+    this.hold(this.#expected);
+  }
+
+  /** Adds to the pending work. It must not fail. */
+  hold(work: Promise<unknown>): void {
+    const all: Promise<unknown> = Promise.all([this.pending, work]).then(() => {
+      if (this.pending === all) this.pending = null;
+    });
+    this.pending = all;
   }
 
   /** Runs a query outside any transaction. */
@@ -182,13 +206,17 @@ export class DateColumns {
       if (row.at(-1) === 1) columns.push(column);
       this.#known.add(keyOf(column)).add(`${column.table}.`);
     }
-    for (const [table, name] of all)
-      this.#known.add(foldCase(`${table}.${name}`)).add(foldCase(`${table}.`));
+    this.#declared = new Map();
+    for (const [table, name, isText, defaultsToNull] of all) {
+      const key = foldCase(`${table}.${name}`);
+      this.#known.add(key).add(foldCase(`${table}.`));
+      this.#declared.set(key, { isText: isText === 1, defaultsToNull: defaultsToNull === 1 });
+    }
     return columns;
   }
 }
 
-const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
+export const keyOf = ({ table, name }: DateColumn) => `${table}.${name}`;
 
 /** Returns whether the samples have milliseconds or text, or null if they have both or neither. */
 function formatIn(columns: readonly DateColumn[]): TimestampFormat | null {
@@ -199,13 +227,15 @@ function formatIn(columns: readonly DateColumn[]): TimestampFormat | null {
   return own.every((one) => one === "ms") ? "unixepoch-ms" : null;
 }
 
-function toColumn([table, name, position, withoutRowid, inIndex, keys, parent]: Found): DateColumn {
+function toColumn(found: Found): DateColumn {
+  const [table, name, position, withoutRowid, inIndex, keys, parent, prefixes] = found;
   return {
     table: foldCase(table),
     name: foldCase(name),
     position,
     hasRowid: withoutRowid === 0,
     index: inIndex === null ? "none" : inIndex === 0 ? "first" : "later",
+    prefixes: JSON.parse(foldCase(prefixes)),
     keys: JSON.parse(foldCase(keys)),
     parent: parent === null ? null : JSON.parse(foldCase(parent)),
     formats: [],
@@ -231,7 +261,7 @@ export function spelled(date: Date, format: string): BindValue {
 }
 
 /** Reads both ends of the table and of the column's index. Numbers sort before any text. */
-function sampleOf({ table, name, hasRowid, index }: DateColumn): string {
+export function sampleOf({ table, name, hasRowid, index }: DateColumn): string {
   const column = quoteName(name);
   const from = `SELECT ${column} AS value FROM ${quoteName(table)}`;
   const orders = [

@@ -7,7 +7,16 @@ import { types } from "node:util";
 import { DEFAULT_LIMITS } from "../../../model/limits.ts";
 import type { Token } from "../../../model/tokenizer.ts";
 import type { DateColumn, DateColumns } from "./date-columns.ts";
-import { fragment, instant, isPageMixed, type Operand, rangeOf } from "./date-ranges.ts";
+import {
+  entriesOf,
+  fragment,
+  type Indexed,
+  instant,
+  isPageMixed,
+  rangeOf,
+  spellingsOf,
+} from "./date-ranges.ts";
+import type { DateScans } from "./date-scans.ts";
 import {
   BEFORE,
   type ColumnReference,
@@ -17,6 +26,7 @@ import {
 } from "./date-statement.ts";
 import { toValue } from "./values.ts";
 
+type Operand = Pick<ColumnReference, "sql" | "column" | "owner" | "end">;
 /** A replacement for the tokens from the current one up to `end`. */
 type Edit = Fragment & { readonly end: number };
 /** A name, a value, or `coalesce` of those. `instant` is null unless it can be a date. */
@@ -62,17 +72,21 @@ export class DateComparisons {
   #hasRoom = true;
   #isChanged = false;
   readonly #statement: DateStatement;
-  readonly #dates: DateColumns;
+  readonly #scans: DateScans;
   /** The positions of the columns that subqueries select for a comparison with an instant. */
   readonly #selected = new Set<number>();
   readonly #shortcuts: Shortcuts;
+  /** The position of the first RETURNING or upsert. */
+  readonly #writesFrom: number;
   /** The check for each LIMIT whose rows an index sorts, by the position of its number. */
   readonly #pages = new Map<number, Fragment>();
 
-  constructor(statement: DateStatement, dates: DateColumns, shortcuts: Shortcuts) {
+  constructor(statement: DateStatement, scans: DateScans, shortcuts: Shortcuts) {
     this.#statement = statement;
-    this.#dates = dates;
+    this.#scans = scans;
     this.#shortcuts = shortcuts;
+    const from = statement.words.findIndex((word) => word === "returning" || word === "do");
+    this.#writesFrom = from < 0 ? Infinity : from;
   }
 
   get sortsByIndex(): boolean {
@@ -133,7 +147,7 @@ export class DateComparisons {
     if (found === null) return null;
     if (this.#selected.has(at) || (this.#isKey(found) && !this.#sortsPage(at, found)))
       return { sql: instant(found.sql), args: [], end: found.end };
-    return this.#columnWithDates(found);
+    return this.#columnWithDates(at, found);
   }
 
   /** Whether a date is a key of ORDER BY or GROUP BY, where the query allows an expression. */
@@ -167,7 +181,7 @@ export class DateComparisons {
       return false;
     const rows = this.#render(select + 1, at - 2);
     const end = { sql: "?", args: [count + offset] };
-    const isMixed = isPageMixed(key, rows, end, this.#word(key.end) === "desc");
+    const isMixed = isPageMixed(this.#indexed(key), rows, end, this.#word(key.end) === "desc");
     // SQLite evaluates a limit once, and fails if it is not a number.
     this.#pages.set(limit + 1, fragment`iif(${isMixed}, 'mixed', ${{ sql: "?", args: [count] }})`);
     this.handled.add(key.end - 1);
@@ -191,14 +205,62 @@ export class DateComparisons {
   }
 
   /** `column < ?`, `column IN (?, ?)` or `column BETWEEN ? AND ?` */
-  #columnWithDates(found: ColumnReference): Edit | null {
-    const test = this.#test(found.end);
+  #columnWithDates(at: number, found: ColumnReference): Edit | null {
+    const test = this.#alternatives(at, found) ?? this.#test(found.end);
     return test && { ...this.#compare(found, test), end: test.end };
   }
 
+  /** Parses `column = ? OR column = ?` as a list, which is how SQLite finds an index for it. */
+  #alternatives(at: number, { sql, end: first }: ColumnReference): Edit | null {
+    if (!/^(?:\(|where|or)$/.test(this.#word(at - 1))) return null;
+    const args: bigint[] = [];
+    let end = at;
+    for (let operator = first; this.#word(operator) === "="; ) {
+      const date = this.#date(operator + 1);
+      if (date === null || !/^(?:or|order|limit|\)|)$/.test(this.#word(operator + 2))) break;
+      args.push(BigInt(date));
+      end = operator + 2;
+      const next = this.#word(end) === "or" ? this.#statement.reference(end + 1) : null;
+      if (next?.sql !== sql) break;
+      operator = next.end;
+    }
+    return args.length > 1 ? { sql: `in (${args.map(() => "?")})`, args, end } : null;
+  }
+
   #compare(operand: Operand, test: Fragment): Fragment {
-    if (this.#hasRoom) return comparison(operand, test, test.args.map(Number), this.#dates);
-    return { sql: `${instant(operand.sql)} ${test.sql}`, args: test.args };
+    if (!this.#hasRoom) return { sql: `${instant(operand.sql)} ${test.sql}`, args: test.args };
+    const exact = exactComparison(operand, test, this.#scans.dates);
+    if (operand.column?.index === "none" || /^(?:not|<>|!=)/.test(test.sql)) return exact;
+    const date = this.#indexed(operand);
+    const instants = (test.args as bigint[]).toSorted((one, other) => Number(one - other));
+    const list = { sql: 'SELECT value AS "balsa ms" FROM json_each(?)', args: [`[${instants}]`] };
+    const low = test.sql[0] === "<" ? null : { sql: "?", args: instants.slice(0, 1) };
+    const high = test.sql[0] === ">" ? null : { sql: "?", args: instants.slice(-1) };
+    const isList = /^(?:=|in)/.test(test.sql);
+    return allOf([
+      isList ? oneOf(operand, date, list, low, high) : rangeOf(date, low, high),
+      exact,
+    ]);
+  }
+
+  /** Finds the part of an index that the statement confines a date to. */
+  #indexed({ sql, column, owner, end }: Operand): Indexed {
+    if (column === undefined) return { sql, entries: null, hasOffsets: true };
+    const hasOffsets = this.#scans.hasOffsets(column);
+    // SQLite runs a seek once, so it would miss the rows that the statement writes later.
+    if (end > this.#writesFrom) return { sql, entries: null, hasOffsets: true };
+    if (column.index === "first") return { sql, entries: entriesOf(column, []), hasOffsets };
+    const statement = this.#statement;
+    const isUsed = ([first]: readonly string[]) =>
+      statement.clauses.some((clause, at) => clause !== "select" && statement.name(at) === first);
+    // If no index can serve the date, each row is read anyway.
+    if (column.prefixes.length > 0 && !column.prefixes.some(isUsed))
+      return { sql, entries: null, hasOffsets: true };
+    const fixed = statement.fixedAround(end - 1, sql.slice(0, sql.lastIndexOf(".") + 1));
+    const prefix = column.prefixes.find((names) => names.every((name) => fixed.has(name)));
+    const conditions =
+      owner === null ? undefined : prefix?.flatMap((name) => fixed.get(name) ?? []);
+    return { sql, entries: conditions ? entriesOf(column, conditions) : null, hasOffsets };
   }
 
   /** Parses a comparison with dates from its operator on, and converts them to milliseconds. */
@@ -242,7 +304,10 @@ export class DateComparisons {
   #range(operand: Operand, operator: string, ms: Fragment): Fragment | null {
     if (!this.#hasRoom || (operand.column?.index ?? "none") === "none") return null;
     if (!/^(?:[<>=]=?)$/.test(operator)) return null;
-    return rangeOf(operand, operator[0] === "<" ? null : ms, operator[0] === ">" ? null : ms);
+    const date = this.#indexed(operand);
+    if (operator[0] === "=")
+      return oneOf(operand, date, fragment`SELECT ${ms} AS "balsa ms"`, ms, ms);
+    return rangeOf(date, operator[0] === "<" ? null : ms, operator[0] === ">" ? null : ms);
   }
 
   /** `a < b` or `a BETWEEN b AND c`, each an expression or a row of them such as `(at, id)`. */
@@ -275,10 +340,14 @@ export class DateComparisons {
       sql: `${left.sql} ${operator} ${right.map(({ sql }) => sql).join(" AND ")}`,
       args: [left, ...right].flatMap(({ args }) => args),
     };
-    const [head, ...others] = rows.map(([item]) => item) as [Expression, ...Expression[]];
-    const ranges = (converts[0] && verb === first.end ? others : []).flatMap((other, place) => {
-      const sign = isBetween ? (place === 0 ? ">=" : "<=") : this.#word(verb);
-      return [this.#bound(head, sign, other), this.#bound(other, SWAPPED.get(sign) ?? "", head)];
+    const ranges = converts.flatMap((isConverted, place) => {
+      // Only equal rows are also ordered by their later items.
+      if (!isConverted || verb !== first.end || (place > 0 && this.#word(verb) !== "=")) return [];
+      const [head, ...others] = rows.map((row) => row[place]) as [Expression, ...Expression[]];
+      return others.flatMap((other, side) => {
+        const sign = isBetween ? (side === 0 ? ">=" : "<=") : this.#word(verb);
+        return [this.#bound(head, sign, other), this.#bound(other, SWAPPED.get(sign) ?? "", head)];
+      });
     });
     return { ...allOf([...ranges, exact]), end: last.end };
   }
@@ -287,7 +356,8 @@ export class DateComparisons {
   #bound(one: Expression, operator: string, other: Expression): Fragment | null {
     const isColumn = this.#word(one.start + 1) !== "(";
     if (!isColumn || other.columns.length > 0 || other.instant === null) return null;
-    return this.#range({ sql: one.sql, column: one.columns[0] }, operator, other.instant);
+    const found = this.#statement.reference(one.start);
+    return found && this.#range(found, operator, other.instant);
   }
 
   /** Converts dates, unless columns need an index to meet. Null if they are no dates. */
@@ -401,25 +471,18 @@ function allOf(conditions: readonly (Fragment | null)[]): Fragment {
   };
 }
 
-/**
- * @param test what follows the column, such as `< ?`
- * @param instants the milliseconds that it compares with
- */
-export function comparison(
-  operand: Operand,
-  test: Fragment,
-  instants: readonly number[],
-  dates: DateColumns,
+/** Returns a condition that seeks each of some instants, or else the range from `low` to `high`. */
+function oneOf(
+  { owner }: Operand,
+  date: Indexed,
+  instants: Fragment,
+  low: Fragment | null,
+  high: Fragment | null,
 ): Fragment {
-  const { column } = operand;
-  const exact = exactComparison(operand, test, dates);
-  if (column?.index === "none" || /^(?:not|<>|!=)/.test(test.sql)) return exact;
-  const bound = (pick: typeof Math.min) => ({
-    sql: "?",
-    args: [BigInt(instants.reduce((one, other) => pick(one, other)))],
-  });
-  const low = test.sql[0] === "<" ? null : bound(Math.min);
-  return allOf([rangeOf(operand, low, test.sql[0] === ">" ? null : bound(Math.max)), exact]);
+  // Without an owner, the rows may not all be the table's. With offsets, the seeks would overlap.
+  if (owner === null || date.entries === null || date.hasOffsets)
+    return rangeOf({ ...date, entries: null }, low, high);
+  return fragment`${date.sql} IN (${spellingsOf(date, instants)})`;
 }
 
 /** Outside a date column, text that is no date, such as a month, meets the date unconverted. */

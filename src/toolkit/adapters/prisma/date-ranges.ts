@@ -1,17 +1,33 @@
-/** SQL that lets an index serve dates, and that is exact whatever formats the column holds. */
+/**
+ * SQL that lets an index serve dates. Text in UTC sorts by its day, then by the character after the
+ * day, and then by its time, so an instant is in one of three places: among the numbers, the text
+ * with a space, or the text with a "T". Text with an offset is up to `MARGIN_MS` away from those.
+ */
 
 import { quoteName } from "../../../model/tokenizer.ts";
 import { type DateColumn, formatOf, IRREGULAR } from "./date-columns.ts";
-import type { ColumnReference, Fragment } from "./date-statement.ts";
+import type { Fragment } from "./date-statement.ts";
 
-export type Operand = Pick<ColumnReference, "sql" | "column">;
+/** A date in a statement, and what is known about its index. */
+export interface Indexed {
+  readonly sql: string;
+  /** A table from `entriesOf` with each value that matters, or null if no seek finds them. */
+  readonly entries: Fragment | null;
+  /** Whether its column is known to have text with an offset from UTC. */
+  readonly hasOffsets: boolean;
+}
 
 /** Greater than any date in milliseconds, and less than any text. */
 const NUMBER_MAX = 9e18;
 /** More than any offset from UTC. */
 const MARGIN_MS = 15 * 3_600_000;
+/** The most index entries that are read only because one of them could have an offset. */
+const MARGIN_ENTRIES = 64;
 /** The text of a year beyond these does not sort with the others. */
 const [FIRST_MS, LAST_MS] = [Date.parse("0000-01-01"), Date.parse("9999-12-31T23:59:59Z")];
+
+/** These names cannot hide any name of the statement around them. */
+const [DATE, MS, LOW, HIGH] = ['"balsa date"', '"balsa ms"', '"balsa low"', '"balsa high"'];
 
 /** Joins pieces of SQL, and their parameters. */
 export function fragment(
@@ -30,70 +46,108 @@ export function instant(column: string): string {
   return `iif(typeof(${column}) = 'text', coalesce(round(unixepoch(${column}, 'subsec') * 1000), ${column}), ${column})`;
 }
 
-/**
- * A text that sorts before or after each spelling of an instant. Within a day, a space sorts before
- * "T", so the lower bound is a whole day.
- */
-function textBound(side: "low" | "high", ms: Fragment | string): Fragment {
-  const [format, sign] = side === "low" ? ["%Y-%m-%d", "-"] : ["%Y-%m-%dT%H:%M:%S~", "+"];
-  return fragment`strftime('${format}', max(min(${ms} ${sign} ${MARGIN_MS}, ${LAST_MS}), ${FIRST_MS}) / 1000.0, 'unixepoch')`;
+/** A table of a column's values. The conditions must fix the columns before it in an index. */
+export function entriesOf({ name, table }: DateColumn, conditions: readonly Fragment[]): Fragment {
+  const where = conditions.reduce((all, one) => fragment`${all} AND ${one}`, fragment`1`);
+  return fragment`(SELECT ${quoteName(name)} AS ${DATE} FROM ${quoteName(table)} WHERE ${where})`;
 }
 
+/** The second of an instant, as text with a "T". */
+function textOf(ms: Fragment | string): Fragment {
+  return fragment`strftime('%Y-%m-%dT%H:%M:%S', max(min(${ms}, ${LAST_MS}), ${FIRST_MS}) / 1000.0, 'unixepoch')`;
+}
+
+/** The first and last text of the seconds LOW and HIGH. A day or a minute omits trailing zeros. */
+const WITH_T = { low: `rtrim(${LOW}, '0:')`, high: `${HIGH} || '~'` };
+const WITH_SPACE = {
+  low: `rtrim(replace(${LOW}, 'T', ' '), '0: ')`,
+  high: `replace(${HIGH}, 'T', ' ') || '~'`,
+};
+const [LAST_SPACE, FIRST_T] = [`substr(${LOW}, 1, 10) || '!'`, `substr(${HIGH}, 1, 10) || 'T'`];
+/** The text of one day that is later than LOW but sorts before it, and the reverse for HIGH. */
+const [LATER, EARLIER] = [`${WITH_SPACE.low} AND ${LAST_SPACE}`, `${FIRST_T} AND ${WITH_T.high}`];
+
 /**
- * A condition that an index can serve, and that includes each spelling of the dates between the
- * bounds, which are milliseconds. SQLite sorts numbers before text.
+ * Adds LOW and HIGH to a query that selects MS: the seconds between which its text is stored. They
+ * allow for an offset if the column is known to have one, or if that adds few entries.
  */
-export function rangeOf(
-  { sql: name, column }: Operand,
-  low: Fragment | null,
-  high: Fragment | null,
-): Fragment {
-  const first = low === null ? "''" : textBound("low", low);
-  const last = high === null ? "'~'" : textBound("high", high);
-  if (column?.index === "first") {
-    // A single range lets the index sort too. It includes the other type only if that has a match.
-    const find = `SELECT "balsa date" FROM ${valuesOf(column)} WHERE "balsa date" BETWEEN`;
-    if (low !== null && high === null)
-      return fragment`${name} >= coalesce((${find} ${low} AND ${NUMBER_MAX} ORDER BY 1 LIMIT 1), ${first})`;
-    if (low === null && high !== null)
-      return fragment`${name} <= coalesce((${find} '' AND ${last} ORDER BY 1 DESC LIMIT 1), ${high})`;
+function withBounds({ entries, hasOffsets }: Omit<Indexed, "sql">, instants: Fragment): Fragment {
+  const around = fragment`substr(${textOf(`${MS} - ${MARGIN_MS}`)}, 1, 10) AND ${textOf(`${MS} + ${MARGIN_MS}`)} || '~'`;
+  const margin =
+    hasOffsets || entries === null
+      ? Number(hasOffsets) * MARGIN_MS
+      : fragment`coalesce((SELECT 0 FROM ${entries} WHERE ${DATE} BETWEEN ${around}
+          LIMIT 1 OFFSET ${MARGIN_ENTRIES}), ${MARGIN_MS})`;
+  // An OFFSET stops SQLite from copying a subquery's expressions to each of their uses.
+  return fragment`(SELECT *, ${textOf(`${MS} - "balsa margin"`)} AS ${LOW}, ${textOf(`${MS} + "balsa margin"`)} AS ${HIGH}
+    FROM (SELECT *, ${margin} AS "balsa margin" FROM (${instants}) LIMIT -1 OFFSET 0) LIMIT -1 OFFSET 0)`;
+}
+
+/** A condition that an index can serve, and that includes the dates between two milliseconds. */
+export function rangeOf(date: Indexed, low: Fragment | null, high: Fragment | null): Fragment {
+  const { sql: name, entries } = date;
+  const from = (ms: Fragment, value: Fragment | string) =>
+    fragment`(SELECT ${value} FROM ${withBounds(date, fragment`SELECT ${ms} AS ${MS}`)})`;
+  if (entries === null) {
+    const either = (low ?? high) as Fragment;
+    const between = (first: string, last: string) =>
+      fragment`${name} BETWEEN ${from(low ?? either, first)} AND ${from(high ?? either, last)}`;
+    return fragment`(${name} BETWEEN ${low ?? -NUMBER_MAX} AND ${high ?? NUMBER_MAX}
+      OR ${between(low ? WITH_SPACE.low : "''", high ? WITH_SPACE.high : LAST_SPACE)}
+      OR ${between(low ? WITH_T.low : FIRST_T, high ? WITH_T.high : "'~'")})`;
   }
-  return fragment`(${name} BETWEEN ${low ?? -NUMBER_MAX} AND ${high ?? NUMBER_MAX} OR ${name} BETWEEN ${first} AND ${last})`;
+  // A single range lets the index sort too. It reaches another format only if that has a match.
+  const seek = (range: string, order: string) =>
+    fragment`(SELECT ${DATE} FROM ${entries} WHERE ${DATE} BETWEEN ${range} ORDER BY 1 ${order} LIMIT 1)`;
+  const first = fragment`coalesce(${seek(`${MS} AND ${NUMBER_MAX}`, "ASC")}, ${seek(LATER, "ASC")}, ${WITH_T.low})`;
+  const last = fragment`coalesce(${seek(EARLIER, "DESC")}, ${seek(`'' AND ${WITH_SPACE.high}`, "DESC")}, ${MS})`;
+  const above = low === null ? 1 : fragment`${name} >= ${from(low, first)}`;
+  const below = high === null ? 1 : fragment`${name} <= ${from(high, last)}`;
+  return fragment`(${above} AND ${below})`;
 }
 
-/** A table of one column, whose name cannot hide any name of the statement around it. */
-function valuesOf({ name, table }: DateColumn): string {
-  return `(SELECT ${quoteName(name)} AS "balsa date" FROM ${quoteName(table)})`;
+/**
+ * A query for the values that may spell some instants, including the instants themselves.
+ * @param instants a query with the column "balsa ms"
+ */
+export function spellingsOf(date: Omit<Indexed, "sql">, instants: Fragment): Fragment {
+  const texts = ({ low, high }: typeof WITH_T) =>
+    fragment`SELECT ${DATE} FROM "balsa bounds" CROSS JOIN ${date.entries ?? ""} WHERE ${DATE} BETWEEN ${low} AND ${high}`;
+  return fragment`WITH "balsa bounds" AS MATERIALIZED ${withBounds(date, instants)}
+    SELECT ${MS} FROM "balsa bounds" UNION ALL ${texts(WITH_T)} UNION ALL ${texts(WITH_SPACE)}`;
 }
 
 /**
  * A condition that is true if sorting by stored values may give another page than sorting by
- * instants. It reads the page, the text within an offset's reach of it, and the index's other end.
+ * instants. It reads the page, the text that follows within the bounds of its last row, and one
+ * entry for each other place of a date.
  *
  * @param rows the query after its SELECT, and before its ORDER BY
  * @param count the rows up to the end of the page
  */
 export function isPageMixed(
-  { sql: name, column }: Operand,
+  date: Indexed,
   rows: Fragment,
   count: Fragment,
   isDescending: boolean,
 ): Fragment {
-  const date = '"balsa date"';
-  const [order, reverse, worst, beyond] = isDescending
-    ? ["DESC", "ASC", "min", "<"]
-    : ["ASC", "DESC", "max", ">"];
-  const edge = textBound(isDescending ? "low" : "high", `${worst}(${instant(date)})`);
-  const all = column?.index === "first" ? valuesOf(column) : '"balsa rows"';
-  const format = formatOf(date);
-  return fragment`(WITH "balsa rows" AS NOT MATERIALIZED (SELECT ${date} FROM (SELECT ${name} AS ${date}, ${rows})),
-    "balsa page" AS MATERIALIZED (SELECT min(${format}) AS format, ${edge} AS edge FROM (
-      SELECT * FROM "balsa rows" WHERE ${date} NOT NULL ORDER BY 1 ${order} LIMIT ${count}))
+  const [order, reverse, worst, beyond, side, elsewhere] = isDescending
+    ? (["DESC", "ASC", "min", "<", "low", LATER] as const)
+    : (["ASC", "DESC", "max", ">", "high", EARLIER] as const);
+  const all = date.entries ?? '"balsa rows"';
+  const format = formatOf(DATE);
+  const page = fragment`SELECT min(${format}) AS format, ${worst}(${instant(DATE)}) AS ${MS} FROM (
+    SELECT * FROM "balsa rows" WHERE ${DATE} NOT NULL ORDER BY 1 ${order} LIMIT ${count})`;
+  const edge = `iif(format GLOB 'T*', ${WITH_T[side]}, ${WITH_SPACE[side]})`;
+  return fragment`(WITH "balsa rows" AS NOT MATERIALIZED (SELECT ${DATE} FROM (SELECT ${date.sql} AS ${DATE}, ${rows}))
     SELECT CASE WHEN format IS NULL THEN 0 WHEN format = '${IRREGULAR}' THEN 1
-      WHEN (format = 'ms') = (SELECT typeof(${date}) = 'text' FROM ${all}
-        WHERE ${date} NOT NULL ORDER BY ${date} ${reverse} LIMIT 1) THEN 1
-      WHEN format != 'ms' THEN (SELECT ${format} != format FROM "balsa rows"
-        WHERE ${date} NOT NULL AND (${format} != format OR ${date} ${beyond} edge)
-        ORDER BY ${date} ${order} LIMIT 1) END
-    FROM "balsa page")`;
+      WHEN (format = 'ms') = (SELECT typeof(${DATE}) = 'text' FROM ${all}
+        WHERE ${DATE} NOT NULL ORDER BY ${DATE} ${reverse} LIMIT 1) THEN 1
+      WHEN format = 'ms' THEN 0
+      WHEN (format GLOB 'T*') = ${Number(isDescending)}
+        AND EXISTS (SELECT 1 FROM ${all} WHERE ${DATE} BETWEEN ${elsewhere}) THEN 1
+      ELSE (SELECT ${format} != format FROM "balsa rows"
+        WHERE ${DATE} NOT NULL AND (${format} != format OR ${DATE} ${beyond} ${edge})
+        ORDER BY ${DATE} ${order} LIMIT 1) END
+    FROM ${withBounds(date, page)})`;
 }

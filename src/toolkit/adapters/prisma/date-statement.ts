@@ -1,5 +1,6 @@
 /** Parses a statement far enough to find the date column that each name or parameter refers to. */
 
+import { types } from "node:util";
 import { nameAt, quoteName, type Token, tokenize, wordOf } from "../../../model/tokenizer.ts";
 import type { DateColumn, DateColumns } from "./date-columns.ts";
 
@@ -45,6 +46,11 @@ const AFTER_TABLE = words(
   "join left right full inner cross natural on using indexed not where group having window order limit union intersect except",
 );
 const AFTER_SORT_KEY = words("asc desc nulls limit , ) ; ");
+const ENDS_CONDITION = words(
+  "select group having window order limit returning on union intersect except ) ; ",
+);
+const FIXES = /^(?:= (?:\?|\d+|'[^']*')|is null|in \( [?\d, ]+ \))$/;
+const ROW_OF_VALUES = /^= \( [?\d, ]+ \)$/;
 const UNKNOWN = { owner: null, column: undefined };
 
 export function words(text: string): ReadonlySet<string> {
@@ -217,6 +223,73 @@ export class DateStatement {
     );
   }
 
+  /**
+   * Returns the conditions `name = value` and `name IN (values)` that a row must meet for the token
+   * to matter, by their names. They are those of its WHERE whose columns have this qualifier.
+   */
+  fixedAround(at: number, qualifier: string): Map<string, Fragment> {
+    const fixed = new Map<string, Fragment>();
+    const add = (column: number, operator: string, start: number, end: number) => {
+      const last = this.#lastPart(column);
+      if (this.sql.slice(this.tokens[column]?.start, this.tokens[last]?.start) !== qualifier)
+        return;
+      const [name, test] = [this.name(last) ?? "", `${operator} ${this.#shape(start, end)}`];
+      if (!FIXES.test(test)) return;
+      const places = this.words.slice(start, end).map((_, one) => start + one);
+      const args = places.filter((one) => this.values.has(one)).map((one) => this.values.get(one));
+      if (!args.some(types.isDate)) fixed.set(name, { sql: `${quoteName(name)} ${test}`, args });
+    };
+    const visit = (start: number) => {
+      let [branch, isCase]: [number[], boolean] = [[start], false];
+      let end = start;
+      for (; !ENDS_CONDITION.has(this.word(end)); end += 1) {
+        const word = this.word(end);
+        if (word === "(") end = this.closing(end);
+        else if (word === "and") branch.push(end + 1);
+        else if (word === "or" && end > at) break;
+        else if (word === "or") branch = [end + 1];
+        isCase ||= word === "case";
+      }
+      const isAlternative = this.word(end) === "or" || branch[0] !== start;
+      if (isCase || (isAlternative && (at < start || at > end))) return;
+      for (const [place, first] of branch.entries()) {
+        const last = (branch[place + 1] ?? end + 1) - 2;
+        if (this.word(first) === "(" && this.closing(first) === last) visit(first + 1);
+        const text = this.words.slice(first, last + 1);
+        const sign = first + text.findIndex((word) => /^(?:=|is|in)$/.test(word));
+        if (this.word(first) !== "(") {
+          if (sign === this.#lastPart(first) + 1) add(first, this.word(sign), sign + 1, last + 1);
+        } else if (
+          sign === this.closing(first) + 1 &&
+          ROW_OF_VALUES.test(this.#shape(sign, last + 1))
+        )
+          // `(a, b) = (?, ?)`
+          for (let [name, value] = [first + 1, sign + 2]; value < last; value += 2) {
+            const next = this.#lastPart(name) + 1;
+            if (!/^[,)]$/.test(this.word(next))) break;
+            add(name, "=", value, value + 1);
+            name = next + 1;
+          }
+      }
+    };
+    const isWhere = (word: string, one: number) =>
+      word === "where" &&
+      one < at &&
+      this.#scopes[one] === this.#scopes[at] &&
+      this.word(one - 1) !== "(";
+    const where = this.words.findIndex(isWhere);
+    if (where >= 0) visit(where + 1);
+    return fixed;
+  }
+
+  /** Returns the text of some tokens, with each parameter as "?". */
+  #shape(start: number, end: number): string {
+    return this.words
+      .slice(start, end)
+      .map((word) => (word[0] === "?" ? "?" : word))
+      .join(" ");
+  }
+
   /** Returns the tables that a `*` selects, with null for a subquery or a table of WITH. */
   tablesOf(star: number): (string | null)[] {
     const qualifier = this.word(star - 1) === "." && this.name(star - 2);
@@ -238,21 +311,38 @@ export class DateStatement {
     return columns;
   }
 
-  /** Returns the values of the other plain parameters in a row of VALUES, by their columns. */
-  rowAround(at: number): Map<string, unknown> {
+  /**
+   * Returns the values of the other plain parameters in a SET clause or a row of VALUES, by their
+   * columns. It has null for each of `names` that the row leaves NULL by omitting it.
+   */
+  rowAround(at: number, names: readonly string[]): Map<string, unknown> {
     const row = new Map<string, unknown>();
+    if (this.#written?.isInsert === false && this.isAssignment(at - 2))
+      for (const [one, value] of this.values)
+        if (
+          one !== at &&
+          this.isAssignment(one - 2) &&
+          /^(?:,|where|returning|)$/.test(this.word(one + 1))
+        )
+          row.set(this.name(one - 2) ?? "", value);
     if (!this.#written?.isInsert || this.#depths[at] !== 2 || this.#scopes[at] !== -1) return row;
     const list = this.#written.end;
     let start = at;
     while (this.#depths[start - 1] !== 1) start -= 1;
     if (this.word(list) !== "(" || !/^(?:values|,)$/.test(this.word(start - 1))) return row;
     if (this.clauses[start - 1] !== "") return row;
+    const listed = this.words
+      .slice(list, this.closing(list))
+      .map((_, one) => this.name(list + one));
+    for (const name of names)
+      if (!listed.includes(name) && this.#dates.declared(this.#written.table, name)?.defaultsToNull)
+        row.set(name, null);
     for (let [one, place] = [start, 0]; (this.#depths[one] ?? 1) > 1; one += 1) {
       if (this.#depths[one] !== 2) continue;
       if (this.word(one) === ",") place += 1;
       const isPlain = /^[(,]$/.test(this.word(one - 1)) && /^[),]$/.test(this.word(one + 1));
-      if (isPlain && one !== at && this.values.has(one))
-        row.set(this.name(list + 1 + 2 * place) ?? "", this.values.get(one));
+      if (isPlain && one !== at && (this.values.has(one) || this.word(one) === "null"))
+        row.set(this.name(list + 1 + 2 * place) ?? "", this.values.get(one) ?? null);
     }
     return row;
   }

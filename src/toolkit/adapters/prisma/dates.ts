@@ -6,7 +6,6 @@
 import { types } from "node:util";
 import { BalsaError, SqlError } from "../../../model/errors.ts";
 import { routeOf } from "../../../model/statement-route.ts";
-import { quoteName } from "../../../model/tokenizer.ts";
 import type { BindValue } from "../../../model/value.ts";
 import {
   type DateColumn,
@@ -15,8 +14,9 @@ import {
   IRREGULAR,
   spelled,
 } from "./date-columns.ts";
-import { comparison, DateComparisons, type Shortcuts } from "./date-comparisons.ts";
-import { fragment, instant } from "./date-ranges.ts";
+import { DateComparisons, type Shortcuts } from "./date-comparisons.ts";
+import { severalFormats } from "./date-conversion.ts";
+import { keysToLookUp, storedKeys } from "./date-keys.ts";
 import type { DateScans } from "./date-scans.ts";
 import { DateStatement, type Fragment } from "./date-statement.ts";
 import { type DateTarget, targetsOf } from "./date-targets.ts";
@@ -31,14 +31,17 @@ const TWO_USES =
 const MEETS_SEVERAL =
   "a Date in this query meets dates that are stored in several formats: " +
   "compare it directly with a column";
-const KEY_HAS_SEVERAL =
-  "a unique key holds this Date in several formats: write each of the key's columns in an INSERT";
+const NEEDS_TEXT =
+  "this query, or a view that it reads, treats dates that are stored as milliseconds as text: " +
+  "compare the column with a Date or a number, use datetime(column / 1000, 'unixepoch')";
+const COPIES_SEVERAL =
+  "this statement copies dates to a unique key, which would not recognize an instant in another " +
+  "format: read the dates and write each as a Date";
 const DEPENDS_ON_SEVERAL =
   "this query, or a view that it reads, depends on dates that are stored in several formats: " +
   "compare the column itself with a Date, sort by its own name";
 
 type Formats = ReadonlyMap<DateColumn, readonly string[]>;
-type Plan = ReturnType<typeof plan>;
 
 /** @param given each Date in its `args` must be a separate object */
 export async function executeWithDates<T>(
@@ -52,16 +55,16 @@ export async function executeWithDates<T>(
     executeWithDates(given, scans, execute, { ...shortcuts, ...change });
   while (dates.pending !== null || scans.pending !== null) await (dates.pending ?? scans.pending);
   const isRead = routeOf(given.sql) === "read";
-  let planned = plan(given, dates, {
+  let planned = plan(given, scans, {
     ...shortcuts,
     sortsByIndex: shortcuts.sortsByIndex && isRead,
   });
+  const keys = keysToLookUp(planned.statement, planned.targets, scans);
   if (dates.pending !== null) return await retry({});
   const { joins, targets, uses } = planned;
   const met = [...targets.values()].flatMap((one) => (one.kind === "meet" ? one.columns : []));
   const needed = [...joins.flat(), ...met];
   let [formats, stored]: [Formats, ReadonlyMap<unknown, unknown>] = [new Map(), new Map()];
-  const keys = keysToLookUp(planned, dates);
   if (needed.length > 0 || keys.size > 0 || (!isRead && uses.length > 0)) {
     const work = Promise.all([
       formatsOf(needed, isRead ? [] : uses, scans),
@@ -70,7 +73,7 @@ export async function executeWithDates<T>(
     if (!isRead) scans.hold(work);
     [formats, stored] = await work;
     if (joins.some((columns) => sharedFormat(columns, formats) === IRREGULAR))
-      planned = plan(given, dates, { sortsByIndex: planned.sortsByIndex, keepsJoins: false });
+      planned = plan(given, scans, { sortsByIndex: planned.sortsByIndex, keepsJoins: false });
     if (!isRead) checkUses(uses, formats);
   }
   const values = planned.query.args.map(
@@ -79,6 +82,9 @@ export async function executeWithDates<T>(
   let result: T;
   try {
     scans.note(given.sql);
+    for (const target of targets.values())
+      if (target.kind === "write")
+        scans.noteFormat(target.column, FORMAT_NAMES[dates.formatFor(target.column)]);
     result = await execute(planned.query.sql, values);
   } catch (error) {
     const isMismatch = error instanceof SqlError && error.code === "SQLITE_MISMATCH";
@@ -111,7 +117,8 @@ function bound(
   return spelled(value as Date, format);
 }
 
-function plan(given: Fragment, dates: DateColumns, shortcuts: Shortcuts) {
+function plan(given: Fragment, scans: DateScans, shortcuts: Shortcuts) {
+  const { dates } = scans;
   const noTargets = new Map<unknown, DateTarget>();
   const none = {
     query: given,
@@ -129,7 +136,7 @@ function plan(given: Fragment, dates: DateColumns, shortcuts: Shortcuts) {
   if (/^(?:create|alter|drop|pragma)$/.test(verb ?? "") && !isCopy) return none;
   const isEditable = statement.isUnderstood && !isCopy;
   const mayChange = isEditable && (hasDate || CANDIDATE.test(given.sql));
-  const comparisons = new DateComparisons(statement, dates, shortcuts);
+  const comparisons = new DateComparisons(statement, scans, shortcuts);
   const query = (mayChange && comparisons.rewrite()) || given;
   const sent = new Set<unknown>(query.args.filter(types.isDate));
   const all = isEditable && sent.size > 0 ? targetsOf(statement) : noTargets;
@@ -146,7 +153,10 @@ async function formatsOf(
   uses: readonly StoredUse[],
   scans: DateScans,
 ): Promise<Formats> {
-  const exact = new Set([...columns, ...columnsOf(uses.filter(({ isParsed }) => !isParsed))]);
+  const exact = new Set([
+    ...columns,
+    ...columnsOf(uses.filter(({ kind }) => kind === "compare" || kind === "copy")),
+  ]);
   const read = async (one: DateColumn) => [one, await scans.formats(one, !exact.has(one))] as const;
   return new Map(await Promise.all([...new Set([...exact, ...columnsOf(uses)])].map(read)));
 }
@@ -155,91 +165,24 @@ const columnsOf = (uses: readonly StoredUse[]) => uses.flatMap(({ columns }) => 
 
 /** @throws BalsaError REFUSED if a use would confuse the stored formats */
 function checkUses(uses: readonly StoredUse[], formats: Formats): void {
-  const mixed = uses.filter(({ columns, isParsed }) => {
-    const found = [...columns].flatMap((column) => formats.get(column) ?? []);
-    return new Set(isParsed ? found.map((format) => `${format === "ms"}`) : found).size > 1;
-  });
-  if (mixed.length > 0) throw severalFormats(DEPENDS_ON_SEVERAL, columnsOf(mixed), formats);
+  const formatsIn = ({ columns }: StoredUse) =>
+    [...columns].flatMap((one) => formats.get(one) ?? []);
+  const mixed = uses
+    .filter((use) => {
+      const found = formatsIn(use);
+      return (
+        new Set(use.kind === "parse" ? found.map((format) => `${format === "ms"}`) : found).size > 1
+      );
+    })
+    .filter(({ kind }) => kind !== "text");
+  const problem = mixed.every(({ kind }) => kind === "copy") ? COPIES_SEVERAL : DEPENDS_ON_SEVERAL;
+  if (mixed.length > 0) throw severalFormats(problem, columnsOf(mixed), formats);
+  const numbers = uses.filter((use) => use.kind === "text" && formatsIn(use).includes("ms"));
+  if (numbers.length > 0) throw severalFormats(NEEDS_TEXT, columnsOf(numbers), formats);
 }
 
 /** Returns IRREGULAR if the columns have several formats, and undefined if they have no dates. */
 function sharedFormat(columns: readonly DateColumn[], formats: Formats): string | undefined {
   const [format, other] = new Set(columns.flatMap((column) => formats.get(column) ?? []));
   return other === undefined ? format : IRREGULAR;
-}
-
-function severalFormats(
-  problem: string,
-  columns: readonly DateColumn[],
-  formats: Formats,
-): BalsaError {
-  const updates = [...new Set(columns)]
-    .filter((column) => formats.get(column)?.some((one) => one !== FORMAT_NAMES.iso8601))
-    .map(({ table, name }) => {
-      const column = quoteName(name);
-      const text = `strftime('%Y-%m-%dT%H:%M:%f+00:00', ${instant(column)} / 1000.0, 'unixepoch')`;
-      return `UPDATE ${quoteName(table)} SET ${column} = ${text} WHERE typeof(${instant(column)}) != 'text';`;
-    });
-  const advice = `or convert the stored dates (for a view, in its table) with ${updates.join(" ")}`;
-  return new BalsaError("REFUSED", `${problem}, ${advice}`);
-}
-
-/** The dates that are written to a key, each with the values of its row that are known. */
-type KeyDates = Map<Date, ReadonlyMap<string, unknown>>;
-
-/** Finds the dates that are written to a unique key, or to a foreign key that refers to one. */
-function keysToLookUp({ statement, targets }: Plan, dates: DateColumns): Map<DateColumn, KeyDates> {
-  const keys = new Map<DateColumn, KeyDates>();
-  if (statement === null || targets.size === 0) return keys;
-  for (const [at, date] of statement.values) {
-    const target = targets.get(date);
-    if (target?.kind !== "write" || Number.isNaN(Number(date))) continue;
-    const column = dates.rootOf(target.column);
-    if (column.keys.length === 0) continue;
-    const row = column === target.column ? statement.rowAround(at) : new Map();
-    keys.set(column, (keys.get(column) ?? new Map()).set(date, row));
-  }
-  return keys;
-}
-
-/** Returns the stored value of each date that its key already holds, so that they collide. */
-async function storedKeys(
-  keys: ReadonlyMap<DateColumn, KeyDates>,
-  scans: DateScans,
-): Promise<Map<unknown, unknown>> {
-  const stored = new Map<unknown, unknown>();
-  const lookUp = async (column: DateColumn, written: KeyDates) => {
-    const rows = [...written.values()];
-    // The other columns of the key tell its rows apart, and let its index serve the query.
-    const others = (column.keys[0] ?? []).filter(
-      (name) =>
-        column.keys.every((key) => key.includes(name)) &&
-        rows.every((row) => /^(?:string|number|bigint)$/.test(typeof row.get(name))),
-    );
-    const wanted = [...written.keys()].map(Number);
-    const sql = quoteName(column.name);
-    const test = { sql: "in (SELECT value FROM json_each(?))", args: [`[${wanted}]`] };
-    const where = others.reduce(
-      (condition, name) => {
-        const args = [...new Set(rows.map((row) => row.get(name)))];
-        const list = { sql: `${args.map(() => "?")}`, args };
-        return fragment`${condition} AND ${quoteName(name)} IN (${list})`;
-      },
-      comparison({ sql, column }, test, wanted, scans.dates),
-    );
-    const selected = [sql, instant(sql), ...others.map(quoteName)];
-    const query = fragment`SELECT DISTINCT ${`${selected}`} FROM ${quoteName(column.table)} WHERE ${where}`;
-    const found = new Map<string, unknown[]>();
-    for (const [value, ...key] of (await scans.read(query.sql, query.args)).rows)
-      found.set(key.join("\0"), [...(found.get(key.join("\0")) ?? []), value]);
-    for (const [date, row] of written) {
-      const key = [Number(date), ...others.map((name) => row.get(name))];
-      const [value, other] = found.get(key.join("\0")) ?? [];
-      if (other !== undefined)
-        throw severalFormats(KEY_HAS_SEVERAL, [column], new Map([[column, [IRREGULAR]]]));
-      stored.set(date, value);
-    }
-  };
-  await Promise.all([...keys].map((each) => lookUp(...each)));
-  return stored;
 }

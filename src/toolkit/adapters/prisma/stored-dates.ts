@@ -3,16 +3,19 @@
  * date column does, unless `DateComparisons` has handled it or `#isSafe` allows it.
  */
 
-import type { DateColumn, DateColumns } from "./date-columns.ts";
+import { type DateColumn, type DateColumns, keyOf } from "./date-columns.ts";
 import { instant } from "./date-ranges.ts";
 import { BEFORE, DateStatement, words } from "./date-statement.ts";
 import { COMPARISONS, DATE_FUNCTIONS, SEPARATORS } from "./date-targets.ts";
 
-/** Columns that must have one format between them. */
+/** Columns whose formats a statement depends on. */
 export interface StoredUse {
   readonly columns: Set<DateColumn>;
-  /** Whether a date function receives them, which accepts text in any format. */
-  readonly isParsed: boolean;
+  /**
+   * They need one format between them to be compared, or copied to a unique key. A date function
+   * parses any text, but not numbers too. Where they are used as text, they must have no numbers.
+   */
+  readonly kind: "compare" | "copy" | "parse" | "text";
 }
 
 /** The date columns that each name can stand for. */
@@ -20,6 +23,14 @@ type Names = Map<string, Set<DateColumn>>;
 
 const COMPOUND = words("union intersect except");
 const OPERATORS = words("like glob regexp match escape distinct all case");
+const ARITHMETIC = words("+ - * / %");
+/** The functions that return a date as text, and those that return one of their arguments. */
+const RETURNS_TEXT = words("date time datetime strftime current_timestamp current_date");
+const RETURNS_ARGUMENT = words(
+  "coalesce ifnull nullif iif if min max substr substring trim replace concat",
+);
+/** What makes a date function read a number: a modifier, or the Julian day of 1970. */
+const READS_NUMBER = /'(?:unixepoch|auto)'|\b2440587\b/i;
 const INSTANT = instant("x").match(/[\w']+|\S/g) ?? [];
 
 /** @param handled the positions of the tokens that `DateComparisons` has dealt with */
@@ -34,6 +45,7 @@ export function storedUses(
 class Uses {
   readonly all: StoredUse[] = [];
   readonly #statement: DateStatement;
+  readonly #dates: DateColumns;
   readonly #isView: boolean;
   /** The position of the parenthesis or CASE around each token, or -1. */
   readonly #openers: number[] = [];
@@ -54,6 +66,7 @@ class Uses {
     views: readonly string[],
   ) {
     this.#statement = statement;
+    this.#dates = dates;
     this.#isView = views.length > 0;
     const open = [-1];
     for (const [at, word] of statement.words.entries()) {
@@ -129,11 +142,17 @@ class Uses {
   #visitStar(at: number): void {
     if (!/^(?:select|distinct|all|,|\.)$/.test(this.#word(at - 1))) return;
     if (this.#clause(at) !== "select") return;
-    for (const [place, table] of this.#statement.tablesOf(at).entries())
+    const tables = this.#statement.tablesOf(at);
+    for (const [place, table] of tables.entries())
       for (const [name, columns] of (table === null ? this.#results : this.#tables.get(table)) ??
-        [])
+        []) {
         if (this.#passes(at)) this.#name(name, columns);
         else this.#use(`${this.#opener(at)} ${place} ${name}`, columns);
+        if (this.#opener(at) >= 0) continue;
+        const own =
+          tables.length === 1 && this.#dates.of(table ?? "").find((one) => one.name === name);
+        this.#insert(at, [...columns], own ? own.position : null);
+      }
   }
 
   /** Records the columns that USING, NATURAL or `IN table` may compare. */
@@ -173,7 +192,7 @@ class Uses {
     const isParsed = isArgument && DATE_FUNCTIONS.has(this.#word(opener - 1));
     if (!this.#isSafe(start, end))
       for (const column of [...columns, ...possible])
-        this.#use(`${column.table}.${column.name}`, [column], isParsed);
+        this.#use(`${column.table}.${column.name}`, [column], isParsed ? "parse" : "compare");
     if (!this.#ignoresValue(start, end)) this.#follow(start, columns);
   }
 
@@ -208,20 +227,140 @@ class Uses {
     const [call, term] = [this.#word(opener - 1), this.#term(at)];
     const compares = (one: number) => COMPARISONS.has(this.#word(one)) || this.#word(one) === "-";
     const isCopy = this.#statement.isAssignment(term[0] ?? 0);
-    if (term.slice(isCopy ? 2 : 0).some(compares)) this.#use(`${term[0]}`, columns);
+    const value = term.slice(isCopy ? 2 : 0);
+    if (this.#comparesText(value)) this.#useAsText(columns);
+    if (value.some(compares)) this.#use(`${term[0]}`, columns);
+    else if (isCopy) this.#copy(columns, this.#statement.assignedColumn(term[0] ?? 0));
     else if (this.#word(opener) === "case") this.#follow(opener, columns);
     else if (clause === "order" || clause === "group") this.#use(`${term[0]}`, columns);
     else if (clause === "select") this.#select(at, columns);
     else if (opener < 0 || clause !== "") return;
-    else if (DATE_FUNCTIONS.has(call)) this.#use(`${term[0]}`, columns, true);
-    else {
+    else if (DATE_FUNCTIONS.has(call)) {
+      this.#use(`${term[0]}`, columns, "parse");
+      const isModifier = term.some((one) => this.#word(one) === "||");
+      if (!isModifier && !this.#readsNumber(opener)) this.#useAsText(columns);
+    } else {
+      if (/^(?:values|,)$/.test(call) && this.#opener(opener) < 0 && this.#clause(opener) === "") {
+        const commas = this.#levels
+          .get(opener)
+          ?.filter((one) => one < at && this.#word(one) === ",");
+        this.#copy(columns, this.#statement.insertedColumns()?.[commas?.length ?? 0]);
+      }
       if (/^(?:min|max|nullif)$/.test(call)) this.#use(`(${opener}`, columns);
       this.#follow(opener, columns);
     }
   }
 
+  /** Whether a term compares something with the text of a date. */
+  #comparesText(term: readonly number[]): boolean {
+    const operands: number[][] = [[]];
+    for (const at of term)
+      if (COMPARISONS.has(this.#word(at)) || /^(?:like|glob|and)$/.test(this.#word(at)))
+        operands.push([]);
+      else operands.at(-1)?.push(at);
+    return operands.length > 1 && operands.some((operand) => this.#isText(operand, new Set()));
+  }
+
+  /**
+   * Whether an expression can give the text of a date. SQLite converts text that spells a number.
+   * @param names the aliases that have led to it
+   */
+  #isText(operand: readonly number[], names: Set<string>): boolean {
+    const statement = this.#statement;
+    if (operand.some((at) => ARITHMETIC.has(this.#word(at)))) return false;
+    return operand.some((at) => {
+      const [word, call] = [this.#word(at), this.#word(at - 1)];
+      const text =
+        statement.tokens[at]?.kind === "string" ? word.slice(1) : statement.values.get(at);
+      if (typeof text === "string") return /^\d{4}[-%*]/.test(text);
+      if (word === "strftime") return !/^'%[sJ](?:000)?'$/.test(this.#word(at + 2));
+      if (RETURNS_TEXT.has(word) && (this.#word(at + 1) === "(" || word.includes("_"))) return true;
+      if (word === "(" || word === "case") {
+        const isCall =
+          word === "(" &&
+          operand.includes(at - 1) &&
+          call !== "not" &&
+          statement.name(at - 1) !== null;
+        if (call === "cast")
+          return this.#word(statement.closing(at) - 1) === "text" && this.#givesText(at, names);
+        return (!isCall || RETURNS_ARGUMENT.has(call)) && this.#givesText(at, names);
+      }
+      const [name, found] = [
+        statement.name(at),
+        this.#word(at - 1) === "." ? null : statement.reference(at),
+      ];
+      if (name === null || found === null) return false;
+      const last = statement.name(found.end - 1) ?? "";
+      if (found.owner !== null) return this.#dates.declared(found.owner, last)?.isText === true;
+      if (names.has(last)) return false;
+      names.add(last);
+      return [...this.#levels.keys()].some((opener) =>
+        this.#arms(opener)
+          .flat()
+          .some((item) => statement.name(item.at(-1) ?? -1) === last && this.#isText(item, names)),
+      );
+    });
+  }
+
+  /** Like `#isText`, for the results of a query, or the values in a list or a CASE. */
+  #givesText(opener: number, names: Set<string>): boolean {
+    const results = this.#arms(opener).flat();
+    const terms: number[][] = [[]];
+    for (const at of results.length > 0 ? [] : (this.#levels.get(opener) ?? []))
+      if (/^(?:,|when|then|else)$/.test(this.#word(at))) terms.push([]);
+      else terms.at(-1)?.push(at);
+    const isValue = (term: number[]) => !term.some((at) => COMPARISONS.has(this.#word(at)));
+    // In a row such as `(at, name)`, other text is compared with other columns.
+    const isRow =
+      this.#word(opener) === "(" &&
+      !RETURNS_ARGUMENT.has(this.#word(opener - 1)) &&
+      this.#word(opener - 1) !== "in";
+    const values = [...results, ...terms].filter(isValue);
+    return values.slice(0, isRow ? 1 : undefined).some((term) => this.#isText(term, names));
+  }
+
+  /** Whether a date function has an argument that makes it read a number. */
+  #readsNumber(opener: number): boolean {
+    const { words, values } = this.#statement;
+    const args = words.slice(opener, this.#statement.closing(opener));
+    return args.some((word, at) => READS_NUMBER.test(`${word} '${values.get(opener + at)}'`));
+  }
+
+  /** Skips the columns that the statement tests with `typeof`, since it then allows for numbers. */
+  #useAsText(columns: readonly DateColumn[]): void {
+    const statement = this.#statement;
+    const tested = statement.words.flatMap((word, at) =>
+      word === "typeof" ? statement.name(statement.closing(at + 1) - 1) : [],
+    );
+    this.#use(
+      "",
+      columns.filter(({ name }) => !tested.includes(name)),
+      "text",
+    );
+  }
+
+  /** @param offset the column's place within a `*`, or null if that is unknown */
+  #insert(at: number, columns: DateColumn[], offset: number | null): void {
+    const targets = this.#statement.insertedColumns() ?? [];
+    if (targets.length === 0) return;
+    const place = this.#placeOf(at);
+    const items = this.#arms(-1).find((arm) => arm[place]?.includes(at)) ?? [];
+    const followsStar = items.slice(0, place).some((item) => this.#word(item.at(-1) ?? -1) === "*");
+    const possible =
+      offset === null || followsStar ? targets.slice(place) : [targets[place + offset]];
+    for (const target of possible) this.#copy(columns, target);
+  }
+
+  /** Records a copy to a column, if that is in a unique key and could get another format. */
+  #copy(columns: readonly DateColumn[], target: DateColumn | undefined): void {
+    if (target === undefined || target.keys.length === 0) return;
+    if (columns.some((one) => one !== target))
+      this.#use(keyOf(target), [...columns, target], "copy");
+  }
+
   #select(at: number, columns: DateColumn[]): void {
     const opener = this.#opener(at);
+    if (opener < 0) this.#insert(at, columns, 0);
     const place = this.#placeOf(at);
     if (!this.#passes(at)) this.#use(`${opener} ${place}`, columns);
     if (this.#isScalar(opener)) this.#follow(opener, columns);
@@ -312,10 +451,10 @@ class Uses {
     this.#hasNewResults = true;
   }
 
-  #use(place: string, columns: Iterable<DateColumn>, isParsed = false): void {
-    const key = `${place} ${isParsed}`;
+  #use(place: string, columns: Iterable<DateColumn>, kind: StoredUse["kind"] = "compare"): void {
+    const key = `${place} ${kind}`;
     const all = new Set([...(this.#uses.get(key)?.columns ?? []), ...columns]);
-    if (all.size > 0) this.#uses.set(key, { columns: all, isParsed });
+    if (all.size > 0) this.#uses.set(key, { columns: all, kind });
   }
 
   #opener(at: number): number {

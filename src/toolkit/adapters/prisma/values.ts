@@ -96,11 +96,28 @@ export function toResultSet({ columns, types, rows }: StatementResult<Value[]>):
     const isLarge = (value?: Value) => typeof value === "bigint" && exactNumber(value) === value;
     return exact !== undefined && rows.some((row) => isLarge(row[at])) ? exact : type;
   });
-  return {
-    columnNames: [...columns],
-    columnTypes,
-    rows: rows.map((row) => row.map((value, at) => fromValue(value, columnTypes[at]))),
-  };
+  const converted = rows.map((row) => row.map((value, at) => fromValue(value, columnTypes[at])));
+  for (const [at, type] of columnTypes.entries())
+    if (type === COLUMN.dateTime || type === COLUMN.date) unifySpellings(converted, at);
+  return { columnNames: [...columns], columnTypes, rows: converted };
+}
+
+/** Gives each instant in a column its first spelling, which Prisma's `distinct` compares. */
+function unifySpellings(rows: readonly unknown[][], at: number): void {
+  const spellings = new Map<number, unknown>();
+  for (const row of rows) {
+    const ms = instantOf(row[at]);
+    if (Number.isNaN(ms)) continue;
+    if (spellings.has(ms)) row[at] = spellings.get(ms);
+    else spellings.set(ms, row[at]);
+  }
+}
+
+/** Returns the milliseconds of a date, or NaN. A time without an offset is in UTC. */
+function instantOf(value: unknown): number {
+  if (typeof value === "number") return value;
+  if (typeof value !== "string" || !/^\d{4}-\d\d-\d\d/.test(value)) return Number.NaN;
+  return Date.parse(/^.{11}[\d:.]+$/.test(value) ? `${value}Z` : value);
 }
 
 function typeOf(value: Value | undefined): number {
