@@ -112,9 +112,9 @@ async function hasWriteAfter(archive: Archive, timeMs: number): Promise<boolean>
 /** Describes a mark, its effects and its remedy, for the commands that check an archive. */
 export function departureWarning({ key, to, isOutdated }: DepartureMark): string {
   const where = to === null ? "this location" : `this location for ${JSON.stringify(to)}`;
-  const refusal = isOutdated ? "" : "--latest is refused, and ";
+  const effect = isOutdated ? "it may lack the latest writes" : "--latest is refused";
   return (
-    `the object "${key}" records that a node has left ${where}, so ${refusal}a restored cluster ` +
+    `the object "${key}" records that a node has left ${where}, so ${effect}, and a restored cluster ` +
     "gets no users or tokens. If only a copy of a node has left, delete that object"
   );
 }
@@ -125,15 +125,19 @@ async function reaches(archive: Archive, index: LogIndex): Promise<boolean> {
   return (await planRestore(archive, { kind: "latest" })).archivedIndex >= index;
 }
 
-/** @throws BalsaError REFUSED if the target is `latest`, and the cluster has left the location */
+/**
+ * @returns a warning if the target is `latest`, and only a later write has lifted a mark
+ * @throws BalsaError REFUSED if the target is `latest`, and the cluster has left the location
+ */
 export async function requireCurrent(
   url: string,
   archive: Archive,
   target: RestoreTarget,
   credentials?: ArchiveCredentials,
-): Promise<void> {
+): Promise<string | null> {
   const departure = target.kind === "latest" && (await findDeparture(url, archive, credentials));
-  if (!departure || departure.isOutdated) return;
+  if (!departure) return null;
+  if (departure.isOutdated) return departureWarning(departure);
   const { key, to } = departure;
   const { lastIndex } = await planRestore(archive, target);
   const what =

@@ -154,7 +154,7 @@ async function restoreMoment(
       `use the "cluster" option to choose one of these clusters: ${ids}`,
     );
   }
-  await requireCurrent(url, archive, target, credentials);
+  const departure = await requireCurrent(url, archive, target, credentials);
   const extensions = readExtensions(given).map(learnNames);
   const dir = await mkdtemp(join(tmpdir(), "balsa-past-"));
   const close = () => rm(dir, { recursive: true, force: true });
@@ -176,7 +176,8 @@ async function restoreMoment(
           : { ...restored, warnings: [...restored.warnings, warning] };
       },
     );
-    return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings, close };
+    const all = departure === null ? warnings : [departure, ...warnings];
+    return { path, index, writtenAt: new Date(timeMs), verifiedIndex, warnings: all, close };
   } catch (error) {
     await close();
     throw error;

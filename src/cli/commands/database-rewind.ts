@@ -57,8 +57,10 @@ async function rewind(name: string, command: Command, output: Output): Promise<v
     options;
   for (const one of [name, to]) checkDatabaseName(one);
   const { archive, flush } = await choosePastArchive(name, options, output);
-  if (options.archive !== undefined)
-    await requireCurrent(options.archive, archive, wanted).catch(failLocally);
+  if (options.archive !== undefined) {
+    const warning = await requireCurrent(options.archive, archive, wanted).catch(failLocally);
+    if (warning !== null) output.err(`warning: ${warning}\n`);
+  }
   const onEvent = showEvents(output);
   const flushed = await flush();
   const target = await waitForTarget(archive, wanted, onEvent, flushed);

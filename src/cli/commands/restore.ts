@@ -170,7 +170,8 @@ async function restore(
   const location = archiveUrl(url, options);
   const archives = await readArchives(location, options);
   const archive = selectArchive(archives, options.cluster);
-  await requireCurrent(location, archive, wanted).catch(failLocally);
+  const warning = await requireCurrent(location, archive, wanted).catch(failLocally);
+  if (warning !== null) output.err(`warning: ${warning}\n`);
   const extensions = readExtensions(extension).map(learnNames);
   const onEvent = showEvents(output);
   const target = await waitForTarget(archive, wanted, onEvent);
