@@ -3,27 +3,31 @@
  * (docs/decisions/backups.md#what-a-restore-brings-back).
  *
  * A counter only grows until a write drops its table, sets it, or replaces the database. Its
- * highest value is therefore the current one, or the one just before such a write, unless that
- * write has itself inserted rows first (hidden-ids.ts).
+ * highest value is therefore the current one, or the one just before such a write's statement.
  */
 
 import { rm } from "node:fs/promises";
+import { dirname } from "node:path";
 import type { RestoreTarget } from "../archive/coverage.ts";
 import { isAboutContent } from "../archive/restore.ts";
-import { DROPPED_SQL, findWrites, REPLACED_SQL } from "../archive/search.ts";
+import { DROPPED_SQL, findWrites, mayCountRows, REPLACED_SQL } from "../archive/search.ts";
 import { BalsaError, type Database } from "../client/index.ts";
 import { extractDatabase } from "../engine/shared/copies/export-database.ts";
+import {
+  COUNTERS,
+  type Counter,
+  HAS_COUNTERS,
+  readCounters,
+} from "../engine/shared/history/counters.ts";
 import { withDatabaseFile } from "../engine/shared/sqlite/database-file.ts";
 import { databasesDirectory } from "../engine/shared/tables/catalog.ts";
+import { withFileWorker } from "../engine/supervisor/children/file-worker-client.ts";
 import { describeError, type Operation, OperatorError } from "../model/operator.ts";
 import { foldCase, isOperator, nameAt, tokenize, unquote, wordOf } from "../model/tokenizer.ts";
 import type { LogIndex } from "../raft/entry.ts";
-import { filledAndReset, reachOf } from "./hidden-ids.ts";
 import { restorePast } from "./past-database.ts";
 import type { RestoreTask } from "./restore.ts";
-
-/** The name of a table, and the last id that it has handed out. */
-type Counter = readonly [table: string, id: bigint];
+import { TrackedReplay } from "./undo/replay.ts";
 
 export interface CounterTask extends RestoreTask {
   readonly database: string;
@@ -42,10 +46,6 @@ export interface CounterParts {
   /** Keeps the database from handing out ids until it has been replaced. */
   stopWrites(): Promise<void>;
 }
-
-const HAS_COUNTERS = "SELECT 1 FROM sqlite_schema WHERE name = 'sqlite_sequence'";
-const COUNTERS =
-  "SELECT CAST(name AS TEXT), CAST(seq AS INTEGER) FROM sqlite_sequence WHERE name NOT NULL AND seq NOT NULL";
 
 /**
  * Raises the counters in the rewound file to the highest values that they have had since.
@@ -73,19 +73,37 @@ export async function keepCounters(
   if (hasCounters && (await task.flush()) === null)
     doubt("the archive lacks the cluster's latest writes");
   const tables = [...own, ...(current ?? []).map(([table]) => table)];
-  const history = await readHistory(task, index, tables, triggersIn(path));
-  if (!history.hasCounters) return;
+  const history = await readHistory(task, index, tables);
+  if (history.counted.size === 0) return;
   for (const why of history.doubts) doubt(why);
   if (current === null && history.isInUse) history.points.push({ kind: "latest" });
   const found = [...(current ?? [])];
-  for (const target of history.points)
+  const later = `${path}.later`;
+  const read = async (counters: () => Promise<readonly Counter[]>) => {
     try {
-      found.push(...(await countersAt({ ...task, target }, `${path}.later`, operation)));
+      return await counters();
     } catch (error) {
       const cause = error instanceof OperatorError ? (error.cause ?? error) : error;
-      if (operation.signal.aborted || !isAboutContent(cause)) throw error;
-      doubt(`an earlier state cannot be restored: ${describeError(error)}`);
+      const isRefusal = cause instanceof OperatorError && cause.code === "REFUSED";
+      if (operation.signal.aborted || !(isRefusal || isAboutContent(cause))) throw error;
+      const why = describeError(error).replace("nothing was changed: ", "");
+      doubt(`an earlier state cannot be restored: ${why}`);
+      return [];
+    } finally {
+      for (const each of [later, `${later}.rows`, databasesDirectory(later)])
+        await rm(each, { recursive: true, force: true });
     }
+  };
+  for (const target of history.points)
+    found.push(...(await read(() => countersAt({ ...task, target }, later, operation))));
+  const inner: Counter[] = [];
+  for (const write of history.replays)
+    inner.push(...(await read(() => countersDuring(task, write, later, operation))));
+  // A stale counter under a name that a table had only during a write would block its repetition.
+  const lasting = new Set([...history.counted, ...found.map(([table]) => foldCase(table))]);
+  for (const [table, id] of inner)
+    for (const name of history.namesOf(table).filter((one) => lasting.has(one)))
+      found.unshift([name === foldCase(table) ? table : (history.spellings.get(name) ?? name), id]);
   // SQLite looks a counter up by its exact name, which should be that of the rewound file.
   const known = [...found.map(([table]) => table), ...own];
   const spellings = new Map([...history.spellings, ...known.map(withFolded)]);
@@ -114,11 +132,6 @@ function countedTables(path: string): string[] {
     .map(([name]) => name);
 }
 
-function triggersIn(path: string): string[] {
-  const select = "SELECT sql FROM sqlite_schema WHERE type = 'trigger'";
-  return withDatabaseFile(path, {}, (file) => file.prepare<[], string>(select).pluck().all());
-}
-
 /** @returns null if the database has been dropped, or is out of service */
 async function currentCounters(db: Database, name: string): Promise<Counter[] | null> {
   try {
@@ -139,27 +152,48 @@ async function currentCounters(db: Database, name: string): Promise<Counter[] | 
 }
 
 async function countersAt(task: CounterTask, path: string, operation: Operation) {
-  try {
-    await restorePast({ ...task, copyCheck: "checksums" }, path, operation);
-    extractDatabase(path, task.database);
-    return withDatabaseFile(path, {}, (file) =>
-      file.prepare(HAS_COUNTERS).get() === undefined
-        ? []
-        : file.prepare<[], Counter>(COUNTERS).raw().safeIntegers().all(),
+  await restorePast({ ...task, copyCheck: "checksums" }, path, operation);
+  extractDatabase(path, task.database);
+  return withDatabaseFile(path, {}, readCounters);
+}
+
+/** Replays a write, because no restorable state has the ids that it both hands out and discards. */
+async function countersDuring(
+  task: CounterTask,
+  write: LogIndex,
+  path: string,
+  operation: Operation,
+): Promise<readonly Counter[]> {
+  const [{ database: name, extensions }, { signal, onEvent }] = [task, operation];
+  const target = { kind: "index", index: write - 1 } as const;
+  const restored = await restorePast({ ...task, target, copyCheck: "checksums" }, path, operation);
+  const options = { dir: dirname(path), extensions, signal, isScratch: true };
+  return withFileWorker(options, async (worker) => {
+    const replay = new TrackedReplay(
+      { past: task, name, range: { first: write, last: write }, program: "balsa" },
+      { path, restored, tables: [], layout: new Map() },
+      task,
+      { worker, onEvent },
     );
-  } finally {
-    for (const each of [path, databasesDirectory(path)])
-      await rm(each, { recursive: true, force: true });
-  }
+    try {
+      await replay.replayMistake();
+      if (replay.gap !== null) throw new OperatorError("REFUSED", replay.gap.reason);
+      return replay.state.counters;
+    } finally {
+      replay.close();
+    }
+  });
 }
 
 interface History {
   /** The states after which a counter of the tables may have been lowered. */
   readonly points: RestoreTarget[];
+  /** The writes that may have raised a counter before they lowered it. */
+  readonly replays: readonly LogIndex[];
   /** Whether the database has later writes, and the last of them has not dropped it. */
   readonly isInUse: boolean;
-  /** Whether any table has had a counter. */
-  readonly hasCounters: boolean;
+  /** The tables that have had a counter, in folded case, without the names from later renames. */
+  readonly counted: ReadonlySet<string>;
   /** Describes the entries that may hide ids. */
   readonly doubts: readonly string[];
   /** The names that later writes have given to tables, by their folded case. */
@@ -172,12 +206,11 @@ async function readHistory(
   { archive, database }: CounterTask,
   after: LogIndex,
   tables: readonly string[],
-  triggers: string[],
 ): Promise<History> {
   const counted = new Set(tables.map(foldCase));
   const spellings = new Map<string, string>();
   const doubts: string[] = [];
-  const resetting = new Map<LogIndex, string[]>();
+  const mayInsert = new Set<LogIndex>();
   const formerNames = new Map<string, string[]>();
   /** A table of null stands for all of them. */
   const resets: { readonly index: LogIndex; readonly table: string | null }[] = [];
@@ -193,7 +226,7 @@ async function readHistory(
     oldest = index;
     for (const { sql } of event.statements) {
       if (sql === DROPPED_SQL || sql === REPLACED_SQL) resets.push({ index, table: null });
-      if (!/drop|rename|sqlite_sequence|autoincrement|trigger/i.test(sql)) continue;
+      if (!/drop|rename|sqlite_sequence|autoincrement/i.test(sql)) continue;
       const tokens = tokenize(sql);
       const names = tokens.flatMap((token) => nameAt(sql, token) ?? []);
       const noteName = (before: number) => {
@@ -206,7 +239,6 @@ async function readHistory(
       if (names.includes("sqlite_sequence") && names[0] !== "select")
         resets.push({ index, table: null });
       else if (verb === "drop table") resets.push({ index, table: last });
-      else if (verb === "create trigger") triggers.push(sql);
       else if (verb === "create table" && names.includes("autoincrement"))
         counted.add(noteName(tokens.findIndex((token) => isOperator(sql, token, "("))));
       else if (verb === "alter table" && names.slice(-3, -1).join(" ") === "rename to") {
@@ -214,11 +246,8 @@ async function readHistory(
         formerNames.set(last, [...(formerNames.get(last) ?? []), names.at(-4) ?? ""]);
       }
     }
-    if (resets.at(-1)?.index === index)
-      resetting.set(
-        index,
-        event.statements.map(({ sql }) => sql),
-      );
+    const earlier = resets.at(-1)?.index === index ? event.statements.slice(0, -1) : [];
+    if (earlier.some(({ sql }) => mayCountRows(sql))) mayInsert.add(index);
   }
   const namesOf = (table: string) => {
     const names = new Set([foldCase(table)]);
@@ -226,19 +255,15 @@ async function readHistory(
     return [...names];
   };
   const isCounted = (table: string) => namesOf(table).some((name) => counted.has(name));
-  const reach = reachOf(triggers, namesOf);
-  for (const [index, write] of resetting)
-    for (const table of filledAndReset(write, reach).filter(isCounted))
-      doubts.push(
-        `write ${index} may have inserted rows into ${table} before it discarded that counter`,
-      );
-  // The state before the oldest write is the rewound one.
-  const indexes = resets
-    .filter(({ index }) => index !== oldest)
-    .filter(({ table }) => table === null || isCounted(table))
-    .map(({ index }) => index - 1);
-  const points = [...new Set(indexes)].map((index) => ({ kind: "index", index }) as const);
-  return { points, isInUse, hasCounters: counted.size > 0, doubts, spellings, namesOf };
+  const writes = new Set(
+    resets.filter(({ table }) => table === null || isCounted(table)).map(({ index }) => index),
+  );
+  // The state before the oldest write is the rewound one, and a replay includes the one before it.
+  const points = [...writes]
+    .filter((index) => index !== oldest && !mayInsert.has(index))
+    .map((index) => ({ kind: "index", index: index - 1 }) as const);
+  const replays = [...writes].filter((index) => mayInsert.has(index));
+  return { points, replays, isInUse, counted, doubts, spellings, namesOf };
 }
 
 /** SQLite also uses the counter of a table that is created later, as by a repeated migration. */

@@ -55,6 +55,7 @@ export class TrackedReplay implements HistorySource {
     hasInserts: false,
     rekeyed: new Set(),
     undone: new Map(),
+    counters: [],
     doubt: null,
   };
   gap: HistoryGap | null = null;

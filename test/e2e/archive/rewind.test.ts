@@ -310,14 +310,36 @@ test("a rewind is refused if a gap in the archive may hide ids, unless that is a
   await expectRefusal("gap", index, "the archive lacks the entries");
 });
 
-test("a rewind is refused if one transaction has inserted rows and then dropped their table", async () => {
+test("a rewind keeps an id that one transaction has handed out before it dropped the table", async () => {
   const shop = await createShop("hidden");
   const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}`);
   await shop.transaction(async (tx) => {
     await tx.prepare(NEXT_ID).get();
     await tx.exec("DROP TABLE bill");
   });
-  await expectRefusal("hidden", index, "may have inserted rows into bill");
+  await run("database", "rewind", "hidden", "--index", `${index}`, "--replace", "--yes");
+  expect(await shop.prepare(NEXT_ID).get()).toEqual({ id: 2 });
+});
+
+const ADD_BILL = "INSERT INTO Bill VALUES (NULL);";
+const moveBills = (from: string, to: string) =>
+  `CREATE TABLE IF NOT EXISTS ${to} ${COUNTED}; INSERT INTO ${to} SELECT * FROM ${from}; DROP TABLE ${from};`;
+const REBUILD = `${moveBills("Bill", "next")} ALTER TABLE next RENAME TO Bill;`;
+
+test.for([
+  ["rebuild", `${ADD_BILL} ${REBUILD} ${REBUILD}`, 3],
+  ["backup", moveBills("Bill", "saved") + moveBills("saved", "Bill"), 2],
+  ["rename", `${ADD_BILL} ALTER TABLE Bill RENAME TO old; ${moveBills("old", "Bill")}`, 3],
+  ["raise", `${ADD_BILL} UPDATE sqlite_sequence SET seq = 1000`, 1001],
+  ["reset", `${ADD_BILL} DELETE FROM Bill; DELETE FROM sqlite_sequence`, 3],
+] as const)("a migration with a %s can be rewound and repeated", async ([name, migration, id]) => {
+  const shop = await createShop(name);
+  const { index } = await shop.exec(`CREATE TABLE Bill ${COUNTED}; ${ADD_BILL}`);
+  await shop.exec(migration);
+  const rewind = await run("database", "rewind", name, "--index", `${index}`, "--replace", "--yes");
+  expect(rewind).toMatchObject({ code: 0, err: expect.not.stringContaining("AUTOINCREMENT") });
+  expect(await shop.prepare(NEXT_ID).get()).toEqual({ id });
+  await shop.exec(migration);
 });
 
 async function expectRefusal(name: string, index: number, reason: string): Promise<void> {

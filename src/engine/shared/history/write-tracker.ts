@@ -12,6 +12,7 @@ import { ROWID_NAMES, type StoredValue } from "../sqlite/table-reader.ts";
 import { DEFINING_VERBS, type StatementShape } from "../statement/statement-shape.ts";
 import { ABSENT, type AbsentRows, Probes } from "./absent-rows.ts";
 import { Copies } from "./copies.ts";
+import { type Counter, readCounters } from "./counters.ts";
 import {
   awaitMissing,
   beginLineage,
@@ -44,6 +45,8 @@ export interface TrackedState {
   readonly rekeyed: ReadonlySet<string>;
   /** The later writes that an undo has reversed in a table, by its origin. */
   readonly undone: ReadonlyMap<string, ReadonlySet<LogIndex>>;
+  /** The counters before each statement that may have lowered one, if no table is tracked. */
+  readonly counters: readonly Counter[];
   /** Why the events may not be those of the cluster's writes, or null. */
   readonly doubt: string | null;
 }
@@ -85,6 +88,7 @@ export class WriteTracker {
   #doubt: string | null = null;
   readonly #rekeyed = new Set<string>();
   readonly #undone = new Map<string, Set<LogIndex>>();
+  readonly #counters: Counter[] = [];
   #absent: AbsentRows | null = null;
   #probes: { state: SchemaState; all: Probes } | null = null;
   /** The writes that have missed each absent row. */
@@ -167,6 +171,7 @@ export class WriteTracker {
       hasInserts: this.#hasInserts,
       rekeyed: this.#rekeyed,
       undone: this.#undone,
+      counters: this.#counters,
       doubt: this.#doubt,
     };
   }
@@ -186,7 +191,12 @@ export class WriteTracker {
     execute: () => void,
     mark: MarkStatement,
   ): void {
-    const { verb, names } = shape;
+    const { verb, names, strings } = shape;
+    if (this.#tables.size === 0) {
+      if (verb === "drop" || names.has("sqlite_sequence") || strings.has("sqlite_sequence"))
+        this.#counters.push(...readCounters(this.#database as Database));
+      return execute();
+    }
     if (DEFINING_VERBS.has(verb) || names.has("sqlite_schema") || names.has("sqlite_master"))
       return this.#changeSchema(shape, execute);
     if (!WRITING_WORDS.some((one) => names.has(one))) return execute();
