@@ -47,6 +47,10 @@ class Table {
   hasDropped = false;
   /** The rows that the mistake has deleted, and that no later statement would have matched. */
   absent: Row[] = [];
+  /** The values that the mistake has changed, before and after it, by the keys of their rows. */
+  readonly changed = new Map<number, Map<Column, { was: Cell; mistaken: Cell }>>();
+  /** The keys of such rows that a later statement has skipped because of those values. */
+  readonly skipped = new Set<number>();
   /** The keys that rows have had since this was cleared. */
   readonly usedKeys = new Set<number>();
   readonly isKeyRowid: boolean;
@@ -84,6 +88,12 @@ class Table {
       [`${column.name} = ${value}`, (row) => row.cells.get(column) === value],
     ]);
     this.absent = this.absent.filter((row) => !test(row));
+    for (const row of this.rows) {
+      const cells = new Map(row.cells);
+      for (const [one, { was, mistaken }] of this.changed.get(row.key) ?? [])
+        if (cells.get(one) === mistaken) cells.set(one, was);
+      if (test({ ...row, cells }) && !test(row)) this.skipped.add(row.key);
+    }
     return [`WHERE ${sql}`, this.rows.filter(test)];
   }
 
@@ -231,7 +241,14 @@ export function generateScenario(seed: number): Scenario {
   const after = snapshot();
   table.usedKeys.clear();
   table.absent = [...before].flatMap(([row, cells]) => (after.has(row) ? [] : { ...row, cells }));
-  for (const { assigned } of table.rows) assigned.clear();
+  for (const [row, cells] of after) {
+    row.assigned.clear();
+    const values = [...cells].map(
+      ([column, mistaken]) =>
+        [column, { was: before.get(row)?.get(column) ?? null, mistaken }] as const,
+    );
+    table.changed.set(row.key, new Map(values));
+  }
 
   const writes = [
     update,
@@ -264,7 +281,8 @@ export function generateScenario(seed: number): Scenario {
     }
     for (const [column, value] of cells) {
       if (after.get(row)?.get(column) === value) continue;
-      if (!table.rows.includes(row) || row.assigned.has(column)) hasConflict = true;
+      const isSkipped = table.skipped.has(row.key);
+      if (!table.rows.includes(row) || row.assigned.has(column) || isSkipped) hasConflict = true;
       else row.cells.set(column, value);
     }
   }

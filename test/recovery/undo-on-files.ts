@@ -72,12 +72,18 @@ export async function mistakeOnFiles(dir: string, schema: string, wrong: string)
   const changes = await mistake.changes(async () => {});
   tracker.endMistake(
     new Map(changes.map((one) => [foldCase(one.before.name), one.columns])),
-    mistake.saveDeleted(changes, join(dir, "deleted.db")),
+    mistake.saveLost(changes, join(dir, "lost.db")),
   );
   const db = asDatabase(now, (statements) => pending.push(statements));
   const preview = async (named: string[], choices: Partial<UndoChoices> = {}) => {
     await source.catchUp();
-    const all = { tables: named, trustsIds: false, withoutTriggers: [], ...choices };
+    const all = {
+      tables: named,
+      trustsIds: false,
+      withoutTriggers: [],
+      ignoredIndexes: [],
+      ...choices,
+    };
     return previewUndo({ mistake, changes, history }, all, stateIn(db, history));
   };
   return {

@@ -480,11 +480,63 @@ test("an index with its own text must be restored with its table", async () => {
   expect(values("SELECT p.body FROM f('red') JOIN p ON id = f.rowid")).toEqual(["red"]);
 });
 
+const FILL = "INSERT INTO f (rowid, body) SELECT id, 'on ' || body FROM p;";
+const NEW_INDEX = `CREATE VIRTUAL TABLE f USING fts5 (body); ${FILL}`;
+const KEEPERS = `
+  CREATE TRIGGER added AFTER INSERT ON p BEGIN INSERT INTO f (rowid, body) VALUES (new.id, new.body); END;
+  CREATE TRIGGER removed AFTER DELETE ON p BEGIN DELETE FROM f WHERE rowid = old.id; END;`;
+const [REFUSED, OOPS] = ["--ignore-index f", "UPDATE p SET body = 'oops'"];
+
 test.each([
-  [1, "First undo the write"],
-  [2, "committed"],
-])("an index with its own text that has since lost entry %i gives: %s", async (id, end) => {
-  const since = `DELETE FROM f WHERE rowid = ${id}`;
-  const { undo } = await prepare(indexOf("fts5 (body)", ALL_POSTS), LOSE_POST, since);
-  expect(await undo(["p"]).then(({ kind }) => kind, String)).toContain(end);
+  [
+    "has lost its orphans",
+    NEW_INDEX,
+    LOSE_POST,
+    "DELETE FROM f WHERE rowid NOT IN (SELECT id FROM p)",
+    REFUSED,
+  ],
+  ["was refilled", NEW_INDEX, OOPS, `DELETE FROM f; ${FILL}`, REFUSED],
+  ["was created later", "", LOSE_POST, NEW_INDEX, REFUSED],
+  ["was renamed", "", LOSE_POST, `${NEW_INDEX} ALTER TABLE f RENAME TO f2`, REFUSED],
+  ["is contentless", "", LOSE_POST, NEW_INDEX.replace("(body)", "(body, content = '')"), REFUSED],
+  [
+    "has no update trigger",
+    NEW_INDEX + KEEPERS,
+    LOSE_POST + OOPS,
+    `DELETE FROM f; ${FILL}`,
+    REFUSED,
+  ],
+  [
+    "had lost the row before",
+    `${NEW_INDEX + KEEPERS} DELETE FROM f WHERE rowid = 1`,
+    LOSE_POST,
+    "",
+    REFUSED,
+  ],
+  ["was only merged", NEW_INDEX, LOSE_POST, "INSERT INTO f (f) VALUES ('optimize')", "committed"],
+  ["has triggers", NEW_INDEX + KEEPERS, LOSE_POST, "INSERT INTO p VALUES (3, 'new')", "committed"],
+  ["has got triggers", "", LOSE_POST, NEW_INDEX + KEEPERS, "committed"],
+  [
+    "copies another table",
+    "CREATE TABLE q (id, body)",
+    LOSE_POST,
+    NEW_INDEX.replace("FROM p", "FROM q"),
+    "committed",
+  ],
+  [
+    "copies a queue",
+    "CREATE TABLE q (id, body)",
+    LOSE_POST,
+    `${NEW_INDEX.replace("FROM p", "FROM q")} DELETE FROM q`,
+    REFUSED,
+  ],
+])("an index that %s allows an undo only if it stays right", async (_, more, wrong, since, end) => {
+  const { undo, values } = await prepare(POSTS + more, wrong, since);
+  const outcome = undo(["p"], { trustsIds: true });
+  expect(await outcome.then(({ kind }) => kind, String)).toContain(end);
+  const ignoredIndexes = values(
+    "SELECT name FROM sqlite_schema WHERE sql LIKE '%fts5%'",
+  ) as string[];
+  await undo(["p"], { ignoredIndexes });
+  expect(values("SELECT body FROM p WHERE id = 1")).toEqual(["red"]);
 });

@@ -45,6 +45,7 @@ import {
 interface UndoOptions extends PastOptions, RepairOptions {
   readonly trustIds?: boolean;
   readonly withoutTrigger?: readonly string[];
+  readonly ignoreIndex?: readonly string[];
   readonly yes?: boolean;
 }
 
@@ -77,6 +78,11 @@ export function defineUndo(command: Command, output: Output): void {
     .option(
       "--without-trigger <name>",
       "do not fire this trigger; can be repeated",
+      (name: string, earlier: string[] = []) => [...earlier, foldCase(name)],
+    )
+    .option(
+      "--ignore-index <name>",
+      "do not check or rebuild this full-text index; can be repeated",
       (name: string, earlier: string[] = []) => [...earlier, foldCase(name)],
     )
     .addOption(
@@ -133,9 +139,10 @@ async function confirmAndRepair(
 ): Promise<void> {
   const { name, tables, options, output } = request;
   const { withoutTrigger: withoutTriggers = [], trustIds: trustsIds = false } = options;
+  const choices = { tables, trustsIds, withoutTriggers, ignoredIndexes: options.ignoreIndex ?? [] };
   await db.ready();
   const preview = await withInterrupt(UNCHANGED, (signal) =>
-    steps.preview(db, comparison, { tables, trustsIds, withoutTriggers }, signal),
+    steps.preview(db, comparison, choices, signal),
   );
   printPreview(preview, output);
   const { writes, conflicts } = preview.plan;

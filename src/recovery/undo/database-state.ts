@@ -3,9 +3,13 @@
  * database in the cluster.
  */
 
-import { type ColumnId, type Lineage, ROWID } from "../../engine/shared/history/lineage.ts";
+import {
+  type ColumnId,
+  isVirtual,
+  type Lineage,
+  ROWID,
+} from "../../engine/shared/history/lineage.ts";
 import { startsOf, wordsOf } from "../../engine/shared/history/reach.ts";
-import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import {
   moduleOf,
   ROWID_NAMES,

@@ -58,7 +58,7 @@ export interface RowHistory {
   readonly restoredColumns: readonly ColumnId[];
   /** The columns that were assigned after the mistake. */
   readonly assigned: readonly ColumnId[];
-  /** A write that would have updated or deleted the row, if the mistake had not deleted it. */
+  /** A write that would have updated or deleted the row, but for the mistake. */
   readonly missedBy: LogIndex | null;
 }
 

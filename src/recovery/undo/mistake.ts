@@ -7,6 +7,7 @@ import {
 } from "../../engine/shared/history/absent-rows.ts";
 import {
   type ColumnId,
+  isVirtual,
   type Layout,
   type Lineage,
   ROWID,
@@ -91,6 +92,7 @@ export class Mistake {
   readonly #later: File;
   /** The indexes that have passed their check, which is too slow to repeat under the lock. */
   readonly #matching = new Set<string>();
+  readonly #lostRowids = new Map<string, StoredRow[]>();
 
   /** @param lineage as of the end of the mistake */
   constructor(
@@ -188,29 +190,44 @@ export class Mistake {
     return this.before.select(key, `${rowsSql(before, after, kind)} ORDER BY ${key}`);
   }
 
-  /** Copies the deleted rows to a new file, with their indexes. Returns null if there are none. */
-  saveDeleted(changes: readonly TableChange[], path: string): AbsentRows | null {
-    const losses = changes.filter(({ deleted }) => deleted > 0);
-    if (losses.length === 0) return null;
+  /** Copies the lost rows and values to a new file, with indexes. Returns null if there are none. */
+  saveLost(changes: readonly TableChange[], path: string): AbsentRows | null {
+    const losses = {
+      deleted: changes.filter(({ deleted }) => deleted > 0),
+      changed: changes.filter(({ before, changed }) => changed > 0 && !isVirtual(before)),
+    };
+    if (losses.deleted.length + losses.changed.length === 0) return null;
     // ATTACH does not create a file for this connection.
     openConnection(path).close();
     this.#both.prepare(`ATTACH ? AS ${ABSENT}`).run(path);
     this.#both.exec(`PRAGMA ${ABSENT}.synchronous = OFF`);
-    const tables = new Map(
-      losses.map((one, at) => [foldCase(one.before.name), this.#saveTable(one, `${ABSENT}_${at}`)]),
-    );
+    const save = (kind: "deleted" | "changed") =>
+      new Map(
+        losses[kind].map((one, at) => [
+          foldCase(one.before.name),
+          this.#saveTable(one, kind, `${ABSENT}_${kind}${at}`),
+        ]),
+      );
+    const saved = { path, deleted: save("deleted"), changed: save("changed") };
     this.#both.exec(`DETACH ${ABSENT}`);
-    return { path, tables };
+    return saved;
   }
 
-  #saveTable({ before, after }: TableChange, name: string): AbsentTable {
-    const ids = [...new Set([...before.key, ...before.columns.keys()])].slice(0, COLUMNS_MAX);
+  #saveTable(change: TableChange, kind: "deleted" | "changed", name: string): AbsentTable {
+    const { before, after } = change;
+    const saved = kind === "deleted" ? before.columns.keys() : change.columns;
+    const ids = [...new Set([...before.key, ...saved])].slice(
+      0,
+      kind === "deleted" ? COLUMNS_MAX : COLUMNS_MAX / 2,
+    );
     const columns = new Map(ids.map((id, at) => [id, `c${at}`]));
     const list = [...columns].map(([id, column]) => `${columnSql(before, id, "b")} AS ${column}`);
+    const kept = kind === "deleted" ? [] : ids.filter((id) => after?.columns.has(id));
+    const mistaken = new Map(kept.map((id, at) => [id, `m${at}`]));
+    for (const [id, column] of mistaken)
+      list.push(`${columnSql(after as TableSchema, id, "a")} AS ${column}`);
     const rows =
-      after === null
-        ? `FROM main.${quoteName(before.name)} AS b`
-        : rowsSql(before, after, "deleted");
+      after === null ? `FROM main.${quoteName(before.name)} AS b` : rowsSql(before, after, kind);
     this.#both.exec(`CREATE TABLE ${ABSENT}.${name} AS SELECT ${list} ${rows}`);
     const indexed = this.#both
       .prepare<[string], { index: string; name: string; coll: string }>(
@@ -218,18 +235,32 @@ export class Mistake {
            pragma_index_xinfo(list.name, 'main') AS info WHERE key AND info.name NOT NULL`,
       )
       .all(before.name);
-    const indexes = [...groupsOf(indexed, ({ index }) => index).values()].map((parts) =>
+    const usable = [...groupsOf(indexed, ({ index }) => index).values()].filter((parts) =>
+      parts.some((one) => columns.has(foldCase(one.name))),
+    );
+    const indexes = usable.map((parts) =>
       parts.map(
         (one) => `${columns.get(foldCase(one.name)) ?? "c0"} COLLATE ${quoteName(one.coll)}`,
       ),
     );
     if (before.isKeyRowid) {
       indexes.push(["c0"]);
-      columns.set(ROWID, "c0");
+      if (kind === "deleted") columns.set(ROWID, "c0");
     }
     for (const [at, parts] of indexes.entries())
       this.#both.exec(`CREATE INDEX ${ABSENT}.${name}_${at} ON ${name} (${parts})`);
-    return { name, columns };
+    return { name, columns, mistaken };
+  }
+
+  /** Returns the rowids that a shadow table had before the mistake, and lacked after it. */
+  async lostRowids(shadow: string): Promise<StoredRow[]> {
+    const rowids = (schema: string) => `SELECT rowid FROM ${schema}.${quoteName(shadow)}`;
+    if ((await this.before.table(shadow)) === null) return [];
+    const kept = (await this.after.table(shadow)) === null ? "" : `EXCEPT ${rowids("later")}`;
+    const lost =
+      this.#lostRowids.get(shadow) ?? (await this.before.query(`${rowids("main")} ${kept}`, []));
+    this.#lostRowids.set(shadow, lost);
+    return lost;
   }
 
   /** Whether a full-text index with external content had the text of all rows, and no other. */

@@ -4,9 +4,8 @@
  */
 
 import { isDeepStrictEqual } from "node:util";
-import { type ColumnId, ROWID } from "../../engine/shared/history/lineage.ts";
+import { type ColumnId, isVirtual, ROWID } from "../../engine/shared/history/lineage.ts";
 import { KNOWN_COLLATIONS } from "../../engine/shared/history/row-log.ts";
-import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import type { LogIndex } from "../../raft/entry.ts";
 import { groupsOf } from "../../std/groups.ts";
@@ -37,7 +36,7 @@ export type ConflictCause =
       readonly now: StoredValue;
     }
   | { readonly kind: "deleted" }
-  /** A later write would have updated or deleted the row, if it had been there. */
+  /** A later write would have updated or deleted the row, but for the mistake. */
   | { readonly kind: "missed"; readonly write: LogIndex }
   /** Another row has the key. */
   | { readonly kind: "reused" }
@@ -73,6 +72,8 @@ export interface PlanInputs {
   readonly trustsIds: boolean;
   /** The triggers that must not fire, in lower case. */
   readonly withoutTriggers: readonly string[];
+  /** The full-text indexes that the user will update, in lower case. */
+  readonly ignoredIndexes: readonly string[];
 }
 
 /** What has become of a row. */
@@ -205,6 +206,10 @@ export class Planner {
       const isAssigned = successor !== null || history.assigned.includes(column);
       if (isSame(value, after[at]) && !isAssigned) columns.push(column);
       else conflicts.push({ kind: "written", column, was, now: value });
+    }
+    if (columns.length > 0 && history.missedBy !== null && !trustsIds) {
+      conflicts.push({ kind: "missed", write: history.missedBy });
+      return { kind: "present", columns: [], conflicts };
     }
     if (conflicts.length > 0) return { kind: "present", columns, conflicts };
     return this.#share("present", columns);

@@ -1,6 +1,6 @@
 /** Decides what an undo would write now, and what the user should know before it does. */
 
-import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
+import { isVirtual } from "../../engine/shared/history/lineage.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { foldCase } from "../../model/tokenizer.ts";
 import { shellWord } from "../../std/shell-command.ts";
@@ -28,6 +28,8 @@ export interface UndoChoices {
   readonly trustsIds: boolean;
   /** The triggers that must not fire, in lower case. */
   readonly withoutTriggers: readonly string[];
+  /** The full-text indexes that the user will update, in lower case. */
+  readonly ignoredIndexes: readonly string[];
 }
 
 export interface UndoPreview {
@@ -48,10 +50,11 @@ const MANY_ROWS = 50_000;
 /** Changes nothing. @throws BalsaError if the chosen tables cannot be restored */
 export async function previewUndo(
   comparison: Comparison,
-  { tables, trustsIds, withoutTriggers }: UndoChoices,
+  { tables, ...choices }: UndoChoices,
   now: DatabaseState,
 ): Promise<UndoPreview> {
   const { mistake, changes, history } = comparison;
+  const { trustsIds, withoutTriggers } = choices;
   const { gap, state } = history.source;
   const nameOf = ({ origin, name }: TableSchema) =>
     history.lineage?.find((one) => one.origin === origin)?.name ?? foldCase(name);
@@ -63,10 +66,13 @@ export async function previewUndo(
   const named = changes.filter(isNamed);
   const lost = await readLostRows(comparison, named, now, trustsIds);
   const hasInserts = state.hasInserts || named.some(({ inserted }) => inserted > 0);
-  const planner = new Planner({ ...comparison, lost, hasInserts, trustsIds, withoutTriggers });
+  const planner = new Planner({ ...comparison, ...choices, lost, hasInserts });
   const plan = await planner.plan(now);
   const groups = plannedGroups(lost, plan);
-  const { triggers, indexes } = await consequencesOf(now, planner.inputs, groups);
+  const {
+    triggers,
+    indexes: { rebuilt: indexes },
+  } = await consequencesOf(now, planner.inputs, plan, groups);
   const dropped = groups.flatMap(({ table, verb }) =>
     table.after === null || (verb === "INSERT" && history.wasReplaced(table.before))
       ? [nameOf(table.before)]

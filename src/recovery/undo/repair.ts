@@ -1,15 +1,14 @@
 /** Writes a plan in one transaction, and checks that the values have arrived as they were. */
 
 import type { Database, Transaction } from "../../client/index.ts";
-import { type ColumnId, ROWID } from "../../engine/shared/history/lineage.ts";
-import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
+import { type ColumnId, isVirtual, ROWID } from "../../engine/shared/history/lineage.ts";
 import { OperatorError } from "../../model/operator.ts";
 import { foldCase, quoteName } from "../../model/tokenizer.ts";
 import type { Value } from "../../model/value.ts";
 import { groupsOf } from "../../std/groups.ts";
 import { catchUpBeforeLock, catchUpUnderLock } from "./catch-up.ts";
 import { DatabaseState, hasWords, isLimit, isSame } from "./database-state.ts";
-import { indexesToRebuild } from "./full-text.ts";
+import { type IndexPlan, planIndexes, watchEntries } from "./full-text.ts";
 import type { WriteHistory } from "./history.ts";
 import { type PastRow, pagesOf, type UndoTable } from "./lost-rows.ts";
 import type { PlanInputs, Planner, UndoPlan } from "./plan.ts";
@@ -108,7 +107,8 @@ export async function repair(
       if (rejections.size > 0) throw new Rollback(null);
     };
     const groups = plannedGroups(inputs.lost, plan);
-    const { triggers, indexes } = await consequencesOf(now, inputs, groups);
+    const { triggers, indexes } = await consequencesOf(now, inputs, plan, groups);
+    const checkEntries = await watchEntries(now, plan, indexes.watched);
     const createTriggers = await dropTriggers(tx, inputs.withoutTriggers);
     const sideEffects = new SideEffects(tx, now, inputs, plan, triggers);
     await sideEffects.start();
@@ -139,9 +139,10 @@ export async function repair(
     effects = effects.concat(remaining.filter(({ row }) => row.isWanted));
     if (effects.length > 0 && prefer !== "trigger")
       throw new Rollback({ kind: "blocked", plan, effects, triggers });
+    await checkEntries();
     await sideEffects.stop();
     await createTriggers();
-    for (const name of indexes.map(quoteName))
+    for (const name of indexes.rebuilt.map(quoteName))
       await tx.prepare(`INSERT INTO ${name} (${name}) VALUES ('rebuild')`).run();
     return { kind: "committed", plan, changes, effects };
   };
@@ -205,26 +206,31 @@ async function writeGroups(
 }
 
 /**
- * Returns the triggers that the writes can fire, including those that other triggers fire, and the
- * full-text indexes that must be rebuilt afterwards.
+ * Returns the triggers that the writes can fire, including those that other triggers fire, and
+ * what the full-text indexes need.
  */
 export async function consequencesOf(
   now: DatabaseState,
   inputs: PlanInputs,
+  plan: UndoPlan,
   groups: readonly WriteGroup[],
-): Promise<{ triggers: Trigger[]; indexes: string[] }> {
+): Promise<{ triggers: Trigger[]; indexes: IndexPlan }> {
   const all = await readTriggers(now);
-  const names = new Set<string>();
-  for (const { sql, args } of all.length === 0 ? [] : groups.map(sampleOf))
-    for (const [, opcode, , , , comment] of await now.query(`EXPLAIN ${sql}`, args)) {
-      const name = opcode === "Init" ? /^-- TRIGGER (.*)$/s.exec(`${comment}`)?.[1] : undefined;
-      if (name !== undefined) names.add(name);
-    }
-  const reached = all.filter(({ name }) => names.has(name));
-  const suppressed = reached.filter(({ name }) => inputs.withoutTriggers.includes(foldCase(name)));
-  const firing = reached.filter((one) => !suppressed.includes(one));
-  const indexes = await indexesToRebuild(now, inputs, groups, { all, firing, suppressed });
-  return { triggers: firing, indexes };
+  const reached = new Map<WriteGroup, Trigger[]>();
+  for (const group of groups) {
+    const { sql, args } = sampleOf(group);
+    const program = all.length === 0 ? [] : await now.query(`EXPLAIN ${sql}`, args);
+    const comments = program.flatMap(([, opcode, , , , text]) => (opcode === "Init" ? [text] : []));
+    reached.set(
+      group,
+      all.filter(({ name }) => comments.includes(`-- TRIGGER ${name}`)),
+    );
+  }
+  const any = new Set([...reached.values()].flat());
+  const triggers = all.filter(
+    (one) => any.has(one) && !inputs.withoutTriggers.includes(foldCase(one.name)),
+  );
+  return { triggers, indexes: await planIndexes(now, inputs, plan, { all, reached }) };
 }
 
 /** Reads the restored values back, and returns those that are not what they were. */

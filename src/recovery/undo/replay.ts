@@ -55,6 +55,7 @@ export class TrackedReplay implements HistorySource {
     hasInserts: false,
     rekeyed: new Set(),
     undone: new Map(),
+    indexWrites: { byIndex: new Map(), drained: new Set() },
     counters: [],
     doubt: null,
   };

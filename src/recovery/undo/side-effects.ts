@@ -4,8 +4,7 @@
  */
 
 import type { Transaction } from "../../client/index.ts";
-import { type ColumnId, ROWID } from "../../engine/shared/history/lineage.ts";
-import { isVirtual } from "../../engine/shared/history/write-tracker.ts";
+import { type ColumnId, isVirtual, ROWID } from "../../engine/shared/history/lineage.ts";
 import type { StoredValue } from "../../engine/shared/sqlite/table-reader.ts";
 import { foldCase, nameAt, quoteName, tokenize } from "../../model/tokenizer.ts";
 import {

@@ -109,7 +109,7 @@ export class Undo {
     });
     await replay.endMistake(
       new Map(changes.map((one) => [foldCase(one.before.name), one.columns])),
-      mistake.saveDeleted(changes, join(dir, "deleted.db")),
+      mistake.saveLost(changes, join(dir, "lost.db")),
     );
     await replay.catchUp();
     return { mistake, changes, history };

@@ -491,7 +491,9 @@ describe("the replay of the later writes", () => {
       await db.prepare("UPDATE customers SET plan = 'x' WHERE id = ?").run(id);
     await db.exec(`INSERT INTO words VALUES ('a'); INSERT INTO customers (id) VALUES (4);
       INSERT INTO words VALUES ('b'); ALTER TABLE customers ALTER COLUMN plan TO plan TEXT DEFAULT ''`);
-    expect((await undo("customers", "--skip-conflicts")).out).toContain("Skipped 2 conflicts.");
+    const flags = ["--skip-conflicts", "--ignore-index", "words"];
+    expect((await undo("customers", "--skip-conflicts")).err).toContain("--ignore-index words");
+    expect((await undo("customers", ...flags)).out).toContain("Skipped 2 conflicts.");
     expect((await rows("SELECT plan FROM customers")).join()).toBe("x,x,team,");
   });
 

@@ -216,3 +216,7 @@ function adoptTable(table: TableLineage, name: string, change: SchemaChange): Ta
   }
   return { ...successor, isDoubtful: table.isDoubtful || !hasSameKeys };
 }
+
+export function isVirtual({ sql }: { readonly sql: string }): boolean {
+  return /^CREATE VIRTUAL/i.test(sql);
+}

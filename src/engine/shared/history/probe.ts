@@ -1,6 +1,6 @@
 /**
- * Turns an UPDATE or DELETE into a query for the rows that it would have matched, if a mistake had
- * not deleted them (docs/decisions/undo.md#deleted-rows).
+ * Finds the parts of a statement that select the rows which it overwrites or deletes, so that a
+ * query can show what it would have matched without a mistake (docs/decisions/undo.md#rows-that-a-later-statement-has-missed).
  */
 
 import { nameAt, quoteName, tokenize, wordOf } from "../../../model/tokenizer.ts";
@@ -67,18 +67,47 @@ export function positionOf(parts: readonly Part[], words: readonly string[], sta
   return found < 0 ? parts.length : found;
 }
 
-/** Returns null for any other statement than an UPDATE or DELETE. */
-export function selectionOf(parts: readonly Part[]): Selection | null {
+/** Returns the verb of a statement that writes rows, its table, and their positions. */
+export function writeOf(parts: readonly Part[]) {
   const start = positionOf(parts, VERBS);
   const verb = parts[start]?.word;
-  if (verb !== "update" && verb !== "delete") return null;
-  const at = start + (verb === "delete" ? 2 : parts[start + 1]?.word === "or" ? 3 : 1);
+  if (verb == null || verb === "select") return null;
+  const next = start + (parts[start + 1]?.word === "or" ? 3 : 1) + Number(verb !== "update");
+  const at = parts[next + 1]?.text === "." ? next + 2 : next;
+  return { verb, table: parts[at]?.name ?? "", start, at };
+}
+
+/** Returns the names that are in the place of a table which is read. It may include others. */
+export function tablesReadBy(parts: readonly Part[]): string[] {
+  const first = parts.findIndex(
+    ({ word }, at) => word === "from" || (word === "in" && parts[at + 1]?.text !== "("),
+  );
+  const isTable = (at: number) =>
+    /^(from|join|in|[,(.])$/.test(parts[at - 1]?.word ?? parts[at - 1]?.text ?? "") &&
+    parts[at + 1]?.text !== ".";
+  return parts.flatMap(({ name }, at) => (first >= 0 && at > first && isTable(at) && name) || []);
+}
+
+/** Whether an INSERT or REPLACE has a clause with which it can overwrite rows. */
+export function mayOverwrite(parts: readonly Part[]): boolean {
+  return parts.some(
+    ({ word }, at) =>
+      (word === "replace" && parts[at + 1]?.text !== "(") ||
+      (word === "update" && parts[at - 1]?.word === "do"),
+  );
+}
+
+/** Returns null for any other statement than an UPDATE or DELETE. */
+export function selectionOf(parts: readonly Part[]): Selection | null {
+  const write = writeOf(parts);
+  if (write?.verb !== "update" && write?.verb !== "delete") return null;
+  const { table, start, at } = write;
   const end = positionOf(parts, [...ENDINGS, ";"], at + 1);
   const [from, where] = ["from", "where"].map((word) =>
     Math.min(positionOf(parts, [word], at + 1), end),
   ) as [number, number];
   return {
-    table: parts[at]?.name ?? "",
+    table,
     alias: quoteName(parts[parts[at + 1]?.word === "as" ? at + 2 : at]?.name ?? ""),
     prefix: withoutBatchLimits(parts.slice(0, start), parts),
     joined: withoutBatchLimits(parts.slice(from + 1, where), parts),
@@ -88,7 +117,7 @@ export function selectionOf(parts: readonly Part[]): Selection | null {
 
 /**
  * A loop of `WHERE id IN (SELECT … LIMIT 100)` would have reached all rows, but the probe changes
- * none, and would find the same ones each time.
+ * none, and would find the same ones each time. An offset stays, because no batch gets before it.
  *
  * @param statement keeps its limits if it may exclude their rows, as `NOT IN` does
  */
@@ -96,11 +125,19 @@ function withoutBatchLimits(parts: readonly Part[], statement: readonly Part[]):
   const excludes = statement.some(
     ({ word }, at) => word === "except" || (word === "not" && statement[at + 1]?.word === "in"),
   );
-  let skipped = Infinity;
-  return parts.filter(({ word, depth }, at) => {
-    // This selects a boundary, rather than a batch.
-    const isKept = excludes || (parts[at + 1]?.text === "1" && parts[at + 2]?.word === "offset");
-    if (depth < skipped) skipped = word === "limit" && !isKept ? depth : Infinity;
-    return skipped === Infinity;
-  });
+  const result = [...parts];
+  for (let at = excludes ? -1 : result.length - 1; at >= 0; at -= 1) {
+    const limit = result[at] as Part;
+    if (limit.word !== "limit") continue;
+    const endOf = (start: number) => {
+      const isEnd = ({ word, text, depth }: Part) =>
+        depth < limit.depth || (depth === limit.depth && (word === "offset" || text === ","));
+      const length = result.slice(start).findIndex(isEnd);
+      return length < 0 ? result.length : start + length;
+    };
+    // In `LIMIT a, b`, the count comes second.
+    const start = result[endOf(at)]?.text === "," ? endOf(at) + 1 : at + 1;
+    result.splice(start, endOf(start) - start, { ...limit, text: "-1", word: null, name: null });
+  }
+  return result;
 }

@@ -14,7 +14,7 @@ export interface RowEvent {
   readonly index: LogIndex;
   /**
    * `move`: an undo has restored the row under another rowid. `miss`: a statement would have
-   * updated or deleted the row, if the mistake had not deleted it.
+   * updated or deleted the row, if the mistake had not deleted or changed it.
    */
   readonly kind: "insert" | "delete" | "assign" | "move" | "miss";
   /** The assigned column, or "" for the other kinds. */

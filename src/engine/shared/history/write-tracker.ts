@@ -13,6 +13,7 @@ import { DEFINING_VERBS, type StatementShape } from "../statement/statement-shap
 import { ABSENT, type AbsentRows, Probes } from "./absent-rows.ts";
 import { Copies } from "./copies.ts";
 import { type Counter, readCounters } from "./counters.ts";
+import { type IndexWriteState, IndexWrites } from "./index-writes.ts";
 import {
   awaitMissing,
   beginLineage,
@@ -20,6 +21,7 @@ import {
   type ContentHashes,
   followChange,
   hashContent,
+  isVirtual,
   keyNames,
   type Layout,
   type Lineage,
@@ -45,6 +47,7 @@ export interface TrackedState {
   readonly rekeyed: ReadonlySet<string>;
   /** The later writes that an undo has reversed in a table, by its origin. */
   readonly undone: ReadonlyMap<string, ReadonlySet<LogIndex>>;
+  readonly indexWrites: IndexWriteState;
   /** The counters before each statement that may have lowered one, if no table is tracked. */
   readonly counters: readonly Counter[];
   /** Why the events may not be those of the cluster's writes, or null. */
@@ -93,6 +96,9 @@ export class WriteTracker {
   #probes: { state: SchemaState; all: Probes } | null = null;
   /** The writes that have missed each absent row. */
   readonly #misses = new Map<string, LogIndex[]>();
+  /** See `Probes`. */
+  readonly #derived = new Set<string>();
+  readonly #indexWrites = new IndexWrites();
   readonly #copies = new Copies();
   #reach: { state: SchemaState; of: (shape: StatementShape) => Reach } | null = null;
   /** How often the running statement has fired each trigger. */
@@ -154,7 +160,7 @@ export class WriteTracker {
 
   /**
    * @param watched the columns that the mistake has changed, by table
-   * @param absent null if it has deleted no row
+   * @param absent null if it has deleted and changed no row
    */
   endMistake(watched: ReadonlyMap<string, readonly ColumnId[]>, absent: AbsentRows | null): void {
     [this.#watched, this.#absent] = [watched, absent];
@@ -171,6 +177,7 @@ export class WriteTracker {
       hasInserts: this.#hasInserts,
       rekeyed: this.#rekeyed,
       undone: this.#undone,
+      indexWrites: this.#indexWrites.state,
       counters: this.#counters,
       doubt: this.#doubt,
     };
@@ -211,7 +218,9 @@ export class WriteTracker {
       this.#hasInserts ||= this.#watched === null && reach.triggered.has(shape.insertTarget);
       if (this.#watched !== null)
         this.#copies.noteWrite(shape, reach.words, state.lineage, state.layout);
-      this.#currentProbes()?.run(shape, args);
+      const time = this.#watched === null ? "mistaken" : "later";
+      if (this.#hasVirtual) this.#indexWrites.noteWrite(shape, reach.words, state, time);
+      this.#probe(shape, args, state);
       if (table !== undefined && this.#fillsEmpty(shape, table)) this.#copyRows(table, execute);
       else this.#write(reach, execute, mark);
       return;
@@ -296,16 +305,23 @@ export class WriteTracker {
     this.#note(table, key, "miss", "");
   }
 
+  #probe(shape: StatementShape, args: BoundArgs, { lineage, layout }: SchemaState): void {
+    const probes = this.#currentProbes();
+    const { size } = this.#derived;
+    probes?.run(shape, args);
+    if (this.#derived.size === size) return;
+    this.#probes = null;
+    this.#setTriggers(lineage, layout);
+  }
+
   #currentProbes(): Probes | null {
     const state = this.#states[this.#current] as SchemaState;
     if (this.#absent === null) return null;
     if (this.#probes?.state !== state) {
       const report = (origin: string, key: readonly string[]) =>
         `${PREFIX}miss(${this.#sourceOf(origin, "miss", "")}, ${key})`;
-      this.#probes = {
-        state,
-        all: new Probes(this.#database as Database, this.#absent, state, report),
-      };
+      const lost = { absent: this.#absent, derived: this.#derived };
+      this.#probes = { state, all: new Probes(this.#database as Database, lost, state, report) };
     }
     return this.#probes.all;
   }
@@ -320,11 +336,13 @@ export class WriteTracker {
     );
     if (verb === "drop")
       for (const table of named) dropped.set(table.origin, hashContent(database, table, earlier));
+    this.#currentProbes()?.noteSchemaChange(shape);
     // The triggers would keep a column from being dropped.
     if (verb === "alter") this.#withoutTriggers(named, execute, false);
     else execute();
     const layout = readLayout(database, earlier);
     this.#copies.noteSchemaChange(shape, earlier, layout);
+    this.#indexWrites.noteSchemaChange(earlier, layout);
     const followed = this.#follow(lineage, earlier, { layout, dropped });
     const unfilled = lineage.flatMap((table, at) => {
       const { name, sql, exists } = followed[at] as TableLineage;
@@ -481,8 +499,4 @@ export class WriteTracker {
     this.#sourceNumbers.set(id, number);
     return number;
   }
-}
-
-export function isVirtual({ sql }: { readonly sql: string }): boolean {
-  return /^CREATE VIRTUAL/i.test(sql);
 }
